@@ -32,6 +32,9 @@ section! {
         /// For how long a node must be active again before its partitions return to it. Raise it if clients need longer to
         /// reach a node that has started, for example because DNS caches still have its former address.
         leader_return_delay_ms: Millis = Millis::seconds(10), 0..=3_600_000;
+        /// After an unclean stop, an election compares the logs of its candidates. It waits this long for those that
+        /// do not answer. The partition has no leader meanwhile.
+        log_comparison_timeout_ms: Millis = Millis::seconds(5), 1_000..=3_600_000;
         /// What the controller balances by itself. The configuration `chronik.rebalance` of all brokers takes precedence.
         rebalance: Rebalance = Rebalance::Leaders;
         /// How often the controller looks at the disks and the traffic of all nodes. The waiting times of the balancer are

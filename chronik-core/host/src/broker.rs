@@ -74,7 +74,7 @@ impl ReplicaManager {
             let read_only = topic.mirror_state().filter(|state| !state.accepts_writes());
             Part::Lead { membership, lag_max: self.replica_lag_max, floor: image.floor(id), read_only }
         } else {
-            Part::Follow { leader: facts.leader, unclean_epoch: facts.unclean_epoch }
+            Part::Follow { leader: facts.leader_to_follow(self.node), unclean_epoch: facts.lossy_epoch(self.node) }
         };
         let (durability, flush) = match (topic.config.durability, topic.config.flush()) {
             // After a change to `fsync`, each replica syncs all records before it reports them. The leader cannot count durable

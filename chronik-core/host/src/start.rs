@@ -11,7 +11,7 @@ use crate::broker::ReplicaManager;
 use crate::cluster::balancing::Balancing;
 use crate::cluster::heartbeat::{self, HeartbeatTask, RegistrationError};
 use crate::cluster::obstacles::watch_room;
-use crate::cluster::{ProducerIds, TopicCreator, alter_partition};
+use crate::cluster::{ProducerIds, TopicCreator, alter_partition, log_ends};
 use crate::coordinators::lookup::LookupContext;
 use crate::engines::Engines;
 use crate::groups::Groups;
@@ -395,6 +395,9 @@ impl Begun {
                     obstacles.clone(),
                 )));
                 replaced = Some(runtime.spawn_with_result(task.run()));
+                let reporting =
+                    log_ends::run(node, broker_epoch, controller_client.clone(), metadata.clone(), partitions.clone());
+                tasks.push(runtime.spawn_abortable(reporting));
                 let altering =
                     alter_partition::run(node, broker_epoch, controller_client, metadata, partitions, metrics);
                 tasks.push(runtime.spawn_abortable(altering));

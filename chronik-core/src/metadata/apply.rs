@@ -395,6 +395,8 @@ impl Image {
             removing: node_ids(&record.removing_replicas),
             unclean_epoch: record.unclean_epoch.map(LeaderEpoch),
             unsynced: record.unsynced,
+            comparison: record.comparison.as_ref().map(|it| it.to_comparison()).unwrap_or_default(),
+            uncompared: record.comparison.as_ref().map(|it| it.to_uncompared()).unwrap_or_default(),
         };
         check_sets(&partition)?;
         let topic = self.existing_or_kept(id).ok_or_else(|| no_such(id))?;

@@ -14,6 +14,7 @@ use super::credentials::Credentials;
 use super::dynamic_broker_config::{DynamicBrokerConfig, DynamicBrokerConfigDef};
 use super::engines::StorageEngines;
 use super::group_config::GroupDefaults;
+use super::log_comparison::Comparison;
 use super::mirror::{Mirror, Seen};
 use super::names;
 use super::obstacles::Obstacles;
@@ -115,6 +116,12 @@ pub struct Partition {
     /// Records were acknowledged while `chronik.durability=replicated` was in effect, and are not known to be synced by
     /// all in-sync replicas. Until the leader reports this, elections treat the partition as `replicated`.
     pub unsynced: bool,
+    #[doc(hidden)]
+    pub comparison: Comparison,
+    /// The candidates that an election has passed over without comparing their logs, each with the leader epoch that began
+    /// then. They may have committed records that the leader lacks. An entry ends when its replica is in sync.
+    #[doc(hidden)]
+    pub uncompared: BTreeMap<NodeId, LeaderEpoch>,
 }
 
 impl Partition {

@@ -28,6 +28,8 @@ pub mod health;
 pub mod history;
 pub mod image;
 pub mod in_sync_changes;
+#[doc(hidden)]
+pub mod log_comparison;
 pub mod log_marks;
 pub mod mirror;
 pub mod moves;

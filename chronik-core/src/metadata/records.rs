@@ -10,7 +10,7 @@
 //! **Unknown data is refused.** [`Record::from_bytes`] refuses unknown kinds of records *and unknown fields*. Protocol
 //! Buffers skips unknown fields silently, but the length then differs.
 
-pub use super::access::AclRecord;
+use super::access::AclRecord;
 use super::apply::RESOURCE_GROUP;
 pub use super::credentials::{
     ClusterSecretRecord, DelegationTokenRecord, DelegationTokenRemovedRecord, OldScramCredentialRecord,
@@ -18,6 +18,7 @@ pub use super::credentials::{
 };
 use super::features;
 pub use super::history::HistoryRecord;
+pub use super::log_comparison::ComparisonRecord;
 pub use super::mirror::records::{MirrorRecord, SeenRecord, SourceEpochsRecord};
 pub use super::ownership::OwnershipRecord;
 pub use super::remote::RemoteRecord;
@@ -225,6 +226,10 @@ pub struct PartitionRecord {
     /// For each of `adding_replicas`, the partition epoch in which it was added, or zero. Empty before `chronik.marks`.
     #[prost(int32, repeated, tag = "15")]
     pub adding_since: Vec<i32>,
+    /// Absent if it is empty, and so before `chronik.release`.
+    #[doc(hidden)]
+    #[prost(message, optional, boxed, tag = "16")]
+    pub comparison: Option<Box<ComparisonRecord>>,
 }
 
 /// A topic was deleted for good, with its partitions and its configuration. It may have been kept before ([`UndoRecord`]).
@@ -468,6 +473,7 @@ mod tests {
             removing_replicas: vec![1],
             unclean_epoch: Some(0),
             unsynced: true,
+            comparison: Some(Box::new(ComparisonRecord { awaited: vec![2], ..Default::default() })),
         });
         assert_eq!(Record::from_bytes(&record.to_bytes()), Ok(record));
     }

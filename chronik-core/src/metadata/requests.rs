@@ -6,7 +6,7 @@
 //! - A registration is identified by its incarnation and by the previous registration.
 //! - A change of in-sync sets has a number.
 //! - A pointer to a remote tier has a version.
-//! - A report about a leader names its epoch.
+//! - A report about a leader or about the end of a log names its epoch.
 //! - A heartbeat contains the complete state.
 //! - Producer ids that did not reach the broker are never used.
 //! - The next step of a voter change depends on the current configuration.
@@ -23,6 +23,7 @@ pub use decide::Outcome;
 use super::controller::{
     AlterPartitions, AlterPartitionsReply, Heartbeat, HeartbeatAnswer, ProducerIdBlock, Registration,
 };
+use super::log_comparison::ReportedEnd;
 use super::raft::{VoterChange, VoterStep};
 use super::remote::Commit;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
@@ -60,6 +61,9 @@ pub enum Request {
     Remote(Commit),
     /// The leaders of these epochs lack records that are committed on the sender.
     LeadersLack(Vec<(LogId, LeaderEpoch)>),
+    /// Where the sender's logs end, for elections that compare them.
+    #[doc(hidden)]
+    LogEnds { broker_epoch: Offset, ends: Vec<ReportedEnd> },
 }
 
 /// The client of a forwarded request, as the node that forwards it has authenticated it. The controller authorizes the
@@ -164,6 +168,7 @@ mod tests {
     use crate::ids::{ProducerId, TopicId};
     use crate::metadata::controller::{AlterPartitionError, AlteredPartition, Lost, WantedInSync, supported_features};
     use crate::metadata::image::Listener;
+    use crate::metadata::log_comparison::LogEnd;
     use crate::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
     use crate::metadata::raft::{VoterChangeError, VoterDelay};
     use std::sync::Arc;
@@ -177,6 +182,11 @@ mod tests {
             partition_epoch: 9,
             isr: vec![(NodeId(1), Offset(0)), (NodeId(0), Offset(44))],
             synced: true,
+        };
+        let end = |last_epoch| ReportedEnd {
+            log: LOG,
+            leader_epoch: LeaderEpoch(4),
+            end: LogEnd { last_epoch, offset: Offset(7) },
         };
         vec![
             Request::Register(Registration {
@@ -201,6 +211,7 @@ mod tests {
             }),
             Request::Heartbeat(Heartbeat::default()),
             Request::LeadersLack(vec![(LOG, LeaderEpoch(4))]),
+            Request::LogEnds { broker_epoch: Offset(5), ends: vec![end(None), end(Some(LeaderEpoch(0)))] },
             Request::AlterPartitions(AlterPartitions { broker_epoch: Offset(5), seq: 1, partitions: vec![wanted] }),
             Request::AllocateProducerIds { broker_epoch: Offset(0) },
             Request::Remote(Commit { log: LOG, epoch: LeaderEpoch(2), start: Offset(7), head: None }),

@@ -6,6 +6,7 @@
 
 use super::apply::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::image::{Broker, ConfigResource, Image, Listener, Partition, Position, Topic};
+use super::log_comparison::ComparisonRecord;
 use super::records::{
     BrokerStateRecord, ClusterRecord, ConfigRecord, FeatureLevelRecord, FeatureRangeRecord, ListenerRecord, LogRecord,
     METADATA_VERSION, PartitionRecord, ProducerIdsRecord, Record, RegisterBrokerRecord, TopicRecord,
@@ -162,6 +163,7 @@ pub(super) fn partition_record(topic: TopicId, partition: i32, state: &Partition
         removing_replicas: numbers(&state.removing),
         unclean_epoch: state.unclean_epoch.map(|epoch| epoch.0),
         unsynced: state.unsynced,
+        comparison: ComparisonRecord::of(state),
     })
 }
 

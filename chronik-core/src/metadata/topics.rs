@@ -53,6 +53,7 @@ struct Indexes {
     /// Has no zeros.
     replicas: SharedMap<NodeId, usize>,
     returnable: SharedSet<(Arc<str>, i32)>,
+    comparing: SharedSet<LogId>,
     growing: SharedSet<Arc<str>>,
     mirrored: SharedSet<Arc<str>>,
     lowered: SharedSet<TopicId>,
@@ -81,6 +82,8 @@ impl Indexes {
     fn note_partition(&mut self, topic: &Topic, number: i32, was: Option<&Partition>, is: Option<&Partition>) {
         self.partitions = self.partitions + usize::from(is.is_some()) - usize::from(was.is_some());
         set_member(&mut self.returnable, (topic.name.clone(), number), is.is_some_and(is_returnable));
+        let log = LogId { topic: topic.id, partition: number };
+        set_member(&mut self.comparing, log, is.is_some_and(|state| state.comparison.is_pending()));
         let [before, after] = [was, is].map(|state| state.map_or(&[][..], |state| &state.replicas[..]));
         if before == after {
             return;
@@ -143,6 +146,11 @@ impl Topics {
             let topic = self.named(name)?;
             Some((LogId { topic: topic.id, partition: *partition }, topic.partition(*partition)?))
         })
+    }
+
+    /// The partitions whose elections wait for a comparison of logs.
+    pub fn comparing(&self) -> impl Iterator<Item = LogId> {
+        self.indexes.comparing.iter().copied()
     }
 
     /// The topics for which more replicas were requested, in the order of their names.

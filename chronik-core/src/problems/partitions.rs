@@ -18,6 +18,8 @@ fn hindered(facts: &Facts<'_>) -> BTreeSet<NodeId> {
 pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<Problem>) {
     let (mut leaderless, mut unwritable, mut behind) = (Vec::new(), Vec::new(), Vec::new());
     let (mut could_lead, mut lacking) = (BTreeSet::new(), BTreeSet::new());
+    let mut comparing = Vec::new();
+    let mut candidates: BTreeSet<NodeId> = BTreeSet::new();
     // The first ones are named, so the operator's own topics come before internal ones.
     let mut topics: Vec<_> = facts.image.topics().collect();
     topics.sort_by_key(|topic| topic.internal);
@@ -26,7 +28,10 @@ pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<P
             let missing = |node: &&NodeId| !partition.isr.contains(node) && !partition.adding.contains(node);
             let out = partition.replicas.iter().filter(missing);
             let name = || format!("{}-{number}", topic.name);
-            if partition.leader.is_none() {
+            if partition.comparison.is_pending() {
+                comparing.push(name());
+                candidates.extend(&partition.comparison.candidates);
+            } else if partition.leader.is_none() {
                 leaderless.push(name());
                 could_lead
                     .extend(partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_leader).copied());
@@ -48,6 +53,12 @@ pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<P
             false => format!("Start {}, which has the newest records.", nodes(&start)),
             true => format!("Look at the disks and logs of {}, which has the newest records.", nodes(&could_lead)),
         };
+        found.push(Problem::new(Kind::NoLeader, true, what, todo).with_command(status));
+    }
+    if !comparing.is_empty() {
+        let what = format!("{} no leader until the logs of {} are compared.", have(&comparing), nodes(&candidates));
+        let todo = "Start those of these nodes that are down. After cluster.log_comparison_timeout_ms, the best of the other \
+                    logs is elected.";
         found.push(Problem::new(Kind::NoLeader, true, what, todo).with_command(status));
     }
     let start: BTreeSet<NodeId> = lacking.intersection(down).copied().collect();

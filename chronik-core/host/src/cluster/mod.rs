@@ -7,7 +7,7 @@
 //! - [`disk`], [`proposal_batch`]: the storage of the Raft log, and the proposals of one entry.
 //! - [`publisher`]: passes metadata changes from the Raft thread to their listeners.
 //! - [`controller_client`]: sends requests to the controller; [`heartbeat`]: registration and heartbeats;
-//!   [`alter_partition`]: changes of in-sync sets.
+//!   [`alter_partition`]: changes of in-sync sets; [`log_ends`]: answers for elections that compare logs.
 //! - [`lost_nodes`]: the nodes to which this one has no session.
 //! - [`obstacles`]: why this broker should not lead partitions. [`large_packets`]: finds one such reason.
 //! - [`release`]: refuses writes and clients while other nodes may lead in place of this one.
@@ -26,6 +26,7 @@ pub mod growth;
 pub mod heartbeat;
 pub(crate) mod large_packets;
 pub mod load;
+pub(crate) mod log_ends;
 pub mod lost_nodes;
 pub mod network;
 pub mod node;

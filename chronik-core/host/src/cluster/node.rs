@@ -134,6 +134,8 @@ pub struct Parts {
     pub settings: Settings,
     pub session: Duration,
     pub leader_return_delay: Duration,
+    #[doc(hidden)]
+    pub log_comparison_timeout: Duration,
     pub coordinator_replicas: [CoordinatorReplicas; 3],
     pub registry_replicas: CoordinatorReplicas,
     pub disk: Arc<Disk>,
@@ -180,6 +182,7 @@ pub struct Node {
     runtime: Runtime,
     session: Duration,
     leader_return_delay: Duration,
+    log_comparison_timeout: Duration,
     coordinator_replicas: Vec<CoordinatorReplicas>,
     disk: Arc<Disk>,
     raft: MetadataRaft,
@@ -249,6 +252,7 @@ impl Node {
         let mut node = Self {
             session: parts.session,
             leader_return_delay: parts.leader_return_delay,
+            log_comparison_timeout: parts.log_comparison_timeout,
             coordinator_replicas: [&parts.coordinator_replicas[..], &[parts.registry_replicas]].concat(),
             disk: parts.disk,
             raft,

@@ -163,6 +163,7 @@ pub fn open(
             settings: opening.settings,
             session: config.cluster.session_timeout_ms.duration(),
             leader_return_delay: config.cluster.leader_return_delay_ms.duration(),
+            log_comparison_timeout: config.cluster.log_comparison_timeout_ms.duration(),
             coordinator_replicas: coordinator_replicas(&config),
             registry_replicas: internal_replicas(&config)[3],
             disk: disk.clone(),

@@ -404,3 +404,16 @@ fn an_unclean_election_prefers_an_older_replica_to_one_that_is_being_added() {
     cluster.elect(ElectionKind::Unclean, "t").expect("elected");
     assert_eq!(cluster.state(log).leader, Some(NodeId(2)));
 }
+
+#[test]
+fn a_reassignment_does_not_delete_the_second_live_copy() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let log = cluster.one(&[1, 2], &[]);
+    cluster.fence(&[2]);
+    cluster.reassign("t0", Some(&[3, 2])).expect("accepted");
+    cluster.in_sync(log, &[1, 3]);
+    assert_eq!(cluster.state(log).isr, nodes(&[1, 3]));
+    cluster.unfence(&[2]);
+    cluster.in_sync(log, &[1, 2, 3]);
+    assert_eq!(cluster.state(log).replicas, nodes(&[3, 2]));
+}

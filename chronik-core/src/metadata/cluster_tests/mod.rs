@@ -4,6 +4,7 @@ mod accidents;
 mod balance;
 mod balance_fixture;
 mod brokers;
+mod comparisons;
 mod counts;
 mod disk_limit;
 mod guards;

@@ -86,7 +86,11 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
         if loss.is_none() && all_missing.contains(&log) {
             draft.note_lost_records(log);
         }
-        draft.update(log, loss, Lead::Keep);
+        let Some(mut target) = draft.image().partition(log.topic, log.partition).cloned() else { continue };
+        if !registration.clean && image.compares_logs() && target.replicas.len() > 1 {
+            target.comparison.unverified.insert(node);
+        }
+        draft.update_from(log, target, loss, Lead::Keep);
     }
     // The same for deleted topics that can be restored. Their missing logs always count as lost: nothing is offline meanwhile,
     // and the operator decides at the restore.
@@ -229,7 +233,12 @@ pub fn hand_over_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
     move_leaders(image, image.partitions_where(is_hindered), Lead::Keep, moves_max)
 }
 
-fn move_leaders(image: &Image, logs: impl IntoIterator<Item = LogId>, lead: Lead, moves_max: usize) -> Decision<usize> {
+fn move_leaders(
+    image: &Image,
+    logs: impl IntoIterator<Item = LogId>,
+    lead: Lead<'_>,
+    moves_max: usize,
+) -> Decision<usize> {
     let mut draft = Draft::new(image);
     let mut moved = 0;
     for log in logs {

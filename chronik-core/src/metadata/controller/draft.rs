@@ -73,7 +73,7 @@ impl Draft {
     }
 
     /// Updates a partition to the current state of its brokers. Returns whether it has changed.
-    pub fn update(&mut self, log: LogId, loss: Option<Loss>, lead: Lead) -> bool {
+    pub fn update(&mut self, log: LogId, loss: Option<Loss>, lead: Lead<'_>) -> bool {
         match self.image.partition(log.topic, log.partition).cloned() {
             Some(state) => self.update_from(log, state, loss, lead),
             None => false,
@@ -81,7 +81,7 @@ impl Draft {
     }
 
     /// Like [`Draft::update`], but starts from a changed state.
-    pub fn update_from(&mut self, log: LogId, target: Partition, loss: Option<Loss>, lead: Lead) -> bool {
+    pub fn update_from(&mut self, log: LogId, target: Partition, loss: Option<Loss>, lead: Lead<'_>) -> bool {
         let Some(next) = next_state(&self.image, log, target, loss, lead) else { return false };
         if self.image.partition(log.topic, log.partition).is_some_and(|was| was.unclean_epoch != next.unclean_epoch) {
             self.note_lost_records(log);

@@ -33,7 +33,8 @@ pub enum ElectLeaderError {
 /// A partition by topic name and number, with the result of its election.
 pub type Election = (String, i32, Result<(), ElectLeaderError>);
 
-/// Elects leaders for these partitions and returns a result for each.
+/// Elects leaders for these partitions and returns a result for each. An unclean election may still have to compare the logs of
+/// its candidates.
 pub fn elect_leaders(image: &Image, kind: ElectionKind, partitions: &[(String, i32)]) -> Decision<Vec<Election>> {
     let mut draft = Draft::new(image);
     let mut elect_one = |name: &String, number: i32| {
@@ -72,14 +73,12 @@ fn elect(draft: &mut Draft, kind: ElectionKind, log: LogId, was: &Partition) -> 
         return Err(ElectLeaderError::NotNeeded);
     }
     let elected = |draft: &Draft| {
-        let leader = draft.image().partition(log.topic, log.partition).and_then(|partition| partition.leader);
+        let Some(is) = draft.image().partition(log.topic, log.partition) else { return false };
         match kind {
-            ElectionKind::Preferred => leader == preferred,
-            ElectionKind::Unclean => leader.is_some(),
+            ElectionKind::Preferred => is.leader == preferred,
+            ElectionKind::Unclean => is.leader.is_some() || is.comparison.is_pending(),
         }
     };
-    if !elected(draft) {
-        draft.update(log, None, lead);
-    }
+    draft.update(log, None, lead);
     if elected(draft) { Ok(()) } else { Err(refusal) }
 }

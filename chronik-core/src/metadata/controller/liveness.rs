@@ -9,7 +9,8 @@
 //!
 //! **After a crash of all nodes**, a registration removes its broker from the in-sync sets. A broker that has not returned
 //! would be the last one there, and no other could be elected. So registrations wait until the controller has heard of each
-//! broker or has fenced it. The waiting brokers are fenced together with it, so that all stay eligible.
+//! broker or has fenced it. The waiting brokers are fenced together with it, so that all stay eligible. If all have
+//! returned, they are also fenced together, so that the election compares all their logs.
 //!
 //! **Rights.** A broker that is fenced may lack changes of ACLs and users that were acknowledged meanwhile. It becomes
 //! active again when it has applied them.
@@ -118,6 +119,13 @@ struct Session {
     is_superseded: bool,
 }
 
+impl Session {
+    /// Whether the broker counts as running, although this controller has received no heartbeat from it.
+    fn is_unheard(&self, node: NodeId, image: &Image) -> bool {
+        self.last.is_none() && image.broker(node).is_some_and(|broker| !broker.fenced)
+    }
+}
+
 /// The sessions of all brokers. Used by one controller during one term.
 #[derive(Clone, Debug)]
 pub struct Liveness {
@@ -224,16 +232,22 @@ impl Liveness {
     #[doc(hidden)]
     pub fn defers_registration(&mut self, now: Monotonic, node: NodeId, image: &Image) -> bool {
         self.follow(now, image);
-        let is_unheard = |node: NodeId, session: &Session| {
-            session.last.is_none() && image.broker(node).is_some_and(|broker| !broker.fenced)
-        };
-        let Some(session) = self.sessions.get_mut(&node).filter(|session| is_unheard(node, session)) else {
+        let Some(session) = self.sessions.get_mut(&node).filter(|session| session.is_unheard(node, image)) else {
             return false;
         };
         if !std::mem::replace(&mut session.is_superseded, true) {
             session.until = now + self.session;
         }
-        self.sessions.iter().any(|(other, session)| is_unheard(*other, session) && !session.is_superseded)
+        self.unheard(image).any(|session| !session.is_superseded) || self.have_all_returned(image)
+    }
+
+    fn unheard(&self, image: &Image) -> impl Iterator<Item = &Session> {
+        self.sessions.iter().filter(|(node, session)| session.is_unheard(**node, image)).map(|(_, session)| session)
+    }
+
+    /// Whether several registrations wait, and only for the fencing of their previous processes.
+    fn have_all_returned(&self, image: &Image) -> bool {
+        self.unheard(image).count() > 1 && self.unheard(image).all(|it| it.is_superseded) && image.compares_logs()
     }
 
     /// The obstacles of all brokers, as of the last heartbeat or [`Liveness::verdict`].
@@ -279,7 +293,7 @@ impl Liveness {
             self.update_obstacles(now, image);
         }
         let mut verdict = Verdict::default();
-        let fences_any = self.deadline(image).is_some_and(|until| until <= now);
+        let fences_any = self.deadline(image).is_some_and(|until| until <= now) || self.have_all_returned(image);
         for broker in image.brokers().values() {
             let Some(session) = self.sessions.get(&broker.id) else { continue };
             let at = (broker.id, broker.epoch);

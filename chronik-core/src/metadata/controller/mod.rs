@@ -13,12 +13,14 @@ mod alter_partitions;
 pub mod balance;
 mod bootstrap;
 mod brokers;
+mod comparisons;
 mod create_partitions;
 mod create_topics;
 mod delegation_tokens;
 mod delete_topics;
 mod draft;
 mod elect_leaders;
+mod election;
 mod first_user;
 mod lacking_leaders;
 mod leader_return;
@@ -54,6 +56,8 @@ pub use brokers::{
     AdmitError, LEADER_MOVES_PER_ROUND, NotRegistered, admit_broker, balance_leaders, hand_over_leaders, only_copies,
     registered_epoch, return_leaders, unregister_broker, update_broker_states,
 };
+#[doc(hidden)]
+pub use comparisons::{Compared, Comparisons};
 pub use create_partitions::{CreatePartitionsError, MorePartitions, create_partitions};
 pub use create_topics::{CreateTopicError, CreatedTopic, NewTopic, create_topics};
 pub use delegation_tokens::{

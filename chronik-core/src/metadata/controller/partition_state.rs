@@ -24,23 +24,39 @@
 //!   replica has all committed records, the next best replica is elected automatically, which is unclean: one of the
 //!   last eligible ones ([`Partition::last_known_elr`]), or else any other. The replica that lost its log only leads
 //!   again if it is the only one.
+//! - **Comparisons.** After an unclean stop, and in unclean elections, the candidate with the best log leads. See
+//!   [`super::election`].
 //! - **Epochs.** The partition epoch increases with each change. The leader epoch increases when the leader changes or
 //!   is lost, and when a replica is removed. A removed replica deletes its log. If it were added again in the same
 //!   leader epoch, a leader that has not seen the removal would still count on its records.
+//!   It also increases when a replica is no longer awaited, because a follower gets its leader only with a new epoch.
 
+use super::election::{Elected, Election};
 use crate::ids::{LeaderEpoch, LogId, NodeId};
 use crate::metadata::image::{Image, Partition};
-use crate::metadata::obstacles::{Obstacle, Obstacles};
+use crate::metadata::log_comparison::LogEnd;
+use crate::metadata::obstacles::Obstacles;
+use std::collections::BTreeMap;
 
 /// How a leader is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lead {
+pub(super) enum Lead<'a> {
     /// Keep the leader if possible.
     Keep,
     /// Elect the preferred replica if it is in sync and active, and its broker has no obstacle.
     Prefer,
     /// Elect any available replica if there is no other.
     AnyReplica,
+    /// Complete a comparison with the answers of these candidates.
+    Best(&'a BTreeMap<NodeId, LogEnd>),
+}
+
+impl<'a> Lead<'a> {
+    /// The answers of the candidates, if there are any.
+    pub fn log_ends(self) -> &'a BTreeMap<NodeId, LogEnd> {
+        static NONE: BTreeMap<NodeId, LogEnd> = BTreeMap::new();
+        if let Lead::Best(ends) = self { ends } else { &NONE }
+    }
 }
 
 /// A broker's log that has lost records.
@@ -58,7 +74,7 @@ pub(super) fn next_state(
     log: LogId,
     target: Partition,
     loss: Option<Loss>,
-    lead: Lead,
+    lead: Lead<'_>,
 ) -> Option<Partition> {
     let topic = image.existing_or_kept(log.topic)?;
     let was = topic.partition(log.partition)?;
@@ -74,8 +90,7 @@ pub(super) fn next_state(
     let obstacles: &Obstacles = image.obstacles();
     let fit = |node: &NodeId| active(node) && !image.is_drained(*node) && obstacles.permit(*node, &available);
 
-    // A node with a wrong clock uses the majority's time, so it can lead.
-    let is_hindered = |node: NodeId| obstacles.has(node, |it| it != Obstacle::Clock);
+    let is_hindered = |node: NodeId| obstacles.hinder(node);
     let is_unhindered = |node: &NodeId| active(node) && !image.is_drained(*node) && !is_hindered(*node);
 
     let mut is = target;
@@ -95,6 +110,13 @@ pub(super) fn next_state(
     // Replicas that had all committed records and still have them.
     let mut eligible: Vec<NodeId> = [&was.isr[..], &was.elr].concat();
     eligible.retain(|node| is.replicas.contains(node) && is_complete(node));
+    let mut verified = eligible.clone();
+    verified.retain(|node| !is.comparison.unverified.contains(node));
+    // Nothing was committed since the election that an awaited replica has missed, so its return repeats that election.
+    if was.comparison.awaited.iter().any(|node| eligible.contains(node) && serves(node)) {
+        is.isr.clear();
+    }
+    let mut elected = Elected::default();
     let first = |from: &[NodeId]| {
         let among = |fit: &dyn Fn(&NodeId) -> bool| is.replicas.iter().copied().find(|n| from.contains(n) && fit(n));
         among(&fit).or_else(|| among(&active)).or_else(|| among(&serves))
@@ -110,10 +132,14 @@ pub(super) fn next_state(
                 && was.elr.contains(node)
                 && stays.is_some_and(|leader| reached(*node) > reached(leader))
         };
-        leader = first(&eligible).filter(fit).or_else(|| eligible.iter().copied().find(is_better));
-        if leader.is_some() {
-            is.isr.clear();
-            is.isr.extend(leader);
+        let successor = |from: &[NodeId]| first(from).filter(fit).or_else(|| from.iter().copied().find(is_better));
+        leader = successor(&verified).or_else(|| successor(&eligible));
+        if let Some(leader) = leader {
+            is.isr = vec![leader];
+            // A comparison would elect the leader that is cut off again. So the others keep aside what they truncate.
+            if !verified.contains(&leader) {
+                elected.candidates.extend(&eligible);
+            }
         }
     }
     if leader.is_none() && stays.is_some_and(is_hindered) {
@@ -133,25 +159,26 @@ pub(super) fn next_state(
         let others = is.replicas.iter().copied().filter(is_older);
         fallbacks.extend(others.filter(|_| loss.is_some()));
     }
-    let mut unclean = false;
     if leader.is_none() {
-        leader = first(&eligible);
-        if leader.is_none() {
-            let last = last_leader.filter(|last| is.replicas.contains(last) && serves(last));
-            leader = if lead == Lead::AnyReplica || config.unclean_leader_election_enable {
-                let older: Vec<_> = is.replicas.iter().copied().filter(is_older).collect();
-                last.or_else(|| first(&fallbacks)).or_else(|| first(&older)).or_else(|| first(&is.replicas))
-            } else if !eligible.is_empty() {
-                None
-            } else if last_leader.is_none() {
-                first(if fallbacks.is_empty() { &is.replicas } else { &fallbacks })
-            } else {
-                last.filter(|_| was.is_unsynced(config))
-            };
-            unclean = leader.is_some();
-        }
+        let older: Vec<NodeId> = is.replicas.iter().copied().filter(is_older).collect();
+        let election = Election {
+            was,
+            config,
+            lead,
+            compares_logs: image.compares_logs(),
+            replicas: &is.replicas,
+            eligible: &eligible,
+            verified: &verified,
+            last_leader,
+            fallbacks: &fallbacks,
+            older: &older,
+            first: &first,
+        };
+        elected = election.decide();
+        leader = elected.leader;
         is.isr.extend(leader);
     }
+    let unclean = elected.is_unclean;
 
     // Determined again below.
     is.elr.clear();
@@ -177,8 +204,11 @@ pub(super) fn next_state(
     is.leader_epoch = was.leader_epoch;
     is.partition_epoch = was.partition_epoch;
     let removed = was.replicas.iter().any(|node| !is.replicas.contains(node));
-    if is.leader != was.leader || removed {
-        is.leader_epoch = LeaderEpoch(was.leader_epoch.0.saturating_add(1));
+    let next_epoch = LeaderEpoch(was.leader_epoch.0.saturating_add(1));
+    elected.record(&mut is, next_epoch, lead, serves);
+    let ends_wait = leader.is_some() && is.comparison.awaited != was.comparison.awaited;
+    if is.leader != was.leader || removed || ends_wait {
+        is.leader_epoch = next_epoch;
     }
     if unclean {
         is.unclean_epoch = Some(is.leader_epoch);
@@ -195,14 +225,16 @@ pub(super) fn next_state(
 }
 
 /// Removes the old replicas when all new ones are in sync and there are enough in-sync replicas among the remaining
-/// ones. So a reassignment cannot leave a partition with fewer in-sync replicas than required (KIP-455).
+/// ones. So a reassignment cannot leave a partition with fewer in-sync replicas than required (KIP-455). Nor does it
+/// delete the second in-sync replica of a partition that is meant to have several.
 fn complete_reassignment(partition: &mut Partition, in_sync_min: usize) {
     if !partition.is_reassigning() {
         return;
     }
     let staying: Vec<NodeId> = partition.staying().collect();
     let in_sync: Vec<NodeId> = partition.isr.iter().copied().filter(|node| staying.contains(node)).collect();
-    let enough = in_sync.len() >= in_sync_min.min(staying.len()).max(1);
+    let required = in_sync_min.max(partition.isr.len().min(2));
+    let enough = in_sync.len() >= required.min(staying.len()).max(1);
     if enough && partition.adding.iter().all(|node| in_sync.contains(node)) {
         partition.replicas = staying;
         partition.isr = in_sync;

@@ -1,7 +1,7 @@
 //! Decides the requests that write records, and determines the answer that follows when the records are applied.
 //!
 //! Other requests write no records themselves: heartbeats are handled by [`super::super::controller::Liveness`],
-//! forwarded client requests by the broker, and voter changes by [`super::super::raft`].
+//! log ends by [`controller::Comparisons`], forwarded client requests by the broker, and voter changes by [`super::super::raft`].
 
 use super::{Answer, Request, RequestError};
 use crate::ids::{NodeId, Offset};
@@ -56,7 +56,7 @@ impl Request {
                 let records = controller::replace_lacking_leaders(image, from, lacking).records;
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
             }
-            Request::Heartbeat(_) | Request::Forward { .. } | Request::Voter(_) => None,
+            Request::Heartbeat(_) | Request::Forward { .. } | Request::Voter(_) | Request::LogEnds { .. } => None,
         }
     }
 }

@@ -10,6 +10,7 @@ use super::{FORWARD_BYTES_MAX, ForwardedClient, NotARequest, REQUEST_BYTES_MAX, 
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use crate::metadata::controller::{AlterPartitions, Heartbeat, Lost, Registration, WantedInSync};
 use crate::metadata::image::Listener;
+use crate::metadata::log_comparison::{LogEnd, ReportedEnd};
 use crate::metadata::obstacles::{BrokerObstacles, Obstacle};
 use crate::metadata::raft::VoterChange;
 use crate::metadata::records::{FeatureRangeRecord, ListenerRecord, LogRecord, RemoteRecord};
@@ -21,7 +22,7 @@ use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestEnvelope {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 15")]
+    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 15")]
     ask: Option<Ask>,
 }
 
@@ -41,6 +42,8 @@ enum Ask {
     Voter(VoterAsk),
     #[prost(message, tag = "7")]
     Remote(RemoteRecord),
+    #[prost(message, tag = "8")]
+    LogEnds(LogEndsAsk),
     #[prost(message, tag = "15")]
     LeadersLack(LeadersAsk),
 }
@@ -57,6 +60,26 @@ struct LeaderAsk {
     log: Option<LogRecord>,
     #[prost(int32, tag = "2")]
     leader_epoch: i32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct LogEndsAsk {
+    #[prost(int64, tag = "1")]
+    broker_epoch: i64,
+    #[prost(message, repeated, tag = "2")]
+    ends: Vec<LogEndAsk>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct LogEndAsk {
+    #[prost(message, optional, tag = "1")]
+    log: Option<LogRecord>,
+    #[prost(int32, tag = "2")]
+    leader_epoch: i32,
+    #[prost(int32, optional, tag = "3")]
+    last_epoch: Option<i32>,
+    #[prost(int64, tag = "4")]
+    end_offset: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -292,6 +315,15 @@ impl From<&Request> for RequestEnvelope {
                     |(log, epoch): &(_, LeaderEpoch)| LeaderAsk { log: Some(log_record(log)), leader_epoch: epoch.0 };
                 Ask::LeadersLack(LeadersAsk { leaders: lacking.iter().map(one).collect() })
             }
+            Request::LogEnds { broker_epoch, ends } => {
+                let one = |it: &ReportedEnd| LogEndAsk {
+                    log: Some(log_record(&it.log)),
+                    leader_epoch: it.leader_epoch.0,
+                    last_epoch: it.end.last_epoch.map(|epoch| epoch.0),
+                    end_offset: it.end.offset.0,
+                };
+                Ask::LogEnds(LogEndsAsk { broker_epoch: broker_epoch.0, ends: ends.iter().map(one).collect() })
+            }
             Request::Remote(commit) => Ask::Remote(commit.into()),
             Request::AllocateProducerIds { broker_epoch } => Ask::AllocateProducerIds(broker_epoch.0),
             Request::Forward { listener, frame, client } => Ask::Forward(ForwardAsk {
@@ -328,6 +360,18 @@ impl TryFrom<RequestEnvelope> for Request {
             Ask::LeadersLack(asked) => {
                 let one = |it: &LeaderAsk| Ok((named_log(it.log.as_ref())?, LeaderEpoch(it.leader_epoch)));
                 Request::LeadersLack(asked.leaders.iter().map(one).collect::<Result<_, NotARequest>>()?)
+            }
+            Ask::LogEnds(asked) => {
+                let one = |it: &LogEndAsk| {
+                    let end = LogEnd { last_epoch: it.last_epoch.map(LeaderEpoch), offset: Offset(it.end_offset) };
+                    Ok(ReportedEnd {
+                        log: named_log(it.log.as_ref())?,
+                        leader_epoch: LeaderEpoch(it.leader_epoch),
+                        end,
+                    })
+                };
+                let ends = asked.ends.iter().map(one).collect::<Result<_, NotARequest>>()?;
+                Request::LogEnds { broker_epoch: Offset(asked.broker_epoch), ends }
             }
             Ask::Remote(record) => Request::Remote(record.to_commit(log_id(&record.log)?)),
             Ask::AllocateProducerIds(epoch) => Request::AllocateProducerIds { broker_epoch: Offset(epoch) },

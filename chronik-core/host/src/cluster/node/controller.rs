@@ -14,7 +14,7 @@ use crate::metadata::ProposeError;
 use crate::metadata::writer::{Command, DecisionProposal, Outcome, Proposal};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::controller::{self, Decision, FirstStart, LeaderReturn, Liveness};
+use chronik_core::metadata::controller::{self, Compared, Comparisons, Decision, FirstStart, LeaderReturn, Liveness};
 use chronik_core::metadata::obstacles::Obstacles;
 use chronik_core::metadata::raft::{Input, Mark, RaftError, RaftId, Role};
 use chronik_core::metadata::records::{Facts, Record};
@@ -43,6 +43,7 @@ pub(super) struct ControllerState {
     waiting: VecDeque<(Mark, Decided)>,
     liveness: Liveness,
     leader_return: LeaderReturn,
+    comparisons: Comparisons,
     /// This node stops, and has asked another voter to become the controller.
     has_resigned: bool,
     /// A registration had to wait.
@@ -114,6 +115,7 @@ impl Node {
                 waiting: VecDeque::new(),
                 liveness: Liveness::new(now, self.session, &self.image, silent, obstacles.clone()),
                 leader_return: LeaderReturn::new(self.leader_return_delay),
+                comparisons: Comparisons::new(self.log_comparison_timeout),
                 has_resigned: false,
                 has_deferred: false,
                 moves: MoveRounds::default(),
@@ -201,6 +203,11 @@ impl Node {
                 );
             }
             self.propose_records("brokers that are fenced, active or stopping", decision.records);
+        }
+        if let Some(state) = &mut self.controller {
+            let decision = state.comparisons.elect(now, &state.image);
+            log_comparisons(&decision.reply);
+            self.propose_records("leaders with the best logs", decision.records);
         }
         // A large entry may not reach the successor, which then could not take over.
         let is_leaving = self.hand_over_if_hindered();
@@ -330,6 +337,11 @@ impl Node {
             | Request::Remote(_) => {
                 self.decide(from, request, reply);
             }
+            Request::LogEnds { broker_epoch, ends } => {
+                let Some(state) = &mut self.controller else { return };
+                state.comparisons.report(now, &state.image, from, broker_epoch, &ends);
+                self.reply(reply, &Answer::Decided);
+            }
             Request::Voter(requested) => {
                 let step = self.change_voter(&requested);
                 self.reply(reply, &Answer::Voter(step));
@@ -406,6 +418,19 @@ impl Node {
 
     pub(super) fn reply(&self, reply: Reply, answer: &Answer) {
         reply.send(&*self.transport, answer);
+    }
+}
+
+fn log_comparisons(Compared { partitions, absent }: &Compared) {
+    if *partitions > 0 {
+        tracing::info!(partitions, "the logs of the candidates were compared, and the best ones lead");
+    }
+    for node in absent {
+        tracing::warn!(
+            node = node.0,
+            "leaders were elected without the logs of node {node}: it has not answered within \
+             cluster.log_comparison_timeout_ms; start it, because it may have records that the others lack"
+        );
     }
 }
 

@@ -4,12 +4,22 @@ pub use chronik_proto_kafka::api::elect_leaders::ElectLeadersRequest;
 
 use crate::error_codes::{KafkaError, code_and_message};
 use crate::kafka::handler::{Call, Handler, Reply};
+use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, ElectionKind};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::elect_leaders::*;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::time::Duration;
+
+/// The longest wait for elections that compare logs. Candidates that run answer much sooner.
+const WAIT_MAX: Duration = Duration::from_secs(8);
+const STILL_COMPARING: &str =
+    "The election waits for the logs of its candidates, at most for cluster.log_comparison_timeout_ms.";
+
+/// A partition by topic name and number, with the controller's decision.
+type Election = (String, i32, Result<(), controller::ElectLeaderError>);
 
 impl Handler for ElectLeadersRequest {
     const BY_CONTROLLER: bool = true;
@@ -48,17 +58,36 @@ impl Handler for ElectLeadersRequest {
                 None => controller::elect_all_leaders(image, kind),
             });
             match decided.await {
-                Ok(elections) => answer(elections),
+                Ok(elections) => {
+                    let timeout = Duration::from_millis(self.timeout_ms.max(0) as u64).min(WAIT_MAX);
+                    let is_over = |image: &Image| !elections.iter().any(|it| is_comparing(image, it));
+                    let mut images = call.broker.metadata.subscribe();
+                    // The answer names the partitions that still wait.
+                    let _ = call.broker.runtime.timeout(timeout, images.wait_for(|image| is_over(image))).await;
+                    answer(&call.broker.metadata.image(), elections)
+                }
                 Err(why) => failed(why.code()),
             }
         })
     }
 }
 
-fn answer(elections: Vec<(String, i32, Result<(), controller::ElectLeaderError>)>) -> ElectLeadersResponse {
+/// Whether the election was accepted, and waits for the logs of its candidates.
+fn is_comparing(image: &Image, (topic, number, outcome): &Election) -> bool {
+    outcome.is_ok()
+        && image.topic(topic).and_then(|it| it.partition(*number)).is_some_and(|it| it.comparison.is_pending())
+}
+
+fn answer(image: &Image, elections: Vec<Election>) -> ElectLeadersResponse {
     let mut by_topic: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
-    for (topic, partition_id, outcome) in elections {
-        let (error_code, error_message) = code_and_message(&outcome);
+    for election in elections {
+        let is_late = is_comparing(image, &election);
+        let (topic, partition_id, outcome) = election;
+        let (error_code, error_message) = if is_late {
+            (ErrorCode::REQUEST_TIMED_OUT.0, Some(STILL_COMPARING.into()))
+        } else {
+            code_and_message(&outcome)
+        };
         by_topic.entry(topic).or_default().push(PartitionResult { partition_id, error_code, error_message });
     }
     let result =

@@ -6,6 +6,7 @@ use crate::runtime::lock;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::driver::reopening::{ConfirmedState, OfflineUntil};
 use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::metadata::log_comparison::LogEnd;
 use chronik_core::metadata::names::{is_internal, is_registry};
 use chronik_core::partition::follower::{Offline, Phase};
 use chronik_core::partition::transactions::AbortedTransactions;
@@ -52,6 +53,13 @@ impl Partition {
         let driver = self.could_not_follow.load(Ordering::Relaxed).then(|| lock(&self.driver))?;
         let follower = driver.follower()?;
         matches!(follower.phase(), Phase::Offline(Offline::CommittedRecordsMissing { .. })).then(|| follower.epoch())
+    }
+
+    /// Where the log ends in an epoch without a leader. `None` while the log may still change, or if it has failed.
+    pub(crate) fn idle_log_end(&self, epoch: LeaderEpoch) -> Option<LogEnd> {
+        let driver = lock(&self.driver);
+        let follower = driver.follower().filter(|it| it.epoch() == epoch && it.phase() == Phase::Detached)?;
+        Some(LogEnd { last_epoch: follower.epochs().latest(), offset: follower.log_end() })
     }
 
     /// What other replicas rely on this replica to have stored.

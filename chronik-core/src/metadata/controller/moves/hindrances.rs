@@ -131,8 +131,8 @@ fn describe(image: &Image, cause: Cause, partitions: &[String], culprits: &BTree
              check-links` tests the network."
         ),
         Cause::TooFewInSync => format!(
-            "{named} would have fewer in-sync replicas than min.insync.replicas. Bring {nodes} back in sync, or drain \
-             what is lost."
+            "{named} would have fewer in-sync replicas than min.insync.replicas, or only one. Bring {nodes} back in \
+             sync, or drain what is lost."
         ),
     }
 }

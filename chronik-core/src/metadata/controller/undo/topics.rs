@@ -119,7 +119,10 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
         let lead = if how.allows_loss { Lead::AnyReplica } else { Lead::Keep };
         draft.update_from(LogId { topic: topic.id, partition }, target, None, lead);
         let is = draft.image().partition(topic.id, partition);
-        if !is.is_some_and(|is| is.leader.is_some() && is.unclean_epoch == was.unclean_epoch) {
+        let has_clean_leader = is.is_some_and(|is| is.leader.is_some() && is.unclean_epoch == was.unclean_epoch);
+        let compares_eligible =
+            is.is_some_and(|is| is.comparison.is_pending() && is.elr.iter().any(|node| image.is_active(*node)));
+        if !has_clean_leader && !compares_eligible {
             incomplete.push(format!("{name}-{partition}"));
             awaited.extend(&was.elr);
         }
@@ -134,8 +137,8 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
     Err(UndoError::WouldLose { partitions: words::have(&incomplete), remedy })
 }
 
-/// The state that a restored partition starts from: without the nodes that have left the cluster, and with all eligible
-/// replicas in sync, since nothing was committed without them. `None` if no replica is left.
+/// The state that a restored partition starts from: without the nodes that have left the cluster, and with all verified
+/// eligible replicas in sync, since nothing was committed without them. `None` if no replica is left.
 fn with_present_replicas(image: &Image, topic: &Topic, was: &Partition) -> Option<Partition> {
     let present = |nodes: &[NodeId]| nodes.iter().copied().filter(|node| image.broker(*node).is_some()).collect();
     let mut is = Partition {
@@ -146,6 +149,7 @@ fn with_present_replicas(image: &Image, topic: &Topic, was: &Partition) -> Optio
         unsynced: was.unsynced && topic.config.durability == Durability::Fsync,
         ..was.clone()
     };
+    is.isr.retain(|node| !was.comparison.unverified.contains(node));
     if is.replicas != was.replicas {
         // A reassignment could otherwise end with fewer replicas than it began with.
         is.removing.clear();

@@ -1,0 +1,119 @@
+//! Collects the log ends of candidates, and completes the elections that wait for them ([`crate::metadata::log_comparison`]).
+//!
+//! Answers are not written as records. Brokers repeat them until there is a leader, so a new controller gets them, too. It
+//! begins the time limit again. The memory is bounded by one answer for each replica of the partitions without a leader.
+
+use super::Decision;
+use super::brokers::LEADER_MOVES_PER_ROUND;
+use super::draft::Draft;
+use super::partition_state::Lead;
+use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use crate::metadata::image::{Image, Partition};
+use crate::metadata::log_comparison::{LogEnd, ReportedEnd};
+use crate::time::Monotonic;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How often the waiting elections are visited while no answer arrives.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The answers for one partition.
+#[derive(Debug)]
+struct Answers {
+    leader_epoch: LeaderEpoch,
+    /// When the election stops waiting for further answers.
+    deadline: Monotonic,
+    /// Each with the broker epoch of the process that has sent it.
+    ends: BTreeMap<NodeId, (Offset, LogEnd)>,
+}
+
+impl Answers {
+    /// Those of candidates that could lead now, and have not restarted since.
+    fn usable(&self, image: &Image, log: LogId, state: &Partition) -> BTreeMap<NodeId, LogEnd> {
+        let mut usable = BTreeMap::new();
+        for (node, (broker_epoch, end)) in &self.ends {
+            let can_lead = image.broker(*node).is_some_and(|it| it.epoch == *broker_epoch && it.serves(log));
+            if can_lead && state.comparison.candidates.contains(node) {
+                usable.insert(*node, *end);
+            }
+        }
+        usable
+    }
+}
+
+/// The elections of one round, for the controller's log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Compared {
+    pub partitions: usize,
+    /// The nodes with candidates that have not answered in time.
+    pub absent: BTreeSet<NodeId>,
+}
+
+/// The answers that one controller has received during one term.
+#[derive(Debug)]
+pub struct Comparisons {
+    timeout: Duration,
+    answers: BTreeMap<LogId, Answers>,
+    /// `None`: at once.
+    next_check: Option<Monotonic>,
+}
+
+impl Comparisons {
+    /// `timeout` counts from the first answer for a partition.
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout, answers: BTreeMap::new(), next_check: None }
+    }
+
+    /// Takes the answers of a broker. Those of another broker epoch or leader epoch are ignored.
+    pub fn report(&mut self, now: Monotonic, image: &Image, node: NodeId, broker_epoch: Offset, ends: &[ReportedEnd]) {
+        if image.broker(node).is_none_or(|broker| broker.epoch != broker_epoch) {
+            return;
+        }
+        for &ReportedEnd { log, leader_epoch, end } in ends {
+            if !pending(image, log, leader_epoch).is_some_and(|state| state.comparison.candidates.contains(&node)) {
+                continue;
+            }
+            let new = || Answers { leader_epoch, deadline: now + self.timeout, ends: BTreeMap::new() };
+            let answers = self.answers.entry(log).or_insert_with(new);
+            if answers.leader_epoch != leader_epoch {
+                *answers = new();
+            }
+            answers.ends.insert(node, (broker_epoch, end));
+            self.next_check = None;
+        }
+    }
+
+    /// Elects the leaders of the partitions whose candidates have all answered, or whose time is over. If the records are lost, a
+    /// later call decides again.
+    pub fn elect(&mut self, now: Monotonic, image: &Image) -> Decision<Compared> {
+        let mut compared = Compared::default();
+        if self.answers.is_empty() || self.next_check.is_some_and(|next| now < next) {
+            return Decision::new(Vec::new(), compared);
+        }
+        let mut draft = Draft::new(image);
+        self.answers.retain(|log, answers| {
+            let Some(state) = pending(image, *log, answers.leader_epoch) else { return false };
+            if compared.partitions == LEADER_MOVES_PER_ROUND {
+                return true;
+            }
+            let ends = answers.usable(image, *log, state);
+            let is_complete = ends.len() == state.comparison.candidates.len();
+            if (is_complete || answers.deadline <= now) && draft.update(*log, None, Lead::Best(&ends)) {
+                compared.partitions += 1;
+                compared.absent.extend(state.comparison.candidates.iter().filter(|node| !ends.contains_key(node)));
+                // No second log has confirmed the end of the elected one.
+                if ends.len() == 1 {
+                    draft.note_lost_records(*log);
+                }
+            }
+            true
+        });
+        self.next_check = (compared.partitions < LEADER_MOVES_PER_ROUND).then_some(now + CHECK_INTERVAL);
+        draft.decide(compared)
+    }
+}
+
+/// The state of a partition whose election waits for answers in this epoch.
+fn pending(image: &Image, log: LogId, epoch: LeaderEpoch) -> Option<&Partition> {
+    image.partition(log.topic, log.partition).filter(|it| it.leader_epoch == epoch && it.comparison.is_pending())
+}

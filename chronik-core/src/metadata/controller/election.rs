@@ -1,0 +1,140 @@
+//! Elects a leader for a partition without an in-sync replica.
+//!
+//! | Running replicas | Candidates | Unclean |
+//! |---|---|---|
+//! | an eligible one | the eligible ones | no |
+//! | any, if the configuration or the request allows it | all | yes |
+//! | a fallback, if none is eligible and the last leader's log is lost | the fallbacks, or else all | yes |
+//! | the last leader, if none is eligible and records were not synced | the last leader | yes |
+//!
+//! The first row that applies decides. Several candidates [compare their logs](crate::metadata::log_comparison), unless an
+//! eligible one is known to have all committed records.
+
+use super::partition_state::Lead;
+use crate::ids::{LeaderEpoch, NodeId};
+use crate::metadata::image::Partition;
+use crate::metadata::log_comparison::{Comparison, LogEnd};
+use crate::metadata::topic_config::TopicConfig;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What an election depends on.
+pub(super) struct Election<'a> {
+    pub was: &'a Partition,
+    pub config: &'a TopicConfig,
+    pub lead: Lead<'a>,
+    /// Whether the feature level allows comparisons.
+    pub compares_logs: bool,
+    pub replicas: &'a [NodeId],
+    pub eligible: &'a [NodeId],
+    /// The eligible replicas that are not [`Comparison::unverified`].
+    pub verified: &'a [NodeId],
+    /// `None` if its log is lost.
+    pub last_leader: Option<NodeId>,
+    /// The next best replicas after the last leader.
+    pub fallbacks: &'a [NodeId],
+    /// The replicas that have a log, and are not being added.
+    pub older: &'a [NodeId],
+    /// Returns the preferred one of these replicas that can serve the partition.
+    pub first: &'a dyn Fn(&[NodeId]) -> Option<NodeId>,
+}
+
+/// The result of an election.
+#[derive(Debug, Default)]
+pub(super) struct Elected {
+    pub leader: Option<NodeId>,
+    pub is_unclean: bool,
+    /// The replicas whose logs had to be compared. Without a leader, the election waits for them.
+    pub candidates: BTreeSet<NodeId>,
+    /// See [`Comparison::is_among_running`].
+    pub is_among_running: bool,
+}
+
+impl Election<'_> {
+    pub fn decide(&self) -> Elected {
+        let mut elected = self.without_comparison();
+        let Some(preferred) = elected.leader else { return Elected::default() };
+        if !self.compares_logs || elected.candidates.len() < 2 {
+            elected.candidates.clear();
+            return elected;
+        }
+        let best = best_logs(self.lead.log_ends());
+        if !best.contains(&preferred) {
+            elected.leader = (self.first)(&best);
+        }
+        elected.is_unclean &= elected.leader.is_some();
+        elected
+    }
+
+    /// The candidates, and the leader if their logs are equal.
+    fn without_comparison(&self) -> Elected {
+        let Self { was, first, .. } = *self;
+        let serves = |node: &NodeId| first(&[*node]).is_some();
+        if let Some(preferred) = first(self.eligible) {
+            let is_awaited = |node: &NodeId| was.comparison.awaited.contains(node);
+            let has_returned = self.eligible.iter().any(|node| is_awaited(node) && serves(node));
+            if !has_returned && let Some(verified) = first(self.verified) {
+                return Elected { leader: Some(verified), ..Elected::default() };
+            }
+            // No election waits a second time for the same replica.
+            let candidates = self.eligible.iter().copied().filter(|node| !is_awaited(node) || serves(node)).collect();
+            return Elected { leader: Some(preferred), candidates, ..Elected::default() };
+        }
+        let mut elected = Elected { is_unclean: true, ..Elected::default() };
+        let last = first(self.last_leader.as_slice());
+        let is_requested = self.lead == Lead::AnyReplica || was.comparison.is_among_running;
+        if is_requested || self.config.unclean_leader_election_enable {
+            elected.leader = last.or_else(|| [self.fallbacks, self.older, self.replicas].into_iter().find_map(first));
+            // A failover does not wait for the leader that has just failed.
+            elected.is_among_running = is_requested || was.leader.is_some();
+            elected.candidates.extend(self.replicas.iter().filter(|node| !elected.is_among_running || serves(node)));
+        } else if self.eligible.is_empty() && self.last_leader.is_none() {
+            let candidates = if self.fallbacks.is_empty() { self.replicas } else { self.fallbacks };
+            elected.leader = first(candidates);
+            elected.candidates.extend(candidates);
+        } else if self.eligible.is_empty() && was.is_unsynced(self.config) {
+            elected.leader = last;
+        }
+        elected
+    }
+}
+
+/// The replicas with the highest last leader epoch, and among those with the highest end.
+fn best_logs(ends: &BTreeMap<NodeId, LogEnd>) -> Vec<NodeId> {
+    let best = ends.values().max();
+    ends.iter().filter(|(_, end)| Some(*end) == best).map(|(node, _)| *node).collect()
+}
+
+impl Elected {
+    /// Updates what `is` says about comparisons. It has its new leader and sets. `epoch` is that of a new leader.
+    pub fn record(self, is: &mut Partition, epoch: LeaderEpoch, lead: Lead<'_>, serves: impl Fn(&NodeId) -> bool) {
+        let Comparison { unverified, candidates, is_among_running, awaited } = &mut is.comparison;
+        *is_among_running = is.leader.is_none() && self.is_among_running;
+        candidates.clear();
+        if let Some(leader) = is.leader {
+            let ends = lead.log_ends();
+            for node in self.candidates {
+                let Some((end, best)) = ends.get(&node).zip(ends.get(&leader)) else {
+                    is.uncompared.insert(node, epoch);
+                    awaited.insert(node);
+                    continue;
+                };
+                // A shorter log may lack committed records, so it is compared again if the new leader fails.
+                if end == best {
+                    unverified.remove(&node);
+                } else {
+                    unverified.insert(node);
+                }
+                // A leader that has written since the replica was passed over wins by its epoch, whatever it lacks.
+                if best.last_epoch < is.uncompared.get(&node).copied() {
+                    is.uncompared.remove(&node);
+                }
+            }
+            awaited.retain(|node| !serves(node));
+        } else {
+            *candidates = self.candidates;
+        }
+        unverified.retain(|node| is.elr.contains(node));
+        awaited.retain(|node| is.elr.contains(node));
+        is.uncompared.retain(|node, _| is.replicas.contains(node) && !is.isr.contains(node));
+    }
+}

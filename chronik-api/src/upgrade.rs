@@ -3,6 +3,7 @@
 //! The metadata has no times. So each node notes when it first ran with levels that were not finalized, in a file that exists
 //! only until they are.
 
+use crate::assemble::notes;
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::status::numbers;
 use chronik_client::status::{self, Feature, Release};
@@ -11,6 +12,7 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{Unfinalized, unfinalized};
 use chronik_core::problems::upgrade_summary;
 use chronik_core::time::Timestamp;
+use chronik_host::engines::notes::UNFINALIZED as FILE;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::runtime::{Runtime, lock};
 use chronik_link::handshake::{PROTOCOL_REVISION, RELEASE};
@@ -21,9 +23,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, io};
-
-/// The file of the note in the data directory.
-const FILE: &str = "unfinalized.json";
 
 /// When levels were first found not to be finalized.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -52,8 +51,8 @@ impl Note {
 
     fn store(note: Option<&Self>, file: &Path) -> io::Result<()> {
         match note {
-            Some(note) => fs::write(file, json!(note).to_string()),
-            None => fs::remove_file(file),
+            Some(note) => notes::replace(file, json!(note).to_string().as_bytes()),
+            None => notes::remove(file),
         }
     }
 }

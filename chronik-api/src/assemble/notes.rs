@@ -1,18 +1,43 @@
-//! Small files in the data directory that are replaced as a whole.
+//! Writes the small files of the data directory, which [`chronik_host::engines::notes`] lists. Each is replaced as a whole.
 
-use chronik_host::engines::notes::{MARKED_LOGS, Notes, marked_logs};
+use chronik_host::engines::notes::{self, Content, MARKED_LOGS, Notes};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+/// The file that has the new content until that is complete.
+pub(crate) fn draft_of(path: &Path) -> PathBuf {
+    let mut draft = path.as_os_str().to_owned();
+    draft.push(".new");
+    draft.into()
+}
+
 /// Atomic, and durable on return.
-pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut new = path.as_os_str().to_owned();
-    new.push(".new");
-    let mut out = File::create(&new)?;
-    out.write_all(content)?;
-    out.sync_all()?;
-    fs::rename(&new, path)?;
+pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_with_mode(path, content, 0o666)
+}
+
+/// Like [`replace`], with these permissions.
+pub(crate) fn replace_with_mode(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let draft = draft_of(path);
+    // A draft that a crash has left may have other permissions.
+    let _may_be_missing = fs::remove_file(&draft);
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(&draft)?;
+    if let Err(why) = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&draft, path)) {
+        let _the_first_error_counts = fs::remove_file(&draft);
+        return Err(why);
+    }
+    sync_directory_of(path)
+}
+
+/// Durable on return.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)?;
+    sync_directory_of(path)
+}
+
+fn sync_directory_of(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
@@ -21,19 +46,34 @@ pub(crate) struct NoteFiles(pub PathBuf);
 
 impl NoteFiles {
     /// Makes a log whose files were all deleted a missing one. The engine would take its directory for a new log.
-    pub fn remove_emptied_logs(&self) {
-        let mut is_outdated = false;
-        for log in marked_logs(self) {
-            let directory = self.0.join(super::LOGS_DIRECTORY).join(&log);
+    pub fn remove_emptied_logs(&self) -> io::Result<()> {
+        let logs = self.0.join(super::LOGS_DIRECTORY);
+        let remove_if_empty = |directory: PathBuf| {
             if fs::remove_dir(&directory).is_ok() {
-                tracing::error!(log, "all files of a log are missing");
+                tracing::error!(log = %directory.display(), "all files of a log are missing");
             }
-            is_outdated |= !directory.exists();
+        };
+        let marked: Vec<String> = match notes::read(self, MARKED_LOGS)? {
+            Content::Intact(marked) => marked,
+            Content::Missing => return Ok(()),
+            Content::Damaged => {
+                // The list may have named any log. A file system that is mounted here has `lost+found`.
+                let entries = fs::read_dir(&logs).into_iter().flatten().flatten();
+                entries
+                    .filter(|entry| entry.file_name() != "lost+found")
+                    .for_each(|entry| remove_if_empty(entry.path()));
+                return Ok(());
+            }
+        };
+        marked.iter().for_each(|log| remove_if_empty(logs.join(log)));
+        // A new log with the name of a missing one is empty at first. On a full disk, the list can only be removed.
+        let left: Vec<_> = marked.iter().filter(|log| logs.join(log).exists()).collect();
+        if left.len() < marked.len()
+            && let Err(why) = notes::write(self, MARKED_LOGS, left).or_else(|_| remove(&self.0.join(MARKED_LOGS)))
+        {
+            tracing::warn!("{MARKED_LOGS} in the data directory cannot be changed: {why}");
         }
-        // A new log with that name is empty at first. The list is written again when the logs are open.
-        if is_outdated && let Err(why) = fs::remove_file(self.0.join(MARKED_LOGS)) {
-            tracing::warn!("{MARKED_LOGS} in the data directory cannot be removed: {why}");
-        }
+        Ok(())
     }
 }
 

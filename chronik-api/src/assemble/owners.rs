@@ -5,7 +5,7 @@
 
 use super::plugin::{self, PLUGIN_DIRECTORY, PLUGINS_DIRECTORY, PluginStartError};
 use crate::config::{Config, Engine, PluginOptions};
-use chronik_host::engines::Engines;
+use chronik_host::engines::{Engines, notes};
 use serde_json::{Value, json};
 use std::fs;
 use std::io;
@@ -21,7 +21,7 @@ struct Owner {
 }
 
 fn file(directory: &Path) -> PathBuf {
-    directory.with_extension("owner")
+    directory.with_extension(notes::OWNER)
 }
 
 fn has_files(directory: &Path) -> bool {
@@ -31,7 +31,13 @@ fn has_files(directory: &Path) -> bool {
 impl Owner {
     fn read(directory: &Path) -> Result<Option<Self>, PluginStartError> {
         let path = file(directory);
-        let unreadable = |why: String| PluginStartError::Owner(format!("{} cannot be read: {why}", path.display()));
+        let unreadable = |why: String| {
+            PluginStartError::Owner(format!(
+                "{} cannot be read: {why}. If the configured plug-in has written the directory beside it for this cluster, \
+                 delete the file and restart",
+                path.display()
+            ))
+        };
         let stored: Value = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|why| unreadable(why.to_string()))?,
             Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -1,11 +1,10 @@
 //! Refuses `--faults` where the broker may be one that matters. Everyone who can connect to it can make it lose requests.
 
+use crate::assemble::notes;
 use crate::config::{Config, Listener, is_loopback};
+use chronik_host::engines::notes::FOR_TESTS;
 use std::path::PathBuf;
 use std::{fs, io};
-
-/// Marks a data directory that was first used with the option.
-const MARKER: &str = "for-tests";
 
 /// Why a broker may not run with `--faults`.
 #[derive(Debug, thiserror::Error)]
@@ -56,15 +55,16 @@ pub fn claim_directory(config: &Config) -> Result<(), GuardError> {
         return Ok(());
     }
     let directory = &config.node.data_dir;
-    let path = directory.join(MARKER);
+    let path = directory.join(FOR_TESTS);
     if path.exists() {
         return Ok(());
     }
     // A new file system has `lost+found`.
-    if fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| entry.file_name() != "lost+found") {
+    let is_data = |entry: fs::DirEntry| entry.file_name() != "lost+found" && entry.path() != notes::draft_of(&path);
+    if fs::read_dir(directory).into_iter().flatten().flatten().any(is_data) {
         return Err(GuardError::OtherData(directory.display().to_string()));
     }
     let text = "This directory was first used with `chronik serve --faults`.\n";
-    let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
+    let written = fs::create_dir_all(directory).and_then(|()| notes::replace(&path, text.as_bytes()));
     written.map_err(|source| GuardError::Marker { path, source })
 }

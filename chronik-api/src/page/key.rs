@@ -7,16 +7,15 @@
 //! The link that the broker prints at its start contains the key behind `#`. Browsers do not send this part of an address, so
 //! the key is in no log of a proxy. The script of the page keeps it and sends it in the header [`HEADER`].
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use crate::assemble::notes::replace_with_mode;
+use chronik_host::engines::notes::PAGE_KEY as FILE;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use subtle::ConstantTimeEq;
 
 /// The header that contains the key.
 pub const HEADER: &str = "x-chronik-key";
-/// The file of the key in the data directory.
-const FILE: &str = "page.key";
 /// The length of a key: 16 random bytes in hexadecimal digits.
 const DIGITS: usize = 32;
 
@@ -38,7 +37,7 @@ impl PageKey {
         if let Some(text) = read(directory) {
             return Self { text, file: Some(directory.join(FILE)) };
         }
-        match write(directory, &text) {
+        match replace_with_mode(&directory.join(FILE), format!("{text}\n").as_bytes(), 0o600) {
             Ok(()) => Self { text, file: Some(directory.join(FILE)) },
             Err(why) => {
                 tracing::warn!(
@@ -77,26 +76,6 @@ fn read(directory: &Path) -> Option<String> {
     let text = fs::read_to_string(file).ok()?.trim().to_owned();
     let is_whole = text.len() == DIGITS && text.bytes().all(|digit| digit.is_ascii_hexdigit());
     (is_private && is_whole).then_some(text)
-}
-
-fn write(directory: &Path, text: &str) -> io::Result<()> {
-    // The file is renamed when it is complete, so that its content never depends on the time of a crash.
-    let new = directory.join(format!("{FILE}.new"));
-    let written = (|| {
-        // A file that was left behind may have other permissions.
-        match fs::remove_file(&new) {
-            Err(why) if why.kind() != io::ErrorKind::NotFound => return Err(why),
-            _ => {}
-        }
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-        writeln!(file, "{text}")?;
-        fs::rename(&new, directory.join(FILE))
-    })();
-    if written.is_err() {
-        // The error that matters is the first one.
-        let _ = fs::remove_file(&new);
-    }
-    written
 }
 
 #[cfg(test)]

@@ -154,7 +154,7 @@ async fn open_engines(
     // The engine refuses a directory that another process uses.
     if let Some(notes) = notes.as_ref().filter(|_| !crate::assemble::is_in_use(config)) {
         chronik_host::engines::notes::check_formats(notes).map_err(StartError::Notes)?;
-        notes.remove_emptied_logs();
+        notes.remove_emptied_logs().map_err(StartError::Notes)?;
     }
     let mut engines = engines::start_all(plugins, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);

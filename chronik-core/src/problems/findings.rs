@@ -89,6 +89,27 @@ impl DamagedLog {
     }
 }
 
+/// A small file of the data directory that was damaged at the start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DamagedFile {
+    pub name: &'static str,
+    /// The node has written it again.
+    pub is_replaced: bool,
+}
+
+impl DamagedFile {
+    fn problem(self, node: NodeId) -> Problem {
+        let what = format!("Node {node} has found the file {} in its data directory damaged or missing.", self.name);
+        let todo = if self.is_replaced {
+            "The node has written it again. Check the disk, and then all records with this command, which ends the report."
+        } else {
+            "The node writes it again when its disk accepts writes and its logs are open. Its log names the remedy for each \
+             offline one. Then check all records with this command, which ends the report."
+        };
+        Problem::new(Kind::FileDamaged, false, what, todo).with_command("chronik cluster scrub".to_owned())
+    }
+}
+
 /// What a node has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
@@ -97,6 +118,7 @@ pub struct Findings {
     pub storage_wait: Option<(String, Duration)>,
     pub markers: Vec<StuckMarker>,
     pub damaged: Vec<DamagedLog>,
+    pub files: Vec<DamagedFile>,
     pub queues: Vec<WaitingPartition>,
 }
 
@@ -152,6 +174,7 @@ impl Findings {
             let command = format!("chronik cluster scrub {}", shell_quoted(topic));
             found.push(Problem::new(Kind::RecordsDamaged, true, what, log.todo()).with_command(command));
         }
+        found.extend(self.files.iter().map(|file| file.problem(node)));
         let full = self.queues.iter().filter(|queue| queue.waiting.full > 0);
         for WaitingPartition { group, topic, partition, waiting } in full.take(NAMED_MAX) {
             let what = format!(

@@ -53,10 +53,12 @@ pub enum Kind {
     #[doc(hidden)]
     MarkerNotWritten,
     QueueAtLimit,
+    #[doc(hidden)]
+    FileDamaged,
 }
 
 impl Kind {
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 44] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -100,6 +102,7 @@ impl Kind {
         Self::RecordsDamaged,
         Self::MarkerNotWritten,
         Self::QueueAtLimit,
+        Self::FileDamaged,
     ];
 
     /// The name in `/cluster`, and the alert rule in `alerts.yml` that fires for the same problem.
@@ -146,6 +149,7 @@ impl Kind {
             Self::ClientPortUnreachable => ("client_port_unreachable", Some("ChronikClientPortUnreachable")),
             Self::ReadErrors => ("read_errors", Some("ChronikReadErrors")),
             Self::RecordsDamaged => ("records_damaged", Some("ChronikRecordsDamaged")),
+            Self::FileDamaged => ("file_damaged", Some("ChronikFileDamaged")),
             Self::MarkerNotWritten => ("marker_not_written", Some("ChronikMarkerNotWritten")),
             Self::QueueAtLimit => ("queue_at_limit", Some("ChronikQueueStandsStill")),
         }

@@ -122,6 +122,13 @@ groups:
         annotations:
           summary: "the storage of {{ $labels.instance }} returns errors for reads"
           action: "repair or replace the disk or plug-in"
+      - alert: ChronikFileDamaged
+        expr: chronik_damaged_files > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found {{ $value }} damaged files in its data directory"
+          action: "`chronik cluster status` names them; check the disk, and run `chronik cluster scrub`"
       - alert: ChronikRecordsDamaged
         expr: chronik_damaged_partitions > 0
         for: 1m

@@ -81,6 +81,7 @@ impl Engines {
     /// Notes the replicas that this node had before its start. Call it before their logs are opened.
     pub fn expect_replicas(&self, node: NodeId, image: &Image) {
         self.expect_created(node, image);
+        self.expect_lost_ends(node, image);
         for topic in image.topics() {
             let own = (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&node));
             let closed = own.map(|(partition, _)| LogId { topic: topic.id, partition });

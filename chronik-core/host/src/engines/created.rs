@@ -3,16 +3,19 @@
 //! Without that, a missing log looks like one that a crash has prevented. A new one would give its offsets a second time, and might
 //! overwrite files that a plug-in has failed to find. So an only copy that is recorded and missing stays offline. So does the last
 //! electable replica of a partition.
+//!
+//! If the list is damaged, the node assumes that it has had the logs of all its replicas.
 
 use super::Engines;
-use super::notes::{CREATED_LOGS, LOST_ENDS, MARKED_LOGS};
+use super::notes::{CREATED_LOGS, MARKED_LOGS};
 use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, TopicId};
-use chronik_core::metadata::{Image, Partition};
+use chronik_core::metadata::{Image, Partition, Topic};
 use chronik_core::wal::Survives;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The partitions by the ids of their topics.
 type Stored = BTreeMap<String, Vec<i32>>;
@@ -27,15 +30,31 @@ pub(super) struct Created {
     writing: tokio::sync::Mutex<()>,
     /// The last content of [`MARKED_LOGS`].
     marked: tokio::sync::Mutex<Vec<LogId>>,
-    /// The content of [`LOST_ENDS`].
-    lost_ends: Mutex<BTreeSet<String>>,
+    /// The list was damaged at this start.
+    is_unknown: AtomicBool,
+}
+
+/// The replicas of a node, also those of deleted topics that are kept.
+pub(super) fn replicas_of(node: NodeId, image: &Image) -> impl Iterator<Item = (LogId, &Topic, &Partition)> {
+    image.topics().chain(image.kept_topics()).flat_map(move |topic| {
+        let own = (0..).zip(&topic.partitions).filter(move |(_, state)| state.replicas.contains(&node));
+        own.map(move |(partition, state)| -> (LogId, &Topic, &Partition) {
+            (LogId { topic: topic.id, partition }, topic, state)
+        })
+    })
 }
 
 impl Engines {
     pub(crate) async fn read_created(&self) -> io::Result<()> {
-        let lost_ends = self.read_note(LOST_ENDS).await?;
-        *lock(&self.created.lost_ends) = lost_ends;
-        for (topic, partitions) in self.read_note::<Stored>(CREATED_LOGS).await? {
+        self.read_lost_ends().await?;
+        let marked: Option<Vec<String>> = self.read_note(MARKED_LOGS).await?;
+        let created: Option<Stored> = self.read_note(CREATED_LOGS).await?;
+        // Logs are recorded as created before they are recorded as marked.
+        if created.is_none() && marked.is_some() && !self.is_note_damaged(CREATED_LOGS) {
+            self.report_damaged_note(CREATED_LOGS);
+        }
+        self.created.is_unknown.store(self.is_note_damaged(CREATED_LOGS), Ordering::Relaxed);
+        for (topic, partitions) in created.unwrap_or_default() {
             let Ok(topic) = topic.parse::<TopicId>() else { continue };
             lock(&self.created.logs).extend(partitions.into_iter().map(|partition| (LogId { topic, partition }, true)));
         }
@@ -44,12 +63,18 @@ impl Engines {
 
     /// The schema registry continues without its log, and skips ids.
     pub(super) fn expect_created(&self, node: NodeId, image: &Image) {
+        let is_durable =
+            |topic: &Topic| self.stored(&topic.config.storage).is_none_or(|it| it.survives != Survives::Nothing);
+        if self.created.is_unknown.load(Ordering::Relaxed) {
+            for (id, ..) in replicas_of(node, image).filter(|(_, topic, _)| is_durable(topic)) {
+                lock(&self.created.logs).entry(id).or_insert(false);
+            }
+        }
         let is_last = |state: &Partition| {
             state.is_only_copy(node) || state.replicas.iter().all(|it| state.depends_on(*it) == (*it == node))
         };
         let is_expected = |id: &LogId| {
-            let is_durable = |engine| self.stored(engine).is_none_or(|it| it.survives != Survives::Nothing);
-            image.topic_by_id(id.topic).is_some_and(|topic| is_durable(&topic.config.storage))
+            image.topic_by_id(id.topic).is_some_and(|topic| is_durable(topic))
                 && image.partition(id.topic, id.partition).is_some_and(is_last)
                 && image.schemas_log() != Some(*id)
                 && self.paired_log(*id).is_none()
@@ -69,21 +94,7 @@ impl Engines {
     pub(super) fn forget_created(&self, id: LogId) {
         lock(&self.created.expected).remove(&id);
         lock(&self.created.logs).remove(&id);
-    }
-
-    pub(crate) fn has_lost_end(&self, id: LogId) -> bool {
-        lock(&self.created.lost_ends).contains(&id.to_string())
-    }
-
-    pub(crate) async fn record_lost_end(&self, id: LogId, is_lost: bool) -> io::Result<()> {
-        let _turn = self.created.writing.lock().await;
-        let mut all = lock(&self.created.lost_ends).clone();
-        let has_changed = if is_lost { all.insert(id.to_string()) } else { all.remove(&id.to_string()) };
-        if has_changed {
-            self.write_note(LOST_ENDS, &all).await?;
-            *lock(&self.created.lost_ends) = all;
-        }
-        Ok(())
+        self.forget_lost_end(id);
     }
 
     pub(crate) async fn record_marked(&self) -> io::Result<()> {
@@ -91,7 +102,7 @@ impl Engines {
             (self.created.marked.lock().await, Vec::from_iter(lock(&self.created.logs).keys().copied()));
         let replica = |id: &LogId| lock(&self.replicas).get(id).cloned();
         marked.retain(|id| replica(id).is_some_and(|replica| lock(&replica.mark).is_some()));
-        if *recorded != marked {
+        if *recorded != marked || self.is_note_damaged(MARKED_LOGS) {
             self.write_note(MARKED_LOGS, Vec::from_iter(marked.iter().map(LogId::to_string))).await?;
             *recorded = marked;
         }
@@ -102,7 +113,9 @@ impl Engines {
     pub(crate) async fn record_created(&self, id: Option<LogId>) -> io::Result<()> {
         let is_due = || match id {
             Some(id) => lock(&self.created.logs).get(&id) == Some(&false),
-            None => lock(&self.created.logs).values().any(|is_recorded| !is_recorded),
+            None => {
+                self.is_note_damaged(CREATED_LOGS) || lock(&self.created.logs).values().any(|is_recorded| !is_recorded)
+            }
         };
         let turn = if is_due() { Some(self.created.writing.lock().await) } else { None };
         if turn.is_none() || !is_due() {

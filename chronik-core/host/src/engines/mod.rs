@@ -10,6 +10,7 @@
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
 //! - [`checkpoints`]: the checkpoints of replicas, of any size.
 //! - [`created`]: the logs that this node has had. [`notes`]: small files outside all engines.
+//! - [`lost_ends`]: the only copies whose damaged ends are being given up.
 //! - [`later`]: engines that are added, and processes of engines that end, while the broker runs.
 //! - [`owner`], [`strays`]: whether a log belongs to a replica, and what becomes of the others.
 
@@ -18,6 +19,7 @@ pub(crate) mod checkpoints;
 mod created;
 mod later;
 mod logs;
+mod lost_ends;
 mod mark;
 #[doc(hidden)]
 pub mod notes;
@@ -29,6 +31,7 @@ mod strays;
 pub use absent::Orders;
 pub use later::{Changes, Processes};
 pub use logs::Unsynced;
+pub(crate) use lost_ends::LostEnd;
 
 use crate::observer::LogObserver;
 use crate::runtime::lock;
@@ -133,6 +136,9 @@ pub struct Engines {
     owner: owner::Owner,
     absent: absent::Absent,
     created: created::Created,
+    lost_ends: lost_ends::LostEnds,
+    /// The notes that were found damaged, and whether each was written since.
+    damaged_notes: Mutex<BTreeMap<&'static str, bool>>,
     /// `None` without a data directory.
     #[doc(hidden)]
     pub notes: Option<Arc<dyn notes::Notes>>,
@@ -204,6 +210,8 @@ impl Engines {
             owner: owner::Owner::default(),
             absent: absent::Absent::default(),
             created: Default::default(),
+            lost_ends: Default::default(),
+            damaged_notes: Mutex::default(),
             notes: None,
             orders: Orders::default(),
             shadows: None,

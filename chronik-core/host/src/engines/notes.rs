@@ -1,6 +1,12 @@
-//! Small files of a node, outside all storage engines. Earlier releases ignore them. Each is JSON with a format number.
+//! The small files of a data directory, outside all storage engines. Earlier releases ignore those that they do not know.
+//!
+//! A *note* is JSON with a format number, its content, and a checksum of all bytes before the checksum. Release 0.3.0 ignores the
+//! checksum and writes none. A damaged note is named in the status. Its reader assumes the most cautious content, and writes that.
 
 use super::Engines;
+use crate::runtime::lock;
+use chronik_core::crc32c::crc32c;
+use chronik_core::problems::findings::DamagedFile;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -15,7 +21,22 @@ pub const SCRUB: &str = "scrub.json";
 pub const CLOCK: &str = "clock.json";
 /// The logs whose ends were given up, until the batches that replace them are durable.
 pub const LOST_ENDS: &str = "lost-ends.json";
+/// All notes. `storage/segment/README.md` describes them, and the [`OTHER_FILES`].
+pub const NOTES: &[&str] = &[CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK, LOST_ENDS];
+
+/// Since when features are not finalized.
+pub const UNFINALIZED: &str = "unfinalized.json";
+/// The key for records on the status page.
+pub const PAGE_KEY: &str = "page.key";
+/// Marks a data directory that was first used with `--faults`.
+pub const FOR_TESTS: &str = "for-tests";
+/// The extension of the file that names the owner of a plug-in's directory.
+pub const OWNER: &str = "owner";
+/// The small files with formats of their own.
+pub const OTHER_FILES: &[&str] = &[UNFINALIZED, PAGE_KEY, FOR_TESTS, OWNER];
+
 const FORMAT: u32 = 1;
+const BEFORE_CHECKSUM: &str = r#","crc32c":"#;
 
 /// The place of the files. The calls may block.
 pub trait Notes: Send + Sync {
@@ -30,11 +51,59 @@ struct Note<T> {
     content: T,
 }
 
+/// What a read of a note has found.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Content<T> {
+    Missing,
+    Damaged,
+    Intact(T),
+}
+
+fn encode(content: impl Serialize) -> io::Result<Vec<u8>> {
+    let mut bytes = serde_json::to_vec(&Note { format: FORMAT, content })?;
+    let _closing_brace = bytes.pop();
+    bytes.extend_from_slice(format!("{BEFORE_CHECKSUM}{}}}", crc32c(&bytes)).as_bytes());
+    Ok(bytes)
+}
+
+/// `None` if the bytes are damaged.
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<Note<T>> {
+    let text = str::from_utf8(bytes).ok()?;
+    if let Some((covered, rest)) = text.rsplit_once(BEFORE_CHECKSUM)
+        && rest.trim_end().strip_suffix('}')?.parse() != Ok(crc32c(covered.as_bytes()))
+    {
+        return None;
+    }
+    serde_json::from_str(text).ok()
+}
+
+fn content<T: DeserializeOwned>(name: &str, read: io::Result<Vec<u8>>) -> io::Result<Content<T>> {
+    match read.map(|bytes| decode(&bytes)) {
+        Ok(Some(Note { format: FORMAT, content })) => Ok(Content::Intact(content)),
+        Ok(_) => Ok(Content::Damaged),
+        Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Content::Missing),
+        Err(why) => Err(io::Error::new(
+            why.kind(),
+            format!("{name}: {why}. If it stays unreadable, replace it with an empty file, which counts as damaged"),
+        )),
+    }
+}
+
+/// Reads a note before the node has started.
+pub fn read<T: DeserializeOwned>(notes: &dyn Notes, name: &str) -> io::Result<Content<T>> {
+    content(name, notes.read(name))
+}
+
+/// Writes a note before the node has started.
+pub fn write(notes: &dyn Notes, name: &str, content: impl Serialize) -> io::Result<()> {
+    notes.write(name, &encode(content)?)
+}
+
 /// Fails if a later release has written one of the files. Call it before any is changed.
 pub fn check_formats(notes: &dyn Notes) -> io::Result<()> {
-    for name in [CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK, LOST_ENDS] {
+    for name in NOTES {
         let bytes = notes.read(name).unwrap_or_default();
-        if let Ok(Note::<Option<IgnoredAny>> { format, .. }) = serde_json::from_slice(&bytes)
+        if let Some(Note::<Option<IgnoredAny>> { format, .. }) = decode(&bytes)
             && format > FORMAT
         {
             return Err(io::Error::other(format!(
@@ -45,38 +114,75 @@ pub fn check_formats(notes: &dyn Notes) -> io::Result<()> {
     Ok(())
 }
 
-/// The names in [`MARKED_LOGS`]. Empty if they cannot be read.
-pub fn marked_logs(notes: &dyn Notes) -> Vec<String> {
-    match serde_json::from_slice(&notes.read(MARKED_LOGS).unwrap_or_default()) {
-        Ok(Note { format: FORMAT, content }) => content,
-        _ => Vec::new(),
-    }
-}
-
 /// Empties the list of the logs that a stopped node has had.
 pub fn forget_created(notes: &dyn Notes) -> io::Result<()> {
     check_formats(notes)?;
-    notes.write(CREATED_LOGS, &serde_json::to_vec(&Note { format: FORMAT, content: serde_json::Map::new() })?)
+    write(notes, CREATED_LOGS, serde_json::Map::new())
 }
 
 impl Engines {
-    /// Returns the default for a note that is missing or invalid. The node finds its content again.
+    /// Returns the default for a note that is missing or damaged. [`Self::is_note_damaged`] tells the two apart.
     pub(crate) async fn read_note<T: DeserializeOwned + Default>(&self, name: &'static str) -> io::Result<T> {
         let Some((notes, runtime)) = self.notes.clone().zip(self.runtime.get()) else { return Ok(T::default()) };
-        let bytes = match runtime.blocking(move || notes.read(name)).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(T::default()),
-            outcome => outcome.map_err(|why| io::Error::new(why.kind(), format!("{name}: {why}")))?,
-        };
-        let Ok(Note { format: FORMAT, content }) = serde_json::from_slice(&bytes) else {
-            tracing::warn!("the file {name} in the data directory is damaged: it is written anew");
-            return Ok(T::default());
-        };
-        Ok(content)
+        let read = runtime.blocking(move || notes.read(name)).await;
+        match content(name, read)? {
+            Content::Intact(content) => return Ok(content),
+            Content::Damaged => self.report_damaged_note(name),
+            Content::Missing => {}
+        }
+        Ok(T::default())
     }
 
     pub(crate) async fn write_note(&self, name: &'static str, content: impl Serialize) -> io::Result<()> {
         let Some((notes, runtime)) = self.notes.clone().zip(self.runtime.get()) else { return Ok(()) };
-        let bytes = serde_json::to_vec(&Note { format: FORMAT, content })?;
-        runtime.blocking(move || notes.write(name, &bytes)).await
+        let bytes = encode(content)?;
+        runtime.blocking(move || notes.write(name, &bytes)).await?;
+        lock(&self.damaged_notes).entry(name).and_modify(|is_replaced| *is_replaced = true);
+        Ok(())
+    }
+
+    pub(super) fn report_damaged_note(&self, name: &'static str) {
+        tracing::error!("the file {name} in the data directory is damaged or missing: it is written anew");
+        lock(&self.damaged_notes).insert(name, false);
+    }
+
+    /// Whether the note was found damaged, and has not been written since.
+    pub(crate) fn is_note_damaged(&self, name: &str) -> bool {
+        lock(&self.damaged_notes).get(name) == Some(&false)
+    }
+
+    pub(crate) fn damaged_notes(&self) -> Vec<DamagedFile> {
+        lock(&self.damaged_notes).iter().map(|(&name, &is_replaced)| DamagedFile { name, is_replaced }).collect()
+    }
+
+    /// Ends the reports of damaged notes that were written again.
+    pub(crate) fn forget_replaced_notes(&self) {
+        lock(&self.damaged_notes).retain(|_, is_replaced| !*is_replaced);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notes_are_read_with_and_without_a_checksum() {
+        let earlier = br#"{"format":1,"content":[10,7]}"#;
+        let present = br#"{"format":1,"content":[10,7],"crc32c":4244435229}"#;
+        assert_eq!(encode([10, 7]).expect("encoded"), present);
+        for bytes in [&earlier[..], present] {
+            assert_eq!(content(CLOCK, Ok(bytes.to_vec())).expect("read"), Content::Intact([10, 7]));
+        }
+    }
+
+    #[test]
+    fn no_wrong_bit_changes_the_content_or_the_format() {
+        let intact = encode([10, 7]).expect("encoded");
+        for bit in 0..8 * intact.len() {
+            let mut bytes = intact.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let note = decode::<Vec<i32>>(&bytes);
+            assert!(note.is_none_or(|note| note.format == FORMAT && note.content == [10, 7]), "bit {bit}");
+        }
     }
 }

@@ -31,6 +31,7 @@ impl Engines {
     /// Notes the logs of all engines that the metadata does not name. Call it once, before logs are created.
     pub async fn find_unnamed(&self) {
         let Some((node, image)) = self.metadata() else { return };
+        self.forget_former_lost_ends(node, &image);
         let mut to_delete: Vec<&String> = self.orders.delete_logs.iter().collect();
         let mut knows_all = lock(&self.absent.engines).is_empty();
         for name in self.names() {

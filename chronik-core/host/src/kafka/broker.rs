@@ -179,6 +179,7 @@ impl Broker {
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
             markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
             damaged: super::repair::damaged_logs(self),
+            files: self.partitions.engines().damaged_notes(),
             queues: self.shares.waiting(None),
         }
     }

@@ -26,7 +26,12 @@ pub(super) async fn first_comparison(runtime: &Runtime) {
 }
 
 pub(super) async fn read_notes(table: &PartitionTable) -> io::Result<()> {
-    let behind_until = table.engines().read_note(CLOCK).await?;
+    let mut behind_until = table.engines().read_note(CLOCK).await?;
+    if table.engines().is_note_damaged(CLOCK) {
+        // The clock may have been behind until now.
+        behind_until = table.runtime().wall().0;
+        let _stays_in_the_status = table.engines().write_note(CLOCK, behind_until).await;
+    }
     *lock(&table.totals().clock_behind_until) = Timestamp(behind_until);
     table.engines().read_created().await
 }
@@ -43,7 +48,8 @@ async fn record_clock(table: Arc<PartitionTable>) {
             *known = clock::behind_until(*known, own, corrected);
         }
         let until = *lock(known);
-        if until != stored && table.engines().write_note(CLOCK, until.0).await.is_ok() {
+        let is_outdated = until != stored || table.engines().is_note_damaged(CLOCK);
+        if is_outdated && table.engines().write_note(CLOCK, until.0).await.is_ok() {
             stored = until;
         }
     }

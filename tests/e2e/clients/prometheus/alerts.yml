@@ -12,6 +12,7 @@ tests:
       - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 1+0x30 }
@@ -78,6 +79,7 @@ tests:
           - { labels: '{alertname="ChronikLargePacketsLost"}', value: 1 }
           - { labels: '{alertname="ChronikClientPortUnreachable"}', value: 1 }
           - { labels: '{alertname="ChronikReadErrors"}', value: 1 }
+          - { labels: '{alertname="ChronikFileDamaged"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsDamaged"}', value: 1 }
           - { labels: '{alertname="ChronikMarkerNotWritten"}', value: 1 }
           - { labels: '{alertname="ChronikDamageFound"}', value: 1 }
@@ -125,6 +127,7 @@ tests:
       - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 0+0x30 }

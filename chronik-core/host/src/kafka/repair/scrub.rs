@@ -45,6 +45,10 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     let (engines, list, config) =
         (broker.partitions.engines(), &broker.partitions.totals().damage, &broker.config.storage);
     let mut saved: Saved = engines.read_note(SCRUB).await.unwrap_or_default();
+    if engines.is_note_damaged(SCRUB) {
+        // A new pass begins, and finds the damaged records again.
+        let _is_repeated_below = engines.write_note(SCRUB, &saved).await;
+    }
     *lock(&broker.repairs.checked_at) = saved.checked_at_ms.map(Timestamp);
     saved.damaged.iter().for_each(|at| list.report(at.log(), Offset(at.offset), false));
     let (mut written, rate) = (serde_json::to_value(&saved).ok(), config.scrub_bytes_per_second.as_u64());
@@ -80,7 +84,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         }
         // After a failure, the next start repeats a part of the pass.
         let present = serde_json::to_value(&saved).ok();
-        if present != written && engines.write_note(SCRUB, &saved).await.is_ok() {
+        if (present != written || engines.is_note_damaged(SCRUB)) && engines.write_note(SCRUB, &saved).await.is_ok() {
             written = present;
         }
     }
@@ -120,6 +124,10 @@ impl Check<'_> {
         }
         if self.topic.is_none() {
             *lock(&self.broker.repairs.checked_at) = Some(self.broker.runtime.wall());
+            // The operator has followed the remedy.
+            if self.rate.is_none() {
+                table.engines().forget_replaced_notes();
+            }
         }
         step
     }

@@ -33,7 +33,8 @@ impl PartitionTable {
         let marked = stream::iter(logs).map(|id| self.mark_one(id)).buffered(concurrent);
         let is_recorded = self.engines.record_created(None).await.is_ok();
         let is_marked = marked.collect::<Vec<_>>().await.into_iter().all(|is_marked| is_marked);
-        self.engines.record_marked().await.is_ok() && is_marked && is_recorded
+        let are_ends_recorded = self.engines.record_lost_ends().await.is_ok();
+        is_recorded && self.engines.record_marked().await.is_ok() && is_marked && are_ends_recorded
     }
 
     async fn mark_one(&self, id: LogId) -> bool {

@@ -5,10 +5,11 @@ use super::reopening::Reopen;
 use super::{Assignment, OpenError};
 use crate::engines::checkpoints::Saved;
 use crate::engines::notes::{CREATED_LOGS, LOST_ENDS};
-use crate::engines::{Engines, LogError, Unsynced};
+use crate::engines::{Engines, LogError, LostEnd, Unsynced};
 use crate::partitions::damage::{PLACES_MAX, is_indispensable, note_skipped};
 use crate::partitions::recovery::{self, RecoverError};
-use chronik_core::batch::Batch;
+use chronik_core::batch::{Batch, batches};
+use chronik_core::compaction::gaps::is_filler;
 use chronik_core::driver::RoleChange;
 use chronik_core::driver::reopening::OfflineUntil;
 use chronik_core::ids::{LeaderEpoch, Offset};
@@ -20,9 +21,12 @@ use chronik_core::partition::recovery::Recovered;
 use chronik_core::pending::{Done, Pending};
 use chronik_core::repair::giving_up::lost_end;
 use chronik_core::time::Timestamp;
-use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Run, Wal, WalError};
+use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, ReadRange, Run, Wal, WalError};
 use std::io;
 use std::sync::Arc;
+
+/// Bytes that are read to learn whether records follow a lost end. The markers of 13,000 transactions are fewer.
+const AFTER_LOST_END_BYTES: usize = 1 << 20;
 
 /// How a log is opened.
 pub(super) enum Opening {
@@ -128,6 +132,14 @@ impl Assignment {
         self.is_only_copy && self.role_change.epoch >= LeaderEpoch(0)
     }
 
+    fn can_give_up_end(&self) -> bool {
+        self.is_only_copy && self.mirrored.is_none() && !is_indispensable(&self.topic, self.id.topic)
+    }
+
+    async fn record_lost_end(&self, engines: &Engines, state: Option<LostEnd>) -> Result<(), OpenError> {
+        engines.record_lost_end(self.id, state).await.map_err(|why| self.unwritten(LOST_ENDS, why))
+    }
+
     fn failure(&self, why: EngineError) -> OpenError {
         OpenError::Engine { topic: self.topic.clone(), index: self.id.partition, source: why.into() }
     }
@@ -155,12 +167,10 @@ async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<d
     let unsynced = if waits_for_syncs { Unsynced::BeforeOpening } else { Unsynced::Later };
     let open = || engines.open(&wanted.storage, other, wanted.id, options, unsynced);
     let is_built_in = wanted.storage == BUILT_IN && wanted.second_engine.is_none();
-    let may_give_up_end =
-        is_built_in && wanted.is_final() && wanted.mirrored.is_none() && !is_indispensable(&topic, wanted.id.topic);
-    let gives_up_end =
-        may_give_up_end && (engines.orders.serve_copies.contains(&topic) || engines.has_lost_end(wanted.id));
+    let may_give_up_end = is_built_in && wanted.is_final() && wanted.can_give_up_end();
+    let gives_up_end = may_give_up_end && engines.orders.serve_copies.contains(&topic);
     let failure = |why| wanted.failure(why);
-    let (mut opened, mut is_truncated) = (open().await, engines.has_lost_end(wanted.id));
+    let (mut opened, mut is_truncated) = (open().await, engines.lost_end(wanted.id).is_some());
     for _ in 0..PLACES_MAX {
         let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_mut() else { break };
         let salvage = |truncates| engines.for_metadata().salvage(wanted.id, *offset, truncates);
@@ -169,15 +179,13 @@ async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<d
             opened = open().await;
             continue;
         }
+        let before = engines.lost_end(wanted.id);
         if gives_up_end {
-            engines.record_lost_end(wanted.id, true).await.map_err(|why| wanted.unwritten(LOST_ENDS, why))?;
+            wanted.record_lost_end(engines, Some(LostEnd::Ordered)).await?;
         }
         if !((gives_up_end || is_built_in && wanted.is_replaceable) && salvage(true).await.map_err(failure)?) {
             if gives_up_end {
-                engines
-                    .record_lost_end(wanted.id, is_truncated)
-                    .await
-                    .map_err(|why| wanted.unwritten(LOST_ENDS, why))?;
+                wanted.record_lost_end(engines, before).await?;
             } else if may_give_up_end {
                 *what += &format!(
                     ". Put the intact files back. If the end of the log is damaged, `--serve-copy {topic}` gives it up"
@@ -197,6 +205,53 @@ async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<d
     }
 }
 
+/// Whether the log was truncated, and may lack the batches that replace its end.
+async fn has_lost_end(engines: &Engines, wanted: &Assignment, log: &dyn Wal) -> Result<bool, OpenError> {
+    let state = log.state();
+    match engines.lost_end(wanted.id) {
+        None => Ok(false),
+        Some(_) if !wanted.can_give_up_end() => Ok(false),
+        Some(LostEnd::Unknown) => Ok(engines.orders.serve_copies.contains(&wanted.topic)),
+        Some(LostEnd::Ordered) => {
+            wanted.record_lost_end(engines, Some(LostEnd::Truncated(state.end))).await.map(|()| true)
+        }
+        Some(LostEnd::Truncated(end)) if end < state.start => Ok(false),
+        Some(LostEnd::Truncated(end)) if end >= state.end => Ok(true),
+        // Records follow if the intact files were put back, or if a release without the note has used the log.
+        Some(LostEnd::Truncated(from)) => {
+            let range = ReadRange { from, upto: state.end, max_bytes: AFTER_LOST_END_BYTES, min_one: true };
+            let unread = |source| OpenError::Log { topic: wanted.topic.clone(), index: wanted.id.partition, source };
+            let chunk = Pending::start(|done| log.read(range, done)).await.map_err(unread)?;
+            let has_no_records = |Batch { header, .. }: Batch| header.attributes.is_control() || is_filler(&header);
+            Ok(chunk.next_offset == state.end && batches(&chunk.bytes).all(|batch| batch.is_ok_and(has_no_records)))
+        }
+    }
+}
+
+/// Removes a recovered log from the list of lost ends. Fails if that list is damaged, and the log would be wrong if it was on it.
+async fn settle_lost_end(
+    engines: &Engines,
+    wanted: &Assignment,
+    recovered: &Recovered,
+    now: Timestamp,
+) -> Result<(), OpenError> {
+    let Some(state) = engines.lost_end(wanted.id) else { return Ok(()) };
+    if state != LostEnd::Unknown {
+        return wanted.record_lost_end(engines, None).await;
+    }
+    let topic = &wanted.topic;
+    if wanted.can_give_up_end() && !engines.orders.serve_copies.contains(topic) && !lost_end(recovered, now).is_empty()
+    {
+        let what = format!(
+            "{LOST_ENDS} is damaged, so the end of this log may have been given up. If a start with `--serve-copy {topic}` was \
+             interrupted, repeat it. Otherwise delete {LOST_ENDS} from the data directory, and restart"
+        );
+        return Err(wanted.failure(EngineError::Corrupt { log: wanted.id, offset: recovered.log.end, what }));
+    }
+    engines.forget_lost_end(wanted.id);
+    Ok(())
+}
+
 pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
     let (log, is_truncated) = open_in_engine(engines, &wanted).await?;
     let (topic, index) = (&wanted.topic, wanted.id.partition);
@@ -205,6 +260,7 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
     if wanted.is_only_copy && log.state().end == Offset::ZERO {
         engines.record_created(Some(wanted.id)).await.map_err(|why| wanted.unwritten(CREATED_LOGS, why))?;
     }
+    let has_lost_end = has_lost_end(engines, &wanted, &*log).await?;
     let has_no_transactions = !engines.may_have_transactions() && wanted.mirrored.is_none();
     let mut skipping = recovery::Skipping { is_blind: is_ordered || has_no_transactions, ..Default::default() };
     let (saved, skips) = (|| Saved { log: &*log, of: Some((engines, wanted.id)) }, is_final || is_ordered);
@@ -212,7 +268,7 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
         let mut recovering = recovery::recover_skipping(saved(), skips.then_some(&mut skipping)).await?;
         // A log that ends below its uploads begins again after them.
         let is_uploaded = wanted.tier.is_some_and(|tier| tier.head.end > log.state().end);
-        if engines.has_lost_end(wanted.id) && wanted.is_only_copy && !is_uploaded {
+        if has_lost_end && !is_uploaded {
             append_durably(&*log, lost_end(&recovering.finish(now), now)).await.map_err(RecoverError::Log)?;
             recovering = recovery::recover_skipping(saved(), Some(&mut skipping)).await?;
         }
@@ -225,19 +281,11 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
         RecoverError::Log(source) => OpenError::Log { topic: topic.clone(), index, source },
         RecoverError::NotBatches(what) => OpenError::NotBatches { topic: topic.clone(), index, what },
     })?;
-    if engines.has_lost_end(wanted.id) {
-        engines.record_lost_end(wanted.id, false).await.map_err(|why| wanted.unwritten(LOST_ENDS, why))?;
-    }
     // The stored checkpoint must show a loss until that is reported.
     let replayed_bytes = if recovering.is_damaged() { 0 } else { recovering.replayed_bytes() };
+    let recovered = recovering.finish(now);
+    settle_lost_end(engines, &wanted, &recovered, now).await?;
     // The leader may still expect the truncated records.
     let offline_until = (is_truncated && wanted.is_replaceable).then_some(OfflineUntil::Attached);
-    Ok(Opened {
-        wanted,
-        log,
-        recovered: recovering.finish(now),
-        replayed_bytes,
-        skipped: skipping.skipped,
-        offline_until,
-    })
+    Ok(Opened { wanted, log, recovered, replayed_bytes, skipped: skipping.skipped, offline_until })
 }

@@ -1,0 +1,122 @@
+//! The only copies whose damaged ends are being given up.
+//!
+//! That takes two steps: the log is truncated, and then gets the batches of [`chronik_core::repair::giving_up::lost_end`]. The note
+//! [`LOST_ENDS`] lets the next start complete the second step. It never permits a truncation.
+//!
+//! The note is a list with `LOG` for each log, and after its truncation also `LOG@END`, which release 0.3.0 ignores.
+
+use super::Engines;
+use super::created::replicas_of;
+use super::notes::LOST_ENDS;
+use crate::runtime::lock;
+use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::metadata::Image;
+use chronik_core::metadata::engines::BUILT_IN;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Mutex;
+
+/// How far the end of a log was given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LostEnd {
+    /// The note is damaged, and may have named this log.
+    Unknown,
+    Ordered,
+    /// The log was truncated at this offset.
+    Truncated(Offset),
+}
+
+#[derive(Default)]
+pub(super) struct LostEnds {
+    logs: Mutex<BTreeMap<String, LostEnd>>,
+    /// The content of the note; `None` after a failed write. Held during a write.
+    stored: tokio::sync::Mutex<Option<BTreeSet<String>>>,
+}
+
+impl Engines {
+    pub(super) async fn read_lost_ends(&self) -> io::Result<()> {
+        let stored: BTreeSet<String> = self.read_note(LOST_ENDS).await?;
+        // `LOG` sorts before `LOG@END`.
+        for text in &stored {
+            let mut logs = lock(&self.lost_ends.logs);
+            let Some((log, end)) = text.split_once('@') else {
+                logs.insert(text.clone(), LostEnd::Ordered);
+                continue;
+            };
+            if let Some((state, end)) = logs.get_mut(log).zip(end.parse().ok()) {
+                *state = LostEnd::Truncated(Offset(end));
+            }
+        }
+        *self.lost_ends.stored.lock().await = Some(stored);
+        Ok(())
+    }
+
+    /// Call it before the logs are opened.
+    pub(super) fn expect_lost_ends(&self, node: NodeId, image: &Image) {
+        if !self.is_note_damaged(LOST_ENDS) {
+            return;
+        }
+        for (id, topic, state) in replicas_of(node, image) {
+            if state.is_only_copy(node) && topic.config.storage == BUILT_IN && self.paired_log(id).is_none() {
+                lock(&self.lost_ends.logs).entry(id.to_string()).or_insert(LostEnd::Unknown);
+            }
+        }
+    }
+
+    /// Forgets the logs that are no longer those of replicas. The image must be up to date.
+    pub(super) fn forget_former_lost_ends(&self, node: NodeId, image: &Image) {
+        let mut logs = lock(&self.lost_ends.logs);
+        if !logs.is_empty() {
+            let own: BTreeSet<_> = replicas_of(node, image).map(|(id, ..)| id.to_string()).collect();
+            logs.retain(|log, _| own.contains(log));
+        }
+    }
+
+    pub(crate) fn lost_end(&self, id: LogId) -> Option<LostEnd> {
+        lock(&self.lost_ends.logs).get(&id.to_string()).copied()
+    }
+
+    /// The note is written in the background.
+    pub(crate) fn forget_lost_end(&self, id: LogId) {
+        if lock(&self.lost_ends.logs).remove(&id.to_string()).is_some() {
+            self.owner.has_work.notify_one();
+        }
+    }
+
+    /// Durable on return. After a failure, the log has its former state.
+    pub(crate) async fn record_lost_end(&self, id: LogId, state: Option<LostEnd>) -> io::Result<()> {
+        let replace = |state| match state {
+            Some(state) => lock(&self.lost_ends.logs).insert(id.to_string(), state),
+            None => lock(&self.lost_ends.logs).remove(&id.to_string()),
+        };
+        let former = replace(state);
+        let written = self.record_lost_ends().await;
+        if written.is_err() {
+            replace(former);
+        }
+        written
+    }
+
+    /// Writes the note if it is outdated.
+    pub(crate) async fn record_lost_ends(&self) -> io::Result<()> {
+        if self.notes.is_none() {
+            return Ok(());
+        }
+        let mut stored = self.lost_ends.stored.lock().await;
+        let mut content = BTreeSet::new();
+        for (log, state) in &*lock(&self.lost_ends.logs) {
+            match state {
+                // The damaged note stays, so that the next start doubts this log, too.
+                LostEnd::Unknown => return Ok(()),
+                LostEnd::Ordered => content.extend([log.clone()]),
+                LostEnd::Truncated(end) => content.extend([log.clone(), format!("{log}@{end}")]),
+            }
+        }
+        if stored.as_ref() != Some(&content) || self.is_note_damaged(LOST_ENDS) {
+            *stored = None;
+            self.write_note(LOST_ENDS, &content).await?;
+            *stored = Some(content);
+        }
+        Ok(())
+    }
+}

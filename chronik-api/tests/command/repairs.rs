@@ -1,5 +1,8 @@
 //! Records, segments and metadata that are damaged or missing on the disks of real nodes.
 
+mod rebuilding;
+mod small_files;
+
 use crate::executable::TIMEOUT;
 use crate::isolation::nodes::{ISOLATED, Nodes};
 use crate::producer::{Producer, Protocol, all_ended, committed};
@@ -9,6 +12,7 @@ use std::io::BufRead;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// From the second batch on, the headers of the frames are in a table before it.
 const TABLE_BYTES: usize = 4_096;
@@ -152,6 +156,39 @@ fn a_compacted_log_takes_identical_batches() {
     while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(place(nodes, node, 2 * node))));
     scrub(&nodes);
     assert_repaired(&nodes);
+}
+
+#[tokio::test]
+async fn a_leader_that_cannot_repair_itself_hands_over_and_stays_in_sync() {
+    let mut nodes = filled(3, NO_SCRUB, "chronik.storage=cold");
+    let leader = nodes.settled("t").await;
+    let absent = if leader == 3 { 2 } else { 3 };
+    assert!(nodes.process(absent).terminate(TIMEOUT).is_some());
+    spoil(place(&nodes, leader, 4));
+    assert!(nodes.records("t") == records(0..25));
+    write(&nodes, 25..26);
+    let before = nodes.partition(1, "t").await;
+    assert_eq!((before.leader_id as usize, before.isr_nodes.len()), (6 - leader - absent, 2));
+    // Leadership returns to preferred replicas every ten seconds.
+    tokio::time::sleep(Duration::from_secs(12)).await;
+    assert_eq!(nodes.partition(1, "t").await.leader_epoch, before.leader_epoch);
+    nodes.start(absent);
+    healthy(&nodes);
+    assert_eq!(scrub(&nodes), json!([[], [], []]));
+}
+
+#[test]
+fn groups_are_available_as_soon_as_their_damaged_records_are_given_up() {
+    let mut nodes = filled(1, "groups.offsets_partitions = 1", "segment.bytes=1048576");
+    for group in ["lost-group", "kept-group"] {
+        nodes.run(&format!("consume t --group {group} --from-beginning -n 1"), "");
+    }
+    while_stopped(&mut nodes, |nodes| spoil(find(&nodes.path(1, "data"), "lost-group").expect("its record")));
+    nodes.wait_for_log(1, "again_in_ms=16000");
+    nodes.run("cluster scrub __consumer_offsets --give-up", "");
+    let began = Instant::now();
+    nodes.run("group describe kept-group", "");
+    assert!(began.elapsed() < Duration::from_secs(8), "the coordinator has waited for its next retry");
 }
 
 #[test]

@@ -234,3 +234,13 @@ fn the_manual_names_only_loggers_that_exist() {
         "{named:?}"
     );
 }
+
+#[test]
+fn the_list_of_the_files_of_a_data_directory_has_all_small_files() {
+    use chronik_host::engines::notes::{NOTES, OTHER_FILES};
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/segment/README.md"))
+        .expect("it exists");
+    for name in NOTES.iter().chain(OTHER_FILES) {
+        assert!(page.contains(&format!("{name}`")), "{name}");
+    }
+}

@@ -16,7 +16,7 @@
 //! 10. [`groups`]: groups of all types. [`share_states`]: the stored states of share partitions. [`schemas`]: the schema
 //!     registry.
 //! 11. [`transactions`]: the transactions of producers. [`remote`]: older records in an object store.
-//! 12. [`broker`]: applies the metadata to partitions and coordinators.
+//! 12. [`broker`]: applies the metadata to partitions and coordinators. `repair`: finds and repairs damaged records.
 //! 13. [`kafka`]: the requests of clients, with one handler per API.
 //! 14. [`start`]: starts all of this in order.
 //!
@@ -38,6 +38,8 @@ pub mod metrics;
 pub mod observer;
 pub mod partitions;
 pub mod remote;
+#[doc(hidden)]
+pub mod repair;
 pub mod restore;
 pub mod runtime;
 pub mod sasl;

@@ -20,7 +20,6 @@ use crate::kafka::authorizer::Authorizer;
 use crate::kafka::broker::{Broker, ClusterHandles};
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::quotas::Quotas;
-use crate::kafka::repair;
 use crate::kafka::shares::Shares;
 use crate::kafka::undo;
 use crate::metadata::MetadataLog;
@@ -33,6 +32,7 @@ use crate::partitions::throttle::Throttling;
 use crate::partitions::totals::Totals;
 use crate::partitions::{PartitionTable, compaction, maintenance};
 use crate::remote::Remote;
+use crate::repair::{self, Repairs};
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, TaskHandle, watch};
 use crate::sasl::Authentication;
@@ -304,7 +304,7 @@ impl Begun {
             let broker = Arc::new(Broker {
                 node,
                 turns_away,
-                repairs: Default::default(),
+                repairs: Repairs::new(metadata.clone(), partitions.clone(), remote.clone(), controller_client.clone()),
                 runtime: runtime.clone(),
                 producer_ids,
                 first_batches: Default::default(),
@@ -356,8 +356,13 @@ impl Begun {
             tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
             tasks.push(runtime.spawn_abortable(marking::run(partitions.clone())));
             tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
-            tasks.push(runtime.spawn_abortable(repair::run(broker.clone())));
-            tasks.push(runtime.spawn_abortable(repair::scrub::run(broker.clone())));
+            tasks.push(runtime.spawn_abortable(repair::run(broker.repairs.clone())));
+            tasks.push(runtime.spawn_abortable(repair::handing_over::run(broker.repairs.clone())));
+            tasks.push(runtime.spawn_abortable(repair::scrub::run(
+                broker.repairs.clone(),
+                config.storage.scrub_bytes_per_second.as_u64(),
+                config.storage.scrub_interval_ms.duration(),
+            )));
             tasks.push(runtime.spawn_abortable(remote.run(groups.clone())));
             let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();
             tasks.push(runtime.spawn_abortable(groups.run_expiry(expiry_every, metrics.clone())));

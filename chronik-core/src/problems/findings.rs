@@ -48,8 +48,8 @@ pub enum Unrepaired {
     )]
     NoCopy,
     #[error(
-        "No replica is wholly intact, and the storage engine cannot replace a range. `chronik topic delete-records` gives up \
-         these and all earlier records."
+        "The storage plug-in cannot serve this log, and no in-sync replica is wholly intact. Repair the other replicas first. If \
+         none is online, put intact files back on one, or restore a backup."
     )]
     NoIntactLog,
     #[error(

@@ -1,8 +1,10 @@
 //! Decides what may take the place of damaged records: batches of another replica, or else those of [`giving_up`].
+//! [`choice`] decides how a replica is repaired.
 //!
 //! A leader epoch gives each offset to one batch, so a batch with the same offset and epoch is the same batch. That does not hold
 //! after a compaction: each replica removes other records, and an older form could bring back deleted keys or aborted records.
 
+pub mod choice;
 pub mod giving_up;
 #[cfg(test)]
 mod tests;

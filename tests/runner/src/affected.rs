@@ -67,6 +67,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-core/host/src/groups", &[SIMULATED, GROUPS]),
     ("chronik-core/host/src/metadata", &[SIMULATED, CLUSTERS, OPERATIONS, &["large"]]),
     ("chronik-core/host/src/remote", &[SIMULATED, TIERS]),
+    ("chronik-core/host/src/repair", &[SIMULATED, STORED, ENGINES, TIERS, &["cluster", "random-impaired-seeds"]]),
     ("chronik-core/host/src/sasl", &[SECURITY]),
     ("chronik-core/host/src/schemas", &[SIMULATED, SCHEMAS]),
     ("chronik-core/host/src/transactions", &[SIMULATED, TRANSACTIONS]),

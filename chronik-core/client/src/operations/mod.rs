@@ -99,6 +99,9 @@ operations! {
     /// Checks the records of this node's replica from a position on. With `upto`, also returns them.
     #[doc(hidden)]
     ReadCopy { from: repair::Position, upto: Option<i64> } => repair::Offer, Node, [Cluster(ClusterAction)];
+    /// Moves the leadership of a node's damaged replicas to intact ones. For some seconds, no leadership returns to the node.
+    #[doc(hidden)]
+    HandOverDamaged { node: i32, successors: Vec<repair::Successor> } => (), Controller, [Cluster(ClusterAction)];
     /// Lets the coordinator write the markers that partitions refuse because of its epoch. False if there are none.
     #[doc(hidden)]
     CompleteTransaction { id: String } => bool, Node, [Cluster(ClusterAction)];

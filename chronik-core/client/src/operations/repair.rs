@@ -54,6 +54,13 @@ reports! {
         pub records: String,
     }
 
+    /// The intact replica that should lead a partition.
+    pub struct Successor {
+        pub topic_id: Text<TopicId>,
+        pub partition: i32,
+        pub node: i32,
+    }
+
     /// The checks and repairs of a node since its start.
     #[derive(PartialEq, Eq)]
     pub struct Totals {

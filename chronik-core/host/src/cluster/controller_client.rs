@@ -82,6 +82,8 @@ pub struct ControllerClient {
     pub(super) answered_at: Mutex<Option<Monotonic>>,
     /// The longest wait of this node's replicas for their logs.
     pub(crate) storage_wait: Mutex<Option<Wait>>,
+    /// On the controller: until when no leadership returns to a broker, because it has damaged replicas.
+    pub(crate) damaged_until: Mutex<BTreeMap<NodeId, Monotonic>>,
     /// The followers that lag, and the brokers that large packets do not reach: see [`super::large_packets`].
     pub(super) lagging: Mutex<BTreeSet<NodeId>>,
     pub(super) lossy: Mutex<BTreeSet<NodeId>>,
@@ -111,9 +113,14 @@ impl ControllerClient {
             own_obstacles: Arc::default(),
             answered_at: Mutex::default(),
             storage_wait: Mutex::default(),
+            damaged_until: Mutex::default(),
             lagging: Mutex::default(),
             lossy: Mutex::default(),
         })
+    }
+
+    pub(super) fn has_damaged_replicas(&self, node: NodeId) -> bool {
+        lock(&self.damaged_until).get(&node).is_some_and(|until| self.runtime.monotonic() < *until)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PendingRequest>> {

@@ -280,6 +280,7 @@ impl<K: Kind> Shard<K> {
     async fn load(&self) {
         let mut pause = LOAD_PAUSE_FIRST;
         loop {
+            let repaired = self.partition.damage_list().was_repaired.notified();
             let with = |replay: &mut dyn FnMut(&mut K::Machine)| replay(&mut self.lock().coordinator);
             let Err(failure) = loading::load(&self.partition, with).await else { return };
             tracing::error!(
@@ -292,7 +293,7 @@ impl<K: Kind> Shard<K> {
             if let LoadError::Log(WalError::Corrupt { offset }) = failure {
                 self.partition.found_damaged(offset);
             }
-            self.partition.runtime().sleep(pause).await;
+            let _repaired_or_late = self.partition.runtime().timeout(pause, repaired).await;
             pause = (2 * pause).min(LOAD_PAUSE_MAX);
             // Start with an empty coordinator, since a part of the log was already replayed.
             self.lock().coordinator = self.kind.machine();

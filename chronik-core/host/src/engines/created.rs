@@ -91,6 +91,10 @@ impl Engines {
         }
     }
 
+    pub(super) fn was_created(&self, id: LogId) -> bool {
+        lock(&self.created.logs).contains_key(&id)
+    }
+
     pub(super) fn forget_created(&self, id: LogId) {
         lock(&self.created.expected).remove(&id);
         lock(&self.created.logs).remove(&id);

@@ -152,6 +152,11 @@ impl Engines {
         let mut names = vec![name.to_owned()];
         names.extend(self.others_with(id, name));
         names.extend(other.filter(|other| !names.iter().any(|name| name == other)).map(str::to_owned));
+        // While a log is being rebuilt, only the built-in engine may have it. That is not listed if no plug-in has a log.
+        if self.was_created(id) && lock(&self.replica(id).kept_by).is_empty() && !names.iter().any(|it| it == BUILT_IN)
+        {
+            names.extend(self.stored(BUILT_IN).map(|_| BUILT_IN.to_owned()));
+        }
         // A move compares two logs and chooses between them, so both must keep what they have.
         let unsynced = if names.len() == 1 { unsynced } else { Unsynced::BeforeOpening };
         let (mut found, mut failure, mut transient) = (Vec::new(), None, None);
@@ -329,6 +334,23 @@ impl Engines {
             put_mark(&*copy.log, &wanted).await.map_err(|why| unmarked(id, why))?;
         }
         Ok(copy)
+    }
+
+    /// The copies that moves have made of an open log, as far as they can be opened.
+    pub(crate) async fn copies(&self, id: LogId, segment_bytes: u64) -> Vec<Arc<dyn Wal>> {
+        let mut copies = Vec::new();
+        let others = self.paired_log(id).map(|log| self.others_with(id, &log.serving().engine));
+        for name in others.unwrap_or_default() {
+            let replica = self.replica(id);
+            let _turn = replica.turn.lock().await;
+            let options = OpenOptions { mode: OpenMode::Existing, segment_bytes };
+            if let Ok(Found { named, mark: Mark::Copy, .. }) =
+                self.open_marked(&name, id, options, Unsynced::BeforeOpening).await
+            {
+                copies.push(named.log);
+            }
+        }
+        copies
     }
 
     /// Deletes the log in an engine that does not serve the replica.

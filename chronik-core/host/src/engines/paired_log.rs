@@ -51,30 +51,53 @@ struct Changes {
     pairings: u64,
 }
 
-/// A received file. The second log would lack its runs, so it is refused after a pairing, and prevents one as any change does.
-struct UnpairedFile {
-    file: Box<dyn IncomingFile>,
+/// A received file, or compacted segments. The second log would lack their runs, so they are refused after a pairing, and prevent
+/// one as any change does.
+struct Unpaired<T> {
+    runs: T,
     changes: Arc<Mutex<Changes>>,
     pairings: u64,
+    /// The first offset that they replace.
+    cut: Option<Offset>,
 }
 
 fn has_second_engine() -> WalError {
-    WalError::Io(Cause::new("a log cannot receive files while it has a second storage engine"))
+    WalError::Io(Cause::new("a log cannot receive files or be compacted while it has a second storage engine"))
 }
 
-impl IncomingFile for UnpairedFile {
+impl<T> Unpaired<T> {
+    fn commit_with(self, commit: impl FnOnce(T) -> Result<(), WalError>) -> Result<(), WalError> {
+        {
+            let mut changes = lock(&self.changes);
+            if changes.pairings != self.pairings {
+                return Err(has_second_engine());
+            }
+            changes.begun += 1;
+            changes.cut = changes.cut.into_iter().chain(self.cut).min();
+        }
+        let committed = commit(self.runs);
+        lock(&self.changes).ended += 1;
+        committed
+    }
+}
+
+impl IncomingFile for Unpaired<Box<dyn IncomingFile>> {
     fn write(&mut self, bytes: &[u8], each_run: &mut dyn FnMut(&[u8])) -> Result<(), WalError> {
-        self.file.write(bytes, each_run)
+        self.runs.write(bytes, each_run)
     }
 
     fn commit(self: Box<Self>) -> Result<(), WalError> {
-        match &mut *lock(&self.changes) {
-            changes if changes.pairings == self.pairings => changes.begun += 1,
-            _ => return Err(has_second_engine()),
-        }
-        let committed = self.file.commit();
-        lock(&self.changes).ended += 1;
-        committed
+        self.commit_with(IncomingFile::commit)
+    }
+}
+
+impl Replacement for Unpaired<Box<dyn Replacement>> {
+    fn append(&mut self, run: Run) -> Result<(), WalError> {
+        self.runs.append(run)
+    }
+
+    fn commit(self: Box<Self>) -> Result<(), WalError> {
+        self.commit_with(Replacement::commit)
     }
 }
 
@@ -437,10 +460,14 @@ impl Segmented for PairedLog {
     }
 
     fn replace(&self, range: Range<Offset>) -> Result<Box<dyn Replacement>, WalError> {
+        let pairings = lock(&self.changes).pairings;
         let is_alone = matches!(self.logs().second, Second::None | Second::Retired(..));
         match self.serving_log().segmented() {
-            Some(segmented) if is_alone => segmented.replace(range),
-            _ => Err(WalError::Io(Cause::new("a log cannot be compacted while it has a second storage engine"))),
+            Some(segmented) if is_alone => {
+                let cut = Some(range.start);
+                Ok(Box::new(Unpaired { runs: segmented.replace(range)?, changes: self.changes.clone(), pairings, cut }))
+            }
+            _ => Err(has_second_engine()),
         }
     }
 
@@ -462,7 +489,7 @@ impl Segmented for PairedLog {
         match self.serving_log().segmented() {
             Some(segmented) if self.receives_files() => {
                 let (file, changes) = (segmented.receive_file(file)?, self.changes.clone());
-                Ok(Box::new(UnpairedFile { file, changes, pairings }))
+                Ok(Box::new(Unpaired { runs: file, changes, pairings, cut: None }))
             }
             _ => Err(has_second_engine()),
         }

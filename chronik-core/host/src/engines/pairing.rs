@@ -71,6 +71,15 @@ struct State {
     durable_end: Offset,
 }
 
+impl State {
+    /// A call that began after the truncation keeps its result: a sync may also cover the appends that follow.
+    fn lower_ends(&mut self, from: Offset) {
+        self.waiting.values_mut().for_each(|waiting| waiting.cut = waiting.cut.map(|cut| cut.min(from)));
+        self.written_end = self.written_end.min(from);
+        self.durable_end = self.durable_end.min(from);
+    }
+}
+
 /// The calls of two paired logs.
 pub struct Pairing {
     runtime: Runtime,
@@ -114,22 +123,19 @@ impl Pairing {
 
     /// Both logs have begun to remove the suffix from this offset on. No append has followed yet.
     pub(super) fn cut(&self, from: Offset) {
-        self.lower_ends(from);
-        lock(&self.state).is_cut = true;
+        let state = &mut *lock(&self.state);
+        state.waiting.values_mut().for_each(|waiting| waiting.cut = waiting.cut.or(Some(from)));
+        state.lower_ends(from);
+        state.is_cut = true;
     }
 
     /// A log that was truncated after a gap ends before the gap. An isolated plug-in reports that only on completion.
     pub(super) fn before_append(&self, end: impl FnOnce() -> Offset) {
         let is_cut = std::mem::take(&mut lock(&self.state).is_cut);
         if is_cut {
-            self.lower_ends(end());
+            let end = end();
+            lock(&self.state).lower_ends(end);
         }
-    }
-
-    fn lower_ends(&self, from: Offset) {
-        let state = &mut *lock(&self.state);
-        state.waiting.values_mut().for_each(|waiting| waiting.cut = Some(waiting.cut.unwrap_or(from).min(from)));
-        (state.written_end, state.durable_end) = (state.written_end.min(from), state.durable_end.min(from));
     }
 
     /// The log with this index has answered.
@@ -302,6 +308,19 @@ mod tests {
         both.0.cut(Offset(8));
         both.0.answered(number, 1, Ok(Offset(9)));
         assert_eq!(seen(&both).1, 5);
+    }
+
+    #[tokio::test]
+    async fn only_calls_from_before_a_truncation_are_capped_at_the_next_append() {
+        let both = pairing(true);
+        let before = sync(&both, 9);
+        both.0.cut(Offset(5));
+        let after = sync(&both, 7);
+        both.0.before_append(|| Offset(3));
+        both.0.answered(before, 1, Ok(Offset(9)));
+        assert_eq!(seen(&both).1, 3);
+        both.0.answered(after, 1, Ok(Offset(7)));
+        assert_eq!(seen(&both).1, 7);
     }
 
     #[tokio::test]

@@ -1,6 +1,5 @@
 //! The state that all request handlers share.
 
-use super::repair::Repairs;
 use crate::audit::AuditLog;
 use crate::cluster::balancing::Balancing;
 use crate::cluster::controller_client::ControllerClient;
@@ -22,6 +21,7 @@ use crate::metrics::{Metrics, PartitionSample, Snapshot};
 use crate::partitions::compaction::{self, Compactions};
 use crate::partitions::{PartitionTable, maintenance};
 use crate::remote::Remote;
+use crate::repair::Repairs;
 use crate::runtime::lock;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, watch};
@@ -80,7 +80,7 @@ pub struct Broker {
     #[doc(hidden)]
     pub turns_away: watch::Receiver<bool>,
     #[doc(hidden)]
-    pub repairs: Repairs,
+    pub repairs: Arc<Repairs>,
 }
 
 /// The parts of a broker in a cluster.
@@ -178,7 +178,7 @@ impl Broker {
             clock: self.runtime.clocks().trouble,
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
             markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
-            damaged: super::repair::damaged_logs(self),
+            damaged: self.repairs.damaged_logs(),
             files: self.partitions.engines().damaged_notes(),
             queues: self.shares.waiting(None),
         }

@@ -12,7 +12,7 @@
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
 //!   [`commit_hold`]: delays commits for a backup. [`failover`]: delays Metadata responses until a lost node is fenced.
 //!   [`first_batches`]: keeps a new producer's batches in order. [`share_lag`]: the lag of share groups, for metrics.
-//! - [`validation`]: checks produced records against their schemas. `repair`: finds and repairs damaged records.
+//! - [`validation`]: checks produced records against their schemas.
 //! - `internal_topics`: creates the topics of streams groups. `group_lag`: the lag in the partitions of other nodes.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
 //! - [`registry`]: asks the schema registry in the name of a client.
@@ -51,8 +51,6 @@ pub mod quotas;
 pub mod reading;
 pub mod recode;
 pub mod registry;
-#[doc(hidden)]
-pub mod repair;
 pub mod requests;
 pub mod resolve;
 pub mod rights;

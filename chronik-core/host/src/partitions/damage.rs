@@ -3,7 +3,7 @@
 //! Such a replica stays online: it may have the only intact copy of other records.
 
 use crate::runtime::lock;
-use chronik_core::ids::{LogId, Offset, TopicId};
+use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::names::{TRANSACTION_STATE, is_registry};
 use chronik_core::pending::Pending;
 use chronik_core::problems::findings::Unrepaired;
@@ -58,6 +58,8 @@ pub(crate) struct Entry {
     pub has_read_errors: bool,
     /// A follower cannot catch up until another replica leads.
     pub stops_follower: bool,
+    /// The intact replica that leads while the repair waits.
+    pub successor: Option<NodeId>,
     /// The operator gives up these ranges in the next attempt.
     pub given_up: Vec<Range<Offset>>,
     /// The number of attempts, and the time of the next one. `None`: at once.
@@ -72,6 +74,8 @@ pub(crate) struct DamageList {
     is_served: AtomicBool,
     pub entries: Mutex<BTreeMap<LogId, Entry>>,
     pub has_work: Notify,
+    /// Wakes all waiting tasks when the last damaged range of a replica is gone.
+    pub was_repaired: Notify,
 }
 
 impl DamageList {

@@ -49,6 +49,23 @@ fn only_an_in_sync_or_eligible_follower_replaces_a_leader() {
 }
 
 #[test]
+fn a_damaged_leader_hands_over_only_to_its_successor_and_only_if_that_is_in_sync() {
+    let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+    let log = cluster.one(&[1, 2, 3, 4], MIN_2);
+    cluster.in_sync(log, &[1, 2, 3]);
+    let was = cluster.state(log).clone();
+    for (sender, successor, leader) in [(1, 4, 1), (1, 9, 1), (2, 3, 1), (1, 3, 3), (1, 2, 3)] {
+        let records = replace_damaged_leader(&cluster.image, NodeId(sender), &[(log, NodeId(successor))]).records;
+        if !records.is_empty() {
+            cluster.apply(&records);
+        }
+        let is = cluster.state(log);
+        assert_eq!((is.leader, &is.replicas, &is.isr), (Some(NodeId(leader)), &was.replicas, &was.isr));
+    }
+    assert_eq!(cluster.state(log).leader_epoch.0, was.leader_epoch.0 + 1);
+}
+
+#[test]
 fn a_survivor_leads_everything_in_another_history() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let logs = [&[2, 1, 3][..], &[2, 3, 1], &[2, 3]].map(|replicas| cluster.one(replicas, MIN_2));

@@ -16,6 +16,7 @@ mod brokers;
 mod comparisons;
 mod create_partitions;
 mod create_topics;
+mod damaged_leaders;
 mod delegation_tokens;
 mod delete_topics;
 mod draft;
@@ -60,6 +61,8 @@ pub use brokers::{
 pub use comparisons::{Compared, Comparisons};
 pub use create_partitions::{CreatePartitionsError, MorePartitions, create_partitions};
 pub use create_topics::{CreateTopicError, CreatedTopic, NewTopic, create_topics};
+#[doc(hidden)]
+pub use damaged_leaders::replace_damaged_leader;
 pub use delegation_tokens::{
     NewToken, TOKENS_SINCE, TokenError, TokenLifetimes, create_token, expire_token, remove_expired_tokens, renew_token,
 };

@@ -217,7 +217,8 @@ impl Node {
             state.hands_over = !records.is_empty();
             self.propose_records("partitions led by brokers without obstacles", records);
         }
-        if let Some((state, to)) = self.controller.as_ref().zip(returns_to) {
+        if let Some((state, mut to)) = self.controller.as_ref().zip(returns_to) {
+            to.retain(|node| !self.controller_client.has_damaged_replicas(*node));
             let records = controller::return_leaders(&state.image, &to, controller::LEADER_MOVES_PER_ROUND).records;
             self.propose_records("partitions led by their preferred replicas", records);
         }

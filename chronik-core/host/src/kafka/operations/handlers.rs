@@ -7,12 +7,14 @@ use crate::error_codes::{KafkaError, with_message};
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
 use crate::kafka::handlers::alter_configs;
-use crate::kafka::repair;
 use crate::kafka::{move_report, registry, undo};
 use crate::metrics::{ShareSample, shares};
+use crate::repair;
 use async_trait::async_trait;
 use chronik_client::operations::CompleteTransaction;
+use chronik_client::operations::repair::{Offer, Step};
 use chronik_client::operations::*;
+use chronik_core::causes::with_causes;
 use chronik_core::ids::{NodeId, Offset, TopicId};
 use chronik_core::metadata::apply::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration, balance};
@@ -41,10 +43,11 @@ impl Default for Operations {
         all.serve(record_backup);
         all.serve(why_unreadable);
         all.serve(own_load);
-        all.serve(repair::sources::serve);
-        all.serve(repair::scrub::step);
-        all.serve(repair::describe);
-        all.serve(repair::give_up);
+        all.serve(read_copy);
+        all.serve(scrub);
+        all.serve(|call, request: DescribeDamage| async move { Ok(call.broker.repairs.describe(&request)) });
+        all.serve(give_up_damage);
+        all.serve(hand_over_damaged);
         all.serve(|call, CompleteTransaction { id }| async move {
             Ok(call.broker.transactions.sender.stuck.force(&id, call.broker.runtime.monotonic()))
         });
@@ -118,6 +121,25 @@ async fn why_unreadable(call: Call, request: WhyUnreadable) -> Outcome<Option<re
     };
     let found = call.broker.remote.why_unreadable(&partition, Offset(request.offset)).await;
     Ok(found.map(|(why, end)| reports::Unreadable { why: why.to_string(), lost_until: end.map(|end| end.0) }))
+}
+
+async fn read_copy(call: Call, request: ReadCopy) -> Outcome<Offer> {
+    let offer = repair::sources::offer(&call.broker.repairs, request).await;
+    offer.map_err(|why| with_message(ErrorCode::KAFKA_STORAGE_ERROR, with_causes(&why)))
+}
+
+async fn scrub(call: Call, Scrub { topic, from }: Scrub) -> Outcome<Step> {
+    let topic = topic.map(|name| of_topic(&call, &name, |topic| topic.id)).transpose()?;
+    Ok(repair::scrub::step(&call.broker.repairs, topic, from).await)
+}
+
+async fn give_up_damage(call: Call, GiveUpDamage { topic }: GiveUpDamage) -> Outcome<()> {
+    call.broker.repairs.give_up(&topic);
+    Ok(())
+}
+
+async fn hand_over_damaged(call: Call, request: HandOverDamaged) -> Outcome<()> {
+    repair::handing_over::serve(&call.broker.repairs, request).await.map_err(|why| why.code_and_message())
 }
 
 async fn own_load(call: Call, _: DescribeLoad) -> Outcome<reports::Load> {

@@ -1,7 +1,7 @@
 //! A replica whose log has failed or is damaged, or that cannot follow its leader.
 
 use super::Partition;
-use crate::partitions::damage::repairable;
+use crate::partitions::damage::{DamageList, repairable};
 use crate::runtime::lock;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::driver::reopening::{ConfirmedState, OfflineUntil};
@@ -82,6 +82,11 @@ impl Partition {
         if !self.context.totals.damage.is_served() || self.has_failed() {
             self.fail_as_damaged(offset);
         }
+    }
+
+    /// The damaged replicas of this node.
+    pub(crate) fn damage_list(&self) -> &DamageList {
+        &self.context.totals.damage
     }
 
     /// A read has failed. A check shows whether the records are damaged.

@@ -1,5 +1,6 @@
 //! Copies records to a second log, and compares them. The second log is not trusted: each wait for it has a limit.
 
+use super::Patches;
 use crate::engines::paired_log::NamedLog;
 use crate::engines::pairing::{Timings, in_words};
 use crate::runtime::Runtime;
@@ -27,6 +28,8 @@ pub(super) enum Stopped {
     /// The metadata asks for something else, or the replica's log was closed.
     Outdated,
     Failed(String),
+    /// The serving log is damaged at this offset.
+    Damaged(Offset, String),
 }
 
 impl From<WalError> for Stopped {
@@ -47,6 +50,7 @@ pub(super) enum Compared {
 pub(super) struct Both<'a> {
     pub runtime: &'a Runtime,
     pub serving: &'a dyn Wal,
+    pub patches: Option<&'a Patches>,
     pub second: &'a NamedLog,
     pub timings: &'a Timings,
 }
@@ -68,10 +72,28 @@ impl Both<'_> {
     /// Reads the serving log. `None` if it was truncated.
     async fn read(&self, from: Offset, upto: Offset) -> Result<Option<Chunk>, Stopped> {
         let range = ReadRange { from, upto, max_bytes: CHUNK_BYTES, min_one: true };
-        match Pending::start(|done| self.serving.read(range, done)).await {
+        let mut read = Pending::start(|done| self.serving.read(range, done)).await;
+        // Only after a failure: a truncation may have put other records in the place of the damaged ones.
+        if let Err(WalError::Corrupt { .. } | WalError::Io(_)) = read
+            && let Some(patches) = self.patches
+            && let Some(first) = patches.first(from)
+        {
+            if first == from {
+                return Ok(Some(patches.read(range)));
+            }
+            read = Pending::start(|done| self.serving.read(ReadRange { upto: upto.min(first), ..range }, done)).await;
+        }
+        match read {
             Ok(chunk) => Ok(Some(chunk)),
             Err(WalError::OutOfRange { .. }) => Ok(None),
-            Err(why) => Err(Stopped::Failed(format!("the serving log cannot be read: {}", in_words(&why)))),
+            Err(why) => {
+                let text = format!("the serving log cannot be read: {}", in_words(&why));
+                Err(if let WalError::Corrupt { offset } = why {
+                    Stopped::Damaged(offset, text)
+                } else {
+                    Stopped::Failed(text)
+                })
+            }
         }
     }
 

@@ -2,13 +2,19 @@
 //!
 //! One task per such replica brings its logs to what the metadata asks for. Other replicas have no task.
 //!
+//! The same task *rebuilds* a damaged log in a plug-in: it moves the replica to the built-in engine with [`patches`] for the damaged
+//! batches, deletes the damaged log, and moves the replica back. The replica stays in sync, and a crash loses none of its records.
+//!
 //! - [`task`]: what the task does next.
 //! - [`copying`]: copies and compares records.
 //! - [`report`]: the state of a topic's second logs on this broker.
 
 mod copying;
+mod patches;
 pub mod report;
 mod task;
+
+pub(crate) use patches::Patches;
 
 use super::Partition;
 use super::table::Assignment;
@@ -21,7 +27,7 @@ use report::Progress;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 /// What the metadata asks for.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,11 +38,19 @@ struct Wanted {
     segment_bytes: u64,
 }
 
+/// A request to rebuild a log.
+struct Rebuild {
+    patches: Patches,
+    done: oneshot::Sender<Result<(), String>>,
+}
+
 /// What a task shares with the table of replicas.
 #[derive(Default)]
 struct Entry {
     /// `None` if the task has to end.
     wanted: Option<Wanted>,
+    /// It interrupts the other work of the task.
+    rebuild: Option<Rebuild>,
     partition: Weak<Partition>,
     progress: Progress,
     timings: Arc<Timings>,
@@ -66,15 +80,36 @@ impl SecondLogs {
 
     /// Applies the assignment of a replica whose log is open.
     pub(super) fn assign(self: &Arc<Self>, assignment: &Assignment, partition: &Arc<Partition>) {
+        self.assign_with(assignment, partition, None);
+    }
+
+    /// The result comes when an intact log serves the replica, before it has moved back.
+    pub(super) fn rebuild(
+        self: &Arc<Self>,
+        assignment: &Assignment,
+        partition: &Arc<Partition>,
+        patches: Patches,
+    ) -> oneshot::Receiver<Result<(), String>> {
+        let (done, result) = oneshot::channel();
+        self.assign_with(assignment, partition, Some(Rebuild { patches, done }));
+        result
+    }
+
+    fn assign_with(self: &Arc<Self>, assignment: &Assignment, partition: &Arc<Partition>, rebuild: Option<Rebuild>) {
         let Assignment { id, topic, storage, second_engine, segment_bytes, .. } = assignment;
         let mut entries = lock(&self.entries);
         let has_task = entries.contains_key(id);
-        if !has_task && second_engine.is_none() && self.engines.others_with(*id, storage).is_empty() {
+        if !has_task
+            && rebuild.is_none()
+            && second_engine.is_none()
+            && self.engines.others_with(*id, storage).is_empty()
+        {
             return;
         }
         let (topic, storage, second) = (topic.clone(), storage.clone(), second_engine.clone());
         let entry = entries.entry(*id).or_default();
         entry.wanted = Some(Wanted { topic, storage, second, segment_bytes: *segment_bytes });
+        entry.rebuild = rebuild.or(entry.rebuild.take());
         entry.partition = Arc::downgrade(partition);
         if !has_task {
             self.runtime.spawn(task::run(self.clone(), *id));

@@ -6,13 +6,15 @@
 
 use super::copying::{ANSWER_WITHIN, Both, Compared, Stopped};
 use super::report::{Phase, Progress};
-use super::{SecondLogs, Wanted};
+use super::{Patches, Rebuild, SecondLogs, Wanted};
 use crate::engines::ShadowStore;
 use crate::engines::paired_log::{NamedLog, PairedLog};
 use crate::engines::pairing::{Pairing, Timings};
+use crate::partitions::Partition;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::second_engine::{SecondEngine, Shadow};
 use chronik_core::wal::{OpenMode, OpenOptions, Survives, Wal, WalEngine};
 use std::sync::Arc;
@@ -41,15 +43,18 @@ struct Task {
     all: Arc<SecondLogs>,
     id: LogId,
     shadowed: Option<Shadowed>,
+    /// Set while the log is being rebuilt.
+    patches: Option<Patches>,
     /// The second log was found to have the records below this offset.
     compared: Offset,
     timings: Arc<Timings>,
 }
 
 pub(super) async fn run(all: Arc<SecondLogs>, id: LogId) {
-    let mut task = Task { all, id, shadowed: None, compared: Offset::ZERO, timings: Arc::default() };
+    let mut task = Task { all, id, shadowed: None, patches: None, compared: Offset::ZERO, timings: Arc::default() };
     let mut served: Option<Arc<PairedLog>> = None;
     while let Some(wanted) = task.next_wanted() {
+        let rebuild = lock(&task.all.entries).get_mut(&id).and_then(|entry| entry.rebuild.take());
         let Some(log) = task.all.engines.paired_log(id).filter(|log| !log.is_retired()) else {
             task.all.runtime.sleep(TICK).await;
             continue;
@@ -58,9 +63,18 @@ pub(super) async fn run(all: Arc<SecondLogs>, id: LogId) {
             // A log that was opened again may have lost its end.
             task.compared = Offset::ZERO;
         }
+        if let Some(rebuild) = rebuild {
+            task.rebuild(&wanted, &log, rebuild).await;
+            continue;
+        }
         let outcome = task.attempt(&wanted, &log).await;
         log.unpair();
-        if let Err(Stopped::Failed(why)) = outcome {
+        if let Err(Stopped::Damaged(offset, _)) = &outcome
+            && let Some(partition) = task.partition()
+        {
+            partition.report_unreadable(*offset);
+        }
+        if let Err(Stopped::Failed(why) | Stopped::Damaged(_, why)) = outcome {
             task.failed(&wanted, &log, why).await;
         }
     }
@@ -74,18 +88,26 @@ impl Task {
     /// What to work on. Removes the task's entry if nothing is left to do.
     fn next_wanted(&self) -> Option<Wanted> {
         let mut entries = lock(&self.all.entries);
+        let entry = entries.get(&self.id)?;
         let has_work = |wanted: &Wanted| {
-            wanted.second.is_some() || !self.all.engines.others_with(self.id, &wanted.storage).is_empty()
+            entry.rebuild.is_some()
+                || wanted.second.is_some()
+                || !self.all.engines.others_with(self.id, &wanted.storage).is_empty()
         };
-        let wanted = entries.get(&self.id)?.wanted.clone().filter(has_work);
+        let wanted = entry.wanted.clone().filter(has_work);
         if wanted.is_none() {
             entries.remove(&self.id);
         }
         wanted
     }
 
+    /// `None` if the present work has to end.
     fn wanted(&self) -> Option<Wanted> {
-        lock(&self.all.entries).get(&self.id)?.wanted.clone()
+        lock(&self.all.entries).get(&self.id).filter(|entry| entry.rebuild.is_none())?.wanted.clone()
+    }
+
+    fn partition(&self) -> Option<Arc<Partition>> {
+        lock(&self.all.entries).get(&self.id)?.partition.upgrade()
     }
 
     fn note(&self, change: impl FnOnce(&mut Progress)) {
@@ -125,6 +147,11 @@ impl Task {
         for other in engines.others_with(self.id, &serving).iter().filter(|other| Some(other.as_str()) != target) {
             self.all.runtime.sleep(PAUSE).await;
             self.check(wanted, log)?;
+            // That log may have the only intact copy of damaged records.
+            while self.partition().is_some_and(|partition| partition.damage_list().holds(self.id)) {
+                self.all.runtime.sleep(TICK).await;
+                self.check(wanted, log)?;
+            }
             engines.delete_copy(other, self.id, log).await.map_err(failed)?;
             tracing::info!(topic = wanted.topic, partition = self.id.partition, "the log in {other} was deleted");
         }
@@ -136,6 +163,57 @@ impl Task {
             (None, Some(shadow)) => self.open_shadow(shadow, wanted.segment_bytes).await?,
             (None, None) => return Ok(()),
         };
+        self.fill(wanted, log, second).await
+    }
+
+    /// Moves the replica to the built-in engine, and deletes the damaged log. The next [`Self::attempt`] moves it back.
+    async fn rebuild(&mut self, wanted: &Wanted, log: &PairedLog, Rebuild { patches, done }: Rebuild) {
+        let damaged = log.serving().engine;
+        let had_copy = self.all.engines.others_with(self.id, &damaged).iter().any(|engine| engine == BUILT_IN);
+        if damaged == BUILT_IN {
+            return;
+        }
+        self.begin(wanted, None);
+        self.patches = Some(patches);
+        let outcome = self.move_to_built_in(wanted, log).await;
+        self.patches = None;
+        log.unpair();
+        self.note(|progress| progress.phase = Phase::Copying);
+        match outcome {
+            Ok(()) => drop(done.send(Ok(()))),
+            Err(Stopped::Failed(why) | Stopped::Damaged(_, why)) => {
+                drop(done.send(Err(format!("the copy to {BUILT_IN}: {why}"))))
+            }
+            Err(Stopped::Outdated) => drop(done),
+        }
+        let unused = match log.serving().engine == BUILT_IN {
+            true => damaged.as_str(),
+            false if had_copy => return,
+            false => BUILT_IN,
+        };
+        self.all.runtime.sleep(PAUSE).await;
+        if self.all.engines.others_with(self.id, &log.serving().engine).iter().any(|engine| engine == unused) {
+            let _next_attempt_checks_it = self.all.engines.delete_copy(unused, self.id, log).await;
+        }
+    }
+
+    async fn move_to_built_in(&mut self, wanted: &Wanted, log: &PairedLog) -> Result<(), Stopped> {
+        let engines = &self.all.engines;
+        if engines.stored(BUILT_IN).is_none_or(|it| it.survives != Survives::PowerLoss) {
+            return Err(Stopped::Failed("this broker has no data directory".into()));
+        }
+        let needed = log.state().bytes.saturating_add(self.all.free_bytes_min.load(Ordering::Relaxed));
+        if let Some((_, free)) = engines.device(BUILT_IN).filter(|(_, free)| *free < needed) {
+            return Err(Stopped::Failed(format!(
+                "it needs {needed} free bytes in the data directory, which has {free}: make room"
+            )));
+        }
+        let copy = engines.open_copy(BUILT_IN, self.id, log, wanted.segment_bytes).await;
+        self.fill(wanted, log, copy.map_err(|why| Stopped::Failed(with_causes(&why)))?).await
+    }
+
+    /// Brings the second log up to date, and keeps it so.
+    async fn fill(&mut self, wanted: &Wanted, log: &PairedLog, second: NamedLog) -> Result<(), Stopped> {
         self.check_leftovers(wanted, log, &second).await?;
         let pairing = self.catch_up(wanted, log, &second).await?;
         let limit = if self.shadowed.is_some() { ANSWER_WITHIN } else { DELAY_MAX };
@@ -219,7 +297,13 @@ impl Task {
     }
 
     fn both<'a>(&'a self, log: &'a PairedLog, second: &'a NamedLog) -> Both<'a> {
-        Both { runtime: &self.all.runtime, serving: log, second, timings: &self.timings }
+        Both {
+            runtime: &self.all.runtime,
+            serving: log,
+            patches: self.patches.as_ref(),
+            second,
+            timings: &self.timings,
+        }
     }
 
     /// Keeps the records that the second log has from earlier, as far as they are right. A shadow must still have those that were
@@ -332,12 +416,15 @@ impl Task {
                     progress.failure = None;
                 }
             });
-            if self.shadowed.is_none() && is_equal && self.check(wanted, log)? == second.engine {
+            if self.shadowed.is_none()
+                && is_equal
+                && (self.check(wanted, log)? == second.engine || self.patches.is_some())
+            {
                 let (former, limit) = (log.serving(), (&self.all.runtime, DELAY_MAX));
                 self.all.engines.hand_over(self.id, (log, &second, pairing), limit).await.map_err(Stopped::Failed)?;
                 tracing::info!(topic = wanted.topic, partition = self.id.partition, "{} serves the log", second.engine);
                 second = former;
-                if !matches!(wanted.second, Some(SecondEngine::Move(_))) {
+                if self.patches.is_some() || !matches!(wanted.second, Some(SecondEngine::Move(_))) {
                     return Ok(());
                 }
                 continue;
@@ -366,8 +453,7 @@ impl Task {
             // A command ends the process for all replicas at once, and this one may not know of the command yet.
             runtime.sleep(TICK * 3).await;
         }
-        let partition = lock(&self.all.entries).get(&self.id).and_then(|entry| entry.partition.upgrade());
-        if let Some(partition) = partition.filter(|_| !is_shadow) {
+        if let Some(partition) = self.partition().filter(|_| !is_shadow) {
             // A move also writes to the serving log.
             partition.check_log().await;
         }

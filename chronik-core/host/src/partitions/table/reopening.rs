@@ -13,6 +13,7 @@ use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::checkpoints::Saved;
 use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
+use crate::partitions::second_logs::Patches;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::driver::Part;
@@ -196,6 +197,19 @@ impl PartitionTable {
     pub(crate) fn retry_now(&self, id: LogId) {
         lock(&self.retries).at.remove(&id);
         lock(&self.unopened).entry(id).and_modify(|is_permanent| *is_permanent = None);
+    }
+
+    /// Replaces the damaged log of an open replica: see [`crate::partitions::second_logs`].
+    pub(crate) async fn rebuild(&self, id: LogId, patches: Patches) -> Result<(), String> {
+        const INTERRUPTED: &str = "the replica has changed while its log was being rebuilt";
+        let result = {
+            // No later assignment is applied before this one.
+            let _in_order = lock(&self.backlog);
+            let wanted = lock(&self.wanted).get(&id).cloned().ok_or(INTERRUPTED)?;
+            let partition = self.get(id.topic, id.partition).ok_or(INTERRUPTED)?;
+            self.second_logs.rebuild(&wanted, &partition, patches)
+        };
+        result.await.map_err(|_| INTERRUPTED)?
     }
 
     /// How to open a failed or unopened log; `None` if nothing can be done now.

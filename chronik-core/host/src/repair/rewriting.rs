@@ -1,9 +1,10 @@
-//! Writes a damaged segment again, from its own intact batches and from copies of the others.
+//! Writes a damaged segment or log again, from its own intact batches and from copies of the others.
 
 use super::inspecting::Stored;
 use super::sources::{Found, Sources};
 use crate::partitions::Partition;
 use crate::partitions::damage::repairable;
+use crate::partitions::second_logs::Patches;
 use chronik_core::batch::{Batch, batches};
 use chronik_core::ids::Offset;
 use chronik_core::pending::Pending;
@@ -15,6 +16,8 @@ use std::ops::Range;
 
 /// Missing segments become one. A log that lacks more is filled again.
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;
+/// The copies for one log in a plug-in. They stay in memory until the log is rebuilt.
+const PATCHES_BYTES_MAX: usize = 64 << 20;
 
 /// The batches for ranges that are given up, by their first offsets.
 pub(super) type Substitutes = BTreeMap<Offset, Vec<Batch>>;
@@ -96,6 +99,35 @@ pub(super) async fn substitutes(
         all.insert(offsets.start, range.into_batches(&partition.with_epochs(|epochs, _| epochs.clone())));
     }
     Ok(all)
+}
+
+/// The batches for the damaged ranges of a log that is rebuilt, which needs room for the whole log. `None` if one has no copy.
+pub(super) async fn patches(
+    sources: &mut Sources<'_>,
+    damaged: Vec<Range<Offset>>,
+    substitutes: &Substitutes,
+) -> Result<Option<Patches>, WalError> {
+    let mut patches = Patches::default();
+    let mut bytes = 0;
+    for left in damaged {
+        let mut from = left.start;
+        let mut content = Content { sources, substitutes, left, damage: None };
+        while let Some(piece) = content.next().await? {
+            let Ok(found) = piece else { return Ok(None) };
+            for batch in found {
+                bytes += size_of::<Run>() + batch.header.size_bytes();
+                patches.add(from, &batch);
+                from = batch.header.next_offset();
+            }
+            if bytes > PATCHES_BYTES_MAX {
+                return Err(WalError::Io(Cause::new(format!(
+                    "more than {} MiB of a log in a plug-in are damaged. Repair another replica first, or put intact files back",
+                    PATCHES_BYTES_MAX >> 20
+                ))));
+            }
+        }
+    }
+    Ok(Some(patches))
 }
 
 /// The offsets of the segment with this one, and whether it is sealed.

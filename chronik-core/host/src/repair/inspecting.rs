@@ -1,6 +1,6 @@
 //! Checks a part of a log, in any storage engine.
 
-use crate::kafka::broker::Broker;
+use super::Repairs;
 use crate::partitions::damage::{PLACES_MAX, repairable};
 use crate::runtime::Runtime;
 use chronik_core::causes::with_causes;
@@ -9,6 +9,7 @@ use chronik_core::ids::{LogId, Offset};
 use chronik_core::pending::Pending;
 use chronik_core::wal::repair::{Damage, Inspected, Remains};
 use chronik_core::wal::{Chunk, ReadRange, Wal, WalError};
+use futures_util::FutureExt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,10 @@ const PIECE_BYTES: usize = 1 << 20;
 /// An error of input counts after so many attempts, with this pause between them.
 const ATTEMPTS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// In a plug-in, so many damaged runs in a row are examined one by one. The end of a longer range is found by a binary search,
+/// which may pass over intact runs.
+const SINGLE_RUNS_MAX: usize = 100;
 
 /// The log of a replica. It may be open although its replica is not, because the recovery has found damage.
 #[derive(Clone)]
@@ -36,9 +41,9 @@ fn lacks_resources(why: &WalError) -> bool {
 }
 
 impl Stored {
-    pub fn of(broker: &Broker, id: LogId) -> Option<Self> {
-        let log = broker.partitions.engines().paired_log(id).filter(|_| broker.partitions.is_assigned(id))?;
-        Some(Self { id, log, runtime: broker.runtime.clone(), is_background: false })
+    pub fn of(repairs: &Repairs, id: LogId) -> Option<Self> {
+        let log = repairs.partitions.engines().paired_log(id).filter(|_| repairs.partitions.is_assigned(id))?;
+        Some(Self { id, log, runtime: repairs.runtime.clone(), is_background: false })
     }
 
     /// `None` if the log was never compacted.
@@ -103,9 +108,6 @@ impl Stored {
             };
         }
         let end = self.log.state().written_end;
-        let one = |from| {
-            Pending::start(|done| self.log.read(ReadRange { from, upto: end, max_bytes: 0, min_one: true }, done))
-        };
         // An engine may fail a whole read because of a later run.
         let remains = match self.read(range.start..end).await {
             Ok(chunk) => return Ok(Inspected::Intact(chunk)),
@@ -113,15 +115,40 @@ impl Stored {
             Err(why @ WalError::Io(_)) if is_last_attempt && !lacks_resources(&why) => Remains::Unreadable,
             Err(why) => return Err(why),
         };
-        if let Ok(chunk) = one(range.start).await {
+        if let Ok(chunk) = self.read_one(range.start..end).await {
             return Ok(Inspected::Intact(chunk));
         }
-        let (mut bad, mut good, mut step) = (range.start, end, 1_u64);
-        while good.since(bad) > 1 {
-            let tried = bad + step.min(good.since(bad) / 2) as i64;
-            *(if one(tried).await.is_ok() { &mut good } else { &mut bad }) = tried;
-            step = step.saturating_mul(2);
+        let mut bad = range.start;
+        for _ in 0..if remains == Remains::Unknown { SINGLE_RUNS_MAX } else { 0 } {
+            // A read that ends inside the damaged run returns nothing, and succeeds.
+            let next = first_after(bad..end, |upto| self.read_one(bad..upto).map(|read| read.is_err())).await;
+            if next == end || self.read_one(next..end).await.is_ok() {
+                return Ok(Inspected::Damaged(Damage { offsets: range.start..next, remains }));
+            }
+            bad = next;
         }
+        let good = first_after(bad..end, |from| self.read_one(from..end).map(|read| read.is_ok())).await;
         Ok(Inspected::Damaged(Damage { offsets: range.start..good, remains }))
     }
+
+    /// Reads the first run, if it ends in the range.
+    async fn read_one(&self, range: Range<Offset>) -> Result<Chunk, WalError> {
+        let range = ReadRange { from: range.start, upto: range.end, max_bytes: 0, min_one: true };
+        Pending::start(|done| self.log.read(range, done)).await
+    }
+}
+
+/// The first offset after the start of the range from which on a condition holds, or else the end.
+async fn first_after<F: Future<Output = bool>>(mut range: Range<Offset>, holds: impl Fn(Offset) -> F) -> Offset {
+    let mut step = 1_u64;
+    while range.end.since(range.start) > 1 {
+        let tried = range.start + step.min(range.end.since(range.start) / 2) as i64;
+        if holds(tried).await {
+            range.end = tried;
+        } else {
+            range.start = tried;
+        }
+        step = step.saturating_mul(2);
+    }
+    range.end
 }

@@ -1,24 +1,20 @@
 //! The copies that other replicas have of a damaged range. They travel as operations, on the connection for metadata.
 
+use super::Repairs;
 use super::inspecting::Stored;
-use crate::error_codes::with_message;
-use crate::kafka::broker::Broker;
-use crate::kafka::handler::Call;
-use crate::kafka::operations::Outcome;
 use chronik_client::operations::ReadCopy;
 use chronik_client::operations::repair::{Offer, Position};
 use chronik_core::batch::{Batch, batches};
-use chronik_core::causes::with_causes;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::payload::Payload;
 use chronik_core::repair::{last_resort, usable};
 use chronik_core::wal::repair::{Damage, Inspected, Remains};
-use chronik_core::wal::{Cause, WalError};
-use chronik_proto_kafka::ErrorCode;
+use chronik_core::wal::{Cause, Wal, WalError};
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a node checks records for one request, and how long its answer may take.
@@ -27,25 +23,17 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// With Base64, this fits into an answer. A log with a larger damaged batch is filled again.
 const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
 
-pub(in crate::kafka) async fn serve(call: Call, request: ReadCopy) -> Outcome<Offer> {
-    offer(&call.broker, request).await.map_err(|why| with_message(ErrorCode::KAFKA_STORAGE_ERROR, with_causes(&why)))
-}
-
-async fn offer(broker: &Broker, ReadCopy { from, upto }: ReadCopy) -> Result<Offer, WalError> {
-    let stored = Stored::of(broker, from.log()).ok_or(WalError::Closed)?;
-    let (state, until) = (stored.log.state(), broker.runtime.monotonic() + CHECK_FOR);
+pub(crate) async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) -> Result<Offer, WalError> {
+    let stored = Stored::of(repairs, from.log()).ok_or(WalError::Closed)?;
+    let (state, until) = (stored.log.state(), repairs.runtime.monotonic() + CHECK_FOR);
     let (mut offer, mut left) = (Offer::default(), Offset(from.offset)..upto.map_or(state.written_end, Offset));
     while let Some(piece) = stored.next(&mut left).await? {
         match piece {
             Inspected::Damaged(damage) => {
-                broker.partitions.totals().damage.report(
-                    stored.id,
-                    damage.offsets.start,
-                    damage.remains != Remains::Unreadable,
-                );
+                repairs.list().report(stored.id, damage.offsets.start, damage.remains != Remains::Unreadable);
                 (offer.is_damaged, offer.is_unreadable) = (true, damage.remains == Remains::Unreadable);
             }
-            Inspected::Intact(_) if upto.is_none() && broker.runtime.monotonic() < until => continue,
+            Inspected::Intact(_) if upto.is_none() && repairs.runtime.monotonic() < until => continue,
             Inspected::Intact(_) if upto.is_none() => {}
             Inspected::Intact(chunk) if chunk.bytes.len() <= RECORDS_BYTES_MAX => {
                 offer.set_records(&chunk.bytes.to_bytes())
@@ -73,9 +61,11 @@ pub(super) enum Found {
 
 /// The other replicas of a partition, during one attempt.
 pub(super) struct Sources<'a> {
-    pub broker: &'a Broker,
+    pub repairs: &'a Repairs,
     pub own: &'a Stored,
     pub nodes: Vec<NodeId>,
+    /// The logs of this replica in other engines, from a move.
+    pub moved: Vec<Arc<dyn Wal>>,
     /// `None` if the replica is not open.
     pub epochs: Option<Epochs>,
     /// How far any log of the partition may be compacted.
@@ -92,24 +82,30 @@ pub(super) struct Sources<'a> {
 
 impl Sources<'_> {
     async fn ask(&mut self, node: NodeId, from: Offset, upto: Option<Offset>) -> Option<Offer> {
-        if !self.away.insert(node) || !self.broker.metadata.image().compares_with_peers(node) {
+        if !self.away.insert(node) || !self.repairs.metadata.image().compares_with_peers(node) {
             return None;
         }
         let request = ReadCopy { from: Position::new(self.own.id, from), upto: upto.map(|upto| upto.0) };
-        let offer = self.broker.peers().operate(node, &request, ANSWER_WITHIN).await?;
+        let offer = self.repairs.peers.operate(node, &request, ANSWER_WITHIN).await?;
         self.away.remove(&node);
         self.compacted_to = self.compacted_to.max(offer.compacted_to.map(Offset));
         self.log_start = self.log_start.max(Offset(offer.log_start));
         Some(offer)
     }
 
-    /// Learns whether another log was compacted. This one may have been copied from it.
+    /// Learns whether another log was compacted. This one may have been copied from it. Also opens the logs from a move.
     pub async fn greet(&mut self) {
         for node in self.nodes.clone() {
             self.ask(node, Offset::ZERO, Some(Offset::ZERO)).await;
         }
-        if !self.away.is_empty() && self.broker.compaction_rules(self.own.id.topic).is_some() {
+        let image = self.repairs.metadata.image();
+        let Some(topic) = image.topic_by_id(self.own.id.topic) else { return };
+        if !self.away.is_empty() && topic.config.cleanup_policy.compact {
             self.compacted_to = Some(Offset(i64::MAX));
+        }
+        if self.skipped.is_none() {
+            let moved = self.repairs.partitions.engines().copies(self.own.id, topic.config.segment_bytes);
+            self.moved = self.repairs.runtime.timeout(ANSWER_WITHIN, moved).await.unwrap_or_default();
         }
     }
 
@@ -120,6 +116,15 @@ impl Sources<'_> {
         let own = Vec::from_iter(batches(&own.bytes).map_while(Result::ok).take_while(Batch::is_intact));
         if !own.is_empty() {
             return Found::Batches(own);
+        }
+        for log in &self.moved {
+            let copy = Stored { log: log.clone(), ..self.own.clone() };
+            let read = copy.read(from..end.min(log.state().end));
+            let Ok(Ok(chunk)) = self.repairs.runtime.timeout(ANSWER_WITHIN, read).await else { continue };
+            let found = usable(damage, &chunk.bytes, self.epochs.as_ref().filter(|_| self.compacted_to.is_none()));
+            if !found.is_empty() {
+                return Found::Batches(found);
+            }
         }
         for node in self.nodes.clone() {
             let Some(offer) = self.ask(node, from, Some(damage.offsets.end)).await else { continue };
@@ -160,7 +165,7 @@ impl Sources<'_> {
         let (was_away, mut from) = (self.away.remove(&node), Offset::ZERO);
         let is_intact = loop {
             match self.ask(node, from, None).await {
-                None => break !self.broker.metadata.image().compares_with_peers(node),
+                None => break !self.repairs.metadata.image().compares_with_peers(node),
                 Some(Offer { is_damaged: true, .. }) => break false,
                 Some(Offer { next: None, .. }) => break true,
                 Some(Offer { next: Some(next), .. }) => from = Offset(next),

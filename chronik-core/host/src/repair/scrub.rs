@@ -3,22 +3,17 @@
 //! The background pass has a limited rate, and continues after a restart. For `chronik cluster scrub`, the command keeps the
 //! position and asks for one step at a time. So it needs no state here, and ends when the command ends.
 
+use super::Repairs;
 use super::inspecting::Stored;
 use crate::engines::notes::SCRUB;
-use crate::error_codes::with_message;
-use crate::kafka::broker::Broker;
-use crate::kafka::handler::Call;
-use crate::kafka::operations::Outcome;
 use crate::partitions::damage::PLACES_MAX;
 use crate::runtime::lock;
-use chronik_client::operations::Scrub;
 use chronik_client::operations::repair::{Damaged, Position, Step};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::repair::{Inspected, Remains};
 use chronik_core::wal::{Cause, Survives, WalError};
-use chronik_proto_kafka::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,31 +35,30 @@ struct Saved {
     damaged: Vec<Position>,
 }
 
-/// Runs forever.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let (engines, list, config) =
-        (broker.partitions.engines(), &broker.partitions.totals().damage, &broker.config.storage);
+/// Runs forever. `rate` is in bytes per second, and `interval` is the pause between two passes.
+pub(crate) async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
+    let engines = repairs.partitions.engines();
+    let list = repairs.list();
     let mut saved: Saved = engines.read_note(SCRUB).await.unwrap_or_default();
     if engines.is_note_damaged(SCRUB) {
         // A new pass begins, and finds the damaged records again.
         let _is_repeated_below = engines.write_note(SCRUB, &saved).await;
     }
-    *lock(&broker.repairs.checked_at) = saved.checked_at_ms.map(Timestamp);
+    *lock(&repairs.checked_at) = saved.checked_at_ms.map(Timestamp);
     saved.damaged.iter().for_each(|at| list.report(at.log(), Offset(at.offset), false));
-    let (mut written, rate) = (serde_json::to_value(&saved).ok(), config.scrub_bytes_per_second.as_u64());
+    let mut written = serde_json::to_value(&saved).ok();
     let mut continues = false;
     loop {
         if !continues {
-            broker.runtime.sleep(BACKGROUND_STEP.min(config.scrub_interval_ms.duration())).await;
+            repairs.runtime.sleep(BACKGROUND_STEP.min(interval)).await;
         }
-        let is_old =
-            |at: Timestamp| at.0.abs_diff(broker.runtime.wall().0) >= config.scrub_interval_ms.0.unsigned_abs();
-        if rate > 0 && (saved.position.is_some() || lock(&broker.repairs.checked_at).is_none_or(is_old)) {
+        let is_old = |at: Timestamp| Duration::from_millis(at.0.abs_diff(repairs.runtime.wall().0)) >= interval;
+        if rate > 0 && (saved.position.is_some() || lock(&repairs.checked_at).is_none_or(is_old)) {
             let check = Check {
-                broker: &broker,
+                repairs: &repairs,
                 topic: None,
                 rate: Some(rate),
-                until: broker.runtime.monotonic() + BACKGROUND_STEP,
+                until: repairs.runtime.monotonic() + BACKGROUND_STEP,
             };
             let Step { next, unchecked, .. } = check.step(saved.position).await;
             if let Some(first) = unchecked.first() {
@@ -76,7 +70,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             saved.position = next;
             continues = saved.position.is_some();
         }
-        saved.checked_at_ms = lock(&broker.repairs.checked_at).map(|at| at.0);
+        saved.checked_at_ms = lock(&repairs.checked_at).map(|at| at.0);
         saved.damaged.clear();
         for (id, entry) in &*lock(&list.entries) {
             saved.damaged.extend(entry.ranges.iter().map(|range| Position::new(*id, range.start)));
@@ -90,15 +84,13 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-pub(in crate::kafka) async fn step(call: Call, Scrub { topic, from }: Scrub) -> Outcome<Step> {
-    let (broker, image) = (&*call.broker, call.broker.metadata.image());
-    let unknown = || with_message(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "the topic does not exist");
-    let topic = topic.map(|name| image.topic(&name).map(|topic| topic.id).ok_or_else(unknown)).transpose()?;
-    Ok(Check { broker, topic, rate: None, until: broker.runtime.monotonic() + STEP }.step(from).await)
+/// One step for a command.
+pub(crate) async fn step(repairs: &Repairs, topic: Option<TopicId>, from: Option<Position>) -> Step {
+    Check { repairs, topic, rate: None, until: repairs.runtime.monotonic() + STEP }.step(from).await
 }
 
 struct Check<'a> {
-    broker: &'a Broker,
+    repairs: &'a Repairs,
     topic: Option<TopicId>,
     /// Bytes per second, in the background.
     rate: Option<u64>,
@@ -107,11 +99,11 @@ struct Check<'a> {
 
 impl Check<'_> {
     async fn step(&self, from: Option<Position>) -> Step {
-        let (table, mut step) = (&self.broker.partitions, Step::default());
+        let (table, mut step) = (&self.repairs.partitions, Step::default());
         let mut replicas = table.assigned(|id| self.topic.is_none_or(|topic| topic == id.topic));
         replicas.retain(|it| table.engines().stored(&it.storage).is_none_or(|it| it.survives != Survives::Nothing));
         step.total_bytes =
-            replicas.iter().filter_map(|it| Stored::of(self.broker, it.id)).map(|it| it.log.state().bytes).sum();
+            replicas.iter().filter_map(|it| Stored::of(self.repairs, it.id)).map(|it| it.log.state().bytes).sum();
         for replica in replicas.iter().filter(|it| from.as_ref().is_none_or(|from| from.log() <= it.id)) {
             let at = from.clone().filter(|from| from.log() == replica.id);
             match self.check(replica.id, &replica.topic, at, &mut step).await {
@@ -123,7 +115,7 @@ impl Check<'_> {
             }
         }
         if self.topic.is_none() {
-            *lock(&self.broker.repairs.checked_at) = Some(self.broker.runtime.wall());
+            *lock(&self.repairs.checked_at) = Some(self.repairs.runtime.wall());
             // The operator has followed the remedy.
             if self.rate.is_none() {
                 table.engines().forget_replaced_notes();
@@ -134,11 +126,10 @@ impl Check<'_> {
 
     /// Sets [`Step::next`] if the time is over before the end of the log.
     async fn check(&self, id: LogId, topic: &str, at: Option<Position>, step: &mut Step) -> Result<(), WalError> {
-        let (broker, at) = (self.broker, at.unwrap_or_default());
+        let (repairs, at) = (self.repairs, at.unwrap_or_default());
         let offline = || WalError::Io(Cause::new("the replica is offline: see the log of its node"));
-        let is_served =
-            broker.partitions.get(id.topic, id.partition).is_some() || broker.partitions.totals().damage.holds(id);
-        let stored = Stored::of(broker, id).filter(|_| is_served).ok_or_else(offline)?;
+        let is_served = repairs.partitions.get(id.topic, id.partition).is_some() || repairs.list().holds(id);
+        let stored = Stored::of(repairs, id).filter(|_| is_served).ok_or_else(offline)?;
         let stored = Stored { is_background: self.rate.is_some(), ..stored };
         // The log may grow faster than it is checked.
         let mut left = Offset(at.offset)..at.end.map_or(stored.log.state().written_end, Offset);
@@ -146,21 +137,17 @@ impl Check<'_> {
             let bytes = match piece {
                 Inspected::Intact(chunk) => chunk.bytes.len() as u64,
                 Inspected::Damaged(damage) => {
-                    broker.partitions.totals().damage.report(
-                        id,
-                        damage.offsets.start,
-                        damage.remains != Remains::Unreadable,
-                    );
+                    repairs.list().report(id, damage.offsets.start, damage.remains != Remains::Unreadable);
                     step.found.push(Damaged::new(topic, id.partition, &[damage.offsets]));
                     0
                 }
             };
             step.checked_bytes += bytes;
-            broker.repairs.checked_bytes.add(bytes);
+            repairs.checked_bytes.add(bytes);
             if let Some(rate) = self.rate {
-                broker.runtime.sleep(Duration::from_secs_f64(bytes.max(COST_BYTES_MIN) as f64 / rate as f64)).await;
+                repairs.runtime.sleep(Duration::from_secs_f64(bytes.max(COST_BYTES_MIN) as f64 / rate as f64)).await;
             }
-            if self.until <= broker.runtime.monotonic() || step.found.len() >= PLACES_MAX {
+            if self.until <= repairs.runtime.monotonic() || step.found.len() >= PLACES_MAX {
                 step.next = Some(Position { end: Some(left.end.0), ..Position::new(id, left.start) });
                 break;
             }

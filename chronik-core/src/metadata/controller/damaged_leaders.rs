@@ -1,0 +1,26 @@
+//! Replaces a leader that cannot read some of its records with a follower that it has found intact.
+
+use super::Decision;
+use super::draft::Draft;
+use super::partition_state::{Lead, next_state};
+use crate::ids::{LogId, NodeId};
+use crate::metadata::image::Image;
+use crate::metadata::snapshot::partition_record;
+
+/// Elects the successors for the partitions that `leader` leads, by the rules for a preferred replica. The former leader stays in
+/// sync, so writes continue.
+#[doc(hidden)]
+pub fn replace_damaged_leader(image: &Image, leader: NodeId, successors: &[(LogId, NodeId)]) -> Decision<()> {
+    let mut draft = Draft::new(image);
+    for &(log, successor) in successors {
+        let was = draft.image().partition(log.topic, log.partition);
+        let Some(was) = was.filter(|was| was.leader == Some(leader)) else { continue };
+        let mut target = was.clone();
+        target.replicas.sort_by_key(|node| *node != successor);
+        let next = next_state(draft.image(), log, target, None, Lead::Prefer);
+        let Some(mut next) = next.filter(|next| next.leader == Some(successor)) else { continue };
+        next.replicas.sort_by_key(|node| was.replicas.iter().position(|other| other == node));
+        draft.push(partition_record(log.topic, log.partition, &next));
+    }
+    draft.decide(())
+}

@@ -7,6 +7,7 @@ pub(crate) mod notes;
 pub mod owners;
 pub mod plugin;
 pub mod remote;
+mod removed_files;
 
 use crate::config::{ByteSize, Config, Congestion, GrpcCodec, Raft, Replication, SyncFilesystem as Wanted, Transport};
 use crate::platform::CONGESTION_ADVICE;

@@ -164,6 +164,9 @@ async fn open_engines(
         engines.close().await?;
     }
     let growth = growth?;
+    if config.has_data_dir() {
+        engines.removed_files = Some(Arc::new(NoteFiles(config.node.data_dir.clone())));
+    }
     engines.orders = bound.options.orders.clone();
     engines.notes = notes.map(|notes| Arc::new(notes) as _);
     if let Some(program) = &bound.options.program {

@@ -3,11 +3,12 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
-use chronik_core::ids::LogId;
+use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::raft::Mark;
 use chronik_core::partition::flush::Flush;
 use chronik_core::wal::{OpenOptions, Wal};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Observes a node. The calls are made in the order of the events, some of them under locks: they must not block or call
@@ -30,6 +31,9 @@ pub trait ReplicaObserver: Send + Sync {
     fn changed(&self, status: ReplicaStatus);
     /// From now on the replica uses these settings.
     fn flush_set(&self, flush: Flush);
+    /// These records are kept aside as far as that is possible, and are truncated next.
+    #[doc(hidden)]
+    fn kept_aside(&self, _offsets: Range<Offset>) {}
 }
 
 /// Observes the logs of replicas, whichever engine keeps them.

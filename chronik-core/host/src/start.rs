@@ -30,7 +30,7 @@ use crate::partitions::partition::PartitionContext;
 use crate::partitions::table::{kept, marking, reopening};
 use crate::partitions::throttle::Throttling;
 use crate::partitions::totals::Totals;
-use crate::partitions::{PartitionTable, compaction, maintenance};
+use crate::partitions::{PartitionTable, compaction, maintenance, removed, watermarks};
 use crate::remote::Remote;
 use crate::repair::{self, Repairs};
 use crate::runtime::memory_budget::MemoryBudget;
@@ -174,6 +174,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         let mut handles = None;
         if let Some(cluster) = cluster {
             vitals::first_comparison(&runtime).await;
+            partitions.read_watermarks(cluster.directory_id).await;
             let mut lost = replicas.open_without_role(&metadata.image()).await;
             let mut incarnation = cluster.incarnation;
             loop {
@@ -354,6 +355,7 @@ impl Begun {
             let alone = broker_epoch.is_none().then(|| metadata.clone());
             tasks.push(runtime.spawn_abortable(reopening::run(partitions.clone(), alone)));
             tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
+            tasks.push(runtime.spawn_abortable(removed::run(partitions.clone())));
             tasks.push(runtime.spawn_abortable(marking::run(partitions.clone())));
             tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
             tasks.push(runtime.spawn_abortable(repair::run(broker.repairs.clone())));
@@ -389,6 +391,7 @@ impl Begun {
                     obstacles: obstacles.subscribe(),
                     may_stop: allow,
                 };
+                tasks.push(runtime.spawn_abortable(watermarks::run(partitions.clone())));
                 let (room, place) = room(config);
                 let engines = partitions.engines().clone();
                 tasks.push(runtime.spawn_abortable(watch_room(

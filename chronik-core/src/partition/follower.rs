@@ -18,6 +18,7 @@
 //! - **Nothing below the local high watermark is truncated** unless the metadata says that the election was unclean,
 //!   because those records are committed. If the leader requires such a truncation, the replica becomes
 //!   [`Phase::Offline`] and reports the reason.
+//! - **A truncation names the records that may have been acknowledged**, so that the host keeps them aside first.
 //! - **Progress is reported only after the log has reported it**, never for records that were merely passed to it. The
 //!   log reports in the order of the calls, so completions of appends before a truncation do not arrive after it. If
 //!   [`Flush`] requires a sync, records are reported as written when they are durable.
@@ -150,6 +151,8 @@ pub struct Follower {
     /// While the log is being truncated, the offset from which on records may already be lost. The log does not report
     /// this if the truncation fails.
     cut_at: Option<Offset>,
+    /// The truncation in progress removes records from this offset on that may have been acknowledged.
+    keep_from: Option<Offset>,
     /// The log has refused an append: after the truncation, the follower waits until then.
     pause_until: Option<Monotonic>,
     /// The first failed attempt to attach since the last stream.
@@ -203,6 +206,7 @@ impl Follower {
             flushing: Flushing::new(flush, Offset::ZERO, Offset::ZERO),
             trim_asked: Offset::ZERO,
             cut_at: None,
+            keep_from: None,
             pause_until: None,
             waits_since: None,
             producers: Producers::default(),
@@ -402,6 +406,14 @@ impl Follower {
         self.phase == Phase::Cutting
     }
 
+    /// The records that the truncation in progress removes although they may have been acknowledged. Excludes those below the
+    /// leader's log start, which were deleted on purpose.
+    #[doc(hidden)]
+    pub fn to_keep_aside(&self) -> Option<Range<Offset>> {
+        let from = self.keep_from?.max(self.log_start);
+        (from < self.log_end).then_some(from..self.log_end)
+    }
+
     /// The state to save; `None` while the log is being truncated.
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         (!self.is_cutting()).then(|| Checkpoint {
@@ -571,6 +583,8 @@ impl Follower {
     /// Removes all records, also committed ones. See [`Effect::Reset`].
     pub fn reset(&mut self, start: Offset, known: Bytes) {
         (self.phase, self.cut_at) = (Phase::Cutting, Some(self.log_start));
+        // A log that reaches `start` is reset because it has diverged, at an unknown offset.
+        self.keep_from = (self.log_end >= start).then_some(self.log_start);
         self.effects.push_back(Effect::Reset { start, known: Some(known) });
     }
 
@@ -616,6 +630,7 @@ impl Follower {
         self.epochs = checkpoint.epochs;
         self.flushing = Flushing::new(self.flushing.flush(), log.written_end, log.durable_end);
         self.cut_at = None;
+        self.keep_from = None;
         self.trim_asked = log.start;
         self.unwritten.clear();
         self.unwritten_bytes = 0;
@@ -661,6 +676,8 @@ impl Follower {
         }
         self.phase = Phase::Cutting;
         self.cut_at = Some(if matches!(effect, Effect::Reset { .. }) { self.log_start } else { from });
+        // The local high watermark lags, so records above it may have been acknowledged, too.
+        self.keep_from = self.leader_may_lack_committed().then_some(from);
         self.effects.push_back(effect);
     }
 

@@ -11,6 +11,8 @@
 //! - [`replicas`]: the leader's view of its followers, and the in-sync set.
 //! - [`stream`]: what the leader sends to one follower, and when.
 //! - [`recovery`]: rebuilds the state from the log after a restart.
+//! - `watermark`: a high watermark that is stored outside its log.
+//! - `removed`: the files for truncated records that may have been acknowledged.
 //! - [`retention`]: which segments are deleted.
 //! - [`checkpoint`]: the format in which the state is saved. `parts`: that of a large state. `saving`: when it is saved.
 //!
@@ -28,6 +30,8 @@ mod overdraft;
 pub mod parts;
 pub mod producers;
 pub mod recovery;
+#[doc(hidden)]
+pub mod removed;
 pub mod replicas;
 pub mod retention;
 #[doc(hidden)]
@@ -37,3 +41,5 @@ mod simulation;
 pub mod stream;
 pub mod transactions;
 pub mod verification;
+#[doc(hidden)]
+pub mod watermark;

@@ -2,7 +2,7 @@
 
 use super::words::shell_quoted;
 use super::{Kind, Problem};
-use crate::ids::{NodeId, Offset};
+use crate::ids::{LogId, NodeId, Offset};
 use crate::repair::in_words;
 use crate::share::waits::WaitingPartition;
 use crate::vitals::clock::{Trouble, roughly};
@@ -110,6 +110,64 @@ impl DamagedFile {
     }
 }
 
+/// The records that a replica has removed although they may have been acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemovedRecords {
+    pub log: LogId,
+    /// `None` if the topic was deleted.
+    pub topic: Option<String>,
+    pub kept: Vec<Range<Offset>>,
+    pub lost: Vec<Range<Offset>>,
+    /// The path of their files on the node.
+    pub directory: String,
+}
+
+impl RemovedRecords {
+    fn problem(&self, node: NodeId) -> Problem {
+        let Self { log, topic, kept, lost, directory } = self;
+        let name = topic.as_ref().map_or(format!("the deleted log {log}"), |it| format!("{it}-{}", log.partition));
+        let mut what = format!(
+            "Node {node} has removed records of {name} that its leader lacks. They may have been acknowledged."
+        );
+        if !kept.is_empty() {
+            what += &format!(" It keeps {} aside.", in_words(kept));
+        }
+        if !lost.is_empty() {
+            what += &format!(" It could not keep {}: its log has the reason.", in_words(lost));
+        }
+        let files = format!("--log {log} {}", shell_quoted(directory));
+        let todo = format!(
+            "On that node, read them with `chronik log dump --records {files}`. Produce again what is needed. Then run \
+             `chronik log discard {files}` there."
+        );
+        Problem::new(Kind::RecordsRemoved, false, what, todo)
+    }
+}
+
+/// A follower with committed records that its leader lacks after a clean election. It can neither follow nor be elected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DivergedReplica {
+    pub log: LogId,
+    pub topic: String,
+    pub offsets: Range<Offset>,
+}
+
+impl DivergedReplica {
+    fn problem(&self, node: NodeId) -> Problem {
+        let Self { log, topic, offsets } = self;
+        let what = format!(
+            "Node {node} does not follow the leader of {topic}-{}, which lacks committed records: {}.",
+            log.partition,
+            in_words(std::slice::from_ref(offsets))
+        );
+        let todo = format!(
+            "Stop that node, move the log {log} out of its storage, and start the node. It then copies the leader's log. Read \
+             the moved one with `chronik log dump --records`, and produce again what is needed."
+        );
+        Problem::new(Kind::NotInSync, false, what, todo)
+    }
+}
+
 /// What a node has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
@@ -117,6 +175,8 @@ pub struct Findings {
     /// The disk or engine for which a write has waited longest. An obstacle would reach other nodes only through a working controller.
     pub storage_wait: Option<(String, Duration)>,
     pub markers: Vec<StuckMarker>,
+    pub removed: Vec<RemovedRecords>,
+    pub diverged: Vec<DivergedReplica>,
     pub damaged: Vec<DamagedLog>,
     pub files: Vec<DamagedFile>,
     pub queues: Vec<WaitingPartition>,
@@ -175,6 +235,15 @@ impl Findings {
             found.push(Problem::new(Kind::RecordsDamaged, true, what, log.todo()).with_command(command));
         }
         found.extend(self.files.iter().map(|file| file.problem(node)));
+        found.extend(self.diverged.iter().take(NAMED_MAX).map(|replica| replica.problem(node)));
+        found.extend(self.removed.iter().take(NAMED_MAX).map(|removed| removed.problem(node)));
+        if let Some(next) = self.removed.get(NAMED_MAX) {
+            let count = self.removed.len();
+            let what =
+                format!("Node {node} has removed records that may have been acknowledged in {count} partitions.");
+            let todo = format!("On that node, `chronik log dump {}` names all offsets.", shell_quoted(&next.directory));
+            found.push(Problem::new(Kind::RecordsRemoved, false, what, todo));
+        }
         let full = self.queues.iter().filter(|queue| queue.waiting.full > 0);
         for WaitingPartition { group, topic, partition, waiting } in full.take(NAMED_MAX) {
             let what = format!(

@@ -55,10 +55,12 @@ pub enum Kind {
     QueueAtLimit,
     #[doc(hidden)]
     FileDamaged,
+    #[doc(hidden)]
+    RecordsRemoved,
 }
 
 impl Kind {
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 45] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -103,6 +105,7 @@ impl Kind {
         Self::MarkerNotWritten,
         Self::QueueAtLimit,
         Self::FileDamaged,
+        Self::RecordsRemoved,
     ];
 
     /// The name in `/cluster`, and the alert rule in `alerts.yml` that fires for the same problem.
@@ -150,6 +153,7 @@ impl Kind {
             Self::ReadErrors => ("read_errors", Some("ChronikReadErrors")),
             Self::RecordsDamaged => ("records_damaged", Some("ChronikRecordsDamaged")),
             Self::FileDamaged => ("file_damaged", Some("ChronikFileDamaged")),
+            Self::RecordsRemoved => ("records_removed", Some("ChronikRecordsRemoved")),
             Self::MarkerNotWritten => ("marker_not_written", Some("ChronikMarkerNotWritten")),
             Self::QueueAtLimit => ("queue_at_limit", Some("ChronikQueueStandsStill")),
         }

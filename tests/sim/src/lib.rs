@@ -37,6 +37,8 @@ pub mod rebuilt_groups;
 mod recovery;
 pub mod reduction;
 pub mod replaced_nodes;
+#[cfg(test)]
+mod replica_files_tests;
 pub mod rt;
 pub mod scenario;
 #[cfg(test)]

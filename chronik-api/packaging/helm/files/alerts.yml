@@ -129,6 +129,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found {{ $value }} damaged files in its data directory"
           action: "`chronik cluster status` names them; check the disk, and run `chronik cluster scrub`"
+      - alert: ChronikRecordsRemoved
+        expr: chronik_partitions_with_removed_records > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have removed records that may have been acknowledged"
+          action: "run `chronik cluster status`, which names the offsets and the commands that read and discard the copies"
       - alert: ChronikRecordsDamaged
         expr: chronik_damaged_partitions > 0
         for: 1m

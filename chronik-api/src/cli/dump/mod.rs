@@ -2,7 +2,10 @@
 //!
 //! It only reads, without locks and repairs, so it can be used while a broker runs. A write in progress is shown as an
 //! unfinished end, which is normal and distinguished from damage.
+//!
+//! [`removed`] prints the records that replicas have kept aside, and has `chronik log discard`.
 
+mod removed;
 mod segment;
 mod show;
 
@@ -22,11 +25,13 @@ use std::path::{Path, PathBuf};
 pub(super) enum LogCommand {
     /// Print the batches of a log directory or a segment file, or the list of logs in a data directory
     Dump(DumpArgs),
+    /// Delete records that a replica has kept aside, which ends the problem records_removed
+    Discard(removed::DiscardArgs),
 }
 
 #[derive(Args, Debug)]
 pub(super) struct DumpArgs {
-    /// A data directory, a log's directory, or a .log file
+    /// A data directory, a log's directory, a .log file, or the directory removed-records or one of its files
     path: PathBuf,
     /// Print the records too
     #[arg(long, short)]
@@ -37,7 +42,7 @@ pub(super) struct DumpArgs {
     /// Stop after so many batches
     #[arg(long, short = 'n')]
     max_batches: Option<u64>,
-    /// The log that the files belong to, as TOPICID-PARTITION, if the directory has another name
+    /// The log that the files belong to, as TOPICID-PARTITION, if the directory has another name or several logs
     #[arg(long, value_name = "LOG")]
     log: Option<String>,
     /// Print JSON, an object for each batch
@@ -46,9 +51,15 @@ pub(super) struct DumpArgs {
 }
 
 pub(super) fn run(command: LogCommand) -> Result<(), Failure> {
-    let LogCommand::Dump(args) = command;
+    let args = match command {
+        LogCommand::Dump(args) => args,
+        LogCommand::Discard(args) => return removed::discard(&args),
+    };
     let unreadable = cannot("read", &args.path);
     let path = std::fs::canonicalize(&args.path).map_err(unreadable)?;
+    if let Some(files) = removed::files_at(&path, args.log.as_deref())? {
+        return removed::dump(&args, &files, BufWriter::new(io::stdout().lock()));
+    }
     if path.is_file() {
         let segment = Segment::at(&path).ok_or_else(|| {
             Failure::usage(format!("{} is no segment: its name is not an offset and .log", path.display()))
@@ -76,8 +87,12 @@ fn log_of(args: &DumpArgs, dir: Option<&Path>) -> Result<LogId, Failure> {
         Some(name) => name.clone(),
         None => dir.and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned()).unwrap_or_default(),
     };
-    log_named(&name).ok_or_else(|| {
-        let name = printable(&name);
+    parse_log(&name)
+}
+
+fn parse_log(name: &str) -> Result<LogId, Failure> {
+    log_named(name).ok_or_else(|| {
+        let name = printable(name);
         Failure::usage(format!("{name:?} is no log (32 hexadecimal digits, -, partition). Say which with --log."))
     })
 }

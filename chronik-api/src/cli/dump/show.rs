@@ -3,7 +3,7 @@
 use super::segment::{End, Frame, Segment};
 use chronik_commands::output::printable;
 use chronik_core::batch::{Batch, Header};
-use chronik_core::ids::LogId;
+use chronik_core::ids::{LeaderEpoch, LogId};
 use chronik_host::compression::records::{StampedRecord, inflate_batch, stamped_records};
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -40,7 +40,7 @@ impl<W: Write> Show<W> {
         let mut rest = frame.payload.clone();
         let mut batches = 0;
         while let Ok(batch) = Batch::split_from(&mut rest) {
-            self.batch(frame, &batch)?;
+            self.batch(frame.position, header.epoch, &batch)?;
             batches += 1;
         }
         if batches > 0 && rest.is_empty() {
@@ -61,17 +61,17 @@ impl<W: Write> Show<W> {
         writeln!(self.out, "  {base}–{last}  epoch {}  {bytes} bytes that are no record batch", header.epoch)
     }
 
-    fn batch(&mut self, frame: &Frame, batch: &Batch) -> io::Result<()> {
+    pub fn batch(&mut self, position: u64, epoch: LeaderEpoch, batch: &Batch) -> io::Result<()> {
         let header = &batch.header;
         let codec = header.attributes.compression();
         let codec_name = codec.map_or("unknown codec", |codec| codec.name());
         if self.json {
             let mut shown = json!({
-                "position": frame.position,
+                "position": position,
                 "base_offset": header.base_offset.0,
                 "last_offset": header.last_offset().0,
                 "records_count": header.records_count,
-                "epoch": frame.header.epoch.0,
+                "epoch": epoch.0,
                 "compression": codec_name,
                 "bytes": header.size_bytes(),
                 "base_timestamp_ms": header.base_timestamp.0,
@@ -97,7 +97,7 @@ impl<W: Write> Show<W> {
             header.base_offset,
             header.last_offset(),
             header.records_count,
-            frame.header.epoch,
+            epoch,
             header.size_bytes(),
             header.max_timestamp,
         )?;

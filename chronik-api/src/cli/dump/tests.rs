@@ -145,3 +145,36 @@ async fn the_freed_space_of_deleted_records_is_no_damage() {
     assert!(text.starts_with("  4–5") && text.lines().count() == 1, "{text}");
     assert!(matches!(ends[..], [End::Clean | End::Reserved { .. }]), "{ends:?}");
 }
+
+#[test]
+fn removed_records_are_printed_and_discarded_by_log() {
+    use crate::assemble::notes::NoteFiles;
+    use chronik_core::partition::removed::{DIRECTORY, RemovedRange, encode};
+    use chronik_host::engines::removed_files::RemovedFiles;
+
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let files = NoteFiles(data.path().to_owned());
+    let path = data.path().join(DIRECTORY);
+    assert_eq!(files.list().expect("listed"), []);
+    let mut builder = Builder::new(Timestamp(1));
+    builder.push(&RecordOut { value: Some(b"paid"), ..RecordOut::default() });
+    let mut content = encode(&builder.build().to_payload().to_bytes());
+    let kept = RemovedRange { log: LOG, epoch: LeaderEpoch(4), from: Offset(0), upto: Offset(1), is_kept: true };
+    let lost = RemovedRange { log: LogId { partition: 3, ..LOG }, is_kept: false, ..kept };
+    files.write(&lost.file_name(), &[]).expect("written");
+    let args = DumpArgs { path: path.clone(), records: true, from: 0, max_batches: None, log: None, json: false };
+    for is_intact in [true, false] {
+        files.write(&kept.file_name(), &content).expect("written");
+        let Ok(Some(found)) = removed::files_at(&path, None) else { panic!("the directory has files") };
+        let mut out = Vec::new();
+        assert_eq!(removed::dump(&args, &found, &mut out).is_ok(), is_intact);
+        let out = String::from_utf8_lossy(&out);
+        assert!(out.contains("value \"paid\"") && out.contains("3, removed offsets 0 to 0, NOT KEPT"), "{out}");
+        content[8] ^= 1;
+    }
+    std::fs::write(path.join(kept.file_name() + ".new"), b"unfinished").expect("written");
+    let discard = |path| removed::discard(&removed::DiscardArgs { path, log: Some(LOG.to_string()), json: false });
+    assert!(discard(data.path().to_owned()).is_err());
+    assert!(discard(path).is_ok());
+    assert_eq!(files.list().expect("listed"), [(lost.file_name(), 0)]);
+}

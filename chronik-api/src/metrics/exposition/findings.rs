@@ -16,6 +16,11 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
         ("chronik_damaged_files", "Small files of the data directory that were found damaged", findings.files.len()),
         ("chronik_damaged_partitions", "Replicas with records that cannot be read", findings.damaged.len()),
         ("chronik_transactions_stuck", "Transactions whose markers keep failing", findings.markers.len()),
+        (
+            "chronik_partitions_with_removed_records",
+            "Replicas that have removed records which may have been acknowledged",
+            findings.removed.len(),
+        ),
         ("chronik_clock_in_doubt", "1 if the clock has jumped, or differs from others", findings.clock.iter().len()),
     ] {
         out.gauge(name, help, value as u64)?;

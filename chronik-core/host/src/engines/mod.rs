@@ -12,6 +12,7 @@
 //! - [`created`]: the logs that this node has had. [`notes`]: small files outside all engines.
 //! - [`lost_ends`]: the only copies whose damaged ends are being given up.
 //! - [`later`]: engines that are added, and processes of engines that end, while the broker runs.
+//! - `removed_files`: the directory for truncated records that may have been acknowledged.
 //! - [`owner`], [`strays`]: whether a log belongs to a replica, and what becomes of the others.
 
 mod absent;
@@ -26,6 +27,8 @@ pub mod notes;
 mod owner;
 pub mod paired_log;
 pub mod pairing;
+#[doc(hidden)]
+pub mod removed_files;
 mod strays;
 
 pub use absent::Orders;
@@ -143,6 +146,9 @@ pub struct Engines {
     #[doc(hidden)]
     pub notes: Option<Arc<dyn notes::Notes>>,
     pub orders: Orders,
+    /// `None` without a data directory.
+    #[doc(hidden)]
+    pub removed_files: Option<Arc<dyn removed_files::RemovedFiles>>,
     /// `None` if this program cannot start processes for shadows.
     pub shadows: Option<Box<dyn Shadows>>,
     pub observer: Option<Box<dyn LogObserver>>,
@@ -214,6 +220,7 @@ impl Engines {
             damaged_notes: Mutex::default(),
             notes: None,
             orders: Orders::default(),
+            removed_files: None,
             shadows: None,
             observer: None,
         }

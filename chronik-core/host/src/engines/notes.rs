@@ -21,8 +21,10 @@ pub const SCRUB: &str = "scrub.json";
 pub const CLOCK: &str = "clock.json";
 /// The logs whose ends were given up, until the batches that replace them are durable.
 pub const LOST_ENDS: &str = "lost-ends.json";
+/// The high watermarks of the replicas.
+pub const WATERMARKS: &str = "watermarks.json";
 /// All notes. `storage/segment/README.md` describes them, and the [`OTHER_FILES`].
-pub const NOTES: &[&str] = &[CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK, LOST_ENDS];
+pub const NOTES: &[&str] = &[CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK, LOST_ENDS, WATERMARKS];
 
 /// Since when features are not finalized.
 pub const UNFINALIZED: &str = "unfinalized.json";

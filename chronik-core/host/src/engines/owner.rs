@@ -10,6 +10,7 @@ use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::log_marks::{LogMark, META_KEY, Stray, Verdict};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Wal, WalError};
@@ -53,6 +54,11 @@ impl Engines {
 
     pub(super) fn metadata(&self) -> Option<(NodeId, Arc<Image>)> {
         lock(&self.owner.metadata).clone()
+    }
+
+    /// Whether the cluster has finalized this level of [`RELEASE`].
+    pub(crate) fn has_release(&self, level: i16) -> bool {
+        self.metadata().is_some_and(|(_, image)| image.feature_level(RELEASE) >= level)
     }
 
     /// Returns when there may be a log to mark or to delete.

@@ -174,9 +174,12 @@ impl Broker {
     #[doc(hidden)]
     pub fn findings(&self) -> Findings {
         let wait = lock(&self.partitions.totals().longest_wait).clone();
+        let image = self.metadata.image();
         Findings {
             clock: self.runtime.clocks().trouble,
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
+            removed: self.partitions.totals().removed.findings(&image, &self.config.node.data_dir),
+            diverged: self.partitions.all().iter().filter_map(|it| it.diverged(&image)).collect(),
             markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
             damaged: self.repairs.damaged_logs(),
             files: self.partitions.engines().damaged_notes(),

@@ -26,6 +26,8 @@ pub(crate) struct Failures {
     pub writes_of_values: AtomicBool,
     /// Deletions of logs.
     pub deletions: AtomicBool,
+    /// Reads that may include these offsets, with `Corrupt`.
+    pub damaged: Mutex<Option<std::ops::Range<Offset>>>,
     /// The number of further appends, syncs, truncations and writes of values. All later ones fail, as if the process had ended.
     pub writes_left: Mutex<Option<usize>>,
 }
@@ -69,6 +71,10 @@ impl Wal for Failing {
         self.failures.has_ended().unwrap_or_else(|| self.inner.sync(upto, done))
     }
     fn read(&self, range: ReadRange, done: Done<Result<Chunk, WalError>>) -> Started<Result<Chunk, WalError>> {
+        let upto = if range.max_bytes == 0 { range.from + 1 } else { range.upto };
+        if lock(&self.failures.damaged).as_ref().is_some_and(|it| it.start < upto && range.from < it.end) {
+            return Started::Now(Err(WalError::Corrupt { offset: range.from }));
+        }
         self.inner.read(range, done)
     }
     fn truncate_suffix(&self, from: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {

@@ -7,6 +7,8 @@
 //! - `gathering`: one write for the batches of several requests.
 //! - `lists`: the replicas that need attention.
 //! - [`recovery`]: recovers a log.
+//! - `removed`: keeps truncated records aside if they may have been acknowledged.
+//! - `watermarks`: stores the high watermarks of all replicas in one file.
 //! - [`second_logs`]: shadows, and moves to another storage engine.
 //! - [`throttle`]: limits the rate of replicas that catch up.
 //! - `totals`: the budgets and lists of all replicas together. `send_budget`: the memory for records on their way to followers.
@@ -25,6 +27,7 @@ mod lists;
 pub mod maintenance;
 pub mod partition;
 pub mod recovery;
+pub(crate) mod removed;
 pub mod second_logs;
 mod send_budget;
 pub mod table;
@@ -33,6 +36,7 @@ pub mod timer;
 #[doc(hidden)]
 pub mod totals;
 pub(crate) mod watch;
+pub(crate) mod watermarks;
 
 pub use partition::Partition;
 pub use table::PartitionTable;

@@ -33,7 +33,7 @@ use chronik_core::metadata::undo::Marks;
 use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::remote::Pointer;
 use chronik_core::replication::Event;
-use chronik_core::wal::{EngineError, WalError};
+use chronik_core::wal::{EngineError, Survives, WalError};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -184,6 +184,12 @@ impl PartitionTable {
         lock(&self.wanted).contains_key(&id)
     }
 
+    /// Whether the replica is assigned, and its records may outlive this process.
+    pub(super) fn is_persistent(&self, id: LogId) -> bool {
+        let is_volatile = |engine: &str| self.engines.stored(engine).is_some_and(|it| it.survives == Survives::Nothing);
+        lock(&self.wanted).get(&id).is_some_and(|it| it.second_engine.is_some() || !is_volatile(&it.storage))
+    }
+
     /// The assigned replicas for which `holds`.
     pub fn assigned(&self, holds: impl Fn(LogId) -> bool) -> Vec<Assignment> {
         lock(&self.wanted).values().filter(|wanted| holds(wanted.id)).cloned().collect()
@@ -300,7 +306,8 @@ impl PartitionTable {
 
     /// Adds a replica with its opened log, and closes the replica whose log had failed.
     fn add_opened(&self, id: LogId, opened: Opened) {
-        let Opened { wanted, log, recovered, replayed_bytes, skipped, offline_until } = opened;
+        let Opened { wanted, log, mut recovered, replayed_bytes, skipped, offline_until } = opened;
+        self.totals().watermarks.apply(id, &mut recovered);
         skipped.into_iter().for_each(|offset| self.totals().damage.report(id, offset, true));
         lock(&self.unopened).remove(&id);
         lock(&self.retries).forget(id);
@@ -332,6 +339,7 @@ impl PartitionTable {
         let previous = replicas.insert(id, partition.clone());
         drop(replicas);
         drop(sessions);
+        partition.list_watermark();
         partition.abort_after_restore();
         self.second_logs.assign(&wanted, &partition);
         self.catch_up(&mut backlog, &partition, &wanted);
@@ -436,6 +444,7 @@ impl PartitionTable {
         self.second_logs.forget(id);
         self.totals().refusing.remove(id);
         self.totals().hiding.remove(id);
+        self.totals().watermarks.forget(id);
         self.totals().damage.forget(id);
     }
 
@@ -481,6 +490,7 @@ impl PartitionTable {
                 }
             };
             futures_util::stream::iter(self.all()).for_each_concurrent(STOPPING_MAX, save).await;
+            self.store_last_watermarks().await;
             self.engines.close().await
         })
     }

@@ -3,8 +3,10 @@
 use super::damage::DamageList;
 use super::lists::List;
 use super::maintenance::Failures;
+use super::removed::Removed;
 use super::send_budget::Budget;
 use super::table::waits::Wait;
+use super::watermarks::Watermarks;
 use crate::engines::Engines;
 use chronik_config::Config;
 use chronik_core::time::Timestamp;
@@ -31,6 +33,8 @@ pub struct Totals {
     pub(crate) refusing: List,
     pub(crate) failures: Failures,
     pub(crate) damage: DamageList,
+    pub(crate) removed: Removed,
+    pub(super) watermarks: Watermarks,
     /// The replicas that may wait for a write or a sync, and the longest of these waits at the last look.
     pub(super) waiting: List,
     pub(crate) longest_wait: Mutex<Option<Wait>>,
@@ -52,6 +56,9 @@ impl Totals {
             refusing: List::default(),
             failures: Failures::default(),
             damage: DamageList::default(),
+            // Half, so that a disk that takes no more records can still keep some.
+            removed: Removed::new(config.storage.segment.free_bytes_min.as_u64() / 2),
+            watermarks: Watermarks::default(),
             waiting: List::default(),
             longest_wait: Mutex::default(),
             clock_behind_until: Mutex::new(Timestamp(0)),

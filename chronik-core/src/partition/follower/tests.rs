@@ -406,3 +406,33 @@ fn an_abandoned_file_is_deleted_returns_its_credit_and_is_not_requested_again() 
         assert_eq!((attach.files_from, attach.credit_bytes), (Some(Offset(12)), CREDIT_BYTES), "{number}");
     }
 }
+
+#[test]
+fn only_records_that_may_have_been_acknowledged_are_kept_aside() {
+    let diverged = |end| Attached::Diverged { epoch: EPOCH, last_epoch: LeaderEpoch(1), end: Offset(end) };
+    let reset = |start| Attached::Reset { epoch: EPOCH, start: Offset(start), known: Bytes::new() };
+    for (case, unclean_epoch, answer, kept_from) in [
+        ("a clean election", None, diverged(5), None),
+        ("an unclean election that the log has followed", Some(2), diverged(5), None),
+        ("above the high watermark", Some(3), diverged(5), Some(5)),
+        ("below the high watermark", Some(4), diverged(2), Some(2)),
+        ("an empty leader", Some(4), reset(0), Some(0)),
+        ("partly deleted", Some(4), reset(7), Some(7)),
+        ("all deleted", Some(4), reset(20), None),
+    ] {
+        let unclean_epoch = unclean_epoch.map(LeaderEpoch);
+        let mut follower = Follower::new(recovered(), EPOCH, Durability::Fsync, Flush::default(), unclean_epoch);
+        follower.session_up();
+        follower.attached(now(0), answer);
+        assert!(follower.is_cutting(), "{case}");
+        assert_eq!(follower.to_keep_aside(), kept_from.map(|from| Offset(from)..Offset(10)), "{case}");
+        follower.cut(recovered());
+        follower.refused(now(0), Offset(8));
+        assert_eq!(follower.to_keep_aside(), None, "{case}, and then a refused append");
+    }
+    for (floor, kept) in [(10, Some(Offset(0)..Offset(10))), (11, None)] {
+        let mut follower = follower(false);
+        follower.reset(Offset(floor), Bytes::new());
+        assert_eq!(follower.to_keep_aside(), kept, "a reset to the remote tier");
+    }
+}

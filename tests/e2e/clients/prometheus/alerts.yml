@@ -13,6 +13,7 @@ tests:
       - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 1+0x30 }
@@ -80,6 +81,7 @@ tests:
           - { labels: '{alertname="ChronikClientPortUnreachable"}', value: 1 }
           - { labels: '{alertname="ChronikReadErrors"}', value: 1 }
           - { labels: '{alertname="ChronikFileDamaged"}', value: 1 }
+          - { labels: '{alertname="ChronikRecordsRemoved"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsDamaged"}', value: 1 }
           - { labels: '{alertname="ChronikMarkerNotWritten"}', value: 1 }
           - { labels: '{alertname="ChronikDamageFound"}', value: 1 }
@@ -128,6 +130,7 @@ tests:
       - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 0+0x30 }

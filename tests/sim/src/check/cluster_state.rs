@@ -68,6 +68,8 @@ pub struct Known {
     pub agreed: Option<LeaderEpoch>,
     /// The log is empty because a power cut took all its records before any was durable.
     pub is_cut_off: bool,
+    /// The offsets that were kept aside for the next truncation.
+    pub kept_aside: Option<std::ops::Range<Offset>>,
 }
 
 /// The committed records of a log: those below any leader's high watermark at any time.
@@ -83,6 +85,8 @@ pub struct CommittedHistory {
     pub any_may_lead: bool,
     /// The last unclean election whose lost records were counted.
     pub reconciled: Option<LeaderEpoch>,
+    /// The epochs and base offsets of the committed batches that elections have lost.
+    pub lost: BTreeSet<(LeaderEpoch, Offset)>,
 }
 
 impl CommittedHistory {
@@ -101,6 +105,7 @@ impl CommittedHistory {
         let Some(first) = self.batches.iter().find(is_lost).map(|batch| batch.base) else { return 0 };
         let fork = first.max(content.start);
         let lost = self.end.0 - fork.max(self.start).0;
+        self.lost.extend(self.batches.range(first..).map(|batch| (batch.epoch, batch.base)));
         self.batches.remove_from(first);
         self.end = fork;
         // Before its log's start the leader may have had other records, but they no longer exist anywhere.
@@ -156,6 +161,19 @@ impl ClusterState {
 
     fn known(&mut self, replica: &Replica) -> &mut Known {
         self.replicas.entry((replica.node, replica.log)).or_default()
+    }
+
+    /// Checks a truncation that removes the records from this offset on.
+    fn check_kept_aside(&mut self, replica: &Replica, from: Offset) -> Result<(), Violation> {
+        let kept = self.known(replica).kept_aside.take();
+        let content = self.replicas.get(&(replica.node, replica.log)).map(|known| &known.content);
+        let Some((content, history)) = content.zip(self.histories.get(&replica.log)) else { return Ok(()) };
+        let is_kept = |batch: &Placed| kept.as_ref().is_some_and(|kept| kept.contains(&(batch.next + -1)));
+        let was_committed = |batch: &Placed| !batch.is_filler && history.lost.contains(&(batch.epoch, batch.base));
+        let mut removed = content.between(from.max(content.start), content.end);
+        let Some(batch) = removed.find(|batch| was_committed(batch) && !is_kept(batch)) else { return Ok(()) };
+        let what = format!("n{} {} removes {batch:?}, and has kept {kept:?}", replica.node, replica.log);
+        Err(Violation { rule: "committed records are kept aside before they are removed", what })
     }
 
     /// Applies an event. Some violations are detected here.
@@ -227,7 +245,12 @@ impl ClusterState {
                 }
             }
             Fact::ReceivedFile => self.happened.push("segment received as a file"),
+            Fact::KeptAside { replica, from, upto } => {
+                self.known(replica).kept_aside = Some(*from..*upto);
+                self.happened.push("records kept aside");
+            }
             Fact::Cut { replica, from } => {
+                self.check_kept_aside(replica, *from)?;
                 let content = &mut self.known(replica).content;
                 if content.end > *from {
                     content.cut(*from);
@@ -235,6 +258,7 @@ impl ClusterState {
                 }
             }
             Fact::Reset { replica, start } => {
+                self.check_kept_aside(replica, *start)?;
                 self.known(replica).content =
                     Content { start: *start, end: *start, durable_end: *start, batches: Batches::default() };
                 self.happened.push("follower's log reset");

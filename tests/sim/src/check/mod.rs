@@ -166,6 +166,7 @@ fn kind(fact: &Fact) -> (&'static str, u64) {
         Fact::Owned { logs, .. } | Fact::Unconfirmed { logs, .. } => ("owned", of(27, logs.len() as u64)),
         Fact::OffsetSent { offset, .. } => ("offset sent", of(28, offset.0.unsigned_abs())),
         Fact::OffsetCommitted { offset, .. } => ("offset committed", of(18, offset.0.unsigned_abs())),
+        Fact::KeptAside { from, .. } => ("kept aside", of(40, from.0.unsigned_abs())),
         Fact::Flushes { messages, .. } => ("flushes", of(22, *messages)),
         Fact::OffsetFetched { offset, .. } => ("offset fetched", of(19, offset.unwrap_or(-1).unsigned_abs())),
     }

@@ -6,7 +6,9 @@
 mod alone;
 pub mod network;
 pub mod new_segments;
+mod notes;
 pub mod observed;
+mod replica_files;
 pub mod sized;
 
 use crate::check::Rules;
@@ -338,6 +340,7 @@ impl Node {
 
     /// Starts the storage engines for records.
     async fn engines(&self, disks: Disks, settings: &NodeSettings) -> Result<Engines, Box<dyn Error>> {
+        let drive = Arc::new(disks.records.clone());
         let (context, sim) = (&self.context, &self.context.sim);
         let lanes = sim.lanes(context.process);
         let records = SegmentEngine::over(Arc::new(disks.records), lanes.clone(), settings.engine.clone())?;
@@ -346,6 +349,8 @@ impl Node {
             records = Arc::new(SizedEngine { inner: records, node: context.node, sizes });
         }
         let mut engines = Engines::only(ENGINE, records);
+        engines.notes = Some(Arc::new(replica_files::OnlyWatermarks(notes::DiskNotes(drive.clone()))));
+        engines.removed_files = Some(Arc::new(notes::DiskNotes(drive.clone())));
         if let Some(bytes) = settings.tiny_bytes {
             engines.set_whole_checkpoint_bytes_max(bytes as usize / 4);
         }

@@ -393,6 +393,10 @@ struct ObservedReplica {
 }
 
 impl ReplicaObserver for ObservedReplica {
+    fn kept_aside(&self, offsets: Range<Offset>) {
+        self.reporter.report(Fact::KeptAside { replica: self.replica, from: offsets.start, upto: offsets.end });
+    }
+
     fn changed(&self, status: ReplicaStatus) {
         let replica = self.replica;
         let end = self.log.as_ref().map_or(Offset::ZERO, |log| log.state().durable_end);

@@ -126,6 +126,7 @@ impl Partition {
         }
         if wake {
             self.wake_watchers();
+            self.list_watermark();
         }
     }
 

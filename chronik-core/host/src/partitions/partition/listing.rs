@@ -4,6 +4,7 @@ use super::{Partition, Waiter};
 use crate::runtime::lock;
 use chronik_core::driver::PartitionDriver;
 use chronik_core::ids::Offset;
+use chronik_core::partition::watermark::StoredWatermark;
 use chronik_core::time::Monotonic;
 use chronik_core::time::Timestamp;
 use std::sync::atomic::AtomicU64;
@@ -15,6 +16,7 @@ pub(super) struct Listed {
     as_changed: AtomicBool,
     as_unsettled: AtomicBool,
     as_waiting: AtomicBool,
+    for_watermark: AtomicBool,
     /// [`PartitionDriver::waits_since`] in microseconds, or zero. An engine that hangs may hold the lock of the driver.
     waits_since_us: AtomicU64,
     /// See [`chronik_core::vitals::release`].
@@ -82,6 +84,22 @@ impl Partition {
     /// Later changes cause another visit.
     pub(in crate::partitions) fn begin_maintenance(&self) {
         self.listed.as_changed.store(false, Ordering::SeqCst);
+    }
+
+    /// The high watermark may have changed.
+    pub(in crate::partitions) fn list_watermark(&self) {
+        self.context.totals.watermarks.list(self.id, &self.listed.for_watermark);
+    }
+
+    /// The high watermark to store. A later change lists the replica again.
+    pub(in crate::partitions) fn take_watermark(&self) -> Option<StoredWatermark> {
+        self.listed.for_watermark.store(false, Ordering::SeqCst);
+        let driver = lock(&self.driver);
+        let epochs = match driver.leader() {
+            Some(leader) => leader.epochs(),
+            None => driver.follower()?.epochs(),
+        };
+        StoredWatermark::of(driver.status().high_watermark, epochs)
     }
 
     pub(super) fn list_as_offline(&self) {

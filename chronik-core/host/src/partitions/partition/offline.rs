@@ -6,10 +6,12 @@ use crate::runtime::lock;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::driver::reopening::{ConfirmedState, OfflineUntil};
 use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::metadata::Image;
 use chronik_core::metadata::log_comparison::LogEnd;
 use chronik_core::metadata::names::{is_internal, is_registry};
 use chronik_core::partition::follower::{Offline, Phase};
 use chronik_core::partition::transactions::AbortedTransactions;
+use chronik_core::problems::findings::DivergedReplica;
 use chronik_core::repair::joined;
 use chronik_core::time::Timestamp;
 use std::sync::Arc;
@@ -46,6 +48,19 @@ impl Partition {
     /// The epoch that must end before this replica can have a role again.
     pub fn awaits_epoch_after(&self) -> Option<LeaderEpoch> {
         lock(&self.driver).awaits_epoch_after()
+    }
+
+    /// The committed records that the leader lacks, unless this follower is elected because of them.
+    pub(crate) fn diverged(&self, image: &Image) -> Option<DivergedReplica> {
+        let epoch = self.epoch_of_lacking_leader()?;
+        let (_, Phase::Offline(Offline::CommittedRecordsMissing { from, high_watermark })) = self.phase()? else {
+            return None;
+        };
+        let state = image.partition(self.id.topic, self.id.partition)?;
+        if state.leader_epoch != epoch || state.depends_on(self.context.node) {
+            return None;
+        }
+        Some(DivergedReplica { log: self.id, topic: self.topic.clone(), offsets: from..high_watermark })
     }
 
     /// The epoch of this follower, if its leader lacks records that are committed here.

@@ -4,14 +4,18 @@ use super::Partition;
 use crate::engines::Engines;
 use crate::engines::checkpoints::Saved;
 use crate::partitions::recovery::{self, RecoverError};
+use crate::partitions::removed::Keeper;
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::compaction::{Progress, progress};
 use chronik_core::driver::Cut;
 use chronik_core::ids::Offset;
+use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::partition::checkpoint::Checkpoint;
 use chronik_core::partition::recovery::Recovered;
+use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
 use chronik_core::pending::Pending;
+use chronik_core::repair::in_words;
 use chronik_core::wal::{Cause, ReadRange, WalError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,6 +27,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 impl Partition {
     /// Truncates a follower's log and recovers it.
     pub(in crate::partitions) async fn cut(self: &Arc<Self>, cut: Cut) {
+        if let Err(cause) = self.keep_aside().await {
+            return self.fail_cut(cause);
+        }
         let outcome = loop {
             match self.cut_and_recover(cut.clone()).await {
                 // The log is unchanged. It is truncated when the disk has space; until then this replica does not
@@ -45,17 +52,54 @@ impl Partition {
                 self.change(|driver, now| driver.cut(recovered, now));
                 self.write();
             }
-            Err(RecoverError::Log(cause)) => {
-                if let WalError::Corrupt { offset } = cause {
-                    self.context.totals.damage.report(self.id, offset, true);
-                }
-                self.change(|driver, now| driver.log_failed(cause, now));
-            }
+            Err(RecoverError::Log(cause)) => self.fail_cut(cause),
             Err(RecoverError::NotBatches(what)) => {
                 let cause = WalError::Failed(chronik_core::wal::Cause::new(what));
                 self.change(|driver, now| driver.log_failed(cause, now));
             }
         }
+    }
+
+    fn fail_cut(self: &Arc<Self>, cause: WalError) {
+        if let WalError::Corrupt { offset } = cause {
+            self.context.totals.damage.report(self.id, offset, true);
+        }
+        self.change(|driver, now| driver.log_failed(cause, now));
+    }
+
+    /// Copies the records of the next truncation if they may have been acknowledged.
+    async fn keep_aside(&self) -> Result<(), WalError> {
+        let offsets = {
+            let driver = lock(&self.driver);
+            // A failed replica may have another role by now, which does not know these records.
+            if driver.has_failed() {
+                return Err(WalError::Closed);
+            }
+            driver.follower().and_then(|follower| follower.to_keep_aside())
+        };
+        let Some(offsets) = offsets else { return Ok(()) };
+        let epoch = self.log.state().last_epoch;
+        let range = RemovedRange { log: self.id, epoch, from: offsets.start, upto: offsets.end, is_kept: true };
+        let engines = self.engines().filter(|engines| engines.has_release(RELEASE_0_4));
+        let keeper = engines.as_ref().and_then(|engines| Keeper::new(&self.context.totals.removed, engines));
+        let copy = match keeper {
+            Some(_) => format!("they are copied to {DIRECTORY} in the data directory first"),
+            None => "no copy is kept, which needs a data directory and a finalized upgrade".to_owned(),
+        };
+        tracing::warn!(
+            topic = self.topic,
+            partition = self.id.partition,
+            log = %self.id,
+            "{} may have been acknowledged, and are removed because the leader lacks them: {copy}",
+            in_words(&[range.offsets()])
+        );
+        if let Some(keeper) = keeper {
+            keeper.keep(&*self.log, range).await?;
+        }
+        if let Some(observer) = &self.observer {
+            observer.kept_aside(offsets);
+        }
+        Ok(())
     }
 
     async fn cut_and_recover(&self, cut: Cut) -> Result<Recovered, RecoverError> {

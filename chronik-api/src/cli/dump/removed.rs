@@ -1,0 +1,125 @@
+//! Prints and deletes the records that replicas have kept aside ([`chronik_core::partition::removed`]).
+
+use super::show::Show;
+use super::{DumpArgs, cannot, kafka_id, parse_log};
+use bytes::Bytes;
+use chronik_commands::output::{self, Failure};
+use chronik_core::batch::Batch;
+use chronik_core::partition::removed::{self, DIRECTORY, HEADER_BYTES, InvalidFile, RemovedRange};
+use chronik_core::repair::in_words;
+use clap::Args;
+use serde_json::json;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct DiscardArgs {
+    /// The directory removed-records of a node, or one of its files
+    pub path: PathBuf,
+    /// Only the records of this log, as TOPICID-PARTITION
+    #[arg(long, value_name = "LOG")]
+    pub log: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+type Files = Vec<(RemovedRange, PathBuf)>;
+
+/// The files at this path in order, of all logs or of one. `None` if the path is something else.
+pub(super) fn files_at(path: &Path, log: Option<&str>) -> Result<Option<Files>, Failure> {
+    let named = |path: PathBuf| Some((RemovedRange::of_file(path.file_name()?.to_str()?)?, path));
+    let mut files = Vec::new();
+    if path.is_file() {
+        files.extend(named(path.to_owned()));
+    } else {
+        for entry in fs::read_dir(path).map_err(cannot("read", path))? {
+            files.extend(named(entry.map_err(cannot("read", path))?.path()));
+        }
+    }
+    if files.is_empty() && !path.ends_with(DIRECTORY) {
+        return Ok(None);
+    }
+    if let Some(log) = log.map(parse_log).transpose()? {
+        files.retain(|(range, _)| range.log == log);
+    }
+    if files.is_empty() {
+        writeln!(io::stderr(), "{} has no such records.", path.display())?;
+    }
+    files.sort();
+    Ok(Some(files))
+}
+
+pub(super) fn dump(args: &DumpArgs, files: &Files, out: impl Write) -> Result<(), Failure> {
+    let mut show = Show { out, records: args.records, json: args.json };
+    let mut left = args.max_batches.unwrap_or(u64::MAX);
+    let mut invalid = Vec::new();
+    for (range, path) in files.iter().filter(|(range, _)| range.upto.0 > args.from) {
+        if left == 0 {
+            break;
+        }
+        heading(&mut show, range, path)?;
+        if !range.is_kept {
+            continue;
+        }
+        let content = Bytes::from(fs::read(path).map_err(cannot("read", path))?);
+        if let Err(why) = removed::check(&content) {
+            invalid.push(format!("{}: {why}", path.display()));
+            // A damaged file is still printed, since each batch has its own checksum.
+            if why != InvalidFile::Damaged {
+                continue;
+            }
+        }
+        let mut rest = content.slice(HEADER_BYTES.min(content.len())..);
+        while left > 0 {
+            let position = (content.len() - rest.len()) as u64;
+            let Ok(batch) = Batch::split_from(&mut rest) else { break };
+            if batch.header.next_offset().0 > args.from {
+                show.batch(position, batch.header.leader_epoch, &batch)?;
+                left -= 1;
+            }
+        }
+    }
+    show.out.flush()?;
+    if invalid.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("some files cannot be read completely:\n  {}", invalid.join("\n  "))))
+}
+
+fn heading(show: &mut Show<impl Write>, range: &RemovedRange, path: &Path) -> io::Result<()> {
+    let topic = kafka_id(range.log.topic);
+    let partition = range.log.partition;
+    if show.json {
+        let shown = json!({
+            "file": path.to_string_lossy(),
+            "topic_id": topic.to_string(),
+            "partition": partition,
+            "first_removed": range.from.0,
+            "last_removed": range.upto.0 - 1,
+            "kept": range.is_kept,
+        });
+        return writeln!(show.out, "{shown}");
+    }
+    let offsets = in_words(&[range.offsets()]);
+    let remark = if range.is_kept { "" } else { ", NOT KEPT" };
+    writeln!(show.out, "{}: topic id {topic}, partition {partition}, removed {offsets}{remark}", path.display())
+}
+
+pub(super) fn discard(args: &DiscardArgs) -> Result<(), Failure> {
+    let Some(files) = files_at(&args.path, args.log.as_deref())? else {
+        let path = args.path.display();
+        return Err(Failure::usage(format!("{path} has no removed records: name {DIRECTORY} in the data directory")));
+    };
+    for (_, path) in &files {
+        fs::remove_file(path).map_err(cannot("delete", path))?;
+        if !args.json {
+            writeln!(io::stdout(), "Deleted {}", path.display())?;
+        }
+    }
+    if args.json {
+        output::json(json!({ "deleted": Vec::from_iter(files.iter().map(|(_, path)| path.to_string_lossy())) }))?;
+    }
+    Ok(())
+}

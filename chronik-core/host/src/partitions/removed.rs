@@ -1,0 +1,238 @@
+//! Keeps the records that a replica must remove although they may have been acknowledged
+//! ([`chronik_core::partition::removed`]).
+//!
+//! The records are read through [`Wal`], so this works for every storage engine. They are durable in their files before the log is
+//! truncated. Records that cannot be kept are named instead, since a replica that never follows again endangers all later records.
+
+mod reading;
+#[cfg(test)]
+mod tests;
+
+use super::PartitionTable;
+use crate::engines::Engines;
+use crate::engines::removed_files::RemovedFiles;
+use crate::runtime::{Runtime, lock};
+use chronik_core::causes::with_causes;
+use chronik_core::ids::Offset;
+use chronik_core::metadata::Image;
+use chronik_core::partition::removed::{DIRECTORY, Inventory, OverLimit, RemovedRange, encode};
+use chronik_core::problems::findings::RemovedRecords;
+use chronik_core::repair::{in_words, joined};
+use chronik_core::wal::{Wal, WalError};
+use reading::{Portion, read_portion};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
+
+/// Files that a node writes at a time. Each holds its records in memory, and takes a thread for its syncs.
+const WRITING_MAX: u32 = 4;
+/// Failed attempts after which a replica gives up the remaining records. With the pause, a full disk delays it by a minute.
+const FAILURES_MAX: u32 = 30;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// How often a node that has such files looks whether an operator has deleted them.
+const LIST_EVERY: Duration = Duration::from_secs(3);
+
+/// The removed records of a node.
+pub(crate) struct Removed {
+    /// Includes the files that are being written, and `unwritten`.
+    inventory: Mutex<Inventory>,
+    /// Ranges that were not kept, and whose empty files the disk has refused so far.
+    unwritten: Mutex<BTreeSet<RemovedRange>>,
+    /// The directory has been listed since the start.
+    is_listed: AtomicBool,
+    /// A write takes one permit, and a listing all of them.
+    writing: Semaphore,
+    added: Notify,
+    /// The room that is left for the metadata and for the truncation itself.
+    free_bytes_min: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum KeepError {
+    #[error("the log cannot be read")]
+    Log(#[from] WalError),
+    #[error("{DIRECTORY} in the data directory cannot be written")]
+    File(#[from] io::Error),
+    #[error(transparent)]
+    Limit(#[from] OverLimit),
+}
+
+impl Removed {
+    pub(super) fn new(free_bytes_min: u64) -> Self {
+        Self {
+            inventory: Mutex::default(),
+            unwritten: Mutex::default(),
+            is_listed: AtomicBool::new(false),
+            writing: Semaphore::new(WRITING_MAX as usize),
+            added: Notify::new(),
+            free_bytes_min,
+        }
+    }
+
+    /// One entry for each partition.
+    pub fn findings(&self, image: &Image, data_dir: &Path) -> Vec<RemovedRecords> {
+        let all = Vec::from_iter(lock(&self.inventory).0.keys().copied());
+        if all.is_empty() {
+            return Vec::new();
+        }
+        let directory = data_dir.join(DIRECTORY);
+        let directory = std::path::absolute(&directory).unwrap_or(directory);
+        let of_log = |files: &[RemovedRange]| {
+            let log = files[0].log;
+            let ranges =
+                |is_kept| joined(files.iter().filter(|it| it.is_kept == is_kept).map(RemovedRange::offsets).collect());
+            RemovedRecords {
+                log,
+                topic: image.topic_by_id(log.topic).map(|topic| topic.name.to_string()),
+                kept: ranges(true),
+                lost: ranges(false),
+                directory: directory.display().to_string(),
+            }
+        };
+        all.chunk_by(|one, next| one.log == next.log).map(of_log).collect()
+    }
+}
+
+/// Writes and lists the files of a node.
+pub(super) struct Keeper<'a> {
+    removed: &'a Removed,
+    engines: &'a Engines,
+    files: &'a Arc<dyn RemovedFiles>,
+    runtime: &'a Runtime,
+}
+
+impl<'a> Keeper<'a> {
+    /// `None` without a data directory.
+    pub fn new(removed: &'a Removed, engines: &'a Engines) -> Option<Self> {
+        Some(Self { removed, engines, files: engines.removed_files.as_ref()?, runtime: engines.runtime.get()? })
+    }
+
+    /// Returns when each of these records is kept, or named as lost. After an error, the log must not be truncated.
+    pub async fn keep(&self, log: &dyn Wal, mut left: RemovedRange) -> Result<(), WalError> {
+        let mut failures = 0;
+        loop {
+            // A deletion of old records may have been in progress.
+            left.from = left.from.max(log.state().start);
+            if left.from >= left.upto {
+                return Ok(());
+            }
+            match self.keep_first(log, left).await {
+                Ok(upto) => left.from = upto,
+                Err(KeepError::Log(why @ (WalError::Failed(_) | WalError::Closed))) => return Err(why),
+                Err(KeepError::Log(why @ WalError::Corrupt { .. })) => {
+                    let _permit = self.removed.writing.acquire().await;
+                    self.name_as_lost(left, "the log is damaged, and is left to the repair").await;
+                    return Err(why);
+                }
+                Err(why) if failures == FAILURES_MAX || matches!(why, KeepError::Limit(_)) => {
+                    let _permit = self.removed.writing.acquire().await;
+                    self.name_as_lost(left, &with_causes(&why)).await;
+                    return Ok(());
+                }
+                Err(why) => {
+                    if failures == 0 {
+                        tracing::warn!(log = %left.log, "records cannot be kept aside; retrying: {}", with_causes(&why));
+                    }
+                    failures += 1;
+                    self.runtime.sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Writes one file for the first of these records. Returns its end.
+    async fn keep_first(&self, log: &dyn Wal, left: RemovedRange) -> Result<Offset, KeepError> {
+        if !self.removed.is_listed.load(Ordering::Acquire) {
+            self.list().await?;
+        }
+        let _permit = self.removed.writing.acquire().await;
+        let kept_upto = lock(&self.removed.inventory).kept_upto(left);
+        if let Some(upto) = kept_upto {
+            let files = self.files.clone();
+            self.runtime.blocking(move || files.sync_names()).await?;
+            return Ok(upto);
+        }
+        let (upto, content) = match read_portion(log, left.offsets()).await? {
+            Portion::Intact { upto, batches } => (upto, encode(&batches)),
+            Portion::Damaged { upto } => {
+                self.name_as_lost(RemovedRange { upto, ..left }, "they are damaged").await;
+                return Ok(upto);
+            }
+        };
+        let file = RemovedRange { upto, ..left };
+        let bytes = content.len() as u64;
+        let engine = self.engines.for_metadata().clone();
+        let free_bytes = self.runtime.blocking(move || engine.usage().device_free_bytes).await;
+        if free_bytes.is_some_and(|free| free < self.removed.free_bytes_min + bytes) {
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        }
+        lock(&self.removed.inventory).add(file, bytes)?;
+        if let Err(why) = self.write(file, content).await {
+            lock(&self.removed.inventory).0.remove(&file);
+            return Err(why.into());
+        }
+        self.removed.added.notify_one();
+        Ok(upto)
+    }
+
+    /// The caller has a permit.
+    async fn name_as_lost(&self, range: RemovedRange, why: &str) {
+        let file = RemovedRange { is_kept: false, ..range };
+        let offsets = in_words(&[file.offsets()]);
+        tracing::error!(log = %file.log, "{offsets} may have been acknowledged, and cannot be kept aside: {why}");
+        let is_added = lock(&self.removed.inventory).add(file, 0).is_ok();
+        if is_added && self.write(file, Vec::new()).await.is_err() {
+            lock(&self.removed.unwritten).insert(file);
+        }
+        self.removed.added.notify_one();
+    }
+
+    async fn write(&self, file: RemovedRange, content: Vec<u8>) -> io::Result<()> {
+        let files = self.files.clone();
+        self.runtime.blocking(move || files.write(&file.file_name(), &content)).await
+    }
+
+    /// Makes the inventory match the directory.
+    async fn list(&self) -> io::Result<()> {
+        let _permits = self.removed.writing.acquire_many(WRITING_MAX).await;
+        let unwritten = lock(&self.removed.unwritten).clone();
+        for file in unwritten {
+            if self.write(file, Vec::new()).await.is_err() {
+                break;
+            }
+            lock(&self.removed.unwritten).remove(&file);
+        }
+        let files = self.files.clone();
+        let listed = self.runtime.blocking(move || files.list()).await?;
+        let known = listed.into_iter().filter_map(|(name, bytes)| Some((RemovedRange::of_file(&name)?, bytes)));
+        let mut inventory = Inventory(known.collect());
+        inventory.0.extend(lock(&self.removed.unwritten).iter().map(|file| (*file, 0)));
+        *lock(&self.removed.inventory) = inventory;
+        self.removed.is_listed.store(true, Ordering::Release);
+        Ok(())
+    }
+}
+
+/// Finds the files of earlier processes, and notices deleted ones. It sleeps while there are none.
+pub(crate) async fn run(table: Arc<PartitionTable>) {
+    let removed = &table.totals().removed;
+    let Some(keeper) = Keeper::new(removed, table.engines()) else { return };
+    let mut has_failed = false;
+    loop {
+        let listed = keeper.list().await;
+        if let Err(why) = &listed
+            && !has_failed
+        {
+            tracing::warn!("{DIRECTORY} in the data directory cannot be listed; retrying: {why}");
+        }
+        has_failed = listed.is_err();
+        if !has_failed && lock(&removed.inventory).0.is_empty() {
+            removed.added.notified().await;
+        }
+        table.runtime().sleep(LIST_EVERY).await;
+    }
+}

@@ -1,0 +1,186 @@
+//! Stores the high watermarks of all replicas in one file ([`chronik_core::partition::watermark`]).
+//!
+//! A leader with fewer than `min.insync.replicas` replicas commits nothing. After a crash, its consumers would get only the records
+//! up to its last checkpoint. A single broker commits all its records when it starts, and does not use the file.
+//!
+//! The file only raises watermarks. If it is missing, damaged or outdated, the checkpoints apply.
+
+use super::PartitionTable;
+use super::lists::List;
+use crate::engines::notes::WATERMARKS;
+use crate::runtime::lock;
+use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+use chronik_core::metadata::features::RELEASE_0_4;
+use chronik_core::partition::recovery::Recovered;
+use chronik_core::partition::watermark::StoredWatermark;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// The pause before each write. Of the five seconds that the manual promises, the rest is for two writes.
+const WRITE_AFTER: Duration = Duration::from_secs(2);
+
+type ByLog = BTreeMap<LogId, StoredWatermark>;
+
+/// The high watermarks of a node. It has at most one for each replica.
+#[derive(Default)]
+pub(super) struct Watermarks {
+    /// Not set on a single broker.
+    directory_id: OnceLock<[u8; 16]>,
+    latest: Mutex<ByLog>,
+    changed: List,
+    has_changes: Notify,
+    /// Whether `latest` differs from the file. Held during a write.
+    is_unwritten: tokio::sync::Mutex<bool>,
+}
+
+impl Watermarks {
+    /// Like [`List::add_once`], and wakes the task that writes.
+    #[inline]
+    pub fn list(&self, id: LogId, is_listed: &AtomicBool) {
+        if !is_listed.load(Ordering::SeqCst) && self.directory_id.get().is_some() {
+            self.changed.add_once(id, is_listed);
+            self.has_changes.notify_one();
+        }
+    }
+
+    pub fn apply(&self, id: LogId, recovered: &mut Recovered) {
+        if let Some(stored) = lock(&self.latest).get(&id) {
+            stored.apply(recovered);
+        }
+    }
+
+    pub fn forget(&self, id: LogId) {
+        lock(&self.latest).remove(&id);
+    }
+}
+
+/// The content of [`WATERMARKS`].
+#[derive(Serialize, Deserialize)]
+struct Content {
+    /// Partition, epoch and offset, by the id of the topic.
+    topics: BTreeMap<String, Vec<(i32, i32, i64)>>,
+    /// A restore or a recovery changes it. Their logs may use the same epochs for other records.
+    directory_id: [u8; 16],
+}
+
+impl Content {
+    fn of(all: &ByLog, directory_id: &[u8; 16]) -> Self {
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        for (id, stored) in all {
+            topics.entry(id.topic).or_default().push((id.partition, stored.epoch.0, stored.offset.0));
+        }
+        let topics = topics.into_iter().map(|(topic, partitions)| (topic.to_string(), partitions)).collect();
+        Self { topics, directory_id: *directory_id }
+    }
+
+    fn for_directory(self, directory_id: &[u8; 16]) -> Option<ByLog> {
+        let mut all = ByLog::new();
+        for (topic, partitions) in self.topics {
+            let topic = topic.parse().ok()?;
+            for (partition, epoch, offset) in partitions {
+                let stored = StoredWatermark { offset: Offset(offset), epoch: LeaderEpoch(epoch) };
+                all.insert(LogId { topic, partition }, stored);
+            }
+        }
+        (self.directory_id == *directory_id).then_some(all)
+    }
+}
+
+impl PartitionTable {
+    /// Call it before logs are opened, and only on the node of a cluster.
+    pub(crate) async fn read_watermarks(&self, directory_id: [u8; 16]) {
+        let watermarks = &self.totals().watermarks;
+        watermarks.directory_id.get_or_init(|| directory_id);
+        let is_unusable = match self.engines().read_note::<Option<Content>>(WATERMARKS).await {
+            Ok(content) => {
+                *lock(&watermarks.latest) = content.and_then(|it| it.for_directory(&directory_id)).unwrap_or_default();
+                self.engines().is_note_damaged(WATERMARKS)
+            }
+            Err(why) => {
+                tracing::warn!("the stored high watermarks cannot be read, and are written anew: {why}");
+                true
+            }
+        };
+        *watermarks.is_unwritten.lock().await = is_unusable;
+    }
+
+    /// Writes the file if a watermark has changed. Returns false if that must wait until the upgrade is finalized.
+    async fn store_watermarks(&self) -> io::Result<bool> {
+        let watermarks = &self.totals().watermarks;
+        let Some(directory_id) = watermarks.directory_id.get() else { return Ok(true) };
+        let mut is_unwritten = watermarks.is_unwritten.lock().await;
+        for id in watermarks.changed.take() {
+            let Some(partition) = self.get(id.topic, id.partition) else { continue };
+            match partition.take_watermark() {
+                Some(new) if self.is_persistent(id) => {
+                    *is_unwritten |= lock(&watermarks.latest).insert(id, new) != Some(new);
+                }
+                _ => *is_unwritten |= lock(&watermarks.latest).remove(&id).is_some(),
+            }
+        }
+        if *is_unwritten && self.engines().has_release(RELEASE_0_4) {
+            let mut all = lock(&watermarks.latest).clone();
+            // Replicas may have been removed while the node was down.
+            all.retain(|id, _| self.is_assigned(*id));
+            self.engines().write_note(WATERMARKS, Content::of(&all, directory_id)).await?;
+            *is_unwritten = false;
+        }
+        Ok(!*is_unwritten)
+    }
+
+    /// At a stop. A replica without new records saves no checkpoint, although its watermark may have risen.
+    pub(super) async fn store_last_watermarks(&self) {
+        if let Err(why) = self.store_watermarks().await {
+            warn_of_failure(&why);
+        }
+    }
+}
+
+fn warn_of_failure(why: &io::Error) {
+    tracing::warn!(
+        "{WATERMARKS} in the data directory cannot be written: {why}. After a restart, the latest records are readable only \
+         when enough replicas are in sync"
+    );
+}
+
+/// Runs forever. It sleeps while no watermark changes.
+pub(crate) async fn run(table: Arc<PartitionTable>) {
+    let mut has_failed = false;
+    loop {
+        table.runtime().sleep(WRITE_AFTER).await;
+        // A stop aborts this task. The write must keep its lock, or it would overlap the last one.
+        let writing = table.clone();
+        let stored = table.runtime().spawn_with_result(async move { writing.store_watermarks().await }).await;
+        let stored = stored.unwrap_or_else(|ended| Err(io::Error::other(ended)));
+        match &stored {
+            Ok(true) => table.totals().watermarks.has_changes.notified().await,
+            Err(why) if !has_failed => warn_of_failure(why),
+            Ok(false) | Err(_) => {}
+        }
+        has_failed = stored.is_err();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::ids::TopicId;
+
+    const FORMAT_1: &str = r#"{"topics":{"07070707070707070707070707070707":[[2,3,100]]},"directory_id":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1]}"#;
+
+    #[test]
+    fn format_1_is_read_only_in_its_own_directory() {
+        let read =
+            |bytes: &[u8], directory_id| serde_json::from_slice::<Content>(bytes).ok()?.for_directory(&directory_id);
+        let stored = StoredWatermark { offset: Offset(100), epoch: LeaderEpoch(3) };
+        let all = ByLog::from([(LogId { topic: TopicId([7; 16]), partition: 2 }, stored)]);
+        assert_eq!(serde_json::to_string(&Content::of(&all, &[1; 16])).expect("JSON"), FORMAT_1);
+        assert_eq!(read(FORMAT_1.as_bytes(), [1; 16]), Some(all));
+        assert_eq!(read(FORMAT_1.as_bytes(), [2; 16]), None);
+    }
+}

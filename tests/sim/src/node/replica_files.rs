@@ -1,0 +1,52 @@
+//! The stored watermarks and the removed records of a node, on its disk for records.
+
+use super::notes::DiskNotes;
+use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
+use chronik_host::engines::notes::{Notes, WATERMARKS};
+use chronik_host::engines::removed_files::RemovedFiles;
+use chronik_storage_segment::disk::{self, Durable};
+use std::io;
+use std::path::Path;
+
+/// Drops the other notes. Their guards keep replicas offline until an operator acts, and the random runs have no such operator.
+pub struct OnlyWatermarks(pub DiskNotes);
+
+impl Notes for OnlyWatermarks {
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        if name == WATERMARKS { self.0.read(name) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
+
+    fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        if name == WATERMARKS { Notes::write(&self.0, name, content) } else { Ok(()) }
+    }
+}
+
+impl RemovedFiles for DiskNotes {
+    fn list(&self) -> io::Result<Vec<(String, u64)>> {
+        let entries = match self.0.entries(Path::new(DIRECTORY)) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => Vec::new(),
+            outcome => outcome?,
+        };
+        let mut files = Vec::new();
+        for entry in entries {
+            match RemovedRange::of_file(&entry.name) {
+                Some(_) => files.push((entry.name, entry.bytes)),
+                None => self.0.remove_file(&Path::new(DIRECTORY).join(entry.name))?,
+            }
+        }
+        Ok(files)
+    }
+
+    fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        match self.0.create_dir(Path::new(DIRECTORY)) {
+            Err(why) if why.kind() == io::ErrorKind::AlreadyExists => {}
+            outcome => outcome?,
+        }
+        self.0.sync_dir(Path::new(""))?;
+        disk::replace(&*self.0, Path::new(DIRECTORY), name, content, Durable::Now)
+    }
+
+    fn sync_names(&self) -> io::Result<()> {
+        self.0.sync_dir(Path::new(DIRECTORY))
+    }
+}

@@ -1,0 +1,189 @@
+//! Stored high watermarks and removed records, for a partition with two replicas.
+
+use crate::clients::connection::Client;
+use crate::disk::SimDisk;
+use crate::rt::SIMULATION;
+use crate::script::{self, TOPIC};
+use crate::simulation::Simulation;
+use chronik_core::driver::ReplicaStatus;
+use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
+use chronik_core::metadata::controller::{self, NewTopic};
+use chronik_core::partition::removed::{self, DIRECTORY, HEADER_BYTES};
+use chronik_core::problems::Kind;
+use chronik_core::wal::ReadRange;
+use chronik_host::engines::notes::WATERMARKS;
+use chronik_storage_segment::disk::{self, Disk, Durable};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+const LOG: LogId = LogId { topic: TopicId([9; 16]), partition: 0 };
+const UNCLEAN: &[(&str, &str)] = &[("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")];
+
+struct Cluster {
+    simulation: Rc<Simulation>,
+    /// The first leader, and its follower.
+    replicas: [NodeId; 2],
+}
+
+/// The script begins with three committed records. No checkpoints are saved.
+fn run(configs: &'static [(&str, &str)], script: impl AsyncFnOnce(Cluster) + 'static) {
+    script::run_with(
+        |scenario| scenario.node.checkpoint_every = Duration::from_secs(3600),
+        async move |simulation| {
+            simulation.sim.sleep(SIMULATION, Duration::from_secs(5)).await;
+            let configs = configs.iter().chain(&[("chronik.durability", "fsync")]);
+            let configs = configs.map(|(name, value)| (name.to_string(), Some(value.to_string()))).collect();
+            let topic = NewTopic { partitions: 1, replication_factor: 2, configs, ..NewTopic::with_defaults(TOPIC) };
+            let node = simulation.controller().expect("all nodes run");
+            simulation.decide(&node, move |image| controller::create_topics(image, &[topic], || LOG.topic), |_| {});
+            simulation.until_all_nodes_have(true).await;
+            let image = simulation.image().expect("all nodes run");
+            let replicas = &image.partition(LOG.topic, 0).expect("created").replicas;
+            let cluster = Cluster { simulation, replicas: [replicas[0], replicas[1]] };
+            cluster.produce(replicas[0], 3).await;
+            script(cluster).await;
+        },
+    );
+}
+
+impl Cluster {
+    async fn seconds(&self, count: u64) {
+        self.simulation.sim.sleep(SIMULATION, Duration::from_secs(count)).await;
+    }
+
+    async fn until(&self, node: NodeId, holds: impl Fn(&ReplicaStatus) -> bool) -> ReplicaStatus {
+        loop {
+            let partition = self.simulation.node(node).and_then(|it| it.broker()?.partitions.get(LOG.topic, 0));
+            if let Some(status) = partition.map(|it| it.status()).filter(&holds) {
+                return status;
+            }
+            self.simulation.sim.sleep(SIMULATION, Duration::from_millis(1)).await;
+        }
+    }
+
+    async fn produce(&self, leader: NodeId, count: u64) {
+        self.until(leader, |status| status.leads).await;
+        self.seconds(1).await;
+        let client = Client::new(self.simulation.clone());
+        for number in 0..count {
+            assert!(self.simulation.store_one(&client, leader, LOG, number, -1).await);
+        }
+    }
+
+    fn cut_power(&self, node: NodeId) {
+        self.simulation.end(node, true, false, true);
+    }
+
+    fn disk(&self, node: NodeId) -> SimDisk {
+        let mut found = None;
+        self.simulation.with_disks(node, |disks| found = Some(disks.records.clone()));
+        found.expect("the node exists")
+    }
+
+    fn read(&self, node: NodeId, path: impl AsRef<Path>) -> Option<Vec<u8>> {
+        disk::read_small(&self.disk(node), path.as_ref(), 1 << 20).expect("the disk works")
+    }
+
+    fn reports(&self, node: NodeId) -> Vec<String> {
+        let problems =
+            self.simulation.node(node).and_then(|it| it.broker()).expect("it runs").findings().problems(node);
+        problems.into_iter().filter(|it| it.kind == Kind::RecordsRemoved).map(|it| it.what).collect()
+    }
+
+    /// Only the first leader gets offsets 3 and 4, and stops. Its follower writes offsets 3 to 6. Returns the lost batches.
+    async fn elect_uncleanly(&self) -> Vec<u8> {
+        let [first, second] = self.replicas;
+        self.cut_power(second);
+        self.seconds(10).await;
+        self.produce(first, 2).await;
+        let partition = self.simulation.node(first).and_then(|it| it.broker()?.partitions.get(LOG.topic, 0));
+        let range = ReadRange { from: Offset(3), upto: Offset(5), max_bytes: 1 << 20, min_one: true };
+        let lost = partition.expect("it leads").read(range).await.expect("readable").bytes.to_bytes().to_vec();
+        self.seconds(5).await;
+        self.cut_power(first);
+        self.simulation.start(second);
+        self.produce(second, 4).await;
+        lost
+    }
+}
+
+#[test]
+fn records_that_were_committed_five_seconds_before_a_power_cut_are_readable_on_either_replica() {
+    for (survivor, is_damaged) in [(0, false), (1, false), (0, true)] {
+        run(&[], async move |cluster| {
+            cluster.seconds(5).await;
+            let nodes = cluster.simulation.ids();
+            nodes.iter().for_each(|node| cluster.cut_power(*node));
+            let absent = cluster.replicas[1 - survivor];
+            let survivor = cluster.replicas[survivor];
+            if is_damaged {
+                disk::replace(&cluster.disk(survivor), Path::new(""), WATERMARKS, &[0; 9], Durable::Now)
+                    .expect("written");
+            }
+            nodes.iter().filter(|node| **node != absent).for_each(|node| cluster.simulation.start(*node));
+            let status = cluster.until(survivor, |status| status.leads).await;
+            assert_eq!(status.last_stable_offset, Offset(if is_damaged { 0 } else { 3 }));
+            cluster.seconds(5).await;
+            assert!(cluster.read(survivor, WATERMARKS).is_some_and(|content| content.starts_with(b"{")));
+        });
+    }
+}
+
+#[test]
+fn watermarks_are_written_only_after_a_change_and_again_after_a_failure() {
+    run(&[], async |cluster| {
+        let [leader, _] = cluster.replicas;
+        cluster.seconds(5).await;
+        cluster.disk(leader).remove_file(Path::new(WATERMARKS)).expect("it was written");
+        cluster.seconds(10).await;
+        assert_eq!(cluster.read(leader, WATERMARKS), None);
+        cluster.produce(leader, 1).await;
+        for is_full in [true, false] {
+            cluster.disk(leader).set_full(is_full);
+            cluster.seconds(5).await;
+            assert_eq!(cluster.read(leader, WATERMARKS).is_none(), is_full);
+        }
+    });
+}
+
+#[test]
+fn removed_records_survive_a_power_cut_and_are_reported_until_they_are_deleted() {
+    run(UNCLEAN, async |cluster| {
+        let [first, second] = cluster.replicas;
+        let lost = cluster.elect_uncleanly().await;
+        cluster.simulation.start(first);
+        cluster.until(first, |status| status.log_end != Offset(5)).await;
+        cluster.cut_power(first);
+        cluster.simulation.start(first);
+        cluster.until(first, |status| status.high_watermark == Offset(7)).await;
+        cluster.seconds(1).await;
+        let reports = cluster.reports(first);
+        assert!(matches!(&reports[..], [only] if only.ends_with("It keeps offsets 3 to 4 aside.")), "{reports:?}");
+        assert!(cluster.reports(second).is_empty());
+        let path = Path::new(DIRECTORY).join(format!("{LOG}_0_3_4.kept"));
+        let content = cluster.read(first, &path).expect("it is durable");
+        assert_eq!(removed::check(&content), Ok(()));
+        assert_eq!(content[HEADER_BYTES..], lost);
+        cluster.disk(first).remove_file(&path).expect("deleted");
+        cluster.seconds(4).await;
+        assert!(cluster.reports(first).is_empty());
+    });
+}
+
+#[test]
+fn a_watermark_from_before_a_truncation_is_void() {
+    run(UNCLEAN, async |cluster| {
+        let [first, second] = cluster.replicas;
+        cluster.elect_uncleanly().await;
+        let outdated = cluster.read(first, WATERMARKS).expect("it names offset 5");
+        cluster.simulation.start(first);
+        cluster.until(first, |status| status.high_watermark == Offset(7)).await;
+        cluster.cut_power(second);
+        cluster.simulation.end(first, false, false, true);
+        disk::replace(&cluster.disk(first), Path::new(""), WATERMARKS, &outdated, Durable::Now).expect("written");
+        cluster.simulation.start(first);
+        let status = cluster.until(first, |_| true).await;
+        assert!(status.log_end == Offset(7) && status.high_watermark <= Offset(3), "{status:?}");
+    });
+}

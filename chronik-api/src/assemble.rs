@@ -48,7 +48,11 @@ pub fn segment_engine(
         Purpose::Serve => {
             let threads = ThreadPools::new(options.read_threads, options.sync.threads)
                 .reporting_with(|report| complete_together(report, |task| Box::pin(in_place::scope(task))));
-            SegmentEngine::start_with(threads, directory, options)
+            let engine = SegmentEngine::start_with(threads, directory.clone(), options)?;
+            for warning in engine.start_warnings() {
+                tracing::warn!(directory = %directory.display(), "{warning}");
+            }
+            Ok(engine)
         }
         Purpose::Trial => SegmentEngine::try_out(directory, options),
     }

@@ -56,7 +56,8 @@ impl ReservedFile {
             return Ok(true);
         }
         let device = statvfs(&self.directory)?;
-        if device.f_bavail.saturating_mul(device.f_frsize) < FREE_BYTES_MIN {
+        let has_size = device.f_blocks > 0;
+        if has_size && device.f_bavail.saturating_mul(device.f_frsize) < FREE_BYTES_MIN {
             return Ok(false);
         }
         fallocate(File::create(path)?, FallocateFlags::empty(), 0, BYTES)?;

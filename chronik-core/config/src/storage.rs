@@ -238,8 +238,8 @@ section! {
         /// `sync_filesystem` allows it.
         sync_filesystem_from_logs: u32 = 8, 2..=10_000_000;
         /// Whether the whole file system may be synced: "never", "if-own" (a whole file system is mounted at the data
-        /// directory; a bind mount is not one) or "always". It needs Linux 5.17, since older kernels do not report
-        /// all failures.
+        /// directory; a bind mount is not one) or "always". It needs Linux 5.17, and XFS or ext4 with its journal.
+        /// Elsewhere each file is synced.
         sync_filesystem: SyncFilesystem = SyncFilesystem::IfOwn;
         /// The size of each of the two journal files. The journal makes small writes to many logs durable with one
         /// sync. 0 disables it; otherwise at least 2 MiB. With little free space, the files are smaller.

@@ -141,12 +141,14 @@ impl WalEngine for PluginEngine {
             // SAFETY: the engine is not closed while the lock is held.
             watched.call(Function::Usage, || unsafe { (functions.engine_usage)(engine.0, &raw mut given) });
         }
+        // A file system without a size reports zeros. Its room is unknown.
+        let has_size = given.has_device != 0 && (given.device_total_bytes > 0 || given.device_free_bytes > 0);
         Usage {
             logs: given.logs,
             bytes: given.bytes,
             memory_bytes: given.memory_bytes.saturating_add(self.retained_bytes()),
-            device_total_bytes: (given.has_device != 0).then_some(given.device_total_bytes),
-            device_free_bytes: (given.has_device != 0).then_some(given.device_free_bytes),
+            device_total_bytes: has_size.then_some(given.device_total_bytes),
+            device_free_bytes: has_size.then_some(given.device_free_bytes),
         }
     }
 

@@ -61,6 +61,13 @@ fn main() -> Outcome {
             }
         }
     }
+    if wanted("syncfs") {
+        for (logs, batch_bytes) in
+            [(16, 1 << 10), (200, 1 << 10), (200, 16 << 10), (16, 100 << 10), (64, 100 << 10), (16, 1 << 20)]
+        {
+            compare_syncfs(&dir, logs, batch_bytes)?;
+        }
+    }
     if wanted("read") {
         read(&dir)?;
     }
@@ -238,6 +245,81 @@ fn sync(dir: &Path, logs: i32, name: &str, policy: SyncPolicy, write_ahead_bytes
     );
     block_on(engine.close())?;
     Ok(())
+}
+
+/// Cache flushes of the directory's device so far. Zero if Linux does not report them.
+fn flushes(dir: &Path) -> u64 {
+    let Ok(stat) = rustix::fs::stat(dir) else { return 0 };
+    let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(stat.st_dev), rustix::fs::minor(stat.st_dev));
+    let counters = fs::read_to_string(path).unwrap_or_default();
+    counters.split_whitespace().nth(15).and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+/// What a sync of the file system gains beside the journal. The directory should be on an ext4 or XFS of its own.
+fn compare_syncfs(dir: &Path, logs: i32, batch_bytes: usize) -> Outcome {
+    const TURNS: usize = 7;
+    block_on(fresh(dir, SegmentOptions::default())?.close())?;
+    // Otherwise the engine would create the journal during the measurement.
+    for name in ["journal-0", "journal-1"] {
+        fs::write(dir.join(name), vec![0; SyncPolicy::default().journal_bytes as usize])?;
+    }
+    let mut results = [(SyncFilesystem::Never, Vec::new()), (SyncFilesystem::Always, Vec::new())];
+    for turn in 0..TURNS {
+        for way in [turn % 2, 1 - turn % 2] {
+            let (filesystem, turns) = &mut results[way];
+            turns.push(rounds_with_journal(dir, logs, batch_bytes, *filesystem)?);
+        }
+    }
+    for (filesystem, mut turns) in results {
+        turns.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let (median_ms, flushes) = turns[TURNS / 2];
+        println!(
+            "syncfs  {logs:>4} logs {batch_bytes:>8} B  {median_ms:>7.2} ms ({:.2} to {:.2}) and {flushes:.1} flushes a round  {filesystem:?}",
+            turns[0].0,
+            turns[TURNS - 1].0
+        );
+    }
+    Ok(())
+}
+
+/// In each round, every log makes one batch durable. Returns the milliseconds and the flushes of a round.
+fn rounds_with_journal(
+    dir: &Path,
+    logs: i32,
+    batch_bytes: usize,
+    filesystem: SyncFilesystem,
+) -> Result<(f64, f64), Box<dyn Error>> {
+    let options =
+        SegmentOptions { sync: SyncPolicy { filesystem, ..SyncPolicy::default() }, ..SegmentOptions::default() };
+    let engine = SegmentEngine::start(dir.to_path_buf(), options)?;
+    let logs: Vec<_> = (0..logs).map(|partition| open(&engine, partition)).collect::<Result<_, _>>()?;
+    let bytes = Bytes::from(vec![7; batch_bytes]);
+    let written = Arc::new(Count::default());
+    let round = || -> Outcome {
+        let mut syncs = Vec::new();
+        for log in &logs {
+            log.append(run(log.state().end.0, &bytes), Done::new(written.clone(), 0))
+                .map_err(|_| "an append was refused")?;
+            log.write_queued();
+            syncs.push(Pending::start(|done| log.sync(log.state().end, done)));
+        }
+        Ok(syncs.into_iter().try_for_each(|sync| block_on(sync).map(drop))?)
+    };
+    // The first round creates files.
+    round()?;
+    let flushes_before = flushes(dir);
+    let began = Instant::now();
+    let mut rounds = 0.0;
+    while began.elapsed() < Duration::from_secs(1) {
+        round()?;
+        rounds += 1.0;
+    }
+    let result = (began.elapsed().as_secs_f64() * 1e3 / rounds, (flushes(dir) - flushes_before) as f64 / rounds);
+    for log in block_on(engine.list())? {
+        block_on(engine.delete(log))?;
+    }
+    block_on(engine.close())?;
+    Ok(result)
 }
 
 fn read(dir: &Path) -> Outcome {

@@ -73,6 +73,13 @@ pub trait DiskFile: Send + Sync {
     /// sync is unknown: the page cache may still contain it although it is lost, and another sync may succeed.
     fn sync_data(&self) -> io::Result<()>;
 
+    /// Fails if the device has refused data of this file. Called after [`Disk::sync_filesystem`]. An error means the same as
+    /// one of [`DiskFile::sync_data`], but success does not make the data durable.
+    #[doc(hidden)]
+    fn check_written(&self) -> io::Result<()> {
+        self.sync_data()
+    }
+
     fn set_len(&self, bytes: u64) -> io::Result<()>;
 
     /// Gives the space of this range back to the device. The range then reads as zeros, and the file keeps its length.
@@ -161,15 +168,17 @@ pub trait Disk: Send + Sync {
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes all data on the directory's file system durable.
+    /// Writes all data on the directory's file system to the device. The data may stay in the device's cache until the next
+    /// [`DiskFile::sync_data`] of any file. Only one call reports a failed write, and it may be a call for other files.
     fn sync_filesystem(&self) -> io::Result<()>;
 
     /// Whether the directory has its own file system, so that a sync of this file system delays no other users.
     fn owns_filesystem(&self) -> bool;
 
-    /// Whether [`Disk::sync_filesystem`] reports data that could not be written. Otherwise it must not be used.
+    /// Whether [`Disk::sync_filesystem`] is known to work on this kernel and file system. Otherwise it must not be used.
     fn sync_filesystem_reports_errors(&self) -> bool;
 
+    /// Returns [`io::ErrorKind::Unsupported`] if the file system has no size.
     fn space(&self) -> io::Result<DiskSpace>;
 
     /// Releases the directory for other processes. No other method may be called after this.

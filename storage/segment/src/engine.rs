@@ -133,6 +133,12 @@ impl SegmentEngine {
         self.engine.shared.handles.len()
     }
 
+    /// What the start has ignored, for the caller to log.
+    #[doc(hidden)]
+    pub fn start_warnings(&self) -> &[String] {
+        &self.engine.shared.journal.warnings
+    }
+
     /// `effort` applies if the log was not closed cleanly.
     async fn open_with(&self, id: LogId, options: OpenOptions, effort: Effort) -> Result<Arc<dyn Wal>, EngineError> {
         let engine = &self.engine;
@@ -238,7 +244,11 @@ impl Engine {
         let dir: Arc<Path> = Path::new(&id.to_string()).into();
         let found = recover(&self.shared, id, &dir, effort)?;
         let segment_bytes = segment_bytes.clamp(1, SEGMENT_BYTES_MAX);
-        let log = SegmentLog::new(id, dir, self.shared.clone(), found, segment_bytes);
+        // Responses may still have ranges from before the log was closed.
+        let former = self.logs().known.get(&id).cloned().flatten();
+        let loans = former.map(|log| log.loans.clone()).unwrap_or_default();
+        loans.revoke_after(found.end).map_err(|error| io_error(format!("ending the reads of log {id}"), error))?;
+        let log = SegmentLog::new(id, dir, self.shared.clone(), found, segment_bytes, loans);
         log.scan_own_start().map_err(|error| match error {
             WalError::Corrupt { offset } => EngineError::Corrupt { log: id, offset, what: "a frame is invalid".into() },
             error => EngineError::Io { doing: format!("reading the start of log {id}"), source: Cause::new(error) },

@@ -110,6 +110,15 @@ impl Handles {
         drop(slot);
     }
 
+    /// Closes the files with this number or a later one.
+    pub fn forget_from(&self, number: u64) {
+        let mut open = self.open();
+        let numbers: Vec<u64> = open.by_number.range(number..).map(|(number, _)| *number).collect();
+        let closed: Vec<_> = numbers.into_iter().map(|number| open.remove(number)).collect();
+        drop(open);
+        drop(closed);
+    }
+
     /// Closes up to `count_max` cached files that no log is reading or writing, least recently used first. Returns the
     /// number of closed files.
     pub fn close_idle(&self, count_max: usize) -> usize {

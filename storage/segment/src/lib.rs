@@ -24,6 +24,7 @@
 //! - Data with a wrong checksum is never served. A read checks all bytes that it returns. File ranges that the kernel
 //!   sends directly were checked before and, as far as the engine can observe, have stayed in memory since.
 //! - The space of records below the log's start is freed, also inside a segment (`log/free`). No call reads that part.
+//! - File ranges keep their bytes while the kernel may still send them (`log/loans`).
 //! - The engine never parses a batch. It knows only the fields of a run that `append` received.
 //! - [`SegmentOptions`] limits memory and open files, whatever the number of logs.
 

@@ -20,6 +20,7 @@ mod draft;
 mod free;
 mod in_files;
 mod inspect;
+mod loans;
 mod lookup;
 mod order;
 mod pacing;
@@ -27,6 +28,7 @@ mod preallocate;
 mod read;
 mod replace;
 mod rewrite;
+mod shorten;
 mod start;
 mod sync;
 mod timestamps;
@@ -57,6 +59,7 @@ use chronik_base::wal::{
 pub use dirty::Dirty;
 pub use draft::DRAFT_SUFFIX;
 pub use free::FREED_BYTES_MIN;
+use loans::Loans;
 pub use lookup::{find_frame, walk};
 use pacing::Pacing;
 use preallocate::Preallocation;
@@ -231,10 +234,20 @@ pub struct SegmentLog {
     /// Held while a change of the segments is planned and ordered, and while a file is replaced together with its
     /// segment. Lock order: `directory`, `changing`, `inner`.
     changing: Mutex<()>,
+    pub loans: Arc<Loans>,
+    /// The end when the log was opened. Sockets of an earlier process may still have runs below it.
+    opened_end: Offset,
 }
 
 impl SegmentLog {
-    pub fn new(id: LogId, dir: Arc<Path>, shared: Arc<Shared>, found: RecoveredLog, segment_bytes: u64) -> Arc<Self> {
+    pub fn new(
+        id: LogId,
+        dir: Arc<Path>,
+        shared: Arc<Shared>,
+        found: RecoveredLog,
+        segment_bytes: u64,
+        loans: Arc<Loans>,
+    ) -> Arc<Self> {
         let offsets = Offsets {
             start: found.control.start,
             durable_start: found.control.start,
@@ -277,6 +290,8 @@ impl SegmentLog {
                 moved: start::MovedStart::default(),
             }),
             changing: Mutex::new(()),
+            loans,
+            opened_end: found.end,
         })
     }
 

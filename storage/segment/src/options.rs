@@ -73,7 +73,8 @@ pub struct SyncPolicy {
 }
 
 /// Whether the engine may sync the whole file system, which delays all other writers on it. The engine never does this
-/// on kernels that do not report all failures of such a sync (before Linux 5.17).
+/// on kernels that do not report all failures of such a sync (before Linux 5.17), or on other file systems than ext4 with
+/// its journal and XFS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SyncFilesystem {
     Never,
@@ -109,8 +110,8 @@ impl Default for SegmentOptions {
 
 impl Default for SyncPolicy {
     fn default() -> Self {
-        // Measured with 1 KiB per log: 4 logs take 0.28 ms individually and 0.26 ms together, 8 logs take 0.41 and 0.34
-        // ms, 64 logs take 1.9 and 1.0 ms, 1000 logs take 46 and 25 ms. More than 8 threads give no improvement.
+        // See the cases `sync` and `syncfs` of the example `measure`. More than 8 threads give no improvement. A sync of the file
+        // system saves flushes if many logs have rounds that are too large for the journal.
         Self {
             threads: 8,
             filesystem_from_logs: 8,

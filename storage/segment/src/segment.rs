@@ -36,11 +36,20 @@ impl SegmentFile {
     /// Syncs the segment through one of its descriptors. The log and the journal both do that, and the kernel may report
     /// lost data to only one of them. So the syncs of a segment do not overlap, and all fail after the first failure.
     pub fn sync(&self, file: &dyn DiskFile) -> io::Result<()> {
+        self.unless_failed(|| file.sync_data())
+    }
+
+    /// The same for [`DiskFile::check_written`].
+    pub fn check_written(&self, file: &dyn DiskFile) -> io::Result<()> {
+        self.unless_failed(|| file.check_written())
+    }
+
+    fn unless_failed(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let mut has_failed = self.has_sync_failed.lock().unwrap_or_else(PoisonError::into_inner);
         if *has_failed {
             return Err(io::Error::other(format!("an earlier sync of {} has failed", self.path().display())));
         }
-        file.sync_data().inspect_err(|_| *has_failed = true)
+        sync().inspect_err(|_| *has_failed = true)
     }
 
     /// Log file name. Names sort in the order of their offsets.

@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 /// Delay before a call that failed because of a missing resource is repeated.
@@ -45,6 +45,8 @@ pub struct Shared {
     pub threads: Arc<dyn Threads>,
     pub options: SegmentOptions,
     pub handles: Arc<Handles>,
+    /// Shared while a segment is opened and added to `handles`. See [`Shared::replace_segment`].
+    opening: RwLock<()>,
     pub waiting: Waiting,
     /// Set when the engine is created.
     pub logs: Logs,
@@ -78,6 +80,7 @@ impl Shared {
         space_budget.sample(&*disk);
         Ok(Self {
             handles,
+            opening: RwLock::default(),
             waiting: Waiting::default(),
             logs: Logs::new(),
             failures: Failures::default(),
@@ -116,8 +119,20 @@ impl Shared {
     pub fn open_segment(&self, segment: &SegmentFile) -> io::Result<Arc<Handle>> {
         match self.handles.get(segment.number) {
             Some(handle) => Ok(handle),
-            None => Ok(self.handles.put(segment.number, self.disk.open(&segment.path())?)),
+            None => {
+                let _opening = self.opening.read().unwrap_or_else(PoisonError::into_inner);
+                Ok(self.handles.put(segment.number, self.disk.open(&segment.path())?))
+            }
         }
+    }
+
+    /// Gives the segment's name to a copy. No handle of the former file stays cached, because the writer would append to it.
+    pub fn replace_segment(&self, segment: &SegmentFile, copy: &Path) -> io::Result<()> {
+        let _no_opening = self.opening.write().unwrap_or_else(PoisonError::into_inner);
+        self.disk.rename(copy, &segment.path())?;
+        // Each truncation that was ordered meanwhile has given the segment a later number.
+        self.handles.forget_from(segment.number);
+        Ok(())
     }
 
     /// Like [`Shared::open_segment`], for a log that is about to write to the file and then keeps it open until it is

@@ -122,7 +122,10 @@ impl Syncer {
         }
         let ready = shared.journal.is_ready();
         if !ready && self.is_many(queue.waiting.len()) {
-            return Some(Step::FileSystem(std::mem::take(&mut queue.waiting)));
+            let logs = std::mem::take(&mut queue.waiting);
+            drop(queue);
+            shared.journal.request(shared);
+            return Some(Step::FileSystem(logs));
         }
         if !queue.waiting.is_empty() && !queue.gathering && ready {
             queue.gathering = true;
@@ -221,9 +224,24 @@ impl Syncer {
         }
     }
 
-    fn sync_all(shared: &Shared, mut gathered: Vec<PendingRound>) {
+    /// Syncs the whole file system. That alone is not enough: the kernel may have reported a log's failed write to another such
+    /// sync, and XFS does not flush the device after writes into allocated blocks.
+    fn sync_all(shared: &Arc<Shared>, mut gathered: Vec<PendingRound>) {
         gathered.iter_mut().for_each(|gathered| gathered.round.share());
-        Self::end_rounds(shared, gathered, shared.disk.sync_filesystem().map_err(Arc::new));
+        if let Err(error) = shared.disk.sync_filesystem() {
+            return Self::end_rounds(shared, gathered, Err(Arc::new(error)));
+        }
+        let mut written = Vec::with_capacity(gathered.len());
+        for pending in gathered {
+            match pending.round.check_written() {
+                Ok(()) => written.push(pending),
+                Err(error) => Self::end_rounds(shared, vec![pending], Err(Arc::new(error))),
+            }
+        }
+        match written.iter().find_map(|pending| pending.round.flush_device()) {
+            Some(flushed) => Self::end_rounds(shared, written, flushed.map_err(Arc::new)),
+            None => written.into_iter().for_each(|pending| Self::sync_in_place(shared, pending)),
+        }
     }
 
     /// Ends the rounds of one sync. All are reported before any log writes its index.

@@ -16,7 +16,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Settings;
 use chronik_core::wal::Survives;
 use chronik_host::partitions::compaction::Timing;
-use chronik_storage_segment::{SegmentOptions, SyncPolicy};
+use chronik_storage_segment::{SegmentOptions, SyncFilesystem, SyncPolicy};
 use std::time::Duration;
 
 /// Runs with a smaller budget send no files. A part of a file holds a follower's whole budget for `LANE_DELAY`, so a node gets
@@ -250,13 +250,18 @@ impl Scenario {
             keep_entries: if snapshots_often { 10 } else { 1_000 },
             ..Settings::default()
         };
-        let engine = SegmentOptions {
+        let mut engine = SegmentOptions {
             // Preallocation is on or off, and small, because the simulated disk is small.
             write_ahead_bytes: if rng.once_in(3) { 8 << 10 } else { 0 },
             // The journal has its minimum size, so that it wraps around, or there is none.
             sync: SyncPolicy { journal_bytes: if rng.once_in(3) { 0 } else { 2 << 20 }, ..SyncPolicy::default() },
             ..SegmentOptions::default()
         };
+        // Half of the runs without a journal sync the whole file system. A node has few logs.
+        if engine.sync.journal_bytes == 0 && !snapshots_often {
+            engine.sync.filesystem = SyncFilesystem::Always;
+            engine.sync.filesystem_from_logs = 2;
+        }
         let node = NodeSettings {
             raft,
             session: Duration::from_secs(2),

@@ -1,8 +1,8 @@
 //! Sends responses: slices in memory with vectored writes, and file ranges in the way of the
 //! platform. [`super::tls`] does this for encrypted connections, which need all bytes in memory.
 //!
-//! Invariant: a response is sent completely and in order, or its connection is closed. It is also closed if a file is
-//! truncated while it is being sent. The client then reconnects and reads again.
+//! Invariant: a response is sent completely and in order, or its connection is closed. It is also closed if a file
+//! ends early, as it does after its log has revoked the range. The client then reconnects and reads again.
 
 use crate::runtime::platform::Writer;
 use bytes::Buf;

@@ -6,9 +6,14 @@ use bytes::BufMut;
 use chronik_proto_kafka::Part;
 use std::collections::VecDeque;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
+
+/// The time in which a client must accept responses with file ranges, which keep the disk space of deleted records in use. By
+/// default, the Java client gives up a request after 30 s, and librdkafka after 60 s.
+const FILE_RANGES_WITHIN: Duration = Duration::from_secs(120);
 
 /// The connection to a client.
 pub enum ClientStream {
@@ -53,12 +58,16 @@ impl ClientStream {
         }
     }
 
-    /// Sends all parts. Fails if the client accepts no bytes for `stall`.
+    /// Sends all parts. Fails if the client accepts no bytes for `stall`, or takes too long for parts with file ranges.
     pub async fn send_all(&mut self, out: VecDeque<Part>, stall: Duration) -> io::Result<Sent> {
-        match self {
-            Self::Plain(socket) => send::send_all(socket, out, stall).await,
-            Self::Tls(stream) => stream.send_all(out, stall).await,
-        }
+        let has_file_ranges = out.iter().any(|part| matches!(part, Part::InFile(_)));
+        let send = pin!(async {
+            match self {
+                Self::Plain(socket) => send::send_all(socket, out, stall).await,
+                Self::Tls(stream) => stream.send_all(out, stall).await,
+            }
+        });
+        if has_file_ranges { tokio::time::timeout(FILE_RANGES_WITHIN.max(stall), send).await? } else { send.await }
     }
 
     /// Tells the client that the connection ends here and was not cut, as far as the protocol can express that. Does not
@@ -67,5 +76,36 @@ impl ClientStream {
         if let Self::Tls(stream) = self {
             stream.send_close_notify();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_proto_kafka::InFile;
+    use std::sync::Arc;
+    use tokio::net::TcpListener;
+    use tokio::time::{Instant, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_reads_slowly_holds_a_file_for_a_limited_time() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let client = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
+        let mut stream = ClientStream::from(listener.accept().await.expect("the client connects").0);
+        tokio::spawn(async move {
+            let mut piece = vec![0; 1 << 20];
+            loop {
+                let _may_be_nothing = client.try_read(&mut piece);
+                sleep(Duration::from_secs(1)).await;
+            }
+        });
+        let file = Arc::new(tempfile::tempfile().expect("a temporary file"));
+        file.set_len(1 << 20).expect("it grows");
+        let parts = vec![Part::InFile(InFile { file: file.clone(), position: 0, bytes: 1 << 20 }); 200];
+        let began = Instant::now();
+        let sent = stream.send_all(parts.into(), FILE_RANGES_WITHIN - Duration::from_secs(1)).await;
+        assert_eq!(sent.expect_err("it would take 200 s").kind(), io::ErrorKind::TimedOut);
+        assert_eq!(began.elapsed().as_secs(), FILE_RANGES_WITHIN.as_secs());
+        assert_eq!(Arc::strong_count(&file), 1);
     }
 }

@@ -58,8 +58,9 @@ pub(crate) async fn recover_skipping(
     }
     while let Some(from) = recovering.next_read() {
         let range = ReadRange { from, upto: state.end, max_bytes: READ_BYTES, min_one: true };
-        let parts =
-            log.in_files(ReadRange { max_bytes: SKIPPED_BYTES, ..range }).map(|chunk| chunk.parts).unwrap_or_default();
+        // Without a limit, the engine knows that these bytes are not sent, and need not keep them after a truncation.
+        let unlimited = ReadRange { upto: Offset(i64::MAX), max_bytes: SKIPPED_BYTES, ..range };
+        let parts = log.in_files(unlimited).map(|chunk| chunk.parts).unwrap_or_default();
         // What is left after a failure is read.
         let _all = parts.iter().try_for_each(|part| replay_headers(part, &mut recovering));
         if recovering.next_read() != Some(from) {

@@ -135,9 +135,9 @@ impl Shared {
         shared
     }
 
-    /// Queries the device's total and free bytes; `None` if this fails.
+    /// Queries the device's total and free bytes; `None` if this fails, or if the file system has no size.
     pub fn ask_device(&self) -> Option<(u64, u64)> {
-        let is = rustix::fs::statvfs(&self.directory).ok()?;
+        let is = rustix::fs::statvfs(&self.directory).ok().filter(|is| is.f_blocks > 0)?;
         let free = is.f_bavail.saturating_mul(is.f_frsize);
         self.free.store(free, Ordering::Relaxed);
         Some((is.f_blocks.saturating_mul(is.f_frsize), free))

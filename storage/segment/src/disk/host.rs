@@ -46,7 +46,7 @@ impl HostDisk {
         rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
         let root_dir = File::open(&root)?;
         let owns_filesystem = platform::is_own_filesystem(&root);
-        let sync_filesystem_reports_errors = platform::sync_filesystem_reports_errors();
+        let sync_filesystem_reports_errors = platform::can_sync_filesystem(&root);
         Ok(Self { root, root_dir, owns_filesystem, sync_filesystem_reports_errors, lock })
     }
 
@@ -123,6 +123,10 @@ impl Disk for HostDisk {
 
     fn space(&self) -> io::Result<DiskSpace> {
         let stat = rustix::fs::fstatvfs(&self.root_dir)?;
+        // As ramfs, and tmpfs without a limit.
+        if stat.f_blocks == 0 {
+            return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system has no size"));
+        }
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(DiskSpace { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail) })
     }
@@ -170,6 +174,10 @@ impl DiskFile for HostFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
+    }
+
+    fn check_written(&self) -> io::Result<()> {
+        platform::check_written(&self.file)
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {

@@ -168,6 +168,10 @@ impl DiskFile for CountedFile {
         self.file.sync_data().map_err(|error| self.counts.sync_failed(error))
     }
 
+    fn check_written(&self) -> io::Result<()> {
+        self.file.check_written().map_err(|error| self.counts.sync_failed(error))
+    }
+
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.file.set_len(bytes)
     }

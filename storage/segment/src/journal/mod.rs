@@ -102,6 +102,8 @@ pub struct Journal {
     ready: AtomicBool,
     requests: AtomicU32,
     state: Mutex<State>,
+    /// What the start has not replayed.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Default)]
@@ -173,6 +175,7 @@ impl Journal {
         let file_bytes = file_bytes.next_multiple_of(BLOCK_BYTES);
         let mut left = Contents::read(disk, None)?;
         let mut state = State { file_bytes, next_generation: left.highest_generation()? + 1, ..State::default() };
+        let warnings = left.describe_torn()?;
         left.apply(disk).into_values().next().map_or(Ok(()), Err)?;
         left.sync()?;
         if file_bytes > 0 && left.sizes() == [Some(file_bytes); 2] {
@@ -198,6 +201,7 @@ impl Journal {
             ready: AtomicBool::new(state.has_room(batch_bytes_max)),
             requests: AtomicU32::new(0),
             state: Mutex::new(state),
+            warnings,
         })
     }
 
@@ -244,7 +248,11 @@ impl Journal {
             // A client that knew the generation could write a record that looks like a batch.
             state.next_generation += shared.threads.now().map_or(0, |now| now.subsec_nanos().into());
             drop(state);
-            let room = disk.space().map_or(0, |space| space.free / ROOM_PART / 2);
+            let room = match disk.space() {
+                Ok(space) => space.free / ROOM_PART / 2,
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => u64::MAX,
+                Err(_) => 0,
+            };
             let file_bytes = self.file_bytes_max.min(room - room % BLOCK_BYTES);
             if file_bytes >= self.file_bytes_max.min(FILE_BYTES_MIN) {
                 self.make(disk, file_bytes);

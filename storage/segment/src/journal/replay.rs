@@ -121,6 +121,33 @@ impl Contents {
         ((1..batch).contains(&older.end) && newer.end + batch > newer.file_bytes).then_some(index)
     }
 
+    /// A message for each file of which a torn part is ignored.
+    pub fn describe_torn(&mut self) -> io::Result<Vec<String>> {
+        let reused = self.torn_by_reuse();
+        let mut messages = Vec::new();
+        for (index, name) in FILES.into_iter().enumerate() {
+            let Some(reader) = &mut self.files[index] else { continue };
+            let end = reader.end;
+            let next = reader.bytes(end, HEADER_BYTES)?;
+            let is_torn = match self.generations[index] {
+                Some(generation) => Header::of(next).is_some_and(|header| header.generation == generation),
+                // A file that was never used has only zeros.
+                None => next.iter().any(|byte| *byte != 0),
+            };
+            // A file with only its empty first batch has nothing to ignore.
+            let is_overwritten = reused == Some(index) && reader.has_entries;
+            if is_torn || is_overwritten {
+                let from = if is_overwritten { 0 } else { end };
+                messages.push(format!(
+                    "{name} is torn at byte {end}, and is ignored from byte {from} on. After a crash during a write, no \
+                     acknowledged record is missing. Otherwise the disk has damaged the file, and logs may lack their latest \
+                     records: check the disk"
+                ));
+            }
+        }
+        Ok(messages)
+    }
+
     pub fn older_first(&self) -> [usize; 2] {
         if self.generations[0] <= self.generations[1] { [0, 1] } else { [1, 0] }
     }
@@ -313,6 +340,9 @@ mod tests {
         assert_eq!(lengths(&[&older, &newer]), [3, 3, 3, 3, 4, 4, 4, 4]);
         older[1] = batch(5, 0, 5000).split_off(4096);
         assert_eq!(lengths(&[&older, &newer]), [4; 4]);
+        let messages = read(&[&older, &newer]).describe_torn().expect("the disk works");
+        let expected = "journal-0 is torn at byte 4096, and is ignored from byte 0 on.";
+        assert!(matches!(&messages[..], [only] if only.starts_with(expected)), "{messages:?}");
         assert_eq!(read(&[&newer, &older]).highest_generation().ok(), Some(4));
         newer[2..].fill(vec![0; 4096]);
         assert!(read(&[&older, &newer]).highest_generation().is_err(), "the newer file had room for that batch");

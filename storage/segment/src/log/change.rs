@@ -5,7 +5,7 @@
 //! disk is first recorded as an intent in the control file, so that it is done completely or not at all.
 
 use super::write::Outcomes;
-use super::{Answer, Inner, Op, SegmentLog, cut_file};
+use super::{Answer, Inner, Op, SegmentLog};
 use crate::control::{Control, Intent};
 use crate::disk::{Disk, Shortage, remove_if_there};
 use crate::extent::Boundary;
@@ -168,7 +168,9 @@ impl SegmentLog {
     /// every change can be repeated from its beginning, however much of it was done.
     pub(super) fn perform(&self, change: Change) -> Option<(Change, Shortage)> {
         let outcome = match &change {
-            Change::Cut { from, shortened, removed, .. } => self.cut_files(*from, shortened.as_ref(), removed),
+            Change::Cut { from, shortened, removed, end, .. } => {
+                self.cut_files(*from, *end, shortened.as_ref(), removed)
+            }
             Change::Advance { start, epoch_before_start, removed, .. } => {
                 self.advance_files(*start, *epoch_before_start, removed)
             }
@@ -216,6 +218,9 @@ impl SegmentLog {
         if fails {
             self.shared.count_failure();
         }
+        if matches!(change, Change::Cut { .. }) && answer.is_ok() {
+            self.free_below_start(&self.directory());
+        }
         if let Some(done) = change.done() {
             outcomes.other(done, answer);
         }
@@ -242,6 +247,7 @@ impl SegmentLog {
     fn cut_files(
         &self,
         from: Offset,
+        log_end: Offset,
         shortened: Option<&(Arc<SegmentFile>, Boundary)>,
         removed: &[Arc<SegmentFile>],
     ) -> io::Result<()> {
@@ -261,10 +267,9 @@ impl SegmentLog {
             // place of the removed data.
             remove_if_there(&*self.shared.disk, &segment.index_path())?;
             self.shared.disk.sync_dir(&self.dir)?;
-            let file = self.shared.disk.open(&segment.path())?;
-            cut_file(&*file, *end)?;
-            file.sync_data()?;
+            self.shorten(segment, *end, log_end)?;
         }
+        self.loans.note_truncation(log_end);
         if steps > 1 {
             self.change_control(&mut directory, |control| control.intent = None)?;
         }
@@ -282,6 +287,7 @@ impl SegmentLog {
             control.intent = Some(Intent::Reset);
         })?;
         self.remove_segments(&directory, removed)?;
+        self.loans.note_truncation(start);
         self.change_control(&mut directory, |control| control.intent = None)
     }
 

@@ -4,6 +4,7 @@
 //! and the freed part reads as zeros. Nothing is copied, so this also works on a full disk.
 //!
 //! **What stays.** The block with the last run below the start, because the log must know the leader epoch of this run.
+//! Also the bytes that a response may still send, see [`super::loans`].
 //!
 //! **Crash safety.** Opening a log does not read what an index file covers, so the index file is made durable first. If the
 //! index file is missing later, opening skips invalid data below the start.
@@ -14,8 +15,10 @@ use crate::disk::{Disk, Wait};
 use crate::frame::HEADER_BYTES;
 use crate::index::{BLOCK_BYTES, Entry, block_of};
 use crate::journal::Before;
+use crate::threads::Lane;
 use chronik_base::ids::Offset;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Less is not freed, because the index file must be synced each time.
@@ -27,7 +30,22 @@ const _: () = assert!(FREED_BYTES_MIN >= BLOCK_BYTES);
 /// File systems free whole blocks of their own. Most of them have this size.
 const ALIGNMENT: u64 = 4 << 10;
 
+/// The largest page (folio) of the page cache, if the system's page size is 4 KiB. Each begins at a multiple of its size.
+const PAGE_BYTES_MAX: u64 = 2 << 20;
+
 impl SegmentLog {
+    /// Frees what has waited for a response. Does not block.
+    pub(super) fn free_later(self: Arc<Self>) {
+        let threads = self.shared.threads.clone();
+        let free = move || {
+            let _left_to_the_reopened_log = self.while_open(|| {
+                self.free_below_start(&self.directory());
+                Ok(())
+            });
+        };
+        threads.run(Lane::Work, Box::new(free));
+    }
+
     /// Repeats what a crash may have prevented.
     pub fn free_after_opening(&self) {
         self.free_below_start(&self.directory());
@@ -39,23 +57,30 @@ impl SegmentLog {
         if directory.deleted || !self.shared.can_free.load(Ordering::Relaxed) {
             return;
         }
-        if self.try_free(directory.control.start).is_err_and(|error| error.kind() == io::ErrorKind::Unsupported) {
+        let start = self.loans.may_free_below(directory.control.start, &self.me);
+        if self.try_free(start).is_err_and(|error| error.kind() == io::ErrorKind::Unsupported) {
             self.shared.can_free.store(false, Ordering::Relaxed);
         }
     }
 
-    /// The caller holds the directory lock, so no segment is replaced meanwhile. `start` is the stored one: a later one is
-    /// lost in a crash.
+    /// The caller holds the directory lock, so no segment is replaced meanwhile. `start` is at most the stored one: a later
+    /// one is lost in a crash.
     fn try_free(&self, start: Offset) -> io::Result<()> {
         let (view, freed_bytes) = {
             let inner = self.inner();
+            // The segments may describe files that a truncation has yet to change. It frees the space afterwards.
+            if inner.writer.cuts_pending > 0 {
+                return Ok(());
+            }
             let first = inner.segments.front().filter(|first| first.file.base < start);
             let Some(first) = first.filter(|first| first.size() >= FREED_BYTES_MIN) else { return Ok(()) };
             (View::from(first), first.freed_bytes)
         };
         let entries = self.all_entries(&view, Wait::Yes).map_err(as_io)?;
         let kept = block_of(&entries, start + -1).map_or(0, |place| entries[place].position);
-        let upto = kept - kept % ALIGNMENT;
+        let may_be_in_sockets = view.file.base < self.loans.sent_end().max(self.opened_end);
+        let alignment = if may_be_in_sockets { PAGE_BYTES_MAX } else { ALIGNMENT };
+        let upto = kept - kept % alignment;
         if upto < freed_bytes + FREED_BYTES_MIN {
             return Ok(());
         }
@@ -74,7 +99,7 @@ impl SegmentLog {
         self.shared.journal.void(&self.shared, self.id, Before::Cut)?;
         let written = disk.file_times(&view.file.path())?.modified;
         let handle = self.shared.open_segment(&view.file)?;
-        handle.file.free(freed_bytes..upto)?;
+        handle.file.free(freed_bytes - freed_bytes % alignment..upto)?;
         // The remaining records are as old as before.
         written.into_iter().for_each(|time| handle.file.set_modified(time));
         let mut inner = self.inner();

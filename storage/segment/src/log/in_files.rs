@@ -6,12 +6,15 @@
 //!
 //! Frame headers lie between the extents, so each extent is a separate part. If the extents are very small, finding and
 //! sending the parts costs more than copying them, so the caller must read them.
+//!
+//! The ranges keep their bytes, see [`super::loans`].
 
 use super::SegmentLog;
 use super::read::{Window, takes};
 use crate::disk::{DiskFile, Wait};
 use crate::extent::TABLE_BYTES;
 use crate::frame::{FrameHeader, HEADER_BYTES};
+use chronik_base::ids::Offset;
 use chronik_base::wal::{ChunkInFiles, InFile, ReadRange};
 
 /// Parts that are smaller on average are read. Measured with consumers on the same machine: parts of 64 KiB are sent from the
@@ -79,15 +82,23 @@ impl SegmentLog {
         let small_runs = bytes < chunk.parts.len() * RUN_BYTES_MIN;
         let is_useful = !small_runs && bytes >= ANSWER_BYTES_MIN && has_byte(&*handle.file, end - 1);
         let mut inner = self.inner();
-        // The log was truncated or compacted meanwhile, so the data may no longer exist.
-        if inner.layout() != piece.layout {
+        // The log was truncated, compacted or closed meanwhile, so the data may no longer exist.
+        if inner.layout() != piece.layout || from < inner.offsets.start || inner.check_open().is_err() {
             return None;
         }
         inner.reads.small_runs = small_runs;
-        if is_useful {
-            inner.put_bookmark(chunk.next_offset, piece.file.number, position);
+        if !is_useful {
+            return None;
         }
-        is_useful.then_some(chunk)
+        inner.put_bookmark(chunk.next_offset, piece.file.number, position);
+        // What is sent ends at the high watermark. A caller without a limit reads the bytes itself.
+        let is_for_sending = range.upto < Offset(i64::MAX);
+        let loan = self.loans.lend(file, from..chunk.next_offset, is_for_sending);
+        drop(inner);
+        for part in &mut chunk.parts {
+            part.file = loan.clone();
+        }
+        Some(chunk)
     }
 }
 

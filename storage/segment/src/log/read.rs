@@ -210,6 +210,8 @@ impl SegmentLog {
                 // The data collected before the error is valid.
                 Err(_) if !gathered.is_empty() => return Try::Answer(Ok(gathered.chunk)),
                 Err(LookupError::Stale) => {}
+                // The start has moved during the read, and freed space reads as zeros.
+                Err(LookupError::Damaged(_)) if range.from < self.inner().offsets.start => {}
                 Err(error) => return Err(error).into(),
             }
         }
@@ -381,16 +383,14 @@ impl SegmentLog {
             };
             if let Some(end) = frames.last.map(|last| last.after()) {
                 let mut inner = self.inner();
-                if inner.layout().replacements != piece.layout.replacements {
-                    // The frames may be those of another file.
+                if inner.layout() != piece.layout || gathered.chunk.next_offset < inner.offsets.start {
+                    // The frames may be those of another file. Or they were freed or truncated, and verified bytes are zeros now.
                     return Err(LookupError::Stale);
                 }
                 inner.reads.small_runs = end.data - at < (frames.payloads.len() * RUN_BYTES_MIN) as u64;
-                if inner.layout() == piece.layout {
-                    inner.put_bookmark(frames.next_offset, file.number, end.header);
-                    if end.data > verified_end {
-                        inner.reads.verified.add(file.number, frames.start..end.data);
-                    }
+                inner.put_bookmark(frames.next_offset, file.number, end.header);
+                if end.data > verified_end {
+                    inner.reads.verified.add(file.number, frames.start..end.data);
                 }
                 drop(inner);
                 let more = frames.more;

@@ -47,9 +47,17 @@ impl Round {
         }
         Ok(())
     }
-}
 
-impl Round {
+    /// Fails if the device has refused data of the round's files.
+    pub fn check_written(&self) -> io::Result<()> {
+        self.dirty.iter().try_for_each(|dirty| dirty.segment.check_written(&*dirty.file))
+    }
+
+    /// Syncs one file, which flushes the device. `None` if the round has no file.
+    pub fn flush_device(&self) -> Option<io::Result<()>> {
+        self.dirty.first().map(|dirty| dirty.segment.sync(&*dirty.file))
+    }
+
     /// Notes that other logs share the sync. The syncer paces such rounds together.
     pub fn share(&mut self) {
         self.began = None;

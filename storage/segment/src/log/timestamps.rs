@@ -30,6 +30,8 @@ impl SegmentLog {
             match self.first_at(&view, start, time, wait) {
                 Ok(None) if begins_before => from = end,
                 Err(LookupError::Stale) | Ok(None) => {}
+                // The start has moved during the read, and freed space reads as zeros.
+                Err(LookupError::Damaged(_)) if start < self.inner().offsets.start => {}
                 outcome => return outcome.into(),
             }
         }

@@ -180,13 +180,12 @@ fn deleting_a_log_that_waits_for_space_lets_other_logs_continue() {
     bench.append(run_of(0, 1, 0, 0, 100)).expect("there is space again");
 }
 
-#[test]
-fn one_sync_of_the_file_system_serves_many_logs_and_fails_all_of_them() {
+/// Enough logs for a sync of the whole file system: the partitions 1 to 40.
+fn logs_on_own_file_system(disk: &SimDisk) -> (Bench, Vec<chronik_conformance::wal::Log>) {
     use chronik_base::ids::LogId;
     use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
-    let disk = SimDisk::with_holes();
     disk.set_owns_filesystem(true);
-    let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
+    let bench = Bench::open(disk, 1).expect("an empty disk is usable");
     let logs: Vec<_> = (1..=40)
         .map(|partition| {
             let how = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 2000 };
@@ -195,6 +194,36 @@ fn one_sync_of_the_file_system_serves_many_logs_and_fails_all_of_them() {
             chronik_conformance::wal::Log { wal }
         })
         .collect();
+    (bench, logs)
+}
+
+#[test]
+fn a_sync_of_the_file_system_acknowledges_only_logs_whose_data_is_flushed() {
+    for refused in [0, 17, 39] {
+        let disk = SimDisk::with_holes();
+        let (bench, logs) = logs_on_own_file_system(&disk);
+        for log in &logs {
+            bench.threads.drive(log.append(run_of(0, 1, 0, 0, 100)));
+        }
+        let segment = |index: usize| {
+            let id = chronik_base::ids::LogId { partition: index as i32 + 1, ..crate::bench::LOG };
+            std::path::PathBuf::from(format!("{id}/{:020}.log", 0))
+        };
+        disk.fail_write_back(&segment(refused));
+        let syncs: Vec<_> = logs.iter().map(|log| Pending::start(|done| log.wal.sync(Offset(1), done))).collect();
+        for (index, sync) in syncs.into_iter().enumerate() {
+            assert_eq!(bench.threads.drive(sync).is_ok(), index != refused, "log {index}");
+            let is_durable = disk.if_power_cut(None).file(&segment(index)) == disk.file(&segment(index));
+            assert_eq!(is_durable, index != refused, "log {index}");
+        }
+        assert_eq!(disk.count(Kind::SyncFilesystem), 1);
+    }
+}
+
+#[test]
+fn one_sync_of_the_file_system_serves_many_logs_and_fails_all_of_them() {
+    let disk = SimDisk::with_holes();
+    let (bench, logs) = logs_on_own_file_system(&disk);
     for fail in [false, true] {
         for log in &logs {
             bench.threads.drive(log.append(run_of(log.state().end.0, 1, 0, 0, 100)));

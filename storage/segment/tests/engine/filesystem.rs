@@ -1,7 +1,11 @@
 //! Detection of data directories that have their own file system, where a sync of the whole file system delays no other
-//! users.
+//! users, and of file systems without a size.
 
+use chronik_base::wal::WalEngine;
+use chronik_conformance::wal::{Log, run_of};
 use chronik_storage_segment::disk::{Disk, HostDisk};
+use chronik_storage_segment::{SegmentEngine, SegmentOptions};
+use futures::executor::block_on;
 use std::path::Path;
 use std::process::Command;
 
@@ -38,6 +42,8 @@ fn a_mounted_file_system_is_detected_as_own_and_a_bind_mount_is_not() {
     };
     assert!(is_own(&disk), "only the broker's directory is on the file system");
     assert!(!is_own(&disk.join("of-one-broker")), "other directories may be on the same file system");
+    let untested = HostDisk::take(disk.join("logs")).expect("the directory is not in use");
+    assert!(!untested.sync_filesystem_reports_errors(), "only tested file systems are synced as a whole");
     // A bind mount, as containers use for volumes: its device differs from that of the parent directory, but the file
     // system is shared.
     let part = disk.join("of-another-broker");
@@ -45,4 +51,17 @@ fn a_mounted_file_system_is_detected_as_own_and_a_bind_mount_is_not() {
     let _volume = Mounted::at(&["--bind", part.to_str().expect("a name")], &volume)
         .expect("a bind mount works if the first mount did");
     assert!(!is_own(&volume));
+}
+
+#[test]
+fn a_file_system_without_a_size_has_unknown_room() {
+    let home = tempfile::tempdir().expect("a temporary directory can be created");
+    let Some(_disk) = Mounted::at(&["-t", "tmpfs", "-o", "size=0", "chronik-unlimited"], home.path()) else {
+        return eprintln!("NOT RUN: this test needs permission to mount file systems");
+    };
+    let engine = SegmentEngine::start(home.path().join("logs"), SegmentOptions::default()).expect("it starts");
+    assert_eq!((engine.usage().device_total_bytes, engine.usage().device_free_bytes), (None, None));
+    let log = block_on(Log::open_with(&engine, 1, 1 << 30));
+    block_on(log.append(run_of(0, 1, 0, 0, 100)));
+    assert_eq!(log.state().written_end.0, 1);
 }

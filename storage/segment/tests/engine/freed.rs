@@ -1,9 +1,11 @@
 //! The space of deleted records is freed, also if their segment has newer ones. The log works as before.
 
+use crate::bench::Bench;
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
-use chronik_base::wal::{Run, WalEngine};
+use chronik_base::wal::{ReadRange, Run, WalEngine, WalError};
 use chronik_conformance::wal::{Log, run_of};
+use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
 use std::os::unix::fs::MetadataExt;
@@ -161,4 +163,51 @@ fn the_start_of_the_last_bytes_is_a_run_in_any_segment() {
         assert_eq!(start_of(45), None, "there is not enough before it in its segment");
         assert_eq!(start_of(200), None, "the log has less");
     });
+}
+
+#[test]
+fn a_read_whose_records_are_freed_meanwhile_reports_no_damage() {
+    for is_by_time in [false, true] {
+        let disk = SimDisk::with_holes();
+        let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
+        bench.log.segmented().expect("segments").set_segment_bytes(1 << 30);
+        (0..30).for_each(|number| bench.append(run(number)).expect("the disk works"));
+        bench.sync().expect("the disk works");
+        let log = Log { wal: bench.log.wal.clone() };
+        let threads = bench.threads.clone();
+        // The next read knows its position.
+        let first = ReadRange { from: Offset(0), upto: Offset(1), max_bytes: 1, min_one: true };
+        threads.drive(Pending::start(|done| log.wal.read(first, done))).expect("it is intact");
+        disk.meanwhile(Kind::Read, move || threads.drive(log.truncate_prefix(20)).expect("the disk works"));
+        if is_by_time {
+            assert_eq!(bench.threads.drive(bench.log.offset_for_timestamp(0)), Some(Offset(20)));
+        } else {
+            let (.., error) = bench.read_from(Offset(1));
+            assert!(matches!(error, Some(WalError::OutOfRange { start: Offset(20), .. })), "{error:?}");
+        }
+    }
+}
+
+#[test]
+fn payloads_that_are_freed_after_their_table_was_read_are_not_returned() {
+    let disk = SimDisk::with_holes();
+    let bench = Bench::open_with(&disk, 1, crate::bench::options_for(1)).expect("an empty disk is usable");
+    bench.log.segmented().expect("segments").set_segment_bytes(1 << 30);
+    for number in 0..80 {
+        bench.append(run(number)).expect("the disk works");
+        bench.threads.settle();
+    }
+    bench.sync().expect("the disk works");
+    let read = |from| {
+        let range = ReadRange { from: Offset(from), upto: Offset(80), max_bytes: RUN_BYTES, min_one: true };
+        bench.threads.drive(Pending::start(|done| bench.log.wal.read(range, done))).map(|chunk| chunk.next_offset)
+    };
+    // The next read knows its position, so it reads the table and then the payload.
+    read(4).expect("it is intact");
+    let log = Log { wal: bench.log.wal.clone() };
+    let threads = bench.threads.clone();
+    let delete = move || threads.drive(log.truncate_prefix(75)).expect("the disk works");
+    bench.disk.meanwhile(Kind::Read, move || disk.meanwhile(Kind::Read, delete));
+    let outcome = read(5);
+    assert!(matches!(outcome, Err(WalError::OutOfRange { start: Offset(75), .. })), "{outcome:?}");
 }

@@ -1,5 +1,7 @@
 //! File ranges that the kernel can send directly: only verified data, and exactly the data that a read returns.
 
+mod loans;
+
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
 use chronik_base::wal::{ChunkInFiles, ReadRange, WalEngine, WalError};

@@ -81,12 +81,16 @@ impl DiskFile for SimFile {
             return outcome;
         }
         let inode = self.inode(&mut state)?;
-        if outcome.is_ok() {
-            inode.sync()
-        } else {
-            inode.fail_sync()
+        outcome.and(inode.report_loss()).inspect_err(|_| inode.fail_sync())?;
+        inode.sync();
+        if std::mem::take(&mut state.awaits_flush) {
+            state.inodes.values_mut().for_each(Inode::flush);
         }
-        outcome
+        Ok(())
+    }
+
+    fn check_written(&self) -> io::Result<()> {
+        self.inode(&mut self.disk.state())?.report_loss()
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {

@@ -7,6 +7,7 @@
 //! Only data that is written again reaches the device with a later sync.
 
 use chronik_base::rng::Rng;
+use std::io;
 use std::sync::Arc;
 
 /// The bytes that a write has replaced.
@@ -48,6 +49,10 @@ pub(super) struct Inode {
     changes: Vec<Undo>,
     /// Set after a failed sync until all data that it lost was written again.
     device: Option<Device>,
+    /// How many of the unsynced changes are in the device's cache.
+    cached_changes: usize,
+    /// Data was lost outside a sync of this file, and no call for the file has reported that.
+    has_unreported_loss: bool,
     /// Each open handle has a clone.
     open: Arc<()>,
 }
@@ -166,23 +171,59 @@ impl Inode {
     }
 
     pub fn sync(&mut self) {
-        self.changes.clear();
-        if let Some(device) = &mut self.device {
-            device.dirty.drain(..).for_each(|change| change.apply(&mut device.bytes));
-            if device.bytes == self.now {
-                self.device = None;
-            }
+        self.write_back();
+        self.flush();
+    }
+
+    fn unsynced_changes(&self) -> usize {
+        self.device.as_ref().map_or(self.changes.len(), |device| device.dirty.len())
+    }
+
+    /// Gives the changes to the device's cache.
+    pub fn write_back(&mut self) {
+        self.cached_changes = self.unsynced_changes();
+    }
+
+    /// Makes the changes in the device's cache durable.
+    pub fn flush(&mut self) {
+        let cached = std::mem::take(&mut self.cached_changes);
+        let Some(device) = &mut self.device else {
+            self.changes.drain(..cached);
+            return;
+        };
+        device.dirty.drain(..cached).for_each(|change| change.apply(&mut device.bytes));
+        if device.dirty.is_empty() && device.bytes == self.now {
+            self.device = None;
         }
+    }
+
+    /// Like [`Self::fail_sync`], outside a sync of this file.
+    pub fn fail_write_back(&mut self) {
+        self.has_unreported_loss |= self.unsynced_changes() > self.cached_changes;
+        self.fail_sync();
+    }
+
+    /// Fails once after [`Self::fail_write_back`].
+    pub fn report_loss(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.has_unreported_loss) {
+            return Err(io::Error::other("the device has refused a write"));
+        }
+        Ok(())
     }
 
     /// Makes the visible content durable, also what a failed sync has lost.
     pub fn store(&mut self) {
+        self.cached_changes = 0;
         self.changes.clear();
         self.device = None;
     }
 
     /// A sync has failed. The visible content stays, but the data is lost.
     pub fn fail_sync(&mut self) {
+        // What the device has accepted before is not affected.
+        if self.cached_changes > 0 {
+            self.flush();
+        }
         match &mut self.device {
             Some(device) => device.dirty.clear(),
             None if self.changes.is_empty() => {}
@@ -235,6 +276,8 @@ impl Inode {
 
     /// Keeps the synced changes. With `rng`, each other change may survive completely or in part.
     pub fn cut_power(&mut self, rng: Option<&mut Rng>) {
+        self.cached_changes = 0;
+        self.has_unreported_loss = false;
         let taken = self.take_back();
         let Some(rng) = rng else { return };
         for change in taken.into_iter().rev() {

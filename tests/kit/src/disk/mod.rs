@@ -4,6 +4,9 @@
 //! durable state remains, with random parts of the unsynced changes. A failed sync loses its data, although the data is still
 //! visible, and the next sync succeeds. **Faults stay within what a file system may do**: a rename is atomic, a synced file is
 //! complete, and names created in a directory become durable in order.
+//!
+//! A sync of the whole file system is as weak as on real drives. Its data stays in the device's cache until any file is synced.
+//! If it fails, all files lose their unsynced data, and the next such sync succeeds. Each of these files reports its loss once.
 
 mod failures;
 mod file;
@@ -54,6 +57,8 @@ struct State {
     durable: Names,
     /// Names that differ from those in `durable`, by directory.
     unsynced: BTreeMap<String, BTreeSet<String>>,
+    /// A sync of the file system has left data in the device's cache.
+    awaits_flush: bool,
     /// All syncs fail from now on, as on a broken device.
     fails_syncs: bool,
     /// Calls that need more space fail.
@@ -383,13 +388,14 @@ impl Disk for SimDisk {
         let (mut state, outcome) = self.begin(Kind::SyncFilesystem, Operation::Sync);
         if let Err(failed) = outcome {
             if !state.is_off() && !state.script.has_stopped() {
-                state.inodes.values_mut().for_each(Inode::fail_sync);
+                state.inodes.values_mut().for_each(Inode::fail_write_back);
             }
             return Err(failed);
         }
         state.durable = state.now.clone();
         state.unsynced.clear();
-        state.inodes.values_mut().for_each(Inode::sync);
+        state.inodes.values_mut().for_each(Inode::write_back);
+        state.awaits_flush = true;
         Ok(())
     }
 

@@ -91,6 +91,13 @@ impl SimDisk {
         self.state().script.faults[kind as usize] = Some(Fault::Os(number));
     }
 
+    /// The device refuses the unsynced data of a file, outside a sync. Only calls for this file report that.
+    pub fn fail_write_back(&self, path: &Path) {
+        let mut state = self.state();
+        let number = state.find(path).expect("the file exists");
+        state.inodes.get_mut(&number).expect("it has a name").fail_write_back();
+    }
+
     /// The ranges of all files for which writeback was started.
     pub fn written_back(&self) -> Vec<Range<u64>> {
         self.state().script.written_back.clone()

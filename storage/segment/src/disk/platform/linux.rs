@@ -6,17 +6,31 @@ pub use mounts::is_own_filesystem;
 use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{ReadWriteFlags, Result};
 use std::fs::{self, File};
-use std::io::IoSliceMut;
+use std::io::{self, IoSliceMut};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
+use std::path::Path;
 
 pub fn sync_filesystem(directory: &File) -> Result<()> {
     rustix::fs::syncfs(directory)
 }
 
+pub fn can_sync_filesystem(directory: &Path) -> bool {
+    kernel_reports_errors() && mounts::is_tested_filesystem(directory)
+}
+
+/// Waits for the file's writes in progress, and reports a failed one once to each descriptor. Sends nothing to the device.
+#[expect(unsafe_code, reason = "`fdatasync` would flush the device for each file; neither rustix nor nix has the call")]
+pub fn check_written(file: &File) -> io::Result<()> {
+    // SAFETY: the call receives three numbers and a descriptor that is open while `file` exists, so the kernel
+    // accesses no memory of this process.
+    let status = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WAIT_BEFORE) };
+    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Linux 5.17 is the first version whose `syncfs` reports all failures. Since 5.8 it reports failures of data, but
 /// failures of the file system's journal were lost until 5.17. Returns `false` if the kernel version is unknown.
-pub fn sync_filesystem_reports_errors() -> bool {
+fn kernel_reports_errors() -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let mut numbers = release.split(|other: char| !other.is_ascii_digit()).map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {

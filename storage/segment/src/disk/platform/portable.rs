@@ -19,8 +19,12 @@ pub fn sync_filesystem(_directory: &File) -> Result<()> {
 }
 
 /// The engine then syncs each file, or its journal.
-pub fn sync_filesystem_reports_errors() -> bool {
+pub fn can_sync_filesystem(_directory: &Path) -> bool {
     false
+}
+
+pub fn check_written(file: &File) -> std::io::Result<()> {
+    file.sync_data()
 }
 
 /// Any read may wait for the device, so the reader threads make all of them.

@@ -83,3 +83,24 @@ fn a_torn_beginning_of_a_generation_brings_no_truncated_records_back() {
         sim.check(&left, &format!("operation {operation}"));
     }
 }
+
+#[test]
+fn a_start_names_the_torn_batch_that_it_ignores() {
+    let disk = disk_with_journal_of(2 << 20);
+    let mut sim = many_logs::simulation(&disk, 1, 2 << 20, 2000);
+    (0..3).try_for_each(|_| sim.append_run(0, 1, 50).and_then(|()| sim.sync(&[0]))).expect("the disk works");
+    let warnings = |left: SimDisk| {
+        let engine = SegmentEngine::over(Arc::new(left), Arc::new(SimThreads::new(0)), options());
+        engine.expect("it starts").start_warnings().concat()
+    };
+    assert_eq!(warnings(disk_with_journal()), "");
+    assert_eq!(warnings(disk.if_power_cut(None)), "");
+    for (name, block, within) in [(JOURNAL[0], 12288, 80), (JOURNAL[1], 0, 5)] {
+        let left = disk.if_power_cut(None);
+        let mut bytes = left.file(Path::new(name)).expect("it exists");
+        bytes[block + within] ^= 1;
+        left.put_file(Path::new(name), bytes);
+        let warning = warnings(left);
+        assert!(warning.starts_with(&format!("{name} is torn at byte {block},")), "{warning}");
+    }
+}

@@ -1,4 +1,4 @@
-//! Determines whether a directory has its own file system.
+//! Determines whether a directory has its own file system, and of which type that is.
 //!
 //! A mount shows either a whole file system or, as a bind mount, one directory of a file system that others use too.
 //! Containers get their volumes as bind mounts. Both have another device number than the parent directory, so the
@@ -20,6 +20,34 @@ pub fn is_own_filesystem(directory: &Path) -> bool {
         Ok(mount != above && shows_all(&fs::read_to_string("/proc/self/mountinfo")?, &mount))
     };
     own().unwrap_or(false)
+}
+
+/// Whether `syncfs` is tested on this type of file system, with power cuts and refused writes. On these types, `fdatasync` of
+/// any file flushes the device, and fails after a lost write of metadata. On FUSE, `syncfs` may do nothing at all.
+pub fn is_tested_filesystem(directory: &Path) -> bool {
+    let is_tested = || -> io::Result<bool> {
+        let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
+        match device_and_type(&mountinfo, &mount_of(directory)?) {
+            Some((device, "ext4")) => ext4_has_journal(device),
+            Some((_, "xfs")) => Ok(true),
+            _ => Ok(false),
+        }
+    };
+    is_tested().unwrap_or(false)
+}
+
+/// The device number of a mount, and the type of its file system. The type follows a variable number of fields and a dash.
+fn device_and_type<'a>(mountinfo: &'a str, mount: &str) -> Option<(&'a str, &'a str)> {
+    let line = mountinfo.lines().rfind(|line| line.split(' ').next() == Some(mount))?;
+    let (_, filesystem) = line.split_once(" - ")?;
+    line.split(' ').nth(2).zip(filesystem.split(' ').next())
+}
+
+/// Without a journal, ext4 continues after a lost write of metadata.
+fn ext4_has_journal(device: &str) -> io::Result<bool> {
+    let device = fs::read_link(Path::new("/sys/dev/block").join(device))?;
+    let properties = Path::new("/sys/fs/ext4").join(device.file_name().unwrap_or_default());
+    Ok(fs::read_to_string(properties.join("journal_task"))?.trim() != "<none>")
 }
 
 /// Number of the mount that contains a directory.
@@ -58,6 +86,13 @@ mod tests {
         assert!(!shows_all(MOUNTS, "41"), "a container volume is part of the host's file system");
         assert!(!shows_all(MOUNTS, "55"), "a sync includes other subvolumes");
         assert!(!shows_all(MOUNTS, "3"), "there is no mount with this number");
+    }
+
+    #[test]
+    fn the_type_is_found_after_optional_fields() {
+        assert_eq!(device_and_type(MOUNTS, "28"), Some(("254:0", "ext4")));
+        assert_eq!(device_and_type(MOUNTS, "36"), Some(("254:16", "xfs")));
+        assert_eq!(device_and_type(MOUNTS, "3"), None);
     }
 
     #[test]

@@ -1,0 +1,122 @@
+//! File ranges keep their bytes while a response or a socket has them.
+
+use super::*;
+use chronik_kit::wait::Wait;
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+/// Gives the bytes to sockets, which then refer to the page cache. Returns the ends that receive them.
+fn send(chunk: &ChunkInFiles) -> Vec<UnixStream> {
+    let mut receivers = Vec::new();
+    for part in &chunk.parts {
+        let mut position = part.position;
+        let end = position + part.bytes as u64;
+        while position < end {
+            let (sender, receiver) = UnixStream::pair().expect("two sockets");
+            sender.set_nonblocking(true).expect("a socket");
+            let left = (end - position) as usize;
+            rustix::fs::sendfile(&sender, &*part.file, Some(&mut position), left).expect("the socket is empty");
+            receivers.push(receiver);
+        }
+    }
+    receivers
+}
+
+fn receive(receivers: Vec<UnixStream>) -> Vec<u8> {
+    let mut all = Vec::new();
+    for mut receiver in receivers {
+        receiver.read_to_end(&mut all).expect("the sender is closed");
+    }
+    all
+}
+
+fn is_revoked(chunk: &ChunkInFiles) -> bool {
+    chunk.parts.iter().all(|part| rustix::io::pread(&*part.file, &mut [0], part.position) == Ok(0))
+}
+
+#[test]
+fn space_is_freed_when_the_last_response_ends_and_sockets_keep_their_bytes() {
+    for is_reopened in [false, true] {
+        let dir = directory();
+        let engine = start(dir.path());
+        block_on(async {
+            let mut log = Log::open_with(&engine, 1, 1 << 30).await;
+            // Runs that are written together share large pages.
+            let order = |number| log.order(run_of(number * 10, 10, 0, number, 900_000)).expect("there is room");
+            let _ordered: Vec<_> = (0..9).map(order).collect();
+            append(&log, &[900_000]).await;
+            let lent = log.wal.in_files(range(0, 80, 8 << 20)).expect("this process wrote the runs");
+            let expected = contents(&lent).2;
+            if is_reopened {
+                log.close().await.expect("it closes");
+                log = Log::open_with(&engine, 1, 1 << 30).await;
+            }
+            log.truncate_prefix(80).await.expect("the disk works");
+            assert!(contents(&lent).2 == expected, "the response has other bytes");
+            let sockets = send(&lent);
+            drop(lent);
+            let used_bytes = || only_segment(dir.path()).metadata().expect("a file").blocks() * 512;
+            Wait::at_most(Duration::from_secs(60)).until("the space is freed", || used_bytes() < 3 << 20);
+            assert!(receive(sockets) == expected, "the sockets have other bytes");
+        });
+    }
+}
+
+#[test]
+fn a_truncation_changes_no_bytes_of_responses_or_sockets() {
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[LARGE; 12]).await;
+        let mut stored = read(&log, range(0, 70, 4 << 20)).await.expect("it is intact").2;
+        let lent = log.wal.in_files(range(60, 100, 1 << 20)).expect("this process wrote the runs");
+        let expected = contents(&lent).2;
+        let sockets = send(&lent);
+        log.truncate_suffix(70).await.expect("the disk works");
+        let other = run_of(70, 1, 1, 5, 4 * LARGE);
+        stored.extend(other.bytes.to_bytes());
+        log.append(other).await;
+        assert!(receive(sockets) == expected, "the sockets have other bytes");
+        assert!(contents(&lent).2 == expected, "the response has other bytes");
+        engine.close().await.expect("it closes");
+        let engine = start(dir.path());
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        assert!(log.read_all(Offset(0)).await.to_bytes() == stored, "the log has other bytes");
+    });
+}
+
+#[test]
+fn a_truncation_of_runs_that_were_not_sent_copies_nothing() {
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[LARGE; 6]).await;
+        let file = File::open(only_segment(dir.path())).expect("a file");
+        let sent = log.wal.in_files(range(0, 20, 1 << 20)).expect("this process wrote the runs");
+        let only_read = log.wal.in_files(range(0, i64::MAX, 1 << 20)).expect("this process wrote the runs");
+        log.truncate_suffix(20).await.expect("the disk works");
+        assert_eq!(file.metadata().expect("a file").nlink(), 1);
+        assert!(!is_revoked(&sent) && is_revoked(&only_read));
+    });
+}
+
+#[test]
+fn a_truncation_without_room_for_a_copy_ends_the_responses() {
+    let dir = directory();
+    block_on(async {
+        let engine = start(dir.path());
+        append(&Log::open_with(&engine, 1, 1 << 30).await, &[LARGE; 6]).await;
+        engine.close().await.expect("it closes");
+        let full = SegmentOptions { free_bytes_min: 1 << 60, ..SegmentOptions::default() };
+        let engine = SegmentEngine::start(dir.path().to_owned(), full).expect("the directory is free");
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        read(&log, range(0, 40, 1 << 20)).await.expect("it is intact");
+        let lent = log.wal.in_files(range(0, 40, 1 << 20)).expect("the runs were read");
+        log.truncate_suffix(20).await.expect("it needs no room");
+        assert!(is_revoked(&lent));
+    });
+}

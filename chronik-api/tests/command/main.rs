@@ -19,6 +19,8 @@ mod config_check;
 mod consume;
 mod descriptors;
 mod disks;
+#[cfg(target_os = "linux")]
+mod drives;
 mod everyday;
 mod groups_by_command;
 mod health;

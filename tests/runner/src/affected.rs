@@ -37,7 +37,8 @@ const PLATFORMS: &[&str] = &["macos", "portable"];
 const SCRAPED: &[&str] = &["monitoring", "mistakes", "changing-transports", "disks"];
 const SCHEMAS: &[&str] = &["schema-clients", "schema-oracles", "validation", "backup-accidents", "fuzzing"];
 const SECURITY: &[&str] = &["logins", "tls", "fuzzing"];
-const STORED: &[&str] = &["disks", "compaction", "repairs", "backup", "backup-accidents", "main-job", "fuzzing"];
+const STORED: &[&str] =
+    &["disks", "drives", "compaction", "repairs", "backup", "backup-accidents", "main-job", "fuzzing"];
 const TIERS: &[&str] = &["tiers", "store-accidents", "sequences"];
 const TRANSACTIONS: &[&str] = &["transactions", "streams", "applications", "repairs"];
 

@@ -240,6 +240,7 @@ pub const PARTS: &[Part] = &[
     real("engines", Full, 1, Tests(e2e!["changing_engines::", "plugins::"])),
     real("compaction", Full, 2, Tests(e2e!["compaction::"])),
     Part { clients: WITH_PROMETHEUS, ..real("disks", Full, 2, Tests(e2e!["full_disk::", "power_cuts::"])) },
+    Part { needs: &["drives"], clients: &[], ..real("drives", Full, 1, Tests(&["chronik drives::"])) },
     real("faults-on-demand", Full, 2, Tests(e2e!["clients_faults::"])),
     real("procedures", Full, 2, Tests(e2e!["procedures::"])),
     real("backup", Full, 2, Tests(e2e!["backup::"])),

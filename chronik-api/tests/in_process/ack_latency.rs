@@ -188,7 +188,7 @@ impl Three {
                     floor: Default::default(),
                     read_only: None,
                 },
-                _ => Part::Follow { leader: Some(NodeId(1)), unclean_epoch: None },
+                _ => Part::Follow { leader: Some(NodeId(1)), unclean_epoch: None, uncompared_epoch: None },
             };
             let assignment = Assignment {
                 id: LOG,

@@ -86,7 +86,7 @@ fn follows(partition: i32, epoch: i32, leader: Option<NodeId>) -> Assignment {
             durability: Durability::Fsync,
             flush: Flush::default(),
             throttled: false,
-            part: Part::Follow { leader, unclean_epoch: None },
+            part: Part::Follow { leader, unclean_epoch: None, uncompared_epoch: None },
         },
         segment_bytes: 1 << 20,
         is_replaceable: false,

@@ -184,7 +184,7 @@ impl Cluster {
         let part = if NodeId(facts.leader) == node {
             Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default(), read_only: None }
         } else {
-            Part::Follow { leader: Some(NodeId(facts.leader)), unclean_epoch: None }
+            Part::Follow { leader: Some(NodeId(facts.leader)), unclean_epoch: None, uncompared_epoch: None }
         };
         let is_in_sync = facts.in_sync.contains(&node.0) && facts.leader != node.0;
         let throttled = self.throttled.contains(&node.0) && !is_in_sync;

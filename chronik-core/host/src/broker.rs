@@ -74,7 +74,11 @@ impl ReplicaManager {
             let read_only = topic.mirror_state().filter(|state| !state.accepts_writes());
             Part::Lead { membership, lag_max: self.replica_lag_max, floor: image.floor(id), read_only }
         } else {
-            Part::Follow { leader: facts.leader_to_follow(self.node), unclean_epoch: facts.lossy_epoch(self.node) }
+            Part::Follow {
+                leader: facts.leader_to_follow(self.node),
+                unclean_epoch: facts.unclean_epoch,
+                uncompared_epoch: facts.uncompared.get(&self.node).copied(),
+            }
         };
         let (durability, flush) = match (topic.config.durability, topic.config.flush()) {
             // After a change to `fsync`, each replica syncs all records before it reports them. The leader cannot count durable
@@ -178,7 +182,7 @@ impl ReplicaManager {
     pub async fn open_without_role(&self, image: &Image) -> Lost {
         let without_role = |mut assignment: Assignment| {
             assignment.role_change.epoch = LeaderEpoch(-1);
-            assignment.role_change.part = Part::Follow { leader: None, unclean_epoch: None };
+            assignment.role_change.part = Part::Follow { leader: None, unclean_epoch: None, uncompared_epoch: None };
             assignment.is_replaceable = false;
             assignment.may_create = false;
             assignment

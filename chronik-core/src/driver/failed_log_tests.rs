@@ -153,7 +153,7 @@ const NOW: Now = Now { monotonic: Monotonic(Duration::ZERO), wall: Timestamp(1) 
 
 #[test]
 fn a_new_leader_whose_truncation_failed_refuses_appends() {
-    let follow = Part::Follow { leader: Some(NodeId(2)), unclean_epoch: None };
+    let follow = Part::Follow { leader: Some(NodeId(2)), unclean_epoch: None, uncompared_epoch: None };
     let mut driver = driver_over(accepting_log(), follow, 0, NOW);
     // The role's state assumes more records than the log has. Another append would leave a gap.
     driver.log_failed(WalError::Full, NOW);
@@ -239,7 +239,7 @@ impl LeaderTest {
 
     /// Another node leads from that epoch on.
     fn follow(&mut self, epoch: i32) {
-        self.become_role(epoch, Part::Follow { leader: Some(NodeId(2)), unclean_epoch: None });
+        self.become_role(epoch, Part::Follow { leader: Some(NodeId(2)), unclean_epoch: None, uncompared_epoch: None });
     }
 
     /// Completes all pending appends, with this written end.

@@ -214,6 +214,9 @@ pub enum Part {
         leader: Option<NodeId>,
         /// The last epoch that began with an unclean election, whose leader may have lacked committed records.
         unclean_epoch: Option<LeaderEpoch>,
+        /// The epoch that began with an election that did not compare this replica's log.
+        #[doc(hidden)]
+        uncompared_epoch: Option<LeaderEpoch>,
     },
 }
 
@@ -696,8 +699,9 @@ fn role<K>(
             let replicas = Replicas::new(me, epoch, recovered.log.end, lag_max, membership, now);
             Role::Leader(Box::new(Leader::new(recovered, replicas, durability, flush).with_read_only(read_only)))
         }
-        Part::Follow { leader, unclean_epoch } => {
+        Part::Follow { leader, unclean_epoch, uncompared_epoch } => {
             let mut follower = Follower::new(recovered, epoch, durability, flush, unclean_epoch);
+            follower.set_uncompared_epoch(uncompared_epoch);
             follower.set_throttled(throttled);
             if leader.is_some_and(|leader| sessions.contains(&leader)) {
                 follower.session_up();

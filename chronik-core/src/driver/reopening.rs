@@ -76,7 +76,10 @@ impl ConfirmedState {
         let checkpoint = &mut recovered.checkpoint;
         checkpoint.high_watermark = checkpoint.high_watermark.max(self.high_watermark).min(recovered.log.end);
         if self.leads == Some(wanted.epoch) {
-            let idle = RoleChange { part: Part::Follow { leader: None, unclean_epoch: None }, ..wanted };
+            let idle = RoleChange {
+                part: Part::Follow { leader: None, unclean_epoch: None, uncompared_epoch: None },
+                ..wanted
+            };
             let offline_until = Some(OfflineUntil::Epoch(idle.epoch));
             return Some(Resumed { recovered, first: idle, offline_until, lost_from });
         }
@@ -144,7 +147,7 @@ mod tests {
     }
 
     fn follow(epoch: i32) -> RoleChange {
-        let part = Part::Follow { leader: Some(NodeId(2)), unclean_epoch: None };
+        let part = Part::Follow { leader: Some(NodeId(2)), unclean_epoch: None, uncompared_epoch: None };
         RoleChange {
             epoch: LeaderEpoch(epoch),
             durability: Durability::Fsync,

@@ -12,9 +12,14 @@ use bytes::Bytes;
 /// Returns the role to start now, and the role that waits for a repair.
 pub(super) fn defer(wanted: RoleChange, recovered: &Recovered, epoch: LeaderEpoch) -> (RoleChange, Option<RoleChange>) {
     match &wanted.part {
-        Part::Lead { floor, .. } if !floor.is_continued_by(recovered) => {
-            (RoleChange { epoch, part: Part::Follow { leader: None, unclean_epoch: None }, ..wanted }, Some(wanted))
-        }
+        Part::Lead { floor, .. } if !floor.is_continued_by(recovered) => (
+            RoleChange {
+                epoch,
+                part: Part::Follow { leader: None, unclean_epoch: None, uncompared_epoch: None },
+                ..wanted
+            },
+            Some(wanted),
+        ),
         _ => (wanted, None),
     }
 }

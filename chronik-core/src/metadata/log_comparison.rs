@@ -41,7 +41,7 @@ pub struct Comparison {
     pub unverified: BTreeSet<NodeId>,
     /// The replicas whose logs are being compared. Empty unless an election waits for that.
     pub candidates: BTreeSet<NodeId>,
-    /// That election is an unclean one among the replicas that run. It waits for no others.
+    /// That election may be unclean, and waits only for the replicas that run.
     pub is_among_running: bool,
     /// Eligible replicas that were absent at the last comparison. They follow no leader, so that their logs stay unchanged.
     pub awaited: BTreeSet<NodeId>,
@@ -55,12 +55,6 @@ impl Comparison {
 }
 
 impl Partition {
-    /// The last leader epoch whose leader may lack committed records that this replica has.
-    #[doc(hidden)]
-    pub fn lossy_epoch(&self, node: NodeId) -> Option<LeaderEpoch> {
-        self.unclean_epoch.max(self.uncompared.get(&node).copied())
-    }
-
     /// The leader that this replica replicates from.
     #[doc(hidden)]
     pub fn leader_to_follow(&self, node: NodeId) -> Option<NodeId> {

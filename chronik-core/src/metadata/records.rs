@@ -10,7 +10,7 @@
 //! **Unknown data is refused.** [`Record::from_bytes`] refuses unknown kinds of records *and unknown fields*. Protocol
 //! Buffers skips unknown fields silently, but the length then differs.
 
-use super::access::AclRecord;
+pub use super::access::AclRecord;
 use super::apply::RESOURCE_GROUP;
 pub use super::credentials::{
     ClusterSecretRecord, DelegationTokenRecord, DelegationTokenRemovedRecord, OldScramCredentialRecord,
@@ -18,7 +18,7 @@ pub use super::credentials::{
 };
 use super::features;
 pub use super::history::HistoryRecord;
-pub use super::log_comparison::ComparisonRecord;
+use super::log_comparison::ComparisonRecord;
 pub use super::mirror::records::{MirrorRecord, SeenRecord, SourceEpochsRecord};
 pub use super::ownership::OwnershipRecord;
 pub use super::remote::RemoteRecord;

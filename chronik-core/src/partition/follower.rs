@@ -134,6 +134,8 @@ pub struct Follower {
     durability: Durability,
     /// The last leader epoch that began with an unclean election. Its leader may lack committed records.
     unclean_epoch: Option<LeaderEpoch>,
+    /// The epoch that began with an election that did not compare this log. The end of the elected log may be damaged.
+    uncompared_epoch: Option<LeaderEpoch>,
     /// See [`Recovered::agreed_epoch`].
     agreed_epoch: Option<LeaderEpoch>,
     /// Whether there is a session with the leader.
@@ -194,6 +196,7 @@ impl Follower {
             epoch,
             durability,
             unclean_epoch,
+            uncompared_epoch: None,
             agreed_epoch,
             session: false,
             phase: Phase::Detached,
@@ -224,6 +227,10 @@ impl Follower {
         };
         follower.restore_state(checkpoint, log);
         follower
+    }
+
+    pub(crate) fn set_uncompared_epoch(&mut self, epoch: Option<LeaderEpoch>) {
+        self.uncompared_epoch = epoch;
     }
 
     pub fn epoch(&self) -> LeaderEpoch {
@@ -459,7 +466,7 @@ impl Follower {
             Attached::Stream { epoch, high_watermark } if epoch == self.epoch => {
                 self.phase = Phase::Streaming;
                 self.waits_since = None;
-                if self.leader_may_lack_committed() {
+                if self.is_unsettled_since(self.unclean_epoch) {
                     // A leader whose log this replica never matched may have discarded records that are committed here,
                     // even if the current leader has them again. So this leader decides what is committed.
                     self.high_watermark = self.high_watermark.min(high_watermark).max(self.log_start);
@@ -662,11 +669,15 @@ impl Follower {
             Phase::Waiting { until: now.monotonic + (waited / 4).clamp(ATTACH_RETRY_DELAY, ATTACH_RETRY_DELAY_MAX) };
     }
 
-    /// Whether the leader may lack records that are committed here. This is settled if the log has records of the
-    /// unclean epoch or a later one, or has matched the log of such a leader: then it was already truncated for it.
+    /// Whether the leader may lack records that are committed here.
     fn leader_may_lack_committed(&self) -> bool {
-        let settled = self.epochs.latest().max(self.agreed_epoch);
-        self.unclean_epoch.is_some_and(|unclean| settled.is_none_or(|settled| settled < unclean))
+        self.is_unsettled_since(self.unclean_epoch.max(self.uncompared_epoch))
+    }
+
+    /// Whether the log has yet to be truncated for the election that began this epoch. That is done if it has records of this
+    /// epoch or a later one, or has matched the log of such a leader.
+    fn is_unsettled_since(&self, election: Option<LeaderEpoch>) -> bool {
+        self.epochs.latest().max(self.agreed_epoch) < election
     }
 
     fn cut_from(&mut self, from: Offset, effect: Effect) {

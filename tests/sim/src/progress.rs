@@ -129,7 +129,14 @@ impl Simulation {
             is_intact && self.is_healthy(*node) && !partition.adding.contains(node) && !image.is_drained(*node)
         };
         let replicate = |one, other| self.net.carries_records(one, other);
-        let is_complete = |node: &NodeId| partition.isr.contains(node) || partition.elr.contains(node);
+        // A replica that has crashed takes over from a leader that runs only after it has caught up.
+        let is_unverifiable = |node: &NodeId| {
+            let is_out_of_reach =
+                |leader| self.running().iter().any(|it| it.context.node == leader) && !replicate(leader, *node);
+            partition.comparison.unverified.contains(node) && partition.leader.is_some_and(is_out_of_reach)
+        };
+        let is_complete =
+            |node: &NodeId| partition.isr.contains(node) || partition.elr.contains(node) && !is_unverifiable(node);
         let controllers = self.possible_controllers();
         !controllers.is_empty()
             && controllers.into_iter().all(|controller| {

@@ -148,7 +148,7 @@ fn is_first_use(broker: &Broker, partition: &Partition, producer: ProducerId) ->
     // before the image of its election is published.
     let is_complete = image
         .partition(log.topic, log.partition)
-        .is_some_and(|it| it.unclean_epoch.is_none() && it.leader_epoch == status.epoch);
+        .is_some_and(|it| it.unclean_epoch.is_none() && it.uncompared.is_empty() && it.leader_epoch == status.epoch);
     is_complete && status.log_end == Offset::ZERO && broker.producer_ids.is_newer_than(producer, log.topic)
 }
 

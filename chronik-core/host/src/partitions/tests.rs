@@ -263,7 +263,7 @@ async fn a_follower_applies_changed_limits_when_it_is_elected() {
     let partition = maintained_by(clock, Duration::from_secs(300), rules).await;
     append(&partition, clock, Timestamp(clock.wall().0 - 3_600_000)).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let part = Part::Follow { leader: None, unclean_epoch: None };
+    let part = Part::Follow { leader: None, unclean_epoch: None, uncompared_epoch: None };
     partition.become_role(RoleChange { epoch: LeaderEpoch(1), part, ..single_replica() });
     *limits.lock().expect("no panic") = Retention { age_ms_max: Some(1_000), bytes_max: None };
     partition.wake_maintenance();

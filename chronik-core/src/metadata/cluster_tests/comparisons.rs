@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::metadata::log_comparison::{Comparison, LogEnd, ReportedEnd};
+use crate::metadata::obstacles::Obstacles;
+use crate::metadata::undo::{Command, Restore};
 use crate::time::Monotonic;
 use std::time::Duration;
 
@@ -26,6 +28,13 @@ fn crashed(returned: &[i32]) -> (Cluster, LogId) {
     cluster.fence(&[1, 2, 3]);
     returned.iter().for_each(|id| cluster.up(*id, CRASHED));
     (cluster, log)
+}
+
+impl Partition {
+    /// The last leader epoch whose leader may lack committed records that this replica has.
+    fn lossy_epoch(&self, node: NodeId) -> Option<LeaderEpoch> {
+        self.unclean_epoch.max(self.uncompared.get(&node).copied())
+    }
 }
 
 impl Cluster {
@@ -133,13 +142,13 @@ fn outdated_answers_do_not_count() {
     let (mut cluster, log) = crashed(&[1, 2, 3]);
     let mut answers = cluster.answers(log, &ends);
     cluster.up(3, CRASHED);
-    assert_eq!(answers.elect(START, &cluster.image).records, [], "node 3 has restarted");
-    let compared = cluster.carry_out(answers.elect(DEADLINE, &cluster.image));
+    assert_eq!(answers.elect(DEADLINE, &cluster.image).records, [], "node 3 has restarted, and gets more time");
+    let compared = cluster.carry_out(answers.elect(DEADLINE + TIMEOUT, &cluster.image));
     assert_eq!(compared, Compared { partitions: 1, absent: [NodeId(3)].into() });
     assert_eq!(cluster.state(log).leader_to_follow(NodeId(3)), Some(NodeId(2)));
     cluster.fence(&[2]);
     assert!(cluster.state(log).comparison.is_pending());
-    assert_eq!(answers.elect(DEADLINE + TIMEOUT, &cluster.image).records, [], "there was a leader since");
+    assert_eq!(answers.elect(DEADLINE + TIMEOUT * 2, &cluster.image).records, [], "there was a leader since");
 }
 
 #[test]
@@ -193,4 +202,34 @@ fn all_in_sync_replicas_stay_candidates_when_all_nodes_return() {
         cluster.up(id, CRASHED);
     }
     assert_eq!(cluster.compare(log, &[(1, 0, 40), (2, 0, 30), (3, 0, 30)], START), Some(1));
+}
+
+#[test]
+fn an_operator_can_end_the_wait() {
+    let (mut cluster, log) = crashed(&[1, 2]);
+    assert_eq!(cluster.elect(ElectionKind::Unclean, "t0"), Ok(()));
+    assert_eq!(cluster.compare(log, &[(1, 0, 30), (2, 0, 40)], START), Some(2));
+    assert_eq!(cluster.state(log).comparison.awaited, [NodeId(3)].into());
+}
+
+#[test]
+fn a_leader_that_is_cut_off_does_not_hand_over_to_a_shorter_log() {
+    for (end, leader) in [(30, 1), (40, 3)] {
+        let (mut cluster, log) = crashed(&[1, 2, 3]);
+        assert_eq!(cluster.compare(log, &[(1, 0, 40), (2, 0, 30), (3, 0, end)], START), Some(1));
+        let cut_links = [(NodeId(1), NodeId(2)), (NodeId(1), NodeId(3))].into();
+        cluster.image.set_obstacles(Obstacles { cut_links, ..Obstacles::default() }.into());
+        cluster.carry_out(hand_over_leaders(&cluster.image, 1));
+        assert_eq!(cluster.state(log).leader, Some(NodeId(leader)));
+    }
+}
+
+#[test]
+fn a_deleted_topic_is_restored_with_the_best_log() {
+    let (mut cluster, log) = finalized(MIN_2);
+    cluster.delete("t0", 0);
+    [1, 2, 3].into_iter().for_each(|id| cluster.up(id, CRASHED));
+    let restore = Command::Restore(log.topic, Restore { replaces: false, allows_loss: false });
+    assert_eq!(cluster.command("t0", restore), Ok(()));
+    assert_eq!(cluster.compare(log, &[(1, 0, 30), (2, 0, 40), (3, 0, 40)], START), Some(2));
 }

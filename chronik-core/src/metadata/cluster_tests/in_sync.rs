@@ -413,6 +413,8 @@ fn a_reassignment_does_not_delete_the_second_live_copy() {
     cluster.reassign("t0", Some(&[3, 2])).expect("accepted");
     cluster.in_sync(log, &[1, 3]);
     assert_eq!(cluster.state(log).isr, nodes(&[1, 3]));
+    cluster.up(1, CLEAN);
+    assert!(cluster.state(log).is_reassigning(), "a restart does not complete it");
     cluster.unfence(&[2]);
     cluster.in_sync(log, &[1, 2, 3]);
     assert_eq!(cluster.state(log).replicas, nodes(&[3, 2]));

@@ -72,6 +72,14 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
     continue_drain(image, node, registration.directory_id, &mut draft);
     let (all_damaged, all_missing): (BTreeSet<_>, BTreeSet<_>) =
         (registration.lost.damaged.iter().collect(), registration.lost.missing.iter().collect());
+    let may_lack_ends = !registration.clean && image.compares_logs();
+    let after_start = |state: &Partition| {
+        let mut target = state.clone();
+        if may_lack_ends && target.replicas.len() > 1 {
+            target.comparison.unverified.insert(node);
+        }
+        target
+    };
     for log in draft.partitions_on(&BTreeSet::from([node])) {
         // Without syncs on all replicas, a process that was not shut down cleanly may have lost acknowledged records.
         let unsynced = !registration.clean && is_unsynced(draft.image(), log);
@@ -86,10 +94,7 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
         if loss.is_none() && all_missing.contains(&log) {
             draft.note_lost_records(log);
         }
-        let Some(mut target) = draft.image().partition(log.topic, log.partition).cloned() else { continue };
-        if !registration.clean && image.compares_logs() && target.replicas.len() > 1 {
-            target.comparison.unverified.insert(node);
-        }
+        let Some(target) = draft.image().partition(log.topic, log.partition).map(after_start) else { continue };
         draft.update_from(log, target, loss, Lead::Keep);
     }
     // The same for deleted topics that can be restored. Their missing logs always count as lost: nothing is offline meanwhile,
@@ -100,6 +105,8 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
             let whole = all_missing.contains(&log) || !same_directory && directory.is_some();
             if whole || !same_directory || all_damaged.contains(&log) || !registration.clean && state.unsynced {
                 draft.update_from(log, state.clone(), Some(Loss { node, whole }), Lead::Keep);
+            } else if may_lack_ends {
+                draft.update_from(log, after_start(state), None, Lead::Keep);
             }
         }
     }

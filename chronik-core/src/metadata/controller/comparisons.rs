@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// How often the waiting elections are visited while no answer arrives.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How much longer an election waits for a candidate that runs. It may have just started, or its answer was lost.
+const GRACE: Duration = Duration::from_secs(3);
 
 /// The answers for one partition.
 #[derive(Debug)]
@@ -38,6 +40,15 @@ impl Answers {
             }
         }
         usable
+    }
+
+    /// Whether the election still waits for a candidate without a usable answer.
+    fn waits_for(&self, node: NodeId, now: Monotonic, image: &Image, log: LogId, state: &Partition) -> bool {
+        match image.broker(node) {
+            Some(broker) if broker.serves(log) => now < self.deadline + GRACE,
+            Some(_) => now < self.deadline && !state.comparison.is_among_running,
+            None => false,
+        }
     }
 }
 
@@ -97,12 +108,13 @@ impl Comparisons {
                 return true;
             }
             let ends = answers.usable(image, *log, state);
-            let is_complete = ends.len() == state.comparison.candidates.len();
-            if (is_complete || answers.deadline <= now) && draft.update(*log, None, Lead::Best(&ends)) {
+            let absent = || state.comparison.candidates.iter().filter(|node| !ends.contains_key(node));
+            let waits = absent().any(|node| answers.waits_for(*node, now, image, *log, state));
+            if !waits && !ends.is_empty() && draft.update(*log, None, Lead::Best(&ends)) {
                 compared.partitions += 1;
-                compared.absent.extend(state.comparison.candidates.iter().filter(|node| !ends.contains_key(node)));
-                // No second log has confirmed the end of the elected one.
-                if ends.len() == 1 {
+                compared.absent.extend(absent());
+                // No second log has confirmed the end of the elected one. An unclean election notes its loss itself.
+                if ends.len() == 1 && state.elr.iter().any(|node| ends.contains_key(node)) {
                     draft.note_lost_records(*log);
                 }
             }

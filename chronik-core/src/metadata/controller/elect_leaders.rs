@@ -73,12 +73,15 @@ fn elect(draft: &mut Draft, kind: ElectionKind, log: LogId, was: &Partition) -> 
         return Err(ElectLeaderError::NotNeeded);
     }
     let elected = |draft: &Draft| {
-        let Some(is) = draft.image().partition(log.topic, log.partition) else { return false };
+        let leader = draft.image().partition(log.topic, log.partition).and_then(|partition| partition.leader);
         match kind {
-            ElectionKind::Preferred => is.leader == preferred,
-            ElectionKind::Unclean => is.leader.is_some() || is.comparison.is_pending(),
+            ElectionKind::Preferred => leader == preferred,
+            ElectionKind::Unclean => leader.is_some(),
         }
     };
-    draft.update(log, None, lead);
-    if elected(draft) { Ok(()) } else { Err(refusal) }
+    if !elected(draft) {
+        draft.update(log, None, lead);
+    }
+    let is_comparing = draft.image().partition(log.topic, log.partition).is_some_and(|it| it.comparison.is_pending());
+    if elected(draft) || kind == ElectionKind::Unclean && is_comparing { Ok(()) } else { Err(refusal) }
 }

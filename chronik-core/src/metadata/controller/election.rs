@@ -69,6 +69,8 @@ impl Election<'_> {
     fn without_comparison(&self) -> Elected {
         let Self { was, first, .. } = *self;
         let serves = |node: &NodeId| first(&[*node]).is_some();
+        let last = first(self.last_leader.as_slice());
+        let is_requested = self.lead == Lead::AnyReplica || was.comparison.is_among_running;
         if let Some(preferred) = first(self.eligible) {
             let is_awaited = |node: &NodeId| was.comparison.awaited.contains(node);
             let has_returned = self.eligible.iter().any(|node| is_awaited(node) && serves(node));
@@ -77,11 +79,13 @@ impl Election<'_> {
             }
             // No election waits a second time for the same replica.
             let candidates = self.eligible.iter().copied().filter(|node| !is_awaited(node) || serves(node)).collect();
-            return Elected { leader: Some(preferred), candidates, ..Elected::default() };
+            let leader = match last {
+                Some(last) if has_returned && self.eligible.contains(&last) => last,
+                _ => preferred,
+            };
+            return Elected { leader: Some(leader), is_unclean: false, candidates, is_among_running: is_requested };
         }
         let mut elected = Elected { is_unclean: true, ..Elected::default() };
-        let last = first(self.last_leader.as_slice());
-        let is_requested = self.lead == Lead::AnyReplica || was.comparison.is_among_running;
         if is_requested || self.config.unclean_leader_election_enable {
             elected.leader = last.or_else(|| [self.fallbacks, self.older, self.replicas].into_iter().find_map(first));
             // A failover does not wait for the leader that has just failed.

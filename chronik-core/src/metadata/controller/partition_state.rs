@@ -16,7 +16,7 @@
 //!   the only one in sync; neither loses records. Replicas on brokers without obstacles ([`Obstacles`]) are preferred: a
 //!   leader with one hands over to such an in-sync replica, and stays if there is none. So does one that is drained. A leader
 //!   with another obstacle than a wrong clock also hands over to a replica that has only that one. A leader that its followers
-//!   cannot reach also hands over to an eligible replica, because none can be in sync with it. Otherwise, if the configuration or the request prefers lost records
+//!   cannot reach also hands over to a verified eligible replica, because none can be in sync with it. Otherwise, if the configuration or the request prefers lost records
 //!   to an offline partition, any available replica is elected: preferably the last leader, and last one that is being added. This is recorded as an
 //!   unclean election ([`Partition::unclean_epoch`]). With `chronik.durability=replicated`, the last leader is elected
 //!   in this way automatically, when both sets are empty.
@@ -116,7 +116,6 @@ pub(super) fn next_state(
     if was.comparison.awaited.iter().any(|node| eligible.contains(node) && serves(node)) {
         is.isr.clear();
     }
-    let mut elected = Elected::default();
     let first = |from: &[NodeId]| {
         let among = |fit: &dyn Fn(&NodeId) -> bool| is.replicas.iter().copied().find(|n| from.contains(n) && fit(n));
         among(&fit).or_else(|| among(&active)).or_else(|| among(&serves))
@@ -132,14 +131,10 @@ pub(super) fn next_state(
                 && was.elr.contains(node)
                 && stays.is_some_and(|leader| reached(*node) > reached(leader))
         };
-        let successor = |from: &[NodeId]| first(from).filter(fit).or_else(|| from.iter().copied().find(is_better));
-        leader = successor(&verified).or_else(|| successor(&eligible));
-        if let Some(leader) = leader {
-            is.isr = vec![leader];
-            // A comparison would elect the leader that is cut off again. So the others keep aside what they truncate.
-            if !verified.contains(&leader) {
-                elected.candidates.extend(&eligible);
-            }
+        leader = first(&verified).filter(fit).or_else(|| verified.iter().copied().find(is_better));
+        if leader.is_some() {
+            is.isr.clear();
+            is.isr.extend(leader);
         }
     }
     if leader.is_none() && stays.is_some_and(is_hindered) {
@@ -159,6 +154,7 @@ pub(super) fn next_state(
         let others = is.replicas.iter().copied().filter(is_older);
         fallbacks.extend(others.filter(|_| loss.is_some()));
     }
+    let mut elected = Elected::default();
     if leader.is_none() {
         let older: Vec<NodeId> = is.replicas.iter().copied().filter(is_older).collect();
         let election = Election {
@@ -226,15 +222,14 @@ pub(super) fn next_state(
 
 /// Removes the old replicas when all new ones are in sync and there are enough in-sync replicas among the remaining
 /// ones. So a reassignment cannot leave a partition with fewer in-sync replicas than required (KIP-455). Nor does it
-/// delete the second in-sync replica of a partition that is meant to have several.
+/// leave a single in-sync replica to a partition that is meant to have several.
 fn complete_reassignment(partition: &mut Partition, in_sync_min: usize) {
     if !partition.is_reassigning() {
         return;
     }
     let staying: Vec<NodeId> = partition.staying().collect();
     let in_sync: Vec<NodeId> = partition.isr.iter().copied().filter(|node| staying.contains(node)).collect();
-    let required = in_sync_min.max(partition.isr.len().min(2));
-    let enough = in_sync.len() >= required.min(staying.len()).max(1);
+    let enough = in_sync.len() >= in_sync_min.max(2).min(staying.len()).max(1);
     if enough && partition.adding.iter().all(|node| in_sync.contains(node)) {
         partition.replicas = staying;
         partition.isr = in_sync;

@@ -255,6 +255,20 @@ fn after_an_unclean_election_the_leader_sets_the_high_watermark() {
 }
 
 #[test]
+fn an_uncompared_log_is_truncated_if_it_differs_and_else_keeps_its_high_watermark() {
+    let attached = |answer| {
+        let mut follower = follower(false);
+        follower.set_uncompared_epoch(Some(EPOCH));
+        effects(&mut follower);
+        follower.attached(now(0), answer);
+        follower
+    };
+    let below = Attached::Diverged { epoch: EPOCH, last_epoch: LeaderEpoch(1), end: Offset(3) };
+    assert_eq!(effects(&mut attached(below)), "cut 3");
+    assert_eq!(attached(Attached::Stream { epoch: EPOCH, high_watermark: Offset(2) }).high_watermark(), Offset(4));
+}
+
+#[test]
 fn later_clean_elections_keep_the_high_watermark() {
     let mut follower = follower(true);
     follower.attached(now(0), Attached::Stream { epoch: EPOCH, high_watermark: Offset(4) });

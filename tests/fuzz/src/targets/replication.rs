@@ -302,7 +302,11 @@ fn role_change(choice: u8, epoch: LeaderEpoch) -> RoleChange {
         partition_epoch: 1,
     };
     let part = if choice & 1 == 0 {
-        Part::Follow { leader: Some(OTHERS[0]), unclean_epoch: (choice & 4 != 0).then_some(epoch) }
+        Part::Follow {
+            leader: Some(OTHERS[0]),
+            unclean_epoch: (choice & 4 != 0).then_some(epoch),
+            uncompared_epoch: None,
+        }
     } else {
         Part::Lead { membership, lag_max: Duration::from_secs(10), floor: Default::default(), read_only: None }
     };

@@ -90,7 +90,7 @@ impl Log {
     /// Truncates the log as a follower does, and leads again.
     async fn truncate(&self, end: i64) {
         let epoch = self.partition.status().epoch.0;
-        let part = Part::Follow { leader: None, unclean_epoch: None };
+        let part = Part::Follow { leader: None, unclean_epoch: None, uncompared_epoch: None };
         self.partition.become_role(RoleChange { epoch: LeaderEpoch(epoch + 1), part, ..single_replica() });
         self.partition.cut(Cut::From(Offset(end))).await;
         self.partition.become_role(RoleChange { epoch: LeaderEpoch(epoch + 2), ..single_replica() });

@@ -132,7 +132,7 @@ async fn a_followers_failed_trim_is_reported_and_repeated() {
     maintain(table.clone(), HOUR, || rules(i64::MAX));
     append(&partition, clock, clock.wall()).await;
     let (epoch, high_watermark, log_start) = (LeaderEpoch(1), Offset(1), Offset(1));
-    let part = Part::Follow { leader: Some(OTHER), unclean_epoch: None };
+    let part = Part::Follow { leader: Some(OTHER), unclean_epoch: None, uncompared_epoch: None };
     partition.become_role(RoleChange { epoch, part, ..single_replica() });
     partition.session_up(OTHER);
     partition.received(OTHER, Message::Attached(Attached::Stream { epoch, high_watermark }));

@@ -87,7 +87,7 @@ pub struct Chunk {
 }
 
 /// A range of a file that holds bytes of a log, so that the kernel can send them from the file. This crate never reads
-/// the file. The open file keeps the bytes available after the log has deleted the file.
+/// the file. The engine keeps the bytes and their disk space while `file` is held, also after the log has deleted them.
 #[derive(Clone)]
 pub struct InFile {
     pub file: Arc<dyn AsFd + Send + Sync>,
@@ -239,8 +239,9 @@ pub trait Wal: Send + Sync {
     /// files, has not verified these bytes since the log was opened, would have to wait for the device, or considers
     /// them too few. May return fewer runs than a read.
     ///
-    /// If the log's suffix is truncated before the bytes are sent, the file may be too short or contain other bytes. So
-    /// only request ranges that cannot be truncated, such as those below the high watermark.
+    /// The engine must not change bytes that the kernel may still send. That makes their truncation expensive, and the file may
+    /// end early after it. So only send ranges below the high watermark. A caller that reads the bytes itself may set `upto` to
+    /// `i64::MAX`: the engine then need not keep them after a truncation.
     fn in_files(&self, range: ReadRange) -> Option<ChunkInFiles> {
         let _ = range;
         None

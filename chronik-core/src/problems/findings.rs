@@ -38,6 +38,11 @@ pub enum Unrepaired {
     )]
     NodeAway(NodeId),
     #[error(
+        "Node {0} may have a copy, and is not in sync yet. Wait until the partition has a leader and that replica has caught up. If \
+         that does not happen, solve the other problems in the status first."
+    )]
+    NotInSyncYet(NodeId),
+    #[error(
         "The log must be filled again from node {0}, and too few replicas would be in sync meanwhile. Wait until all are in \
          sync. If they are, lower min.insync.replicas for the repair."
     )]

@@ -14,6 +14,7 @@
 mod tests;
 
 use crate::ids::NodeId;
+use crate::metadata::Partition;
 use crate::problems::findings::Unrepaired;
 
 /// A failure may pass, and other nodes may still be starting. So a log is filled again only after so many attempts.
@@ -59,6 +60,8 @@ pub struct Facts {
     pub has_other_replicas: bool,
     /// A replica that has not answered in this attempt.
     pub away: Option<NodeId>,
+    /// One of the other [`electable_out_of_sync`] replicas whose log is not offline.
+    pub joining: Option<NodeId>,
     /// The number of earlier attempts, and the result of the last one.
     pub attempts: u32,
     pub last_result: Unrepaired,
@@ -105,6 +108,12 @@ pub enum Step {
     GiveUp,
     /// End the attempt.
     Wait(Unrepaired),
+}
+
+/// The replicas that an election may choose although they are not in sync, as after a crash of all nodes. They may be intact, and
+/// [`Step::FindIntact`] does not ask them.
+pub fn electable_out_of_sync(state: &Partition) -> impl Iterator<Item = NodeId> {
+    state.elr.iter().chain(&state.comparison.candidates).chain(&state.last_known_leader).copied()
 }
 
 pub fn next_step(facts: &Facts, tried: &Tried) -> Step {
@@ -182,6 +191,13 @@ fn wait(facts: &Facts, tried: &Tried, why: Unrepaired) -> Step {
 
 /// Records are given up, or that is advised, only if nothing suggests that an intact copy exists.
 fn without_copy(facts: &Facts) -> Step {
+    // A follower that waits at the damage gets in sync only after the repair.
+    if let Some(node) = facts.joining
+        && facts.away.is_none()
+        && !facts.stops_follower
+    {
+        return Step::Wait(Unrepaired::NotInSyncYet(node));
+    }
     Step::Wait(match (facts.away, facts.condition) {
         (Some(node), _) => Unrepaired::NodeAway(node),
         _ if facts.is_unreadable => Unrepaired::Unreadable,

@@ -12,7 +12,9 @@ use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::problems::findings::Unrepaired;
 use chronik_core::remote::Head;
-use chronik_core::repair::choice::{ATTEMPTS_BEFORE_REFILL, Condition, Copied, Facts, Step, Tried, next_step};
+use chronik_core::repair::choice::{
+    ATTEMPTS_BEFORE_REFILL, Condition, Copied, Facts, Step, Tried, electable_out_of_sync, next_step,
+};
 use chronik_core::repair::{in_words, joined};
 use chronik_core::wal::repair::{Damage, Remains};
 use chronik_core::wal::{Cause, ReadRange, WalError};
@@ -127,8 +129,12 @@ impl<'a> Attempt<'a> {
         mut damage: Vec<Damage>,
     ) -> Result<Option<Unrepaired>, WalError> {
         let mut tried = Tried::default();
+        let mut joining = None;
         while let Some(first) = damage.first().cloned() {
-            let facts = self.facts(condition, &sources, &damage).ok_or(WalError::Closed)?;
+            let mut facts = self.facts(condition, &sources, &damage).ok_or(WalError::Closed)?;
+            // A replica that got in sync during this attempt may not have been asked to check its log.
+            joining = facts.joining.or(joining);
+            facts.joining = joining;
             let step = next_step(&facts, &tried);
             if step != Step::Copy && facts.is_unreadable && facts.has_other_replicas {
                 self.update(|entry| entry.has_read_errors = true);
@@ -177,6 +183,9 @@ impl<'a> Attempt<'a> {
             let status = partition.stored_status();
             status.leads && partition.tier().is_some_and(|tier| first_end <= tier.floor().min(status.high_watermark))
         });
+        let has_open_log =
+            |node: NodeId| image.broker(node).is_some_and(|it| it.offline.binary_search(&self.stored.id).is_err());
+        let joining = electable_out_of_sync(state).find(|node| *node != own && has_open_log(*node));
         Some(Facts {
             condition,
             replaces_ranges: repairable(&*self.stored.log).is_some(),
@@ -189,6 +198,7 @@ impl<'a> Attempt<'a> {
             stops_follower: self.known.stops_follower && state.leader == Some(own),
             has_other_replicas: !sources.nodes.is_empty(),
             away: sources.away.first().copied(),
+            joining,
             attempts: self.known.attempts,
             last_result: self.known.state.clone(),
         })

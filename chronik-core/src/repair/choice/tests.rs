@@ -4,6 +4,7 @@ use crate::problems::findings::Unrepaired::*;
 
 const INTACT: NodeId = NodeId(2);
 const AWAY: NodeId = NodeId(3);
+const JOINING: NodeId = NodeId(4);
 
 /// The steps of an attempt. Without words, a follower in the built-in engine is damaged, and no replica has a copy.
 fn attempt(words: &[&str]) -> Vec<Step> {
@@ -24,6 +25,7 @@ fn attempt(words: &[&str]) -> Vec<Step> {
             "stops-follower" => facts.stops_follower = true,
             "alone" => facts.has_other_replicas = false,
             "away" => facts.away = Some(AWAY),
+            "joining" => facts.joining = Some(JOINING),
             "later" => facts.attempts = ATTEMPTS_TO_HAND_OVER,
             "had-read-errors" => facts.last_result = ReadErrors,
             "was-refilling" => facts.last_result = Refilling,
@@ -81,6 +83,13 @@ fn each_case_takes_its_steps() {
         ("ordered indispensable", &[Copy, Wait(Indispensable)]),
         ("ordered unrecovered", &[Copy, Wait(Offline)]),
         ("unrecovered intact", &[Copy, FindIntact, Refill]),
+        ("joining", &[Copy, FindIntact, Wait(NotInSyncYet(JOINING))]),
+        ("joining unrecovered", &[Copy, FindIntact, Wait(NotInSyncYet(JOINING))]),
+        ("joining indispensable", &[Copy, FindIntact, Wait(NotInSyncYet(JOINING))]),
+        ("joining ordered", &[Copy, Wait(NotInSyncYet(JOINING))]),
+        ("joining away", &[Copy, Wait(NodeAway(AWAY))]),
+        ("joining intact", &[Copy, FindIntact, Refill]),
+        ("joining leads stops-follower ordered", &[Copy, GiveUp]),
         ("stopped", &[FindIntact, Wait(InProgress)]),
         ("stopped intact", &[FindIntact, Refill]),
         ("stopped was-refilling", &[Wait(Refilling)]),

@@ -10,8 +10,10 @@
 //! | 8 to 11 | the CRC-32C of the rest, big-endian |
 //! | the rest | the record batches, unchanged |
 
+use crate::batch::{Batch, EndMarker};
 use crate::crc32c::crc32c;
 use crate::ids::{LeaderEpoch, LogId, Offset};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -36,6 +38,8 @@ pub struct RemovedRange {
     pub from: Offset,
     pub upto: Offset,
     pub is_kept: bool,
+    /// The file has transaction markers. Their transactions may be open again in the log.
+    pub has_markers: bool,
 }
 
 impl RemovedRange {
@@ -43,10 +47,11 @@ impl RemovedRange {
         self.from..self.upto
     }
 
-    /// `LOG_EPOCH_FIRST_LAST.kept`, or `.lost`.
+    /// `LOG_EPOCH_FIRST_LAST.kept`, or `.lost`. With transaction markers, `_markers` follows `LAST`.
     pub fn file_name(&self) -> String {
         let ending = if self.is_kept { "kept" } else { "lost" };
-        format!("{}_{}_{}_{}.{ending}", self.log, self.epoch, self.from, self.upto.0 - 1)
+        let markers = if self.has_markers { "_markers" } else { "" };
+        format!("{}_{}_{}_{}{markers}.{ending}", self.log, self.epoch, self.from, self.upto.0 - 1)
     }
 
     /// `None` for any other file.
@@ -60,9 +65,15 @@ impl RemovedRange {
             from: Offset(fields.next()?.parse().ok()?),
             upto: Offset(fields.next()?.parse::<i64>().ok()?.checked_add(1)?),
             is_kept: ending == "kept",
+            has_markers: fields.next().is_some(),
         };
         (range.from < range.upto && range.file_name() == name).then_some(range)
     }
+}
+
+/// Whether one of these batches ends a transaction.
+pub fn has_markers(mut batches: Bytes) -> bool {
+    std::iter::from_fn(|| Batch::split_from(&mut batches).ok()).any(|batch| EndMarker::of(&batch).is_some())
 }
 
 /// The content of a file. **Copies** the batches.
@@ -120,7 +131,8 @@ impl Inventory {
 
     /// The end of a file that keeps the first records of this range. A crash may have prevented their truncation.
     pub fn kept_upto(&self, range: RemovedRange) -> Option<Offset> {
-        let same_start = RemovedRange { upto: range.from, ..range }..=RemovedRange { is_kept: true, ..range };
+        let last = RemovedRange { is_kept: true, has_markers: true, ..range };
+        let same_start = RemovedRange { upto: range.from, ..range }..=last;
         self.0.range(same_start).rfind(|(file, _)| file.is_kept).map(|(file, _)| file.upto)
     }
 }
@@ -132,7 +144,14 @@ mod tests {
 
     fn range(partition: i32, from: i64) -> RemovedRange {
         let log = LogId { topic: TopicId([7; 16]), partition };
-        RemovedRange { log, epoch: LeaderEpoch(3), from: Offset(from), upto: Offset(from + 10), is_kept: true }
+        RemovedRange {
+            log,
+            epoch: LeaderEpoch(3),
+            from: Offset(from),
+            upto: Offset(from + 10),
+            is_kept: true,
+            has_markers: false,
+        }
     }
 
     #[test]

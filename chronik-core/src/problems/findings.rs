@@ -123,13 +123,15 @@ pub struct RemovedRecords {
     pub topic: Option<String>,
     pub kept: Vec<Range<Offset>>,
     pub lost: Vec<Range<Offset>>,
+    /// The kept records include transaction markers.
+    pub has_markers: bool,
     /// The path of their files on the node.
     pub directory: String,
 }
 
 impl RemovedRecords {
     fn problem(&self, node: NodeId) -> Problem {
-        let Self { log, topic, kept, lost, directory } = self;
+        let Self { log, topic, kept, lost, has_markers, directory } = self;
         let name = topic.as_ref().map_or(format!("the deleted log {log}"), |it| format!("{it}-{}", log.partition));
         let mut what = format!(
             "Node {node} has removed records of {name} that its leader lacks. They may have been acknowledged."
@@ -140,10 +142,18 @@ impl RemovedRecords {
         if !lost.is_empty() {
             what += &format!(" It could not keep {}: its log has the reason.", in_words(lost));
         }
+        let mut for_markers = "";
+        if *has_markers {
+            what += " They include transaction markers. Such a transaction may be open again, and ends like the next one of \
+                     its producer: aborted records can become visible.";
+            for_markers = "Stop the producer of each abort marker at once, and end its open transaction with `chronik \
+                           transaction abort --topic TOPIC --partition N --offset OFFSET`. For a commit marker, let its \
+                           producer commit again in this partition. ";
+        }
         let files = format!("--log {log} {}", shell_quoted(directory));
         let todo = format!(
-            "On that node, read them with `chronik log dump --records {files}`. Produce again what is needed. Then run \
-             `chronik log discard {files}` there."
+            "On that node, read them with `chronik log dump --records {files}`. {for_markers}Produce again what is needed. \
+             Then run `chronik log discard {files}` there."
         );
         Problem::new(Kind::RecordsRemoved, false, what, todo)
     }
@@ -244,8 +254,11 @@ impl Findings {
         found.extend(self.removed.iter().take(NAMED_MAX).map(|removed| removed.problem(node)));
         if let Some(next) = self.removed.get(NAMED_MAX) {
             let count = self.removed.len();
-            let what =
+            let mut what =
                 format!("Node {node} has removed records that may have been acknowledged in {count} partitions.");
+            if self.removed.iter().any(|it| it.has_markers) {
+                what += " They include transaction markers, so aborted records can become visible.";
+            }
             let todo = format!("On that node, `chronik log dump {}` names all offsets.", shell_quoted(&next.directory));
             found.push(Problem::new(Kind::RecordsRemoved, false, what, todo));
         }

@@ -2,7 +2,7 @@
 
 use super::segment::{End, Frame, Segment};
 use chronik_commands::output::printable;
-use chronik_core::batch::{Batch, Header};
+use chronik_core::batch::{Batch, EndMarker, Header};
 use chronik_core::ids::{LeaderEpoch, LogId};
 use chronik_host::compression::records::{StampedRecord, inflate_batch, stamped_records};
 use serde_json::{Value, json};
@@ -65,6 +65,7 @@ impl<W: Write> Show<W> {
         let header = &batch.header;
         let codec = header.attributes.compression();
         let codec_name = codec.map_or("unknown codec", |codec| codec.name());
+        let marker = EndMarker::of(batch).map(|marker| if marker.commits { "commit" } else { "abort" });
         if self.json {
             let mut shown = json!({
                 "position": position,
@@ -83,6 +84,9 @@ impl<W: Write> Show<W> {
             });
             if header.is_idempotent() {
                 shown["producer"] = producer_json(header);
+            }
+            if let Some(marker) = marker {
+                shown["marker"] = marker.into();
             }
             match self.records.then(|| records(batch, record_json)) {
                 Some(Ok(records)) => shown["records"] = records.into(),
@@ -113,6 +117,9 @@ impl<W: Write> Show<W> {
         ];
         for (_, flag) in flags.iter().filter(|(is_set, _)| *is_set) {
             write!(self.out, "  {flag}")?;
+        }
+        if let Some(marker) = marker {
+            write!(self.out, "  {marker} marker")?;
         }
         writeln!(self.out)?;
         match self.records.then(|| records(batch, record_line)) {

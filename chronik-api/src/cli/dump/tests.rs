@@ -1,8 +1,8 @@
 //! Tests with files of the segment engine: complete, truncated and damaged.
 
 use super::*;
-use chronik_core::batch::{Builder, RecordOut};
-use chronik_core::ids::LeaderEpoch;
+use chronik_core::batch::{Builder, EndMarker, RecordOut};
+use chronik_core::ids::{LeaderEpoch, ProducerId};
 use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, Run, WalEngine};
@@ -147,6 +147,17 @@ async fn the_freed_space_of_deleted_records_is_no_damage() {
 }
 
 #[test]
+fn a_marker_is_printed_with_its_outcome() {
+    for (commits, json, expected) in [(false, false, "abort marker"), (true, true, r#""marker":"commit""#)] {
+        let batch = EndMarker { commits, coordinator_epoch: 0 }.to_batch(ProducerId(7), 0, Timestamp(1));
+        let mut show = show::Show { out: Vec::<u8>::new(), records: false, json };
+        show.batch(0, LeaderEpoch(0), &batch).expect("printed");
+        let out = String::from_utf8_lossy(&show.out);
+        assert!(out.contains(expected), "{out}");
+    }
+}
+
+#[test]
 fn removed_records_are_printed_and_discarded_by_log() {
     use crate::assemble::notes::NoteFiles;
     use chronik_core::partition::removed::{DIRECTORY, RemovedRange, encode};
@@ -159,7 +170,14 @@ fn removed_records_are_printed_and_discarded_by_log() {
     let mut builder = Builder::new(Timestamp(1));
     builder.push(&RecordOut { value: Some(b"paid"), ..RecordOut::default() });
     let mut content = encode(&builder.build().to_payload().to_bytes());
-    let kept = RemovedRange { log: LOG, epoch: LeaderEpoch(4), from: Offset(0), upto: Offset(1), is_kept: true };
+    let kept = RemovedRange {
+        log: LOG,
+        epoch: LeaderEpoch(4),
+        from: Offset(0),
+        upto: Offset(1),
+        is_kept: true,
+        has_markers: false,
+    };
     let lost = RemovedRange { log: LogId { partition: 3, ..LOG }, is_kept: false, ..kept };
     files.write(&lost.file_name(), &[]).expect("written");
     let args = DumpArgs { path: path.clone(), records: true, from: 0, max_batches: None, log: None, json: false };

@@ -15,7 +15,7 @@ use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::Image;
-use chronik_core::partition::removed::{DIRECTORY, Inventory, OverLimit, RemovedRange, encode};
+use chronik_core::partition::removed::{DIRECTORY, Inventory, OverLimit, RemovedRange, encode, has_markers};
 use chronik_core::problems::findings::RemovedRecords;
 use chronik_core::repair::{in_words, joined};
 use chronik_core::wal::{Wal, WalError};
@@ -90,6 +90,7 @@ impl Removed {
                 topic: image.topic_by_id(log.topic).map(|topic| topic.name.to_string()),
                 kept: ranges(true),
                 lost: ranges(false),
+                has_markers: files.iter().any(|it| it.has_markers),
                 directory: directory.display().to_string(),
             }
         };
@@ -156,14 +157,15 @@ impl<'a> Keeper<'a> {
             self.runtime.blocking(move || files.sync_names()).await?;
             return Ok(upto);
         }
-        let (upto, content) = match read_portion(log, left.offsets()).await? {
-            Portion::Intact { upto, batches } => (upto, encode(&batches)),
+        let (upto, batches) = match read_portion(log, left.offsets()).await? {
+            Portion::Intact { upto, batches } => (upto, batches),
             Portion::Damaged { upto } => {
                 self.name_as_lost(RemovedRange { upto, ..left }, "they are damaged").await;
                 return Ok(upto);
             }
         };
-        let file = RemovedRange { upto, ..left };
+        let content = encode(&batches);
+        let file = RemovedRange { upto, has_markers: has_markers(batches.into()), ..left };
         let bytes = content.len() as u64;
         let engine = self.engines.for_metadata().clone();
         let free_bytes = self.runtime.blocking(move || engine.usage().device_free_bytes).await;

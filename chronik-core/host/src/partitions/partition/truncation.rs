@@ -79,7 +79,14 @@ impl Partition {
         };
         let Some(offsets) = offsets else { return Ok(()) };
         let epoch = self.log.state().last_epoch;
-        let range = RemovedRange { log: self.id, epoch, from: offsets.start, upto: offsets.end, is_kept: true };
+        let range = RemovedRange {
+            log: self.id,
+            epoch,
+            from: offsets.start,
+            upto: offsets.end,
+            is_kept: true,
+            has_markers: false,
+        };
         let engines = self.engines().filter(|engines| engines.has_release(RELEASE_0_4));
         let keeper = engines.as_ref().and_then(|engines| Keeper::new(&self.context.totals.removed, engines));
         let copy = match keeper {

@@ -3,10 +3,12 @@
 use super::*;
 use crate::partitions::failing::FailingEngine;
 use crate::runtime::clock::Clock;
-use chronik_core::ids::{LeaderEpoch, LogId};
+use chronik_core::batch::EndMarker;
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, ProducerId};
 use chronik_core::partition::removed::{HEADER_BYTES, NODE_BYTES_MAX};
 use chronik_core::payload::Payload;
 use chronik_core::pending::Done;
+use chronik_core::problems::findings::Findings;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, Run, WalEngine};
 use chronik_storage_memory::MemoryEngine;
@@ -47,7 +49,14 @@ struct Node {
 }
 
 fn range(from: i64) -> RemovedRange {
-    RemovedRange { log: LogId::default(), epoch: LeaderEpoch(0), from: Offset(from), upto: Offset(10), is_kept: true }
+    RemovedRange {
+        log: LogId::default(),
+        epoch: LeaderEpoch(0),
+        from: Offset(from),
+        upto: Offset(10),
+        is_kept: true,
+        has_markers: false,
+    }
 }
 
 impl Node {
@@ -97,6 +106,36 @@ async fn a_long_range_takes_several_files_which_are_not_written_again_after_a_re
     node.removed = Removed::new(0);
     node.directory.refusals_left.store(u32::MAX, Ordering::Relaxed);
     assert_eq!(node.keep(3).await, ["3_6.kept", "7_9.kept"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_markers_are_reported_also_after_a_restart() {
+    let mut node = Node::with_runs_of(1).await;
+    let names_markers = |node: &Node| {
+        let removed = node.removed.findings(&Image::empty(Default::default()), Path::new("data"));
+        let problems = Findings { removed, ..Findings::default() }.problems(NodeId(1));
+        problems[0].what.contains("transaction markers")
+    };
+    node.keep(7).await;
+    assert!(!names_markers(&node));
+
+    let marker = EndMarker { commits: false, coordinator_epoch: 0 }.to_batch(ProducerId(7), 0, Timestamp(1));
+    let run = Run {
+        base: Offset(10),
+        next_offset: Offset(11),
+        epoch: LeaderEpoch(0),
+        max_timestamp: Timestamp(1),
+        bytes: marker.to_payload(),
+    };
+    node.log.append(run, Done::ignored()).expect("there is room");
+    let with_marker = RemovedRange { upto: Offset(11), ..range(10) };
+    for refusals in [0, u32::MAX] {
+        node.removed = Removed::new(0);
+        node.directory.refusals_left.store(refusals, Ordering::Relaxed);
+        node.keeper().keep(&*node.log, with_marker).await.expect("the log works");
+        assert_eq!(node.named(), ["7_9.kept", "10_10_markers.kept"]);
+        assert!(names_markers(&node));
+    }
 }
 
 #[tokio::test(start_paused = true)]

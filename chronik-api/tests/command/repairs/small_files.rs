@@ -1,7 +1,7 @@
 //! Small files of a data directory that are damaged, missing or outdated.
 
 use super::*;
-use chronik_host::engines::notes::{CREATED_LOGS, LOST_ENDS, MARKED_LOGS, NOTES};
+use chronik_host::engines::notes::{CREATED_LOGS, LOST_ENDS, MARKED_LOGS, NOTES, WATERMARKS};
 
 /// A single broker with one record, the directory of its log, and the log's name.
 fn with_log() -> (Nodes, PathBuf, String) {
@@ -31,7 +31,10 @@ fn set_lost_ends(nodes: &Nodes, content: Value) {
 fn each_damaged_note_is_named_until_the_remedy_is_followed() {
     let (mut nodes, ..) = with_log();
     while_stopped(&mut nodes, |nodes| NOTES.iter().for_each(|name| fs::write(file(nodes, name), "").expect("emptied")));
-    NOTES.iter().for_each(|name| wait_for_status(&nodes, &format!("has found the file {name}")));
+    // Only the nodes of a cluster use the stored watermarks.
+    for name in NOTES.iter().filter(|name| **name != WATERMARKS) {
+        wait_for_status(&nodes, &format!("has found the file {name}"));
+    }
     nodes.wait("all are written again", || !nodes.status(1).contains("writes it again"));
     nodes.run("cluster scrub", "");
     nodes.wait("the reports end", || !nodes.status(1).contains("file_damaged"));

@@ -34,9 +34,7 @@ use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::controller::FirstUser;
-use chronik_core::metadata::raft::OpenError;
 use chronik_core::metadata::raft::{Member, Role};
-use chronik_core::wal::{EngineError, WalError};
 use chronik_host::cluster::controller_client::ControllerClient;
 use chronik_host::cluster::disk::{Disk, DiskError};
 use chronik_host::cluster::growth::{Growth, GrowthError};
@@ -125,26 +123,21 @@ pub enum ClusterError {
     #[error("the metadata thread has ended")]
     Ended,
     #[doc(hidden)]
-    #[error(
-        "{0}. If the other voters run with a majority, move the folder `{METADATA_DIRECTORY}` out of the data directory of this node \
-         only, and start it: it joins again and keeps its logs. Otherwise, see the manual's page on recovery"
-    )]
+    #[error("{0}")]
     Damaged(String),
 }
 
 impl ClusterError {
-    /// Adds the remedy if the metadata log is damaged.
+    /// Adds the remedy if the metadata log is damaged or unreadable.
     fn advised(self) -> Self {
-        match self {
-            Self::Disk(
-                DiskError::Damaged(_)
-                | DiskError::Open(EngineError::Corrupt { .. })
-                | DiskError::Log(WalError::Corrupt { .. }),
-            )
-            | Self::Opening(OpeningError::Node(NodeError::Open(OpenError::Damaged(_)))) => {
-                Self::Damaged(with_causes(&self))
-            }
-            other => other,
+        let remedy = match &self {
+            Self::Disk(why) => why.remedy(),
+            Self::Opening(why) => why.remedy(),
+            _ => None,
+        };
+        match remedy {
+            Some(remedy) => Self::Damaged(format!("{}. {remedy}", with_causes(&self))),
+            None => self,
         }
     }
 }

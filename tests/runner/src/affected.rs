@@ -19,8 +19,15 @@ pub const CHECKS: &[&str] = &[
 /// Stands for all parts.
 pub const ALL: &[&str] = &["*"];
 
-const SIMULATED: &[&str] =
-    &["fixed-seeds", "fixed-seeds-twice", "random-seeds", "random-seeds-twice", "long-simulations"];
+const SIMULATED: &[&str] = &[
+    "fixed-seeds",
+    "fixed-seeds-twice",
+    "random-seeds",
+    "random-seeds-twice",
+    "long-simulations",
+    "single-faults-sample",
+    "single-faults",
+];
 const ACCIDENTS: &[&str] = &["repairs", "backup-accidents", "store-accidents"];
 const CLUSTERS: &[&str] = &["cluster", "chaos", "impaired-nodes", "random-impaired-seeds", "failover", "upgrade"];
 const CLIENTS: &[&str] = &["clients", "main-job", "kafka-tools", "fuzzing", "properties"];

@@ -93,7 +93,7 @@ const fn check(name: &'static str, level: Level, line: &'static str) -> Part {
 
 /// A command of the simulator. `--seconds` counts processor time.
 const fn search(name: &'static str, level: Level, line: &'static str) -> Part {
-    Part { optimised: matches!(level, Full), runs: &["chronik-sim"], ..command(name, level, line) }
+    Part { optimised: matches!(level, Full | Named), runs: &["chronik-sim"], ..command(name, level, line) }
 }
 
 #[rustfmt::skip]
@@ -105,6 +105,7 @@ pub const PARTS: &[Part] = &[
     search("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares,schemas"#),
     search("mirror-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 100 --seeds 20 --without unmirrored-runs"#),
     Part { reads: &[".rustfmt.toml"], ..check("format", Ci, "cargo fmt --all --check") },
+    search("single-faults-sample", Ci, r#""$UNOPTIMISED/chronik-sim" --single-faults sample"#),
     check("doc-examples", Ci, "cargo test --locked --doc $PACKAGES"),
     Part { needs: &["deny"], reads: &[".deny.toml", "*Cargo.toml"], ..command("dependencies", Ci,
         r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
@@ -125,6 +126,8 @@ pub const PARTS: &[Part] = &[
     search("random-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 60 --twice"#),
     search("random-mirror-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --twice --without unmirrored-runs"#),
     search("random-impaired-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --without unimpaired-runs"#),
+    search("single-faults", Full, r#""$OPTIMISED/chronik-sim" --single-faults pairs"#),
+    search("all-single-faults", Named, r#""$OPTIMISED/chronik-sim" --single-faults all"#),
     Part { runs: &["chronik-fuzz"], ..search("fuzzing", Full, r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 240"#) },
 
     // The tests that read pages or other files outside their packages. They take seconds, so each file is an input.

@@ -9,6 +9,7 @@ use crate::mutants;
 use crate::own_engine::OwnEngine;
 use crate::reduction::{Part, Reduction, reduce};
 use crate::simulation::{Outcome, run_reduced};
+use crate::single_faults;
 use crate::trace::TraceOutput;
 use chronik_core::causes::with_causes;
 use chronik_host::runtime::lock;
@@ -37,13 +38,21 @@ struct Arguments {
     #[arg(long)]
     from: Option<u64>,
     /// Run only this seed.
-    #[arg(long)]
+    #[arg(long, group = "chosen")]
     seed: Option<u64>,
+    /// Run cases with a single fault of a file: `all`, `pairs`, `sample`, or names with commas between them. A name is
+    /// FILE/FAULT/PLACE/ROLE/MOMENT; a part may end in `*`, and the last parts may be left out.
+    #[arg(long, value_name = "CASES", group = "chosen")]
+    #[arg(conflicts_with_all = ["seeds", "seconds", "from", "without", "engine", "twice", "mutants"])]
+    single_faults: Option<String>,
+    /// Only print the names of the cases; with --single-faults.
+    #[arg(long, requires = "single_faults")]
+    list: bool,
     /// Leave out parts of the scenarios, as printed for a violation.
     #[arg(long)]
     without: Option<Reduction>,
-    /// Print every event; with --seed.
-    #[arg(long, requires = "seed")]
+    /// Print every event; with --seed or --single-faults.
+    #[arg(long, requires = "chosen")]
     trace: bool,
     /// Also print the observations that contain this text, such as a topic id; with --trace.
     #[arg(long, requires = "trace")]
@@ -143,6 +152,9 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
     if let Some(level) = arguments.logs {
         crate::logs::print(level);
     }
+    if let Some(selection) = &arguments.single_faults {
+        return run_cases(selection, &arguments);
+    }
     if let Some(seed) = arguments.seed {
         let trace_output = match arguments.trace {
             true => TraceOutput::Print { about: arguments.about },
@@ -172,6 +184,38 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
         print(&sum, took);
     }
     if sum.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn run_cases(selection: &str, arguments: &Arguments) -> ExitCode {
+    let cases = match single_faults::case::select(selection) {
+        Ok(cases) => cases,
+        Err(why) => {
+            eprintln!("{why}");
+            return ExitCode::FAILURE;
+        }
+    };
+    if arguments.list {
+        cases.iter().for_each(|case| println!("{case}"));
+        return ExitCode::SUCCESS;
+    }
+    let mut options = single_faults::command::Options {
+        jobs: jobs(arguments),
+        trace_output: TraceOutput::Silent,
+        terse: arguments.terse,
+    };
+    if arguments.trace {
+        options.jobs = 1;
+        options.trace_output = TraceOutput::Print { about: arguments.about.clone() };
+    }
+    single_faults::command::run_all(&cases, &options)
+}
+
+fn jobs(arguments: &Arguments) -> usize {
+    arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
+}
+
+pub(crate) fn program() -> String {
+    std::env::args().next().unwrap_or_else(|| "chronik-sim".to_owned())
 }
 
 fn one(
@@ -205,8 +249,7 @@ fn one(
 
 /// The command that repeats a run: this program with the same storage engine.
 fn command(seed: u64, left_out: &Reduction, engine: Option<&OwnEngine>) -> String {
-    let program = std::env::args().next().unwrap_or_else(|| "chronik-sim".to_owned());
-    let mut words = vec![program, "--seed".into(), seed.to_string()];
+    let mut words = vec![program(), "--seed".into(), seed.to_string()];
     words.extend(engine.into_iter().flat_map(|engine| engine.arguments().to_owned()));
     if !left_out.0.is_empty() {
         words.extend(["--without".to_owned(), left_out.to_string()]);
@@ -250,8 +293,11 @@ fn print_violation(seed: u64, outcome: &Outcome, left_out: &Reduction, reduces: 
 
 /// Runs a seed. A panic is a violation too.
 fn attempt(seed: u64, trace_output: TraceOutput, reduction: &Reduction, engine: Option<&OwnEngine>) -> Outcome {
-    let run = AssertUnwindSafe(|| run_reduced(seed, trace_output, reduction, engine));
-    std::panic::catch_unwind(run).unwrap_or_else(|panicked| {
+    catch_panic(|| run_reduced(seed, trace_output, reduction, engine))
+}
+
+pub(crate) fn catch_panic(run: impl FnOnce() -> Outcome) -> Outcome {
+    std::panic::catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panicked| {
         let words = panicked.downcast_ref::<String>().cloned();
         let words = words.or_else(|| panicked.downcast_ref::<&str>().map(|words| (*words).to_owned()));
         Outcome {
@@ -272,7 +318,7 @@ fn attempt(seed: u64, trace_output: TraceOutput, reduction: &Reduction, engine: 
 
 fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, Duration) {
     let (began, left_out) = (Instant::now(), arguments.without.clone().unwrap_or_default());
-    let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+    let jobs = jobs(arguments);
     let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let sum = Mutex::new(Sum::default());
     let (told, speaker) = (Mutex::new(Instant::now()), Mutex::new(()));
@@ -324,6 +370,22 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
             }
         }
     };
+    run_jobs(jobs, &work, &active, |seed| {
+        println!(
+            "\nseed {seed} breaks a rule: the run does not end\n  repeat with all events: {}",
+            command(seed, &left_out, engine)
+        );
+    });
+    (sum.into_inner().unwrap_or_else(PoisonError::into_inner), began.elapsed())
+}
+
+/// Runs `work` in several threads. It lists its runs in `active`. If one of them does not end, reports it and exits.
+pub(crate) fn run_jobs(
+    jobs: usize,
+    work: &(dyn Fn() + Sync),
+    active: &Mutex<BTreeMap<u64, Duration>>,
+    report: impl Fn(u64),
+) {
     std::thread::scope(|scope| {
         let (at_work, all_done) = mpsc::channel::<()>();
         for _ in 0..jobs.max(1) {
@@ -336,26 +398,22 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
         drop(at_work);
         let mut used = processor_time();
         while all_done.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-            let (before, mut active) = (std::mem::replace(&mut used, processor_time()), lock(&active));
+            let (before, mut active) = (std::mem::replace(&mut used, processor_time()), lock(active));
             let share = LOOK_MIN.max((used - before) / active.len().max(1) as u32);
-            let endless = active.iter_mut().find_map(|(seed, time)| {
+            let endless = active.iter_mut().find_map(|(run, time)| {
                 *time += share;
-                (*time > RUN_MAX).then_some(*seed)
+                (*time > RUN_MAX).then_some(*run)
             });
-            if let Some(seed) = endless {
+            if let Some(run) = endless {
                 // The run's thread cannot be stopped, and the others would have to wait for it.
-                println!(
-                    "\nseed {seed} breaks a rule: the run does not end\n  repeat with all events: {}",
-                    command(seed, &left_out, engine)
-                );
+                report(run);
                 std::process::exit(1);
             }
         }
     });
-    (sum.into_inner().unwrap_or_else(PoisonError::into_inner), began.elapsed())
 }
 
-fn processor_time() -> Duration {
+pub(crate) fn processor_time() -> Duration {
     clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 

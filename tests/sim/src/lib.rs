@@ -44,6 +44,7 @@ pub mod scenario;
 #[cfg(test)]
 mod script;
 pub mod simulation;
+pub mod single_faults;
 pub mod tiers;
 pub mod trace;
 mod undo;

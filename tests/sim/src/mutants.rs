@@ -8,7 +8,8 @@
 //!
 //! Each mutant is searched several times with independent seeds. The result is the median number of runs until a rule
 //! is broken, because this number varies widely. A mutant with a `beside` line is redundant: other guards prevent the
-//! same fault. It need not be detected. A line `without` gives the option of that name to its searches.
+//! same fault. It need not be detected. A line `without` gives the option of that name to its searches. A line
+//! `cases` names [single faults](crate::single_faults), which are run once instead of the searches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -24,18 +25,32 @@ const STORIES_WITHOUT: u64 = 50;
 /// The environment variable that selects the mutant in the modified executable.
 const CHOSEN: &str = "CHRONIK_MUTANT";
 
+/// The runs in which a mutant is searched.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Runs {
+    Seeds { without: Option<String> },
+    Cases(String),
+}
+
+impl Runs {
+    /// Cases are the same in each search, so one is enough.
+    fn starts(&self, most: Most) -> u64 {
+        if matches!(self, Self::Cases(_)) { 1 } else { most.starts }
+    }
+}
+
 struct Mutant {
     name: String,
     guard: String,
     /// Other guards against the same fault.
     beside: Option<String>,
-    without: Option<String>,
+    runs: Runs,
     file: PathBuf,
     from: String,
     to: String,
 }
 
-/// Parses `guard: …`, `why: …`, `file: …` and optionally `beside: …` and `without: …`, and then the texts after the lines
+/// Parses `guard: …`, `why: …`, `file: …` and optionally `beside: …`, `without: …` or `cases: …`, and then the texts after the lines
 /// `--- has` and `+++ has`.
 fn parse(name: &str, text: &str) -> Option<Mutant> {
     let (head, changes) = text.split_once("--- has\n")?;
@@ -46,7 +61,7 @@ fn parse(name: &str, text: &str) -> Option<Mutant> {
         name: name.to_owned(),
         guard,
         beside: field("beside:"),
-        without: field("without:"),
+        runs: field("cases:").map_or_else(|| Runs::Seeds { without: field("without:") }, Runs::Cases),
         file: file.into(),
         from: from.trim_end().into(),
         to: to.trim_end().into(),
@@ -168,15 +183,22 @@ impl Scratch {
 
     /// Searches for a violation with a mutant, by its number from one on, or without any (zero): from this seed on,
     /// within the limits. Returns the number of runs and the broken rule.
-    fn search(&self, which: usize, without: Option<&str>, from: u64, most: Most) -> io::Result<Option<(u64, String)>> {
+    fn search(&self, which: usize, among: &Runs, from: u64, most: Most) -> io::Result<Option<(u64, String)>> {
         let mut runs = Command::new(self.target.join("release/chronik-sim"));
-        runs.args(["--terse", "1", "--from", &from.to_string(), "--seeds", &most.runs.to_string()])
-            .env(CHOSEN, which.to_string());
-        if let Some(without) = without {
-            runs.args(["--without", without]);
-        }
-        if let Some(seconds) = most.seconds {
-            runs.args(["--seconds", &seconds.to_string()]);
+        runs.args(["--terse", "1"]).env(CHOSEN, which.to_string());
+        match among {
+            Runs::Cases(cases) => {
+                runs.args(["--single-faults", cases]);
+            }
+            Runs::Seeds { without } => {
+                runs.args(["--from", &from.to_string(), "--seeds", &most.runs.to_string()]);
+                if let Some(without) = without {
+                    runs.args(["--without", without]);
+                }
+                if let Some(seconds) = most.seconds {
+                    runs.args(["--seconds", &seconds.to_string()]);
+                }
+            }
         }
         if let Some(jobs) = most.jobs {
             runs.args(["--jobs", &jobs.to_string()]);
@@ -190,15 +212,15 @@ impl Scratch {
     }
 
     /// Searches until the median is known.
-    fn look_for(&self, which: usize, without: Option<&str>, most: Most) -> io::Result<Found> {
+    fn look_for(&self, which: usize, among: &Runs, most: Most) -> io::Result<Found> {
         let mut searches = Vec::new();
         let mut rules: BTreeMap<String, usize> = BTreeMap::new();
-        for start in 0..most.starts {
+        for start in 0..among.starts(most) {
             let in_vain = searches.iter().filter(|search: &&Option<u64>| search.is_none()).count() as u64;
             if in_vain > most.starts / 2 {
                 break;
             }
-            let found = self.search(which, without, start * APART, most)?;
+            let found = self.search(which, among, start * APART, most)?;
             searches.push(found.as_ref().map(|(after, _)| *after));
             if let Some((_, rule)) = found {
                 *rules.entry(rule).or_default() += 1;
@@ -220,8 +242,9 @@ pub struct Most {
 
 impl Most {
     /// The result of a search that has found nothing.
-    fn in_words(&self) -> String {
+    fn in_words(&self, among: &Runs) -> String {
         match self.seconds {
+            _ if matches!(among, Runs::Cases(_)) => "not in its cases".to_owned(),
             Some(seconds) => format!("not in {seconds} s or {} runs", self.runs),
             None => format!("not in {} runs", self.runs),
         }
@@ -262,7 +285,7 @@ fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> i
     let mut missed = 0;
     let mut say = |mutant: &Mutant, found: Found| {
         let (runs, rules) = match found {
-            Found::After { searches, rules } => match median(&searches, most.starts) {
+            Found::After { searches, rules } => match median(&searches, mutant.runs.starts(most)) {
                 Some(median) => {
                     let all: Vec<String> =
                         searches.iter().map(|after| after.map_or("–".into(), |after| after.to_string())).collect();
@@ -273,7 +296,7 @@ fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> i
                     let beside = mutant.beside.as_ref().map(|beside| format!("redundant: {beside}"));
                     missed += usize::from(beside.is_none());
                     let some = if found > 0 { format!("{found} times: {}", rules.join("; ")) } else { String::new() };
-                    (most.in_words(), beside.unwrap_or(some))
+                    (most.in_words(&mutant.runs), beside.unwrap_or(some))
                 }
             },
             Found::Not => {
@@ -291,13 +314,13 @@ fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> i
         }
         scratch.build()?;
         let few = Most { runs: most.runs.min(STORIES_WITHOUT), ..most };
-        for without in applied.iter().map(|mutant| mutant.without.as_deref()).collect::<BTreeSet<_>>() {
-            if let Some((after, rule)) = scratch.search(0, without, 0, few)? {
+        for among in applied.iter().map(|mutant| &mutant.runs).collect::<BTreeSet<_>>() {
+            if let Some((after, rule)) = scratch.search(0, among, 0, few)? {
                 return Err(io::Error::other(format!("violation without any mutant after {after} runs: {rule}")));
             }
         }
         for (number, mutant) in (1..).zip(applied) {
-            say(mutant, scratch.look_for(number, mutant.without.as_deref(), most)?);
+            say(mutant, scratch.look_for(number, &mutant.runs, most)?);
         }
         left = waiting;
     }
@@ -312,6 +335,9 @@ mod tests {
     fn every_guard_is_found() {
         for mutant in all().expect("they can be read") {
             let text = fs::read_to_string(root().join(&mutant.file)).expect("a source");
+            if let Runs::Cases(cases) = &mutant.runs {
+                assert_eq!(crate::single_faults::case::select(cases).err(), None, "{}", mutant.name);
+            }
             assert_eq!(
                 text.matches(&mutant.from).count(),
                 1,

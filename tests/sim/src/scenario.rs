@@ -283,6 +283,7 @@ impl Scenario {
             moves: false,
             without_second_engine: Default::default(),
             disk_sizes: None,
+            single_fault: None,
             // Drawn from a copy, so that the rest of the scenario does not depend on it.
             tiers: Tiers::of(&mut rng.clone().fork(), administers),
             tiny_bytes: Some(rng.clone().fork().fork().between(6, 17)).filter(|bits| *bits < 12).map(|bits| 1 << bits),

@@ -66,7 +66,24 @@ pub enum DiskError {
     OtherNode { owner: NodeId, configured: NodeId },
 }
 
+pub(super) const DAMAGE_REMEDY: &str = "If the other voters run with a majority, move the folder `metadata` out of the data \
+    directory of this node only, and start it: it joins again and keeps its logs. Otherwise, see the manual's page on recovery";
+const IO_REMEDY: &str = "Remove the cause, and start the node again. If reads keep failing because the disk is defective, and other \
+    nodes lead all its partitions, replace the disk, and start the node with an empty data directory";
+
 impl DiskError {
+    /// What an operator does if this error ends a start.
+    #[doc(hidden)]
+    pub fn remedy(&self) -> Option<&'static str> {
+        match self {
+            Self::Damaged(_) | Self::Open(EngineError::Corrupt { .. }) | Self::Log(WalError::Corrupt { .. }) => {
+                Some(DAMAGE_REMEDY)
+            }
+            Self::Open(EngineError::Io { .. }) | Self::Log(WalError::Io(_)) => Some(IO_REMEDY),
+            _ => None,
+        }
+    }
+
     /// Whether a retry may succeed: `Some(true)` if the disk is full, `Some(false)` after another transient error,
     /// `None` if the error is permanent.
     fn is_retriable(&self) -> Option<bool> {

@@ -2,7 +2,7 @@
 
 use super::bootstrap::{self, BootstrapError, BootstrapOptions, Outcome};
 use super::controller_client::ControllerClient;
-use super::disk::{Disk, DiskError, Start};
+use super::disk::{DAMAGE_REMEDY, Disk, DiskError, Start};
 use super::network::RaftNetwork;
 use super::node::{Forwarded, Node, NodeError, Parts, QuorumStatus};
 use super::publisher::{self, PublisherTask};
@@ -15,7 +15,7 @@ use crate::runtime::{Runtime, watch};
 use chronik_config::Config;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::FirstUser;
-use chronik_core::metadata::raft::{Found, Member, Recovered, Role, Settings};
+use chronik_core::metadata::raft::{Found, Member, OpenError, Recovered, Role, Settings};
 use chronik_core::metadata::{ClusterDefaults, Image};
 use chronik_core::raft_transport::{Event, Peer};
 use futures_util::future::BoxFuture;
@@ -39,6 +39,18 @@ pub enum OpeningError {
     Node(#[from] NodeError),
     #[error("this node was to create its cluster with another --first-user: start it with the same file again")]
     FirstUser,
+}
+
+impl OpeningError {
+    /// See [`DiskError::remedy`].
+    #[doc(hidden)]
+    pub fn remedy(&self) -> Option<&'static str> {
+        match self {
+            Self::Disk(why) => why.remedy(),
+            Self::Node(NodeError::Open(OpenError::Damaged(_))) => Some(DAMAGE_REMEDY),
+            _ => None,
+        }
+    }
 }
 
 /// The node's ends of its connections to the rest of the process.

@@ -64,7 +64,7 @@ impl Reader {
             // Two blocks show whether the file is empty, as after a clean shutdown.
             let ahead = if at == 0 { 2 * BLOCK_BYTES } else { WINDOW_BYTES };
             self.window.resize(((at + ahead).clamp(end, file_end) - at) as usize, 0);
-            let read = read_full(&*self.file, &mut self.window, at, Wait::Yes)?;
+            let read = read_full(&*self.file, &mut self.window, at, Wait::Yes).map_err(unreadable)?;
             self.window[read..].fill(0);
             self.window_at = at;
         }
@@ -82,6 +82,18 @@ impl Reader {
     fn is_empty(&self) -> bool {
         self.end == BLOCK_BYTES && !self.has_entries
     }
+}
+
+fn unreadable(error: io::Error) -> io::Error {
+    if crate::disk::Shortage::of(&error).is_some() {
+        return error;
+    }
+    let what = format!(
+        "the journal cannot be read: {error}. If reads keep failing and other nodes lead all its partitions, replace the disk, and \
+         start the node with an empty data directory. Otherwise replace {} with copies by `ddrescue`",
+        FILES.join(" and ")
+    );
+    io::Error::new(error.kind(), what)
 }
 
 fn damaged(name: &str, position: u64) -> io::Error {

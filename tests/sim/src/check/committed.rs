@@ -192,7 +192,9 @@ impl InSync {
         let is_idle = |known: &Known| known.status.is_none_or(|status| status.epoch.0 < 0);
         for member in partition.isr.iter().chain(&partition.elr) {
             let Some(known) = cluster.replicas.get(&(*member, log)).filter(|known| known.is_open) else { continue };
-            if is_idle(known) {
+            // Its node may not know of the damage. An election compares its log with the others.
+            let is_compared = known.is_spoiled && partition.comparison.unverified.contains(member);
+            if is_idle(known) || is_compared {
                 continue;
             }
             if known.content.end < history.end {

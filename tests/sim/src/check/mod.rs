@@ -44,6 +44,7 @@ pub struct Rules {
     rules: Vec<Box<dyn Rule>>,
     pub shares: shares::Shares,
     pub schemas: schemas::Schemas,
+    ignores_logs: bool,
     /// The first violation.
     pub violation: Option<Violation>,
     /// Number of events of each kind, to show that a run has tested something.
@@ -80,6 +81,7 @@ impl Default for Rules {
             ],
             shares: shares::Shares::default(),
             schemas: schemas::Schemas::default(),
+            ignores_logs: false,
             violation: None,
             seen: BTreeMap::new(),
         }
@@ -87,12 +89,21 @@ impl Default for Rules {
 }
 
 impl Rules {
+    /// From now on, only the rules about the metadata apply. For runs that compare the records themselves.
+    pub(crate) fn ignore_logs(&mut self) {
+        self.ignores_logs = true;
+        self.cluster.replicas.clear();
+    }
+
     pub fn observe(&mut self, sim: &Sim, fact: &Fact) {
         if self.violation.is_some() {
             return;
         }
         sim.mark(kind(fact).1);
         sim.trace().observe(sim.elapsed(), fact);
+        if self.ignores_logs && !matches!(fact, Fact::Applied { .. } | Fact::Installed { .. } | Fact::Controls { .. }) {
+            return;
+        }
         match self.cluster.forms.with_originals(fact) {
             Some(facts) => facts.iter().for_each(|fact| self.check(sim, fact)),
             None => self.check(sim, fact),

@@ -355,7 +355,7 @@ impl Simulation {
 }
 
 /// The error code and the base offset of the only partition.
-fn outcome(response: &ProduceResponse) -> Option<(i16, i64)> {
+pub(crate) fn outcome(response: &ProduceResponse) -> Option<(i16, i64)> {
     let partition = response.responses.first()?.partition_responses.first()?;
     Some((partition.error_code, partition.base_offset))
 }

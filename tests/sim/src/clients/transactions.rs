@@ -189,29 +189,16 @@ impl Simulation {
 
     /// Notes the committed records of a response, as a consumer selects them. Returns the next position.
     fn take_committed(&self, log: LogId, position: Offset, data: PartitionData) -> Offset {
-        let bytes: Payload = data.records.into_iter().filter_map(|records| records.in_memory()).collect();
-        let mut aborted = data.aborted_transactions.unwrap_or_default().into_iter().peekable();
-        let mut skipped = BTreeSet::new();
+        let (batches, next) = committed_batches(position, data);
         let mut ledger = self.ledger.borrow_mut();
-        let mut next = position;
-        for batch in batch::batches(&bytes).map_while(Result::ok) {
+        for batch in batches {
             let header = batch.header;
-            while let Some(begun) = aborted.next_if(|begun| begun.first_offset <= header.last_offset().0) {
-                skipped.insert(begun.producer_id);
-            }
-            next = header.next_offset().max(next);
-            if let Some(marker) = EndMarker::of(&batch) {
-                if !marker.commits {
-                    skipped.remove(&header.producer_id.0);
-                }
-            } else if !skipped.contains(&header.producer_id.0) {
-                let at_position = |delta: i32| header.base_offset + i64::from(delta) >= position;
-                let records = Records::new(&batch.records).map_while(Result::ok);
-                for record in records.filter(|record| at_position(record.offset_delta)) {
-                    if let Some(read) = record.value.and_then(parse) {
-                        *ledger.read.entry(read).or_default() += 1;
-                        ledger.offsets.insert((log.partition, header.base_offset.0 + i64::from(record.offset_delta)));
-                    }
+            let at_position = |delta: i32| header.base_offset + i64::from(delta) >= position;
+            let records = Records::new(&batch.records).map_while(Result::ok);
+            for record in records.filter(|record| at_position(record.offset_delta)) {
+                if let Some(read) = record.value.and_then(parse) {
+                    *ledger.read.entry(read).or_default() += 1;
+                    ledger.offsets.insert((log.partition, header.base_offset.0 + i64::from(record.offset_delta)));
                 }
             }
         }
@@ -282,6 +269,30 @@ impl Ledger {
             })
         })
     }
+}
+
+/// The batches of a response that a consumer of committed records uses, and its next position.
+pub(crate) fn committed_batches(position: Offset, data: PartitionData) -> (Vec<Batch>, Offset) {
+    let bytes: Payload = data.records.into_iter().filter_map(|records| records.in_memory()).collect();
+    let mut aborted = data.aborted_transactions.unwrap_or_default().into_iter().peekable();
+    let mut skipped = BTreeSet::new();
+    let mut committed = Vec::new();
+    let mut next = position;
+    for batch in batch::batches(&bytes).map_while(Result::ok) {
+        let header = batch.header;
+        while let Some(begun) = aborted.next_if(|begun| begun.first_offset <= header.last_offset().0) {
+            skipped.insert(begun.producer_id);
+        }
+        next = header.next_offset().max(next);
+        if let Some(marker) = EndMarker::of(&batch) {
+            if !marker.commits {
+                skipped.remove(&header.producer_id.0);
+            }
+        } else if !skipped.contains(&header.producer_id.0) {
+            committed.push(batch);
+        }
+    }
+    (committed, next)
 }
 
 fn parse(value: &[u8]) -> Option<Record> {

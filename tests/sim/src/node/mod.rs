@@ -18,6 +18,7 @@ use crate::disk::{Power, SimDisk};
 use crate::net::Net;
 use crate::own_engine::EngineDirectory;
 use crate::rt::{Process, Sim};
+use crate::single_faults::Setup;
 use crate::tiers::Tiers;
 use crate::tiers::store::{self, SimStore};
 use alone::Directory;
@@ -33,7 +34,7 @@ use chronik_core::wal::WalEngine;
 use chronik_host::audit::NoAudit;
 use chronik_host::cluster::disk::{Disk, NoReserve};
 use chronik_host::cluster::node::{Forwarded, QuorumStatus};
-use chronik_host::cluster::opening::{self, EVENTS_MAX, Opening};
+use chronik_host::cluster::opening::{self, EVENTS_MAX, Opening, OpeningError};
 use chronik_host::engines::Engines;
 use chronik_host::kafka::authorizer;
 use chronik_host::kafka::broker::{Broker, ClusterHandles};
@@ -45,19 +46,19 @@ use chronik_host::metrics::Metrics;
 use chronik_host::partitions::NoPeers;
 use chronik_host::partitions::compaction::Timing;
 use chronik_host::runtime::{Runtime, lock, watch};
-use chronik_host::start::{self, ClusterParts, Parts};
+use chronik_host::start::{self, ClusterParts, Parts, Running};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use network::{SimChannel, SimNetwork};
 use observed::{NodeObserver, ObservedLogs, RecordsObserver, Reporter};
 use sized::{DiskSizes, SizedEngine};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 /// The name of the storage engine of new topics.
 pub const ENGINE: &str = "segment";
@@ -129,6 +130,17 @@ pub struct NodeSettings {
     pub tiers: Tiers,
     /// The scale of the node's budgets, if they are so small that a run reaches them.
     pub tiny_bytes: Option<i64>,
+    pub single_fault: Option<Setup>,
+}
+
+impl NodeSettings {
+    /// A disk as the node's process sees it.
+    fn drive(&self, node: NodeId, disk: SimDisk) -> Arc<dyn chronik_storage_segment::disk::Disk> {
+        match &self.single_fault {
+            Some(setup) => setup.drive(node, disk),
+            None => Arc::new(disk),
+        }
+    }
 }
 
 /// The disks of a node, for metadata and for records.
@@ -236,6 +248,9 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     config.authorization.enabled = settings.authorizes;
     config.authorization.super_users = Principals(vec![Principal::anonymous(), rights::administrator()]);
     config.groups.initial_rebalance_delay_ms = Millis(200);
+    if let Some(setup) = &settings.single_fault {
+        setup.configure(&mut config);
+    }
     config
 }
 
@@ -264,6 +279,7 @@ struct Started {
     network: Option<Arc<SimNetwork>>,
     metadata: Option<MetadataLog>,
     cluster: Option<ClusterHandles>,
+    raft_disk: Option<Arc<Disk>>,
     broker: Option<Arc<Broker>>,
 }
 
@@ -272,6 +288,8 @@ pub struct Node {
     pub context: ProcessContext,
     observer: Arc<NodeObserver>,
     started: RefCell<Started>,
+    wants_stop: Notify,
+    has_stopped: Cell<bool>,
 }
 
 impl Node {
@@ -282,7 +300,13 @@ impl Node {
             logs: Arc::<ObservedLogs>::default(),
             persists: AtomicBool::new(false),
         });
-        let node = Rc::new(Self { context, observer, started: RefCell::default() });
+        let node = Rc::new(Self {
+            context,
+            observer,
+            started: RefCell::default(),
+            wants_stop: Notify::new(),
+            has_stopped: Cell::new(false),
+        });
         let (sim, process) = (node.context.sim.clone(), node.context.process);
         let starting = node.clone();
         sim.spawn(process, async move {
@@ -291,6 +315,28 @@ impl Node {
             }
         });
         node
+    }
+
+    /// Begins a stop in order.
+    pub fn stop(&self) {
+        self.wants_stop.notify_one();
+    }
+
+    pub fn has_stopped(&self) -> bool {
+        self.has_stopped.get()
+    }
+
+    /// The steps of the broker's executable after SIGTERM.
+    async fn shut_down(&self, running: &mut Running) {
+        running.hand_over().await;
+        running.stop().await;
+        let closed = running.broker.partitions.shut_down().await;
+        running.broker.metadata.close().await;
+        let disk = self.started.borrow().raft_disk.clone();
+        if let Some(disk) = disk {
+            let _next_start_is_unclean = disk.close(closed.is_ok()).await;
+        }
+        self.has_stopped.set(true);
     }
 
     /// The newest metadata that was applied completely.
@@ -340,10 +386,10 @@ impl Node {
 
     /// Starts the storage engines for records.
     async fn engines(&self, disks: Disks, settings: &NodeSettings) -> Result<Engines, Box<dyn Error>> {
-        let drive = Arc::new(disks.records.clone());
         let (context, sim) = (&self.context, &self.context.sim);
         let lanes = sim.lanes(context.process);
-        let records = SegmentEngine::over(Arc::new(disks.records), lanes.clone(), settings.engine.clone())?;
+        let drive = settings.drive(context.node, disks.records);
+        let records = SegmentEngine::over(drive.clone(), lanes.clone(), settings.engine.clone())?;
         let mut records: Arc<dyn WalEngine> = Arc::new(records);
         if let Some(sizes) = settings.disk_sizes.clone() {
             records = Arc::new(SizedEngine { inner: records, node: context.node, sizes });
@@ -353,6 +399,12 @@ impl Node {
         engines.removed_files = Some(Arc::new(notes::DiskNotes(drive.clone())));
         if let Some(bytes) = settings.tiny_bytes {
             engines.set_whole_checkpoint_bytes_max(bytes as usize / 4);
+        }
+        if let Some(setup) = &settings.single_fault {
+            let notes = notes::DiskNotes(drive);
+            chronik_host::engines::notes::check_formats(&notes)?;
+            engines.notes = Some(Arc::new(notes));
+            setup.configure_engines(&mut engines);
         }
         engines.observer = Some(Box::new(RecordsObserver {
             reporter: context.reporter.clone(),
@@ -388,9 +440,11 @@ impl Node {
     ) -> Result<(MetadataLog, Joined), Box<dyn Error>> {
         let context = self.context.clone();
         let (sim, process) = (context.sim.clone(), context.process);
-        directory.grow(context.machine, &settings.raft).await?;
+        if settings.single_fault.is_none() {
+            directory.grow(context.machine, &settings.raft).await?;
+        }
         let Directory { runtime, node, defaults, raft, .. } = directory;
-        let (disk, start) = Disk::open(runtime.clone(), raft, Arc::new(NoReserve), node).await?;
+        let (disk, start) = Disk::open(runtime.clone(), raft, Arc::new(NoReserve), node).await.map_err(advised)?;
         let (directory_id, incarnation, clean) = (start.directory_id, start.starts.incarnation(), start.clean);
         let at = address(node, context.machine);
         let own = Member::new(node, directory_id, at.clone()).ok_or("no member")?;
@@ -420,7 +474,8 @@ impl Node {
             metrics: metrics.clone(),
             observer: Some(self.observer.clone()),
         };
-        let opened = opening::open(opening, &|_| {}).await?;
+        let opened = opening::open(opening, &|_| {}).await.map_err(advised)?;
+        self.started.borrow_mut().raft_disk = Some(opened.disk);
         runtime.spawn(opened.publisher_task.run());
         let ended = context.clone();
         sim.spawn(process, async move {
@@ -454,7 +509,8 @@ impl Node {
         let (sim, node, process) = (context.sim.clone(), context.node, context.process);
         let runtime = Runtime::new(sim.platform(process));
         let config = config(node, &settings, &launch.voters);
-        let raft = SegmentEngine::over(Arc::new(disks.metadata.clone()), sim.lanes(process), settings.engine.clone())?;
+        let drive = settings.drive(node, disks.metadata.clone());
+        let raft = SegmentEngine::over(drive, sim.lanes(process), settings.engine.clone())?;
         let engines = Arc::new(self.engines(disks, &settings).await?);
         // The images of all nodes are compared.
         let mut defaults = cluster_defaults(&config, &engines);
@@ -518,10 +574,13 @@ impl Node {
         }
         let (failing, metadata) = (context.clone(), broker.metadata.clone());
         sim.spawn(process, async move { failing.give_up(&metadata.failed().await) });
-        let replaced = context.clone();
+        let own = self.clone();
         sim.spawn(process, async move {
-            let why = running.replaced().await;
-            replaced.give_up(&why.to_string());
+            tokio::select! {
+                biased;
+                why = running.replaced() => own.context.give_up(&why.to_string()),
+                () = own.wants_stop.notified() => own.shut_down(&mut running).await,
+            }
         });
         // The broker saves checkpoints after much more data than there is in a run.
         let every = settings.checkpoint_every;
@@ -531,6 +590,15 @@ impl Node {
                 let _tried_again_later = partition.save_checkpoint().await;
             }
         }
+    }
+}
+
+/// The error of a start, as the broker's executable prints it.
+fn advised(error: impl Into<OpeningError>) -> String {
+    let error = error.into();
+    match error.remedy() {
+        Some(remedy) => format!("{}. {remedy}", text(&error)),
+        None => text(&error),
     }
 }
 

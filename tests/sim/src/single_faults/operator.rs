@@ -1,0 +1,216 @@
+//! An operator who reads the status and the errors of starts, and does what they say.
+//!
+//! A remedy is recognised by its words. A problem without a known remedy must end by itself.
+
+use super::Run;
+use crate::check::{Violation, violation};
+use crate::clients::PATIENCE;
+use crate::clients::connection::Client;
+use chronik_client::operations::repair::Step;
+use chronik_client::operations::{Operation, Scrub};
+use chronik_core::ids::NodeId;
+use chronik_core::problems::{self, Facts, Kind, Problem};
+use chronik_host::kafka::broker::Broker;
+use chronik_host::runtime::lock;
+use std::time::Duration;
+
+pub const STATUS_IS_TRUE: &str = "the status is true";
+pub const REMEDIES_WORK: &str = "the printed remedies end all problems";
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How long a running node may try to solve a problem by itself.
+const ACTS_AFTER: Duration = Duration::from_secs(6);
+/// The restarts by a service manager after errors without a remedy.
+const RESTARTS_MAX: usize = 2;
+/// Advice that is wrong while an intact copy exists.
+const GIVES_UP: [&str; 3] = ["No replica has a usable copy", "replica is wholly intact", "no other replica has a copy"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Remedy {
+    Restart,
+    MoveMetadata,
+    EmptyDirectory,
+    EmptyFile,
+    Replace,
+}
+
+const REMEDIES: &[(&str, Remedy)] = &[
+    ("move the folder `metadata` out of the data directory", Remedy::MoveMetadata),
+    ("node with an empty data directory", Remedy::EmptyDirectory),
+    ("replace it with an empty file", Remedy::EmptyFile),
+    ("--replace", Remedy::Replace),
+];
+
+/// What the node's status shows about partitions, nodes and storage.
+fn problems_of(broker: &Broker) -> Vec<Problem> {
+    let mut found = problems::find(&Facts {
+        node: broker.node,
+        now_ms: broker.runtime.wall().0,
+        image: &broker.metadata.image(),
+        obstacles: broker.cluster.as_ref().map(|cluster| cluster.controller_client.obstacles()).unwrap_or_default(),
+        logs: broker.partitions.facts(),
+        not_ready: None,
+        quorum: None,
+        nodes: Default::default(),
+        unconnected: Vec::new(),
+        other_transports: Vec::new(),
+        replication_transport: "tcp",
+        groups: Vec::new(),
+        compactions: Vec::new(),
+        remote: Default::default(),
+        certificates: Vec::new(),
+        oldest_transaction: Duration::ZERO,
+        transaction_max: Duration::MAX,
+        waiting_logins: Vec::new(),
+        unfinalized_for: Duration::ZERO,
+        descriptors: None,
+        free_bytes_min: 0,
+        status_command: String::new(),
+    });
+    found.extend(broker.findings().problems(broker.node));
+    found
+}
+
+impl Run {
+    fn remedy_in(&self, text: &str) -> Option<Remedy> {
+        let reads_fail = !lock(&self.drives).unreadable.is_empty();
+        let text = if reads_fail { text } else { text.split("If reads keep failing").next()? };
+        REMEDIES.iter().find(|(words, _)| text.contains(words)).map(|(_, remedy)| *remedy)
+    }
+
+    pub(super) fn problems(&self, node: NodeId) -> Vec<Problem> {
+        if let Some(broker) = self.broker(node) {
+            return problems_of(&broker);
+        }
+        let refusal = self.simulation.node(node).and_then(|node| node.quorum()?.refusal);
+        vec![problems::not_ready(refusal.as_deref().unwrap_or("it has not started"), None, "")]
+    }
+
+    pub(super) fn status_text(&self) -> String {
+        let mut lines = Vec::new();
+        for node in self.replicas {
+            lines.extend(self.problems(node).iter().map(|it| format!("{} {}", it.what, it.todo)));
+        }
+        lines.sort();
+        lines.dedup();
+        format!("The status: {lines:?}")
+    }
+
+    /// Returns only with a violation.
+    pub(super) async fn operate(&self) -> Result<(), Violation> {
+        let faulty = self.faulty();
+        let mut restarts = 0;
+        let mut without_advice_at = self.now();
+        loop {
+            self.sleep(LOOK_EVERY).await;
+            self.check_intact_nodes()?;
+            let problems = self.problems(faulty);
+            if let Some(wrong) = problems.iter().find(|it| GIVES_UP.iter().any(|words| it.todo.contains(words))) {
+                return violation(STATUS_IS_TRUE, format!("intact copies exist: {} {}", wrong.what, wrong.todo));
+            }
+            // The remedies require that the other nodes run.
+            if self.replicas.iter().any(|node| *node != faulty && self.broker(*node).is_none()) {
+                continue;
+            }
+            if let Some(error) = self.exit_error(faulty) {
+                let remedy = match self.remedy_in(&error) {
+                    Some(remedy) => remedy,
+                    None if restarts < RESTARTS_MAX => Remedy::Restart,
+                    None => return violation(REMEDIES_WORK, format!("n{faulty} names no remedy: {error}")),
+                };
+                restarts += usize::from(remedy == Remedy::Restart);
+                self.apply(remedy).await?;
+                continue;
+            }
+            if problems.iter().any(|problem| problem.kind == Kind::FileDamaged) {
+                self.simulation.rules.borrow_mut().count("remedy: check of all records");
+                self.scrub_once().await;
+            }
+            // The remedy for a node that is down does not concern one that runs.
+            let mut own = problems.iter().filter(|problem| problem.kind != Kind::NodeDown);
+            match own.find_map(|problem| self.remedy_in(&problem.todo).or_else(|| self.remedy_in(&problem.what))) {
+                Some(_) if self.now() < without_advice_at + ACTS_AFTER => continue,
+                Some(remedy) => self.apply(remedy).await?,
+                None => {}
+            }
+            without_advice_at = self.now();
+        }
+    }
+
+    fn check_intact_nodes(&self) -> Result<(), Violation> {
+        for node in self.replicas.into_iter().filter(|node| *node != self.faulty()) {
+            if let Some(error) = self.exit_error(node) {
+                return violation("intact nodes keep running", format!("n{node} has ended: {error}"));
+            }
+            if let Some(damaged) = self.broker(node).and_then(|broker| broker.findings().damaged.pop()) {
+                return violation(STATUS_IS_TRUE, format!("the intact n{node} reports {damaged:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, remedy: Remedy) -> Result<(), Violation> {
+        let node = self.faulty();
+        self.simulation.sim.log(|| format!("-- the operator's remedy for n{node}: {remedy:?}"));
+        self.stop(node).await?;
+        let event = match remedy {
+            Remedy::Restart => "remedy: restart",
+            Remedy::MoveMetadata => {
+                self.simulation.with_slot(node, |slot| slot.disks.metadata = Default::default());
+                if self.case.file.directory.is_metadata() {
+                    lock(&self.drives).unreadable.clear();
+                }
+                "remedy: metadata moved away"
+            }
+            Remedy::EmptyDirectory => {
+                self.simulation.end(node, false, true, true);
+                lock(&self.drives).unreadable.clear();
+                "remedy: empty data directory"
+            }
+            Remedy::EmptyFile => {
+                self.disks(node).records.put_file(self.case.file.suffix.as_ref(), Vec::new());
+                lock(&self.drives).unreadable.clear();
+                "remedy: empty file"
+            }
+            Remedy::Replace => {
+                self.simulation.with_slot(node, |slot| slot.replaces = true);
+                "remedy: --replace"
+            }
+        };
+        self.simulation.rules.borrow_mut().count(event);
+        self.simulation.start(node);
+        Ok(())
+    }
+
+    /// Waits until no node shows a problem. The replicas must then agree.
+    pub(super) async fn until_healthy(&self) -> Result<(), Violation> {
+        let is_green = || self.replicas.iter().all(|node| self.problems(*node).is_empty());
+        let is_healthy = || self.is_replicated(&self.replicas) && self.simulation.all_vote_with_their_disks();
+        let waited = self.until(REMEDIES_WORK, || is_healthy() && is_green()).await;
+        if waited.is_err() && is_green() {
+            let logs = Vec::from_iter(self.all_logs().into_iter().map(|log| self.simulation.stands(log)));
+            return violation(STATUS_IS_TRUE, format!("it shows no problem, and the replicas are {logs:?}"));
+        }
+        waited
+    }
+
+    async fn scrub_once(&self) -> Option<Step> {
+        let client = Client::new(self.simulation.clone());
+        let request = Scrub { topic: None, from: None }.encode();
+        Scrub::decode(&client.call(self.faulty(), 0, &request, PATIENCE).await?, Scrub::NAME).ok()
+    }
+
+    /// Repeats `chronik cluster scrub` for the faulty node until that finds nothing in a healthy cluster.
+    pub(super) async fn scrub(&self) -> Result<(), Violation> {
+        const PASSES_MAX: usize = 8;
+        let mut step = None;
+        for _ in 0..PASSES_MAX {
+            self.until_healthy().await?;
+            step = self.scrub_once().await;
+            if step.as_ref().is_some_and(|it| it.next.is_none() && it.found.is_empty() && it.unchecked.is_empty()) {
+                return Ok(());
+            }
+            self.sleep(LOOK_EVERY).await;
+        }
+        violation(STATUS_IS_TRUE, format!("it shows no problem, and a check keeps finding {step:?}"))
+    }
+}

@@ -1,5 +1,6 @@
 //! Records, segments and metadata that are damaged or missing on the disks of real nodes.
 
+mod elections;
 mod rebuilding;
 mod removed;
 mod small_files;

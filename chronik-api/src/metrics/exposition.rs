@@ -244,7 +244,7 @@ impl Scrape {
         let [used, limit] = self.snapshot.producers_bytes;
         out.gauge("chronik_producers_memory_bytes", "Memory of the idempotent producers of all replicas", used)?;
         out.gauge("chronik_producers_memory_limit_bytes", "The memory from which new producers must retry", limit)?;
-        let help = "Replicas that keep failing to delete old records or to save a checkpoint";
+        let help = "Replicas that keep failing to delete old records, to save a checkpoint, or to move to their storage engine";
         out.gauge("chronik_maintenance_failing_partitions", help, self.snapshot.unmaintained)?;
 
         out.gauge("chronik_storage_bytes", "Bytes the logs occupy", usage.bytes)?;

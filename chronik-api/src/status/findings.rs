@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(super) fn own(broker: &Broker) -> NodeFindings {
-    let problems = broker.findings().problems(broker.node).into_iter().map(report).collect();
+    let failed_moves = broker.partitions.second_logs.problem(broker.node);
+    let problems = broker.findings().problems(broker.node).into_iter().chain(failed_moves).map(report).collect();
     NodeFindings { problems, scrub: broker.repairs.sample(broker.runtime.wall()) }
 }
 

@@ -50,7 +50,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions cannot delete old records or save a checkpoint on {{ $labels.instance }}"
+          summary: "{{ $value }} partitions cannot delete old records, save a checkpoint or move to their storage engine on {{ $labels.instance }}"
           action: "the broker's status and log name them and the reason; remove it before the disk is full"
       - alert: ChronikTooManyProducers
         expr: chronik_producers_memory_bytes / chronik_producers_memory_limit_bytes > 0.95

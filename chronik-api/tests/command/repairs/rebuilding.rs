@@ -74,6 +74,21 @@ fn a_rebuilt_log_moves_back_after_a_crash() {
 }
 
 #[test]
+fn a_rebuilt_log_is_named_until_it_can_move_back() {
+    let nodes = in_plugin(1);
+    spoil(place(&nodes, 1, 4));
+    fs::write(nodes.path(1, "opens-nothing"), "").expect("written");
+    nodes.run("cluster scrub t --give-up", "");
+    nodes.wait("it is named", || nodes.status(1).contains("Node 1 cannot move the log of t-0 from segment to cold"));
+    assert!(nodes.status(1).contains("maintenance_fails"));
+    write(&nodes, 25..26);
+    fs::remove_file(nodes.path(1, "opens-nothing")).expect("removed");
+    wait_until_only_the_plugin_has_records(&nodes);
+    nodes.wait("the report ends", || !nodes.status(1).contains("maintenance_fails"));
+    assert!(nodes.records("t") == records(0..4) + &records(5..26));
+}
+
+#[test]
 fn an_only_copy_is_repaired_from_the_other_log_of_its_move() {
     let mut nodes = in_plugin(1);
     nodes.run("topic move-storage t segment --without-shadow", "");

@@ -232,7 +232,8 @@ impl Broker {
             stray_logs: self.partitions.engines().strays().len() as u64,
             sending_bytes: totals.sending_bytes(),
             producers_bytes: [totals.producers.bytes() as u64, totals.producers.bytes_max as u64],
-            unmaintained: totals.failures.lasting(now).len() as u64,
+            unmaintained: (totals.failures.lasting(now).len() + self.partitions.second_logs.failed_moves().len())
+                as u64,
             findings: self.findings(),
             scrub: self.repairs.sample(self.runtime.wall()),
             second_logs: self.partitions.second_logs.phases(),

@@ -3,10 +3,12 @@
 //! - [`scrub`]: checks all logs, in the background or for a command. [`inspecting`]: checks a part of one.
 //! - [`attempt`]: repairs one replica. [`rewriting`]: writes a segment or a log again.
 //! - [`sources`]: the copies of other replicas. [`handing_over`]: lets them lead while a repair waits.
+//! - [`removals`]: keeps reassignments from deleting those copies.
 
 mod attempt;
 pub(crate) mod handing_over;
 mod inspecting;
+pub(crate) mod removals;
 mod rewriting;
 pub(crate) mod scrub;
 pub(crate) mod sources;

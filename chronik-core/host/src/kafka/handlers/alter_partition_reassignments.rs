@@ -2,14 +2,19 @@
 
 pub use chronik_proto_kafka::api::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 
-use crate::error_codes::{KafkaError, code_and_message};
+use crate::error_codes::{CodeAndMessage, KafkaError, code_and_message};
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::repair::removals::KnownDamage;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::controller::{self, ReassignReply, Reassignment};
+use chronik_core::metadata::Image;
+use chronik_core::metadata::controller::{self, Decision, Reassignment};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::alter_partition_reassignments::*;
 use std::convert::Infallible;
+
+/// The topic, the partition and the result, in the order of the request.
+type Outcomes = Vec<(String, i32, CodeAndMessage)>;
 
 impl Handler for AlterPartitionReassignmentsRequest {
     const BY_CONTROLLER: bool = true;
@@ -36,8 +41,9 @@ impl Handler for AlterPartitionReassignmentsRequest {
             })
             .collect();
         Reply::exclusive(async move {
+            let damage = KnownDamage::collect(&call.broker.repairs, &requested).await;
             let decided = call.broker.metadata.propose_infallible::<_, Infallible>(move |image| {
-                controller::reassign_partitions(image, &requested, allow_replication_factor_change)
+                decide(image, requested, &damage, allow_replication_factor_change)
             });
             match decided.await {
                 Ok(outcomes) => AlterPartitionReassignmentsResponse {
@@ -51,11 +57,28 @@ impl Handler for AlterPartitionReassignmentsRequest {
     }
 }
 
+fn decide(
+    image: &Image,
+    requested: Vec<Reassignment>,
+    damage: &KnownDamage,
+    allow_factor_change: bool,
+) -> Decision<Outcomes> {
+    let mut permitted = requested.clone();
+    permitted.retain(|wanted| damage.refusal(image, wanted).is_none());
+    let Decision { records, reply } = controller::reassign_partitions(image, &permitted, allow_factor_change);
+    let mut decided =
+        reply.into_iter().map(|(topic, partition, outcome)| (topic, partition, code_and_message(&outcome)));
+    let outcomes = requested.into_iter().filter_map(|wanted| match damage.refusal(image, &wanted) {
+        Some(why) => Some((wanted.topic, wanted.partition, why.code_and_message())),
+        None => decided.next(),
+    });
+    Decision::new(records, outcomes.collect())
+}
+
 /// Keeps the order of the request, and combines consecutive partitions of a topic.
-fn by_topic(outcomes: ReassignReply) -> Vec<ReassignableTopicResponse> {
+fn by_topic(outcomes: Outcomes) -> Vec<ReassignableTopicResponse> {
     let mut topics: Vec<ReassignableTopicResponse> = Vec::new();
-    for (topic, partition_index, outcome) in outcomes {
-        let (error_code, error_message) = code_and_message(&outcome);
+    for (topic, partition_index, (error_code, error_message)) in outcomes {
         let answer = ReassignablePartitionResponse { partition_index, error_code, error_message };
         match topics.last_mut().filter(|last| *last.name == *topic) {
             Some(last) => last.partitions.push(answer),

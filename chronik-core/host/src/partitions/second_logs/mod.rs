@@ -53,6 +53,8 @@ struct Entry {
     rebuild: Option<Rebuild>,
     partition: Weak<Partition>,
     progress: Progress,
+    /// Why the last attempt to move the replica to its topic's engine has failed.
+    move_failure: Option<String>,
     timings: Arc<Timings>,
 }
 

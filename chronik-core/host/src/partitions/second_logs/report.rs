@@ -1,13 +1,14 @@
 //! The state of the second logs on this broker, for `chronik topic shadow`, `move-storage` and the metrics.
 
-use super::{Entry, SecondLogs};
+use super::{Entry, SecondLogs, Wanted};
 use crate::engines::pairing::Timings;
 use crate::metrics::stages::StageTimes;
 use crate::partitions::table::Assignment;
 use crate::runtime::lock;
 use chronik_client::operations::reports::{self, Durations, LogFailure};
-use chronik_core::ids::{LogId, TopicId};
+use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
+use chronik_core::problems::{Kind, Problem};
 use std::collections::BTreeMap;
 
 /// The failures that a report lists, and the length of each: a configuration value has at most 32 KiB.
@@ -84,6 +85,33 @@ impl SecondLogs {
     pub fn phases(&self) -> Vec<(&'static str, usize)> {
         let entries = lock(&self.entries);
         Phase::ALL.map(|phase| (phase.word(), entries.values().filter(|it| it.phase() == phase).count())).to_vec()
+    }
+
+    /// Describes each replica that has failed to move to its topic's engine, as after a rebuild.
+    pub(crate) fn failed_moves(&self) -> Vec<String> {
+        let describe = |(id, entry): (&LogId, &Entry)| {
+            let why = entry.move_failure.as_ref()?;
+            let Wanted { topic, storage, .. } = entry.wanted.as_ref()?;
+            let serving = self.engines.paired_log(*id)?.serving().engine;
+            let partition = id.partition;
+            (serving != *storage)
+                .then(|| format!("{topic}-{partition} from {serving} to {storage}: {why:.FAILURE_CHARS_MAX$}"))
+        };
+        lock(&self.entries).iter().filter_map(describe).collect()
+    }
+
+    /// One problem for all replicas that have failed to move to their topics' engines.
+    #[doc(hidden)]
+    pub fn problem(&self, node: NodeId) -> Option<Problem> {
+        let failed = self.failed_moves();
+        let first = failed.first()?;
+        let what = match failed.len() {
+            1 => format!("Node {node} cannot move the log of {first}."),
+            count => format!("Node {node} cannot move {count} logs, such as that of {first}."),
+        };
+        let todo = "Remove the cause before the disk is full. The node retries, and keeps the records in the present storage engine \
+                    meanwhile. Its log has the reason for each partition.";
+        Some(Problem { kind: Kind::MaintenanceFails, urgent: false, what, todo: todo.into(), command: None })
     }
 
     /// The report on this broker's replicas of a topic.

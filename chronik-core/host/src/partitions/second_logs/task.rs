@@ -114,6 +114,10 @@ impl Task {
         lock(&self.all.entries).entry(self.id).and_modify(|entry| change(&mut entry.progress));
     }
 
+    fn note_move_failure(&self, why: Option<String>) {
+        lock(&self.all.entries).entry(self.id).and_modify(|entry| entry.move_failure = why);
+    }
+
     /// Checks that the work is still wanted, and returns the topic's engine. That may change without interrupting a move.
     fn check(&self, wanted: &Wanted, log: &PairedLog) -> Result<String, Stopped> {
         let now = self.wanted().filter(|now| now.second == wanted.second && !log.is_retired());
@@ -423,6 +427,7 @@ impl Task {
                 let (former, limit) = (log.serving(), (&self.all.runtime, DELAY_MAX));
                 self.all.engines.hand_over(self.id, (log, &second, pairing), limit).await.map_err(Stopped::Failed)?;
                 tracing::info!(topic = wanted.topic, partition = self.id.partition, "{} serves the log", second.engine);
+                self.note_move_failure(None);
                 second = former;
                 if self.patches.is_some() || !matches!(wanted.second, Some(SecondEngine::Move(_))) {
                     return Ok(());
@@ -460,6 +465,7 @@ impl Task {
         if self.check(wanted, log).is_err() {
             return self.note(|progress| progress.phase = Phase::Copying);
         }
+        self.note_move_failure((log.serving().engine != wanted.storage).then(|| why.clone()));
         let (topic, partition, mut is_new) = (&wanted.topic, self.id.partition, false);
         self.note(|progress| {
             progress.phase = Phase::Failed;

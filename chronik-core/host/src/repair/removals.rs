@@ -1,0 +1,84 @@
+//! Refuses reassignments that may delete the only intact copy of records.
+//!
+//! A new replica is in sync only after it has received all records intact. So the replicas that are removed after that need no check.
+
+use super::Repairs;
+use crate::error_codes::KafkaError;
+use chronik_client::operations::DescribeDamage;
+use chronik_core::ids::NodeId;
+use chronik_core::metadata::controller::Reassignment;
+use chronik_core::metadata::{Image, Partition};
+use chronik_proto_kafka::ErrorCode;
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Nodes answer from memory, and all are asked at once. One that hangs must not prevent reassignments.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[error(
+    "Records of {topic}-{partition} are damaged or missing on node {node}, and a replica that would be removed may have their only \
+     intact copy. Run `chronik cluster scrub {topic}`, follow its advice, and repeat the request."
+)]
+pub(crate) struct DamagedReplica {
+    topic: String,
+    partition: i32,
+    node: NodeId,
+}
+
+impl KafkaError for DamagedReplica {
+    fn code(&self) -> ErrorCode {
+        ErrorCode::INVALID_REPLICA_ASSIGNMENT
+    }
+}
+
+/// What the nodes with remaining replicas have found.
+pub(crate) struct KnownDamage(BTreeSet<DamagedReplica>);
+
+impl KnownDamage {
+    /// Nodes that are down, late, or of release 0.2.0 report nothing.
+    pub(crate) async fn collect(repairs: &Repairs, requested: &[Reassignment]) -> Self {
+        let image = repairs.metadata.image();
+        let mut nodes = BTreeSet::from_iter(requested.iter().flat_map(|wanted| to_check(&image, wanted)));
+        nodes.retain(|node| *node == repairs.node || image.compares_with_peers(*node));
+        let ask = |node| async move {
+            let request = DescribeDamage { topic: None, retries: false };
+            let found = if node == repairs.node {
+                repairs.describe(&request)
+            } else {
+                repairs.peers.operate(node, &request, ANSWER_WITHIN).await.unwrap_or_default()
+            };
+            Vec::from_iter(found.into_iter().map(|it| DamagedReplica {
+                topic: it.topic,
+                partition: it.partition,
+                node,
+            }))
+        };
+        let answers = join_all(nodes.into_iter().map(ask)).await;
+        Self(answers.into_iter().flatten().collect())
+    }
+
+    /// The replica whose damage forbids this reassignment.
+    pub(crate) fn refusal(&self, image: &Image, wanted: &Reassignment) -> Option<DamagedReplica> {
+        let on = |node| DamagedReplica { topic: wanted.topic.clone(), partition: wanted.partition, node };
+        to_check(image, wanted).into_iter().map(on).find(|replica| self.0.contains(replica))
+    }
+}
+
+fn to_check(image: &Image, wanted: &Reassignment) -> Vec<NodeId> {
+    let state = image.topic(&wanted.topic).and_then(|topic| topic.partition(wanted.partition));
+    state.map(|state| must_be_intact(state, wanted.replicas.as_deref())).unwrap_or_default()
+}
+
+/// The remaining replicas, if others are deleted before a new copy is complete. Without a goal, the reassignment is cancelled.
+fn must_be_intact(state: &Partition, goal: Option<&[NodeId]>) -> Vec<NodeId> {
+    let is_added = |node: &NodeId| state.adding.contains(node);
+    // A copy that waits at the damage can always be cancelled.
+    let mut filled = state.replicas.clone();
+    filled.retain(|node| !is_added(node) || state.isr.contains(node) || state.elr.contains(node));
+    let keeps_originals = goal.is_none_or(|goal| goal.iter().any(|node| !filled.contains(node)));
+    let mut remaining = filled.clone();
+    remaining.retain(|node| goal.is_some_and(|goal| goal.contains(node)) || keeps_originals && !is_added(node));
+    if remaining == filled { Vec::new() } else { remaining }
+}

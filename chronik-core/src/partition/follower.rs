@@ -677,7 +677,8 @@ impl Follower {
     /// Whether the log has yet to be truncated for the election that began this epoch. That is done if it has records of this
     /// epoch or a later one, or has matched the log of such a leader.
     fn is_unsettled_since(&self, election: Option<LeaderEpoch>) -> bool {
-        self.epochs.latest().max(self.agreed_epoch) < election
+        let settled = self.epochs.latest().max(self.agreed_epoch);
+        settled < election
     }
 
     fn cut_from(&mut self, from: Offset, effect: Effect) {

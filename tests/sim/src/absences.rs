@@ -9,6 +9,7 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, Reassignment, TopicRef};
 use chronik_core::metadata::log_marks::Stray;
 use chronik_core::partition::parts::counterpart;
+use chronik_core::partition::removed;
 use chronik_host::runtime::lock;
 use chronik_storage_segment::disk::Disk;
 use std::collections::BTreeSet;
@@ -149,7 +150,9 @@ impl Simulation {
         let own = logs.filter(|log| image.replica_of(node, *log).is_some());
         let metadata = LogId { topic: TopicId::METADATA, partition: 0 };
         let with_checkpoints = own.chain(kept).flat_map(|log| [log, counterpart(log)]);
-        let allowed: BTreeSet<String> = with_checkpoints.chain([metadata]).map(|log| log.to_string()).collect();
+        let mut allowed: BTreeSet<String> = with_checkpoints.chain([metadata]).map(|log| log.to_string()).collect();
+        // The simulated disk has this directory beside the logs.
+        allowed.insert(removed::DIRECTORY.to_owned());
         let mut former = None;
         self.with_disks(node, |disks| {
             let mut entries = disks.of_records().flat_map(|disk| disk.entries(Path::new("")).unwrap_or_default());

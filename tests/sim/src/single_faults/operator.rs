@@ -1,4 +1,4 @@
-//! An operator who reads the status and the errors of starts, and does what they say.
+//! The simulated operator reads the status and the errors of starts, and follows their remedies.
 //!
 //! A remedy is recognised by its words. A problem without a known remedy must end by itself.
 

@@ -1,6 +1,6 @@
 //! Writes a few records to a plain, a transactional and a compacted log, and compares what consumers get with them.
 //!
-//! The comparison uses only what the clients were told. Unlike the rules in [`crate::check`], it excuses no unclean election.
+//! The comparison uses only the responses to the clients. Unlike the rules in [`crate::check`], it excuses no unclean election.
 
 use super::Run;
 use crate::check::{Violation, violation};

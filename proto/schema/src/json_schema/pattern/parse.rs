@@ -350,6 +350,8 @@ impl<'a> Parser<'a> {
 
     /// Parses one item of a class, or two with a `-` between them.
     fn range(&mut self, items: &mut Vec<Item>) -> Result<()> {
+        // Releases up to 0.3.0 took `[\077-9]` to have the range `7-9`. A stored pattern must stay valid.
+        let may_descend = self.rest.starts_with(r"\0");
         let first = self.bracket_item()?;
         let ends: &[&str] = if self.brackets == Brackets::Java { &["-]", "-[", "-&&"] } else { &["-]"] };
         if ends.iter().any(|end| self.rest.starts_with(end)) || !self.take("-") {
@@ -358,7 +360,7 @@ impl<'a> Parser<'a> {
         }
         match (first, self.bracket_item()?) {
             (Item::Range(first, _), Item::Range(last, _)) if first <= last => items.push(Item::Range(first, last)),
-            (Item::Range(..), Item::Range(..)) => return Err(Invalid("a range ends below its start")),
+            (Item::Range(..), Item::Range(..)) if !may_descend => return Err(Invalid("a range ends below its start")),
             (first, last) => items.extend([first, Item::Range('-', '-'), last]),
         }
         Ok(())
@@ -395,7 +397,8 @@ impl<'a> Parser<'a> {
             'v' => '\u{b}',
             'f' => '\u{c}',
             'r' => '\r',
-            '0' => '\0',
+            // Outside a class, only a 0 gets here: other digits begin a back-reference.
+            first @ '0'..='7' => self.octal(first),
             'c' if self.rest.starts_with(|char: char| char.is_ascii_alphabetic()) => {
                 char::from(self.next()? as u8 % 32)
             }
@@ -406,6 +409,18 @@ impl<'a> Parser<'a> {
             other => other,
         };
         Ok(Item::Range(char, char))
+    }
+
+    /// Parses the rest of an octal escape, which has up to three digits and a value of one byte.
+    fn octal(&mut self, first: char) -> char {
+        let mut value = first as u8 - b'0';
+        for _ in 0..2 {
+            let Some(digit @ b'0'..=b'7') = self.rest.bytes().next() else { break };
+            let Some(shifted) = value.checked_mul(8) else { break };
+            value = shifted + (digit - b'0');
+            self.rest = &self.rest[1..];
+        }
+        char::from(value)
     }
 
     fn utf16(&mut self) -> Result<char> {

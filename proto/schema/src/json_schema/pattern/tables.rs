@@ -11,9 +11,9 @@ pub const WORD: &str = "[0-9A-Za-z_]";
 pub const SPACES: &str = r"[\t-\r\p{Zs}\u2028\u2029\ufeff]";
 pub const LINE_ENDS: &str = r"[\n\r\u2028\u2029]";
 
-/// Java's names for the classes of POSIX, which have only ASCII.
-const POSIX: [&str; 12] =
-    ["Alnum", "Alpha", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct", "Space", "Upper", "XDigit"];
+/// Java's names for the classes of POSIX, which have only ASCII. `Alpha`, `Lower` and `Upper` are not among them: in
+/// JavaScript, they are properties of Unicode.
+const POSIX: [&str; 9] = ["Alnum", "Blank", "Cntrl", "Digit", "Graph", "Print", "Punct", "Space", "XDigit"];
 
 pub struct Table {
     /// The first and the last character of each range, in ascending order.

@@ -67,12 +67,29 @@ fn classes_have_the_tables_of_unicode() {
         (r"^\p{Nd}+ \p{Sc}$", "9 €", "9 ©"),
         (r"^\p{S}\p{P}\p{Zl}\P{Cs}$", "€„\u{2028}a", "€„\u{2029}a"),
         (r"^\p{Script=Greek}\p{IsLatin}\p{gc=Lt}$", "αéǅ", "aéǅ"),
-        (r"^\p{Alpha}\p{InBasicLatin}\p{IsLatin-1Supplement}$", "a!ä", "ä!ä"),
+        (r"^\p{Alpha}+$", "aäλ字", "a1"),
+        (r"^\p{Lower}\p{Upper}\p{IsAlpha}$", "äÄé", "Ääé"),
+        (r"^\p{Alnum}\p{InBasicLatin}\p{IsLatin-1Supplement}$", "a!ä", "ä!ä"),
         (r"^\s\b\w", "\u{feff}a", "\u{85}a"),
         (r"(?i)^σ+[^\W]$", "Σςs", "Σςſ"),
         (r"(?i)^\P{Ll}$", "ÿ", "ĸ"),
         (r"^[\u{e000}-\u{10ffff}]$", "\u{10ffff}", "\u{d7ff}"),
     ]);
+}
+
+#[test]
+fn octal_escapes_are_those_of_javascript() {
+    assert_tells_apart(&[
+        (r"^[^\012]*$", "room 12", "a\nb"),
+        (r"^\012+$", "\n\n", "\x0012"),
+        (r"^\0\07\08$", "\0\x07\x008", "\0\x007\x008"),
+        (r"^\0101$", "\x081", "A"),
+        (r"^[\000-\037\177-\377]+$", "\0\x1f\x7fÿ", "7"),
+        (r"^[\400]+$", " 0", "\u{100}"),
+        (r"^(a)\1[\1]$", "aa\x01", "aaa"),
+        (r"^[\077-9]+$", "?-9", "8"),
+    ]);
+    assert!(matches!(compile(r"\101"), Err(PatternError::Invalid(_))));
 }
 
 #[test]

@@ -29,6 +29,7 @@ pub struct Reader {
     rest: Bytes,
     pub version: i16,
     is_flexible: bool,
+    replaces_invalid_text: bool,
 }
 
 /// Writes the value of a tagged field; `None` omits it.
@@ -59,7 +60,7 @@ pub fn value(version: i16, flexible: i16, value: &impl Field) -> Bytes {
 
 /// Decodes a value. `latest` is its latest supported version, and the first flexible one.
 pub fn decode<T: Field>(bytes: Bytes, latest: i16) -> Result<T, NotARecord> {
-    let mut reader = Reader { rest: bytes, version: 0, is_flexible: false };
+    let mut reader = Reader::of_key(bytes);
     reader.version = i16::take(&mut reader)?;
     if !(0..=latest).contains(&reader.version) {
         return Err(NotARecord::Version(reader.version));
@@ -110,7 +111,13 @@ impl Writer {
 
 impl Reader {
     pub fn of_key(bytes: Bytes) -> Self {
-        Self { rest: bytes, version: 0, is_flexible: false }
+        Self { rest: bytes, version: 0, is_flexible: false, replaces_invalid_text: false }
+    }
+
+    /// For a subscription or an assignment of a classic consumer. As in Kafka, bytes that are not UTF-8 become U+FFFD, which no
+    /// topic has in its name.
+    pub(crate) fn of_consumer(bytes: Bytes) -> Self {
+        Self { replaces_invalid_text: true, ..Self::of_key(bytes) }
     }
 
     fn bytes(&mut self, len: usize) -> Result<Bytes, NotARecord> {
@@ -203,6 +210,11 @@ impl Field for Option<String> {
 
     fn take(input: &mut Reader) -> Result<Self, NotARecord> {
         match input.length(false)? {
+            Some(len) if input.replaces_invalid_text => {
+                let mut text = String::from_utf8_lossy(&input.bytes(len)?).into_owned();
+                text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+                Ok(Some(text))
+            }
             Some(len) => String::from_utf8(input.bytes(len)?.to_vec()).map(Some).map_err(|_| NotARecord::NotUtf8),
             None => Ok(None),
         }

@@ -47,6 +47,7 @@ mod sasl;
 mod share_groups;
 mod share_lag;
 mod storage_engines;
+mod texts;
 mod tiers;
 mod tiers_on_full_disk;
 mod tls;

@@ -65,13 +65,22 @@ pub struct Decoder {
     frame_bytes: usize,
     memory_left: usize,
     elements_left: usize,
+    /// Whether strings that are not UTF-8 are accepted. Only requests may have them.
+    pub(crate) accepts_invalid_text: bool,
 }
 
 impl Decoder {
     pub fn new(frame: Bytes) -> Self {
         let frame_bytes = frame.len();
         let memory_left = frame_bytes.saturating_mul(MEMORY_PER_FRAME_BYTE).saturating_add(MEMORY_BASE_BYTES);
-        Self { rest: frame, end: frame_bytes, frame_bytes, memory_left, elements_left: usize::MAX }
+        Self {
+            rest: frame,
+            end: frame_bytes,
+            frame_bytes,
+            memory_left,
+            elements_left: usize::MAX,
+            accepts_invalid_text: false,
+        }
     }
 
     /// Limits the total number of elements in all arrays. Handling a message needs memory for each element, even if
@@ -176,8 +185,14 @@ impl Decoder {
         }
         let memory = count.saturating_mul(element_bytes);
         self.elements_left = self.elements_left.checked_sub(count).ok_or_else(|| self.error(Malformed::Elements))?;
-        self.memory_left = self.memory_left.checked_sub(memory).ok_or_else(|| self.error(Malformed::Memory))?;
+        self.deduct_memory(memory)?;
         Ok(count.min(AT_ONCE_MAX))
+    }
+
+    /// Deducts allocated memory from the frame's budget.
+    pub(crate) fn deduct_memory(&mut self, bytes: usize) -> Result<(), DecodeError> {
+        self.memory_left = self.memory_left.checked_sub(bytes).ok_or_else(|| self.error(Malformed::Memory))?;
+        Ok(())
     }
 
     /// Reads a section of tagged fields and passes each field to `field`, which returns `false` for an unknown one.
@@ -214,6 +229,7 @@ impl Decoder {
                 frame_bytes: self.frame_bytes,
                 memory_left: self.memory_left,
                 elements_left: self.elements_left,
+                accepts_invalid_text: self.accepts_invalid_text,
             };
             if field(tag, &mut inside)? {
                 if inside.remaining() > 0 {

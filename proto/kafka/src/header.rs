@@ -25,11 +25,12 @@ impl RequestHeader {
     /// Reads the fields that all versions have. Call [`RequestHeader::skip_tagged_fields`] next if the message is
     /// flexible.
     pub fn decode(input: &mut Decoder) -> Result<Self, DecodeError> {
+        input.accepts_invalid_text = true;
         Ok(Self {
             api_key: input.i16()?,
             api_version: input.i16()?,
             correlation_id: input.i32()?,
-            client_id: Str::get_nullable(input, Form { version: 1, flexible: false })?,
+            client_id: Str::get_free_text(input, Form { version: 1, flexible: false })?,
         })
     }
 
@@ -71,11 +72,12 @@ pub fn encode_request<R: Request>(request: &R, version: i16, correlation_id: i32
 /// Reads a request's body, after [`RequestHeader::decode`].
 ///
 /// Bytes after the body are ignored, as in Kafka: librdkafka sends three additional bytes when it requests the metadata
-/// of all topics.
+/// of all topics. Strings that are not UTF-8 are converted, and different names stay different.
 pub fn decode_request<R: Request>(input: &mut Decoder, version: i16) -> Result<R, DecodeError> {
     if version >= R::FLEXIBLE_SINCE {
         RequestHeader::skip_tagged_fields(input)?;
     }
+    input.accepts_invalid_text = true;
     R::get(input, R::form(version))
 }
 

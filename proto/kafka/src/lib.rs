@@ -30,6 +30,7 @@ pub mod decode;
 pub mod encode;
 pub mod error;
 pub mod header;
+mod invalid_text;
 pub mod wire;
 
 #[cfg(test)]

@@ -17,6 +17,7 @@
 //! | `since(4)` | in versions from 4 on |
 //! | `since(0).until(7)` | in versions 0 to 7 |
 //! | `since(0).null(2)` | an `Option` that may be null from version 2 on |
+//! | `since(0).null(0).free_text()` | a string that is no name: in a request, bytes that are not UTF-8 become U+FFFD |
 //! | `since(12).tag(1)` | a tagged field, number 1 (KIP-482); omitted if it has its default value |
 //!
 //! A field's default is that of its type (0, empty, `None`) unless `=` gives another. In a version without the field,

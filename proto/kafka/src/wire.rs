@@ -4,6 +4,7 @@
 
 use crate::decode::{DecodeError, Decoder, Malformed};
 use crate::encode::{Encoder, InFile, Part};
+use crate::invalid_text;
 use bytes::{BufMut, Bytes};
 use smallvec::SmallVec;
 use std::fmt;
@@ -15,11 +16,12 @@ pub struct Spec {
     last: i16,
     null_first: i16,
     tag: Option<u32>,
+    is_free_text: bool,
 }
 
 /// A field that exists from `version` on.
 pub const fn since(version: i16) -> Spec {
-    Spec { first: version, last: i16::MAX, null_first: i16::MAX, tag: None }
+    Spec { first: version, last: i16::MAX, null_first: i16::MAX, tag: None, is_free_text: false }
 }
 
 impl Spec {
@@ -36,6 +38,11 @@ impl Spec {
     /// The field is a tagged field (KIP-482).
     pub const fn tag(self, tag: u32) -> Spec {
         Spec { tag: Some(tag), ..self }
+    }
+
+    /// The field is a nullable string that selects neither data nor rights. See [`invalid_text`].
+    pub(crate) const fn free_text(self) -> Spec {
+        Spec { is_free_text: true, ..self }
     }
 
     pub const fn tag_number(&self) -> Option<u32> {
@@ -76,6 +83,12 @@ pub trait Wire: Sized {
         let [marker] = input.array()?;
         if (marker as i8) < 0 { Ok(None) } else { Self::get(input, form).map(Some) }
     }
+
+    /// Like [`Wire::get_nullable`], for a field that is declared as free text.
+    #[doc(hidden)]
+    fn get_free_text(input: &mut Decoder, form: Form) -> Result<Option<Self>, DecodeError> {
+        Self::get_nullable(input, form)
+    }
 }
 
 /// A type that a field of a message may have.
@@ -107,7 +120,13 @@ impl<T: Wire + Default> Field for Option<T> {
     }
 
     fn get_field(input: &mut Decoder, form: Form, spec: Spec) -> Result<Self, DecodeError> {
-        if spec.may_be_null(form.version) { T::get_nullable(input, form) } else { T::get(input, form).map(Some) }
+        if !spec.may_be_null(form.version) {
+            T::get(input, form).map(Some)
+        } else if spec.is_free_text {
+            T::get_free_text(input, form)
+        } else {
+            T::get_nullable(input, form)
+        }
     }
 }
 
@@ -301,15 +320,35 @@ impl Wire for Str {
     }
 
     fn get_nullable(input: &mut Decoder, form: Form) -> Result<Option<Self>, DecodeError> {
+        Self::read(input, form, invalid_text::escape)
+    }
+
+    fn get_free_text(input: &mut Decoder, form: Form) -> Result<Option<Self>, DecodeError> {
+        Self::read(input, form, invalid_text::replace)
+    }
+}
+
+impl Str {
+    /// Reads a nullable string. One that is not UTF-8 is **copied** by `convert`.
+    fn read(input: &mut Decoder, form: Form, convert: fn(&[u8]) -> String) -> Result<Option<Self>, DecodeError> {
         let Some(length) = input.length(form.flexible, true)? else { return Ok(None) };
         if length > STRING_BYTES_MAX {
             return Err(input.error(Malformed::LongString));
         }
         let text = input.take(length)?;
-        match std::str::from_utf8(&text) {
-            Ok(_) => Ok(Some(Str(text))),
-            Err(_) => Err(input.error(Malformed::NotUtf8)),
+        if std::str::from_utf8(&text).is_ok() {
+            return Ok(Some(Str(text)));
         }
+        if !input.accepts_invalid_text {
+            return Err(input.error(Malformed::NotUtf8));
+        }
+        let converted = convert(&text);
+        if converted.len() > STRING_BYTES_MAX {
+            return Err(input.error(Malformed::LongString));
+        }
+        input.deduct_memory(converted.len())?;
+        // The copy has no spare capacity.
+        Ok(Some(converted.as_str().into()))
     }
 }
 

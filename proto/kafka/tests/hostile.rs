@@ -282,3 +282,35 @@ proptest! {
         every_api!(attack(&body.clone().into()));
     }
 }
+
+fn string(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as i16).to_be_bytes(), bytes].concat()
+}
+
+/// The names that a DeleteGroups request with these bytes is decoded to.
+fn group_names(names: &[&[u8]]) -> Result<Vec<String>, Malformed> {
+    let mut body = (names.len() as i32).to_be_bytes().to_vec();
+    body.extend(names.iter().flat_map(|name| string(name)));
+    let request: delete_groups::DeleteGroupsRequest =
+        decode_request(&mut Decoder::new(body.into()), 0).map_err(|error| error.what)?;
+    Ok(request.groups_names.iter().map(ToString::to_string).collect())
+}
+
+#[test]
+fn names_that_are_not_utf8_stay_different() {
+    let names =
+        group_names(&[b"b\xe4r", b"b\xf6r", b"b\xef\xbf\xbdr", b"\xe4\xff", b"\xef\xbf\xbdE4\xff", b"\xe2\x82"]);
+    let expected = ["b?E4r", "b?F6r", "b?r", "?E4?FF", "??E4?FF", "?E2?82"].map(|name| name.replace('?', "\u{fffd}"));
+    assert_eq!(names, Ok(expected.to_vec()));
+}
+
+#[test]
+fn converted_strings_keep_the_limits_of_length_and_memory() {
+    assert_eq!(group_names(&[&[0xff; 6553]]).map(|names| names[0].len()), Ok(32_765));
+    assert_eq!(group_names(&[&[0xff; 6554]]), Err(Malformed::LongString));
+    assert!(group_names(&vec![&b"ab"[..]; 10_000]).is_ok());
+    assert_eq!(group_names(&vec![&b"\xff\xff"[..]; 10_000]), Err(Malformed::Memory));
+    let header = [vec![0; 8], string(&[0xff; 20_000])].concat();
+    let client_id = RequestHeader::decode(&mut Decoder::new(header.into())).map(|header| header.client_id);
+    assert_eq!(client_id, Ok(Some("\u{fffd}".repeat(10_922).into())));
+}

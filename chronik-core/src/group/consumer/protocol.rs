@@ -34,7 +34,7 @@ fn take_user_data(input: &mut Reader) -> Option<Vec<i8>> {
 impl Subscription {
     /// `None` if the bytes are no subscription of a consumer.
     pub fn decode(metadata: &Bytes) -> Option<Self> {
-        let mut input = Reader::of_key(metadata.clone());
+        let mut input = Reader::of_consumer(metadata.clone());
         let version = i16::take(&mut input).ok()?;
         let topics = Vec::<String>::take(&mut input).ok()?.into_iter().collect();
         take_user_data(&mut input)?;
@@ -57,7 +57,7 @@ pub fn decode_assignment(assignment: &Bytes, image: &Image) -> Option<Partitions
     if assignment.is_empty() {
         return Some(Partitions::new());
     }
-    let mut input = Reader::of_key(assignment.clone());
+    let mut input = Reader::of_consumer(assignment.clone());
     i16::take(&mut input).ok()?;
     let topics = take_topics(&mut input)?;
     take_user_data(&mut input).filter(Vec::is_empty)?;
@@ -72,7 +72,7 @@ pub fn to_ids(topics: Vec<(String, Vec<i32>)>, image: &Image) -> Partitions {
 
 /// Encodes an assignment for a member with this metadata, in the same version.
 pub fn encode_assignment(partitions: &Partitions, metadata: &Bytes, image: &Image) -> Bytes {
-    let version = i16::take(&mut Reader::of_key(metadata.clone())).unwrap_or(0);
+    let version = i16::take(&mut Reader::of_consumer(metadata.clone())).unwrap_or(0);
     let known = |(id, partitions): (&_, &BTreeSet<i32>)| {
         Some((image.topic_by_id(*id)?.name.to_string(), partitions.iter().copied().collect()))
     };

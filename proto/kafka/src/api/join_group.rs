@@ -22,7 +22,7 @@ message! {
     group_instance_id: Option<Str> [since(5).null(5)];
     protocol_type: Str [since(0)];
     protocols: Vec<JoinGroupRequestProtocol> [since(0)];
-    reason: Option<Str> [since(8).null(8)];
+    reason: Option<Str> [since(8).null(8).free_text()];
 }
 
 message! {

@@ -13,7 +13,7 @@ message! {
     pub struct MemberIdentity flexible 4;
     member_id: Str [since(3)];
     group_instance_id: Option<Str> [since(3).null(3)];
-    reason: Option<Str> [since(5).null(5)];
+    reason: Option<Str> [since(5).null(5).free_text()];
 }
 
 message! {

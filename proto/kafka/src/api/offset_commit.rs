@@ -34,7 +34,7 @@ message! {
     partition_index: i32 [since(0)];
     committed_offset: i64 [since(0)];
     committed_leader_epoch: i32 [since(6)] = -1;
-    committed_metadata: Option<Str> [since(0).null(0)];
+    committed_metadata: Option<Str> [since(0).null(0).free_text()];
 }
 
 message! {

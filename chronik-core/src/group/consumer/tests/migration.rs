@@ -288,3 +288,11 @@ fn classic_members_share_what_the_last_member_of_the_new_protocol_had() {
     assert!(world.sim.coordinator.group(GROUP).expect("a group").has_consumers(), "it may not become a classic one");
     assert_eq!((classic[0].len(), world.state()), (4, "Stable"));
 }
+
+#[test]
+fn a_classic_member_may_have_a_rack_in_latin_1() {
+    // Version 3: one topic, no user data, no partitions, a generation and the rack.
+    let metadata = Bytes::from_static(b"\0\x03\0\0\0\x01\0\x01t\0\0\0\0\0\0\0\0\0\0\0\x01\0\x04k\xf6ln");
+    let subscription = crate::group::consumer::protocol::Subscription::decode(&metadata).expect("it is readable");
+    assert_eq!(subscription.rack_id.as_deref(), Some("k\u{fffd}ln"));
+}

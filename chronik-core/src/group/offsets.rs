@@ -331,10 +331,7 @@ fn expired_offsets<K>(group: &Group<K>, horizon: Timestamp, now: Timestamp) -> V
     };
     // If an offset is committed to a group that has been empty for long, for example by a tool that resets it, Kafka
     // deletes it at the next check. Here, its retention starts at the commit.
-    let empty_since = match (group.state, &group.protocol_type) {
-        (State::Empty, Some(_)) => group.state_since,
-        _ => Timestamp::NONE,
-    };
+    let empty_since = group.empty_since().unwrap_or(Timestamp::NONE);
     let is_old = |committed: &CommittedOffset| match committed.expires {
         Some(expires) => expires <= now,
         None => committed.committed.max(empty_since) <= horizon,

@@ -131,6 +131,18 @@ impl<K> Group<K> {
         self.state == State::Empty && self.member_ids().next().is_none()
     }
 
+    /// When the last member left. `None` if the group has members, never had any, or the time was not stored.
+    pub(super) fn empty_since(&self) -> Option<Timestamp> {
+        let since = match self.roster_type() {
+            Some(GroupType::Consumer) => Timestamp(self.consumers.target_epoch().calculated),
+            Some(GroupType::Share) => Timestamp(self.share.target_epoch().calculated),
+            Some(GroupType::Streams) => Timestamp(self.streams.target_epoch().calculated),
+            None if self.protocol_type.is_some() => self.state_since,
+            None => return None,
+        };
+        (self.is_empty() && since.0 > 0).then_some(since)
+    }
+
     /// The members of all protocols.
     pub fn member_ids(&self) -> impl Iterator<Item = &str> {
         let rosters = self.consumers.members().keys().chain(self.share.members().keys());

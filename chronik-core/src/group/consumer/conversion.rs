@@ -79,8 +79,18 @@ impl<K> Coordinator<K> {
     /// A classic member joins a group whose members of the new protocol have all left.
     pub(in crate::group) fn forget_roster(&mut self, id: &str, group: &mut Group<K>) {
         if group.roster_type().is_some() {
+            let empty_since = group.empty_since();
             let mut edit = Edit::new(id, group);
             edit.delete_rosters();
+            // The member may never complete its join, so an empty generation takes over the start of the offsets' retention.
+            if let Some(since) = empty_since
+                && !edit.group.offsets.is_empty()
+            {
+                edit.group.protocol_type = Some(CONSUMER.to_owned());
+                edit.group.enter(State::Empty, since);
+                let stored = Some(Box::new(edit.group.to_stored(None)));
+                edit.apply(GroupChange::Generation { group: id.to_owned(), stored });
+            }
             self.write_edit(edit, OnCommit::Nothing);
         }
     }

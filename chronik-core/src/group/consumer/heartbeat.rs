@@ -93,7 +93,7 @@ impl<K> Coordinator<K> {
         let regexes: Vec<_> =
             ids.iter().filter_map(|id| edit.group.consumers.members().get(id)?.regex.clone()).collect();
         let epoch = edit.group.consumers.epoch().epoch;
-        members::remove::<Consumers, K>(edit, ids);
+        members::remove::<Consumers, K>(now, edit, ids);
         regexes.into_iter().for_each(|regex| forget_unused_regex(edit, Some(regex)));
         if !ids.is_empty() && self.can_downgrade(&edit.group.consumers) {
             self.convert_to_classic(now, edit, epoch, true);

@@ -3,6 +3,7 @@
 mod limits;
 mod migration;
 mod random;
+mod retention;
 mod rules;
 
 use super::heartbeat::{Answer, Heartbeat};

@@ -52,7 +52,9 @@ pub fn update_target<P: Protocol, K>(
     }
     let interval = i64::from(image.group_times(P::TYPE, edit.id).assignment_interval_ms);
     // A time in the future is from a clock that was set back since, or from another broker's clock.
-    if target.calculated != 0 && (0..interval).contains(&now.wall.0.saturating_sub(target.calculated)) {
+    let is_recent = target.calculated != 0 && (0..interval).contains(&now.wall.0.saturating_sub(target.calculated));
+    // The first member of an empty group gets its assignment at once.
+    if is_recent && !group.targets().is_empty() {
         return;
     }
     let changed = group.members().keys().zip(assign(group)).filter_map(|(id, partitions)| {

@@ -150,7 +150,7 @@ pub(in crate::group) fn leave<P: Protocol, K>(
 }
 
 /// Removes members, and increases the group epoch.
-pub(in crate::group) fn remove<P: Protocol, K>(edit: &mut Edit<'_, K>, members: &[String]) {
+pub(in crate::group) fn remove<P: Protocol, K>(now: Now, edit: &mut Edit<'_, K>, members: &[String]) {
     if members.is_empty() {
         return;
     }
@@ -164,8 +164,8 @@ pub(in crate::group) fn remove<P: Protocol, K>(edit: &mut Edit<'_, K>, members: 
     // The next heartbeat compares the topics again, because fewer may be subscribed.
     edit.roster_mut::<P>().checked = None;
     if edit.roster::<P>().members().is_empty() {
-        // The next member gets its assignment at once.
-        edit.set(Change::<P>::TargetEpoch(Some(TargetEpoch { epoch, calculated: 0 })));
+        // The retention of the offsets starts at this time.
+        edit.set(Change::<P>::TargetEpoch(Some(TargetEpoch { epoch, calculated: now.wall.0 })));
     }
 }
 
@@ -197,8 +197,8 @@ impl<K> Coordinator<K> {
         let (workers, streams) = (expired(now, &mut group.share), expired(now, &mut group.streams));
         let mut edit = Edit::new(id, group);
         self.remove_consumers(now, &mut edit, &consumers);
-        remove::<Workers, K>(&mut edit, &workers);
-        remove::<Streams, K>(&mut edit, &streams);
+        remove::<Workers, K>(now, &mut edit, &workers);
+        remove::<Streams, K>(now, &mut edit, &streams);
         self.write_edit(edit, OnCommit::Nothing);
         self.set_session_timer(id, group);
     }

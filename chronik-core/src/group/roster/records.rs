@@ -29,7 +29,7 @@ pub struct GroupEpoch {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TargetEpoch {
     pub epoch: i32,
-    /// In milliseconds of the wall clock; 0 if unknown.
+    /// In milliseconds of the wall clock; 0 if unknown. In a group without members, it is when the last one left.
     pub calculated: i64,
 }
 

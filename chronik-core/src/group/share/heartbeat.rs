@@ -76,7 +76,7 @@ impl<K> Coordinator<K> {
         self.decide(&beat.group, beat.epoch == 0, key, reply, |this, edit| {
             if beat.epoch == LEAVE {
                 members::leave::<Workers, K>(edit, &sender)?;
-                members::remove::<Workers, K>(edit, std::slice::from_ref(&beat.member_id));
+                members::remove::<Workers, K>(now, edit, std::slice::from_ref(&beat.member_id));
                 return Ok(Answer { member_id: beat.member_id.clone(), epoch: LEAVE, ..Answer::default() });
             }
             let refusal = if beat.epoch == 0 { GroupError::OtherType } else { GroupError::NotFound };

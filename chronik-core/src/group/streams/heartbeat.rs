@@ -101,7 +101,7 @@ impl<K> Coordinator<K> {
         self.decide(&beat.group, epoch == 0, key, reply, |this, edit| {
             let mut answer = if matches!(epoch, LEAVE | LEAVE_FOR_A_WHILE) {
                 if members::leave::<Streams, K>(edit, &sender)? {
-                    members::remove::<Streams, K>(edit, std::slice::from_ref(id));
+                    members::remove::<Streams, K>(now, edit, std::slice::from_ref(id));
                 }
                 Answer { epoch, ..Answer::default() }
             } else {

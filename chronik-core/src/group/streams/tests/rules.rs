@@ -267,6 +267,20 @@ fn an_empty_classic_group_becomes_a_streams_group_and_back_with_its_offsets() {
     assert_eq!((world.state(), offsets(&world).get("re", 1)), ("Stable", Some(&of_streams)));
 }
 
+#[test]
+fn the_retention_of_offsets_starts_when_the_last_member_leaves() {
+    let (mut world, clients) = stable(0, &["a"]);
+    assert_eq!(commit(&mut world, "a", clients[0].epoch, "in", 0), Ok(()));
+    world.sim.pass(5_000);
+    clients[0].leave(&mut world);
+    let mut time = world.sim.now().wall;
+    world.restart();
+    time.0 += settings().offsets_retention_ms - 1;
+    assert_eq!(world.sim.coordinator.expire_offsets(time), 0);
+    time.0 += 1;
+    assert_eq!(world.sim.coordinator.expire_offsets(time), 1);
+}
+
 /// The handler of heartbeats refuses such a topology, but earlier releases have stored it.
 #[test]
 fn a_stored_group_above_the_limits_is_loaded_and_served() {

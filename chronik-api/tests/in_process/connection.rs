@@ -1,6 +1,8 @@
 //! Tests of the order and the limits of one connection, with requests that the test answers itself, and of waiting
 //! requests whose client disconnects.
 
+mod closing;
+
 use crate::broker::*;
 use bytes::Bytes;
 use chronik_api::config::{Config, Millis, ServerTls};

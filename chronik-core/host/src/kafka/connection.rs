@@ -3,6 +3,10 @@
 //! **Order.** See [`super::requests`]. A waiting fetch or join delays only the responses of its own connection, and is
 //! dropped when the client disconnects.
 //!
+//! **The end.** A producer with acks=0 closes its connection without waiting for anything. So all complete requests of a client
+//! that has disconnected still take effect, in their order, and only the responses are dropped. They count for its quotas, but
+//! cause no pause: that could keep the connection for days, and a new connection would not be paused either.
+//!
 //! **Time limits.** A wait for memory does not count as the client's delay. Nor does a pause because of a quota.
 //!
 //! **Bytes.** [`super::frames`] reads requests, and [`super::send`] sends responses.
@@ -12,18 +16,18 @@
 use super::answer::{Close, Dispatch};
 use super::frames::FrameReader;
 use super::requests::{PendingLimits, Requests};
+use super::send;
 use super::stream::ClientStream;
 use crate::metrics::Metrics;
 use crate::partitions::ack_latency::{AckSample, Arrival};
 use crate::partitions::gathering;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::sasl::newcomers::Newcomer;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -31,6 +35,10 @@ use tokio::time::Instant;
 /// Tokio lets other tasks run after 128 operations of any size. With this, it does so after 1 MiB. Otherwise fast producers on
 /// a busy machine delay the heartbeats, and the broker is fenced.
 const BYTES_PER_OPERATION: usize = 8 << 10;
+
+/// How long one request of a disconnected client may wait for memory, or take to have its effect. The connection counts towards
+/// the limits of connections meanwhile. The Java client gives a request the same time.
+const DISCONNECTED_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The limits of one connection.
 #[derive(Clone, Debug)]
@@ -130,6 +138,8 @@ async fn run(
     let pending_limits =
         PendingLimits { requests_max: limits.pending_requests_max, bytes_max: limits.pending_bytes_max };
     let mut shutting_down = false;
+    // Set when the client is known to have disconnected.
+    let mut gone: Option<Ended> = None;
     let mut last_byte = Instant::now();
     let mut frame_began = last_byte;
     // When the first bytes of the next frame arrived, and the last bytes read so far.
@@ -138,7 +148,7 @@ async fn run(
         // Dispatch all complete frames, within the limits.
         let mut cut = false;
         while !shutting_down
-            && (dispatch.pause().is_zero() || reader.holds_memory())
+            && (dispatch.pause().is_zero() || reader.holds_memory() || gone.is_some())
             && requests.may_dispatch(pending_limits)
             && let Some((frame, permit)) = reader.next_frame()
         {
@@ -162,6 +172,12 @@ async fn run(
         }
         reader.update_limits(dispatch, limits.request_bytes_max, &memory);
         let inside_frame = reader.is_inside_frame();
+        if gone.is_some() && requests.discard_answers() {
+            continue;
+        }
+        if let Some(ended) = gone.take_if(|_| is_finished(&requests, &mut reader, stream)) {
+            return ended;
+        }
         // Send the responses that are ready, in order.
         let answers = requests.take_answers();
         if !answers.parts.is_empty() {
@@ -169,6 +185,10 @@ async fn run(
                 Ok(sent) => {
                     metrics.sent_bytes.add(sent.bytes);
                     metrics.sent_from_files_bytes.add(sent.from_files_bytes);
+                }
+                Err(failure) if send::is_reset(&failure) => {
+                    gone = Some(failure.into());
+                    continue;
                 }
                 Err(failure) => return failure.into(),
             }
@@ -182,7 +202,7 @@ async fn run(
         if requests.is_empty() && shutting_down {
             return Ended::ShuttingDown;
         }
-        let pause = if reader.holds_memory() { Duration::ZERO } else { dispatch.pause() };
+        let pause = if reader.holds_memory() || gone.is_some() { Duration::ZERO } else { dispatch.pause() };
         let may_read =
             !shutting_down && pause.is_zero() && requests.may_dispatch(pending_limits) && !reader.has_frame();
         let wait_for = match may_read {
@@ -211,10 +231,12 @@ async fn run(
                     return close.into();
                 }
             }
-            read = proceed(&mut reader, stream, wait_for) => match read {
-                Ok(None) => {}
-                Ok(Some(0)) => return Ended::ByClient,
-                Ok(Some(bytes)) => {
+            progress = proceed(&mut reader, stream, wait_for, gone.is_some()) => match progress {
+                Ok(Progress::Reserved) => {}
+                Ok(Progress::Disconnected(ended)) => gone = Some(ended),
+                // Nothing is read while a complete request has not taken effect.
+                Ok(Progress::Read(0)) => return gone.unwrap_or(Ended::ByClient),
+                Ok(Progress::Read(bytes)) => {
                     metrics.received_bytes.add(bytes as u64);
                     last_byte = Instant::now();
                     last_read = last_byte;
@@ -239,21 +261,36 @@ async fn run(
     }
 }
 
-/// Reads once, or waits for memory, which gives `None`. If nothing is read, detects clients that disconnect while
-/// their requests are processed, so that the requests are dropped. Cancellation safe.
+/// Whether nothing is left to do for a client that has disconnected. One that has not authenticated loses its place at once.
+fn is_finished(requests: &Requests, reader: &mut FrameReader, stream: &mut ClientStream) -> bool {
+    reader.is_unauthenticated || (requests.is_empty() && !reader.has_frame() && stream.is_exhausted())
+}
+
+/// The result of [`proceed`].
+enum Progress {
+    /// This number of bytes, which is zero at the end of the connection.
+    Read(usize),
+    /// The memory for the next read.
+    Reserved,
+    Disconnected(Ended),
+}
+
+/// Reads once, or waits for memory. If nothing is read, detects that the client disconnects, or limits the wait if it has done
+/// so before. Cancellation safe.
 async fn proceed(
     reader: &mut FrameReader,
     stream: &mut ClientStream,
     wait_for: WaitFor,
-) -> Result<Option<usize>, Ended> {
-    match wait_for {
-        WaitFor::Bytes => Ok(Some(reader.read(stream).await?)),
-        WaitFor::Memory => tokio::select! {
-            biased;
-            () = reader.wait_for_memory() => Ok(None),
-            gone = disconnected(stream.socket()) => Err(gone),
-        },
-        WaitFor::End => Err(disconnected(stream.socket()).await),
+    is_gone: bool,
+) -> Result<Progress, Ended> {
+    if wait_for == WaitFor::Bytes {
+        return Ok(Progress::Read(reader.read(stream).await?));
+    }
+    tokio::select! {
+        biased;
+        () = reader.wait_for_memory(), if wait_for == WaitFor::Memory => Ok(Progress::Reserved),
+        ended = disconnected(stream.socket()), if !is_gone => Ok(Progress::Disconnected(ended)),
+        () = end(DISCONNECTED_WAIT_MAX), if is_gone => Err(Ended::ByClient),
     }
 }
 
@@ -289,23 +326,10 @@ async fn disconnected(socket: &TcpStream) -> Ended {
             return failure.into();
         }
         let mut byte = [0u8; 1];
-        match socket.peek(&mut byte).now_or_pending() {
+        match socket.peek(&mut byte).now_or_never() {
             Some(Ok(0)) => return Ended::ByClient,
             Some(Err(failure)) => return failure.into(),
             Some(Ok(_)) | None => {}
         }
     }
 }
-
-/// Polls a future once.
-trait NowOrPending: Future + Sized {
-    fn now_or_pending(self) -> Option<Self::Output> {
-        let mut future = std::pin::pin!(self);
-        match future.as_mut().poll(&mut Context::from_waker(std::task::Waker::noop())) {
-            Poll::Ready(output) => Some(output),
-            Poll::Pending => None,
-        }
-    }
-}
-
-impl<F: Future> NowOrPending for F {}

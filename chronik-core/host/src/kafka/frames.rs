@@ -30,7 +30,7 @@ const FRAME_STEP_BYTES: usize = 64 * 1024;
 /// Splits the byte stream into frames.
 pub(super) struct FrameReader {
     /// The client has not authenticated.
-    is_unauthenticated: bool,
+    pub is_unauthenticated: bool,
     pub frame_bytes_max: usize,
     memory: MemoryBudget,
     /// Unprocessed bytes: complete frames, and the start of the next one.

@@ -108,6 +108,16 @@ impl Requests {
         answers
     }
 
+    /// Drops all requests except an exclusive one that is still running, because the client takes no more responses. Returns
+    /// whether there were any.
+    pub(super) fn discard_answers(&mut self) -> bool {
+        let count = self.pending.len().saturating_sub(usize::from(self.is_exclusive));
+        for discarded in self.pending.drain(..count) {
+            self.bytes -= discarded.frame_bytes;
+        }
+        count > 0
+    }
+
     /// Waits until the first pending request is complete, or the one that blocks further requests. Never returns if there is
     /// none. Cancellation safe.
     pub async fn answered(&mut self) -> Result<(), Close> {

@@ -73,6 +73,11 @@ pub(super) fn advance(out: &mut VecDeque<Part>, mut sent: usize) {
     }
 }
 
+/// Whether the client has closed its socket. It answers further bytes with a reset, but what it has sent can still be read.
+pub(super) fn is_reset(failure: &io::Error) -> bool {
+    matches!(failure.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,6 +4,7 @@ use super::send::{self, Sent};
 use super::tls::TlsStream;
 use bytes::BufMut;
 use chronik_proto_kafka::Part;
+use futures_util::FutureExt;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
@@ -56,6 +57,16 @@ impl ClientStream {
             Self::Plain(socket) => socket.read_buf(buffer).await,
             Self::Tls(stream) => stream.read_buf(buffer).await,
         }
+    }
+
+    /// Whether the connection is known to have ended, and all its bytes were read. Does not wait.
+    pub(super) fn is_exhausted(&mut self) -> bool {
+        if let Self::Tls(stream) = self
+            && stream.has_buffered_input()
+        {
+            return false;
+        }
+        matches!(self.socket().peek(&mut [0]).now_or_never(), Some(Ok(0) | Err(_)))
     }
 
     /// Sends all parts. Fails if the client accepts no bytes for `stall`, or takes too long for parts with file ranges.

@@ -72,6 +72,11 @@ impl TlsStream {
         if self.session.wants_read() && self.ahead.is_empty() { self.socket.readable().await } else { Ok(()) }
     }
 
+    /// Whether there are unread bytes that have left the socket.
+    pub(super) fn has_buffered_input(&mut self) -> bool {
+        !self.ahead.is_empty() || self.session.reader().fill_buf().is_ok_and(|chunk| !chunk.is_empty())
+    }
+
     /// See [`super::stream::ClientStream::read_buf`].
     pub async fn read_buf(&mut self, buffer: &mut impl BufMut) -> io::Result<usize> {
         poll_fn(|cx| self.poll_read(cx, buffer)).await
@@ -91,6 +96,8 @@ impl TlsStream {
                     (room, taken) = (room - bytes, taken + bytes);
                 }
                 Err(nothing) if nothing.kind() == io::ErrorKind::WouldBlock => match self.poll_receive(cx) {
+                    // The bytes before a reset are valid. The next read finds the end of the connection.
+                    Poll::Ready(Err(reset)) if taken > 0 && send::is_reset(&reset) => break,
                     Poll::Ready(received) => drop(received?),
                     Poll::Pending if taken > 0 => break,
                     Poll::Pending => return Poll::Pending,

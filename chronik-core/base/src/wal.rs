@@ -247,6 +247,12 @@ pub trait Wal: Send + Sync {
         None
     }
 
+    /// Like [`Wal::in_files`], but returns `None` unless each run of the result has at least `run_bytes_min` bytes.
+    #[doc(hidden)]
+    fn in_files_without_short_runs(&self, _range: ReadRange, _run_bytes_min: usize) -> Option<ChunkInFiles> {
+        None
+    }
+
     /// Removes all runs that end above `from`. The new end is the end of the last remaining run, or `start`. Durable on
     /// completion; if interrupted, it takes effect completely or not at all. `from` must be `start`, the end, or a
     /// boundary between two runs; otherwise returns [`WalError::OutOfRange`]. The call may read a little from the

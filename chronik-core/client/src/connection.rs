@@ -21,7 +21,8 @@ use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// The client id in the broker's logs and metrics.
+/// The client id in the broker's logs and metrics, and the name of the software. Brokers send batches without records only to
+/// software of this name.
 const CLIENT_ID: &str = "chronik-cli";
 
 /// The most requests in flight: as many batches as brokers remember of an idempotent producer. A further one waits.

@@ -10,7 +10,7 @@
 //! - [`filter`]: which records of a batch remain.
 //! - [`rewrite`]: reads keys and rewrites batches.
 //! - [`history`]: aborted transactions, and what must be kept of each producer.
-//! - [`gaps`]: batches without records for the offsets of removed batches.
+//! - [`gaps`]: batches without records for the offsets of removed batches. `skipping`: consumers do not get them.
 //! - [`progress`]: up to where a log was compacted, stored with the log.
 //!
 //! **Invariants.**
@@ -30,6 +30,8 @@ pub mod key_map;
 pub mod plan;
 pub mod progress;
 pub mod rewrite;
+#[doc(hidden)]
+pub mod skipping;
 #[cfg(test)]
 mod tests;
 

@@ -4,7 +4,7 @@ use super::{Completion, Cut, HostEffect, PartitionDriver, Role};
 use super::{Part, RoleChange};
 use crate::batch::Batch;
 use crate::ids::Offset;
-use crate::partition::follower::Effect;
+use crate::partition::follower::{Effect, Phase};
 use crate::pending::{Done, Started};
 use crate::replication::Message;
 use crate::replication::Progress;
@@ -12,6 +12,12 @@ use crate::time::Now;
 use crate::wal::{Refused, Run, WalError};
 
 impl<K> PartitionDriver<K> {
+    /// Whether this is a follower that gets its leader's records, and has all that it knows to be committed.
+    #[doc(hidden)]
+    pub fn keeps_up(&self) -> bool {
+        self.follower().is_some_and(|follower| follower.phase() == Phase::Streaming && !follower.lacks_committed())
+    }
+
     pub(super) fn run_follower(&mut self, now: Now) -> bool {
         let mut busy = false;
         while let Role::Follower(follower, leader) = &mut self.role

@@ -465,7 +465,11 @@ impl Wal for SegmentLog {
     }
 
     fn in_files(&self, range: ReadRange) -> Option<ChunkInFiles> {
-        self.locate(range)
+        self.locate(range, 0)
+    }
+
+    fn in_files_without_short_runs(&self, range: ReadRange, run_bytes_min: usize) -> Option<ChunkInFiles> {
+        self.locate(range, run_bytes_min)
     }
 
     fn truncate_suffix(&self, from: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {

@@ -154,27 +154,31 @@ fn a_run_after_a_mistake_keeps_the_previous_state() {
 
 #[test]
 fn transactions_whose_markers_are_lost_keep_their_outcomes() {
-    let mut site = Site::started();
+    back_up_across_lost_markers(&mut Site::started(), |site, line| drop(site.admin(line)));
+}
+
+/// `run` runs the commands that create backups. The site is restored from them.
+pub(super) fn back_up_across_lost_markers(site: &mut Site, run: impl Fn(&Site, &str)) {
     site.admin(TIERED);
-    let mut producers = ["a", "b", "c"].map(|name| Producer::new(&site, Some(name)));
-    (0..).zip(&mut producers).for_each(|(value, producer)| write_with(producer, &site, T, value..value + 1));
+    let mut producers = ["a", "b", "c"].map(|name| Producer::new(site, Some(name)));
+    (0..).zip(&mut producers).for_each(|(value, producer)| write_with(producer, site, T, value..value + 1));
     // A run has met them while they were open.
-    site.admin("backup create backup");
-    producers.iter_mut().zip([false, true, true]).for_each(|(producer, commits)| producer.end(&site, commits, &[T]));
-    until_offset(&site, LATEST_TIERED, 2);
-    lose_log(&mut site);
+    run(site, "backup create backup");
+    producers.iter_mut().zip([false, true, true]).for_each(|(producer, commits)| producer.end(site, commits, &[T]));
+    until_offset(site, LATEST_TIERED, 2);
+    lose_log(site);
     assert_eq!(site.offset(T, LATEST), 3, "the markers are lost");
     // The next markers of two producers say the opposite, and the third has none.
     for (value, (producer, commits)) in (3..).zip(producers.iter_mut().zip([true, false])) {
-        write_with(producer, &site, T, value..value + 1);
-        producer.end(&site, commits, &[T]);
+        write_with(producer, site, T, value..value + 1);
+        producer.end(site, commits, &[T]);
     }
-    assert_eq!(values(&site, T), [1, 2, 3]);
-    site.admin("backup create backup");
-    site.admin("backup create whole");
+    assert_eq!(values(site, T), [1, 2, 3]);
+    run(site, "backup create backup");
+    run(site, "backup create whole");
     for backup in ["backup", "whole"] {
         site.restore_backup(backup);
-        assert_eq!(values(&site, T), [1, 2, 3], "{backup}");
+        assert_eq!(values(site, T), [1, 2, 3], "{backup}");
     }
 }
 

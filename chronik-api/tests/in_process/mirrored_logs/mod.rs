@@ -4,6 +4,7 @@
 
 mod cluster;
 mod features;
+mod gaps;
 mod states;
 
 use crate::broker::*;

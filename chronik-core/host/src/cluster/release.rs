@@ -9,6 +9,7 @@ use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::vitals::release::{Doubt, Release, TURN_AWAY};
 use chronik_proto_cluster::greeting::VITALS_SINCE;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -34,6 +35,11 @@ impl ReleaseTask {
                 continue;
             }
             let (image, obstacles, all) = (self.metadata.image(), self.client.obstacles(), self.table.all());
+            let had_lost = self.table.totals().has_lost_controller.swap(doubt.has_lost_controller, Ordering::AcqRel);
+            if had_lost != doubt.has_lost_controller {
+                // It decides which replica consumers should read from.
+                all.iter().for_each(|partition| partition.wake_watchers());
+            }
             let is_doubtful = |partition: &&Arc<Partition>| {
                 let following = partition.with_leader(|leader| Vec::from_iter(leader.replicas().streams()));
                 following

@@ -374,6 +374,10 @@ impl Wal for PairedLog {
         self.logs().serving.log.in_files(range)
     }
 
+    fn in_files_without_short_runs(&self, range: ReadRange, run_bytes_min: usize) -> Option<ChunkInFiles> {
+        self.logs().serving.log.in_files_without_short_runs(range, run_bytes_min)
+    }
+
     fn truncate_suffix(&self, from: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
         self.change(Some(from), done, |log, done| log.truncate_suffix(from, done))
     }

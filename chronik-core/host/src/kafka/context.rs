@@ -11,7 +11,11 @@ use chronik_config::Listener;
 use chronik_core::security::Principal;
 use chronik_proto_kafka::Str;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+
+/// The name that the commands of all releases give their software.
+const OWN_SOFTWARE: &str = "chronik-cli";
 
 /// A running listener: its configuration and its advertised address.
 #[derive(Clone, Debug)]
@@ -37,6 +41,7 @@ pub struct ConnectionContext {
     /// Ends the share sessions of this connection with it.
     pub share_sessions: OnceLock<ConnectionGuard>,
     software: Mutex<Option<(String, String)>>,
+    is_own_command: AtomicBool,
     user_place: OnceLock<UserPlace>,
 }
 
@@ -51,6 +56,7 @@ impl ConnectionContext {
             last_topic: LastTopic::default(),
             share_sessions: OnceLock::new(),
             software: Mutex::new(None),
+            is_own_command: AtomicBool::new(false),
             user_place: OnceLock::new(),
         }
     }
@@ -71,6 +77,13 @@ impl ConnectionContext {
 
     pub fn set_software(&self, name: &str, version: &str) {
         *lock(&self.software) = Some((name.to_owned(), version.to_owned()));
+        // It stays, because a mirror sends another name later on the same connection.
+        self.is_own_command.fetch_or(name == OWN_SOFTWARE, Ordering::Relaxed);
+    }
+
+    /// Whether the client is a command of chronik, such as a mirror or a backup. The client says so itself, so it gives no rights.
+    pub(crate) fn is_own_command(&self) -> bool {
+        self.is_own_command.load(Ordering::Relaxed)
     }
 }
 

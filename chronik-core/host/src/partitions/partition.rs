@@ -51,6 +51,7 @@ use super::watch::Watchers;
 use crate::metrics::{Count, TopicMetrics};
 use crate::observer::{Observer, ReplicaObserver};
 use crate::runtime::{Runtime, lock};
+use chronik_core::compaction::skipping::EMPTY_BATCH_BYTES;
 use chronik_core::driver::{Environment, Inboxes, Part, PartitionDriver, ReplicaStatus, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::undo::Marks;
@@ -135,6 +136,7 @@ pub struct Partition {
     hides: AtomicBool,
     tier: Mutex<Option<Pointer>>,
     is_tiered: AtomicBool,
+    uploaded_gap: Mutex<Option<tier::UploadedGap>>,
     mirrored: Mutex<Option<MirroredLog>>,
     /// The log has refused records because there is no room.
     has_refused: AtomicBool,
@@ -206,6 +208,7 @@ impl Partition {
             hides: AtomicBool::new(false),
             tier: Mutex::default(),
             is_tiered: AtomicBool::new(false),
+            uploaded_gap: Mutex::default(),
             mirrored: Mutex::default(),
             has_refused: AtomicBool::new(false),
             has_trim_failed: AtomicBool::new(false),
@@ -275,6 +278,11 @@ impl Partition {
         lock(&self.driver).follower().map(|follower| (follower.epoch(), follower.phase()))
     }
 
+    /// See [`PartitionDriver::keeps_up`]. A change wakes the watchers.
+    pub(crate) fn keeps_up(&self) -> bool {
+        lock(&self.driver).keeps_up()
+    }
+
     pub fn log_state(&self) -> LogState {
         self.log.state()
     }
@@ -307,10 +315,12 @@ impl Partition {
         let (result, outward, is_visible, deadline) = {
             let mut driver = lock(&self.driver);
             let before = driver.status();
+            let kept_up = driver.keeps_up();
             let result = change(&mut driver, now);
             let after = driver.status();
             // Consumers do not see that the log grows.
-            let is_visible = after != ReplicaStatus { log_end: before.log_end.max(after.log_end), ..before };
+            let is_visible = after != ReplicaStatus { log_end: before.log_end.max(after.log_end), ..before }
+                || kept_up != driver.keeps_up();
             if self.ack_sampler.is_open()
                 && let Some(leader) = driver.leader()
             {
@@ -504,6 +514,11 @@ impl Partition {
     /// The file ranges that hold the requested batches, so that the kernel can send them; `None` if they must be read.
     pub fn in_files(&self, range: ReadRange) -> Option<ChunkInFiles> {
         self.log.in_files(range)
+    }
+
+    /// Like [`Self::in_files`], but `None` if one of the batches has no records.
+    pub(crate) fn records_in_files(&self, range: ReadRange) -> Option<ChunkInFiles> {
+        self.log.in_files_without_short_runs(range, EMPTY_BATCH_BYTES + 1)
     }
 
     /// Drops the replica: it accepts no more records, and fetch requests are woken. Called when the metadata that

@@ -11,7 +11,7 @@ use crate::engines::Engines;
 use chronik_config::Config;
 use chronik_core::time::Timestamp;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub struct Totals {
     pub(crate) longest_wait: Mutex<Option<Wait>>,
     /// See [`chronik_core::vitals::clock::behind_until`].
     pub(crate) clock_behind_until: Mutex<Timestamp>,
+    /// See [`chronik_core::vitals::release::Doubt::has_lost_controller`].
+    pub(crate) has_lost_controller: AtomicBool,
     /// For the checkpoint logs. Set by the table of the replicas.
     pub(super) engines: OnceLock<Weak<Engines>>,
 }
@@ -62,6 +64,7 @@ impl Totals {
             waiting: List::default(),
             longest_wait: Mutex::default(),
             clock_behind_until: Mutex::new(Timestamp(0)),
+            has_lost_controller: AtomicBool::new(false),
             engines: OnceLock::new(),
         }
     }

@@ -32,7 +32,8 @@ const SAMPLE_RUNS: usize = 8;
 const PROBE_DISTANCE_BYTES: u64 = 256 << 10;
 
 impl SegmentLog {
-    pub(super) fn locate(&self, range: ReadRange) -> Option<ChunkInFiles> {
+    /// Returns `None` if the result would have a payload of less than `payload_bytes_min`.
+    pub(super) fn locate(&self, range: ReadRange, payload_bytes_min: usize) -> Option<ChunkInFiles> {
         if !self.shared.options.send_from_files || range.max_bytes < ANSWER_BYTES_MIN && !range.min_one {
             return None;
         }
@@ -64,6 +65,9 @@ impl SegmentLog {
                 || !is_in_memory(&*handle.file, &mut probed, span.end())
             {
                 break;
+            }
+            if payload_bytes < payload_bytes_min {
+                return None;
             }
             if first {
                 chunk.base = header.base;

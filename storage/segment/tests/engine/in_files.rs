@@ -63,6 +63,19 @@ fn only_segment(directory: &Path) -> PathBuf {
 }
 
 #[test]
+fn only_ranges_with_a_short_run_are_refused_on_request() {
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[LARGE, 61, LARGE, 62, LARGE, LARGE]).await;
+        let end = |from, upto| Some(log.wal.in_files_without_short_runs(range(from, upto, 1 << 20), 62)?.next_offset.0);
+        assert_eq!([end(0, 10), end(0, 50), end(10, 50), end(20, 50)], [Some(10), None, None, Some(50)]);
+        assert!(log.wal.in_files(range(0, 50, 1 << 20)).is_some());
+    });
+}
+
+#[test]
 fn medium_runs_of_format_2_are_one_range_for_each_extent() {
     const MEDIUM: usize = 16_000;
     let dir = directory();

@@ -151,13 +151,20 @@ impl Rule for Reads {
             );
         }
         for batch in batches.iter().filter(|batch| batch.next > *from) {
-            if batch.base > position && batch.base > history.start {
+            let skipped = position.max(history.start)..if batch.is_filler { batch.next } else { batch.base };
+            let mut committed = history.batches.range(..skipped.end).rev().take_while(|it| it.next > skipped.start);
+            if !skipped.is_empty() && !committed.all(|it| cluster.forms.may_be_empty(*log, it)) {
                 return violation(
                     "consumers skip no records",
                     format!("consumer {consumer} of {log} at {position} gets {batch:?} from n{node}"),
                 );
             }
-            if history.batches.get(batch.base).is_none_or(|known| !ClusterState::is_same(known, batch)) {
+            let is_committed = if batch.is_filler {
+                batch.next <= history.end
+            } else {
+                history.batches.get(batch.base).is_some_and(|known| ClusterState::is_same(known, batch))
+            };
+            if !is_committed {
                 return violation(
                     "consumers read only committed records",
                     format!(

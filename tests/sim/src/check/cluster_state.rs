@@ -286,13 +286,14 @@ impl ClusterState {
                     None => history.start = history.start.max((*start).min(history.end)),
                 }
             }
-            Fact::Compacted { replica, from, upto, batches, .. } => {
+            Fact::Compacted { replica, from, upto, batches, records } => {
                 if let Some(known) = self.replicas.get(&(replica.node, replica.log)) {
                     // Batches that were deleted before are in the new ones too, and return if the deletion was not durable.
                     let history = self.histories.get(&replica.log);
                     let committed = history.into_iter().flat_map(|history| history.batches.range(*from..*upto));
                     let originals = committed.chain(known.content.between(*from, *upto));
                     self.forms.add(replica.log, originals, batches);
+                    self.forms.note_emptied(replica.log, batches, records);
                 }
                 self.happened.push("log compacted");
             }

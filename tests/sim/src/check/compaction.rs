@@ -20,6 +20,8 @@ struct Forms {
     originals: BTreeMap<(LeaderEpoch, Offset), Placed>,
     /// The base offsets and checksums of all batches that were written by compactions.
     written: BTreeSet<(Offset, u32)>,
+    /// The keys of the originals of which a compaction has left no record.
+    emptied: BTreeSet<(LeaderEpoch, Offset)>,
 }
 
 impl Forms {
@@ -75,6 +77,25 @@ impl CompactedForms {
         let forms = self.0.entry(log).or_default();
         forms.originals.extend(originals.map(|batch| ((batch.epoch, batch.base), *batch)));
         forms.written.extend(written.iter().map(|batch| (batch.base, batch.crc)));
+    }
+
+    /// Notes the batches that a compaction has left without records. `records` are the remaining ones, without markers.
+    pub(crate) fn note_emptied(&mut self, log: LogId, written: &[Placed], records: &[KeyedRecord]) {
+        let forms = self.0.entry(log).or_default();
+        for batch in written {
+            let first = records.partition_point(|record| record.offset < batch.base);
+            let has_records = records.get(first).is_some_and(|record| record.offset < batch.next);
+            let is_marker = !batch.is_filler && batch.sequence < 0;
+            if !has_records && !is_marker {
+                let originals = forms.expand_all(&[*batch]);
+                forms.emptied.extend(originals.iter().map(|original| (original.epoch, original.base)));
+            }
+        }
+    }
+
+    /// Whether a replica may have no record of this committed batch.
+    pub(crate) fn may_be_empty(&self, log: LogId, batch: &Placed) -> bool {
+        batch.is_filler || self.0.get(&log).is_some_and(|forms| forms.emptied.contains(&(batch.epoch, batch.base)))
     }
 
     pub fn is_compacted(&self, log: LogId) -> bool {

@@ -80,6 +80,7 @@ pub struct Client {
     simulation: Rc<Simulation>,
     number: u64,
     identity: Arc<Identity>,
+    software: &'static str,
     connections: RefCell<BTreeMap<NodeId, Rc<Connection>>>,
 }
 
@@ -92,7 +93,12 @@ impl Client {
     pub fn of(simulation: Rc<Simulation>, principal: Principal) -> Self {
         let number = simulation.next_client();
         let identity = Arc::new(Identity { principal, method: AuthenticationMethod::None });
-        Self { simulation, number, identity, connections: RefCell::default() }
+        Self { simulation, number, identity, software: "simulated", connections: RefCell::default() }
+    }
+
+    /// The client of a command of chronik, which also gets batches without records.
+    pub(crate) fn of_command(simulation: Rc<Simulation>) -> Self {
+        Self { software: "chronik-cli", ..Self::new(simulation) }
     }
 
     /// Identifies the client in events.
@@ -117,6 +123,7 @@ impl Client {
         let end = Rc::new(ClientEnd::default());
         let peer = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
         let connection = Arc::new(ConnectionContext::new(node::listener(node.context.node), peer, self.number));
+        connection.set_software(self.software, chronik_core::RELEASE);
         let dispatcher = Dispatcher {
             broker: broker.clone(),
             connection,

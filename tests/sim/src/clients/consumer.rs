@@ -7,6 +7,7 @@ use crate::node::observed::placed;
 use crate::rt::SIMULATION;
 use crate::scenario::Fault;
 use crate::simulation::Simulation;
+use chronik_core::batch;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::payload::Payload;
 use chronik_host::kafka::broker::Broker;
@@ -332,6 +333,11 @@ impl Consumer {
         if self.is_observed && data.error_code == 0 {
             let records: Payload = data.records.iter().filter_map(|records| records.in_memory()).collect();
             let (consumer, epoch, position) = (self.client.number(), served_in.get(), self.position);
+            let counts: Vec<_> = batch::batches(&records).flatten().map(|it| it.header.records_count).collect();
+            if counts.len() > 1 && counts.contains(&0) {
+                let what = format!("Fetch: batches with {counts:?} records at {position} of {log}");
+                self.simulation.facts.push(Fact::WrongAnswer { what });
+            }
             if let Some(batches) = placed(&records) {
                 let fact = Fact::Read { consumer, node: from, epoch, log, from: position, batches };
                 self.simulation.facts.push(fact);

@@ -91,7 +91,7 @@ impl Edge {
     /// For a process that neither stalls nor crashes.
     pub fn new(sites: &Rc<Sites>) -> Self {
         let (client, leaders, crashes_at, crash) =
-            (Client::new(sites.simulation.clone()), <_>::default(), <_>::default(), Notify::new());
+            (Client::of_command(sites.simulation.clone()), <_>::default(), <_>::default(), Notify::new());
         Self { sites: sites.clone(), client, leaders, crashes_at, crash, stalls: false }
     }
 

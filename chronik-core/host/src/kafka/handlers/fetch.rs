@@ -14,10 +14,15 @@
 //! - A fetch that exceeds its client's quota returns no partitions (KIP-219).
 //! - With `read_committed`, the response ends at the last stable offset and lists the aborted transactions in it. The
 //!   consumer skips their records.
+//! - Consumers get no batches without records, except one if nothing else is left ([`gaps`]). The commands of chronik get all
+//!   batches: mirrors copy them, and backups find lost markers by them.
+//! - A response may name another replica to read from ([`replicas`]).
 
 mod audited;
+mod gaps;
 mod partition;
 mod reads;
+mod replicas;
 
 pub use chronik_proto_kafka::api::fetch::FetchRequest;
 
@@ -50,7 +55,11 @@ struct Outcome {
     diverging: Option<(LeaderEpoch, Offset)>,
     /// A replica in the consumer's rack, which the consumer should read from instead (KIP-392).
     nearer: Option<NodeId>,
+    /// The leader, which the consumer should read from instead of this follower.
+    leader: Option<NodeId>,
     records: Records,
+    /// `records` is one empty batch. It counts towards neither `min_bytes` nor the limits.
+    ends_gap: bool,
     /// The aborted transactions in `records`, for consumers of committed records.
     aborted: Vec<transactions::AbortedTransaction>,
     is_downloading: bool,
@@ -69,7 +78,9 @@ impl Outcome {
             log_start: -1,
             diverging: None,
             nearer: None,
+            leader: None,
             records: Records::default(),
+            ends_gap: false,
             aborted: Vec::new(),
             is_downloading: false,
             is_idle: false,
@@ -88,7 +99,7 @@ impl Outcome {
     }
 
     fn must_send(&self) -> bool {
-        self.must_send_now() || !self.records.is_empty()
+        self.must_send_now() || self.leader.is_some() || !self.records.is_empty()
     }
 
     /// Whether the response must be sent immediately, even without enough records.
@@ -105,6 +116,7 @@ struct Parameters {
     wait: Duration,
     read_committed: bool,
     by_topic_id: bool,
+    wants_empty_batches: bool,
     /// The consumer's rack; empty if it names none.
     rack: String,
 }
@@ -127,6 +139,7 @@ impl Handler for FetchRequest {
             wait,
             read_committed: self.isolation_level == READ_COMMITTED,
             by_topic_id: call.version() >= TOPIC_IDS_SINCE,
+            wants_empty_batches: call.context.connection.is_own_command(),
             rack: self.rack_id.to_string(),
         };
         let replica = if call.version() >= 15 { self.replica_state.replica_id } else { self.replica_id };
@@ -266,7 +279,7 @@ fn partition_data(partition_index: i32, outcome: Outcome, parameters: &Parameter
         aborted_transactions: parameters.read_committed.then(|| aborted.collect()),
         records: Some(outcome.records),
         diverging_epoch,
-        preferred_read_replica: outcome.nearer.map_or(-1, |node| node.0),
+        preferred_read_replica: outcome.nearer.or(outcome.leader).map_or(-1, |node| node.0),
         ..Default::default()
     }
 }

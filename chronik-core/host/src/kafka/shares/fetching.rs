@@ -15,6 +15,7 @@ use crate::kafka::reading::{self, sent_from_files, with_permit};
 use crate::kafka::resolve;
 use crate::partitions::partition::Source;
 use crate::runtime::yield_now;
+use chronik_core::compaction::skipping::{self, Selected};
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::group_config::ShareGroupConfig;
 use chronik_core::metadata::image::Position;
@@ -262,7 +263,7 @@ async fn read_range(
     };
     if may_use_files
         && !has_delay
-        && let Some(chunk) = replica.in_files(range).filter(|chunk| !has_aborted(chunk.next_offset))
+        && let Some(chunk) = replica.records_in_files(range).filter(|chunk| !has_aborted(chunk.next_offset))
         && replica.source(range.from) == Source::Local
     {
         let offsets = chunk.base.0..chunk.next_offset.0;
@@ -288,5 +289,13 @@ async fn read_range(
     }
     let offsets = chunk.base.0..chunk.next_offset.0.min(gaps.unknown_from.unwrap_or(i64::MAX));
     gaps.offsets.retain(|gap| gap.start < offsets.end);
-    Ok(Some(Batches { records: with_permit(chunk.bytes, permit), offsets, gaps: gaps.offsets }))
+    let mut bytes = chunk.bytes;
+    // If all batches are empty, nothing is acquired, so they are not sent either.
+    if gaps.is_compacted
+        && skipping::may_have_empty(&bytes)
+        && let Ok(Selected::Records { bytes: with_records, .. }) = skipping::select(&bytes, usize::MAX, true)
+    {
+        bytes = with_records.into();
+    }
+    Ok(Some(Batches { records: with_permit(bytes, permit), offsets, gaps: gaps.offsets }))
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::remote::{Head, Pointer};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,6 +18,14 @@ pub enum Source {
     Remote(Head),
     /// The leader has uploaded it and trimmed the logs, and this node has not applied that yet.
     NotYet,
+}
+
+/// Uploaded offsets without records, which a consumer has passed before it had to wait for a download. Its next attempt begins
+/// after them, because their chunks may have made room for that download.
+pub(super) struct UploadedGap {
+    /// See [`Head::generation`].
+    generation: i64,
+    offsets: Range<Offset>,
 }
 
 impl Partition {
@@ -54,6 +63,26 @@ impl Partition {
             Some(Pointer { head, .. }) if offset < head.end => Source::Remote(head),
             Some(_) => Source::NotYet,
             None => Source::Local,
+        }
+    }
+
+    /// Extends or replaces the [`UploadedGap`].
+    pub(crate) fn note_uploaded_gap(&self, offsets: Range<Offset>) {
+        let Source::Remote(Head { generation, .. }) = self.source(offsets.end) else { return };
+        match &mut *lock(&self.uploaded_gap) {
+            Some(gap) if gap.generation == generation && gap.offsets.end == offsets.start => {
+                gap.offsets.end = offsets.end
+            }
+            other => *other = Some(UploadedGap { generation, offsets }),
+        }
+    }
+
+    /// The end of the [`UploadedGap`], if it contains this offset.
+    pub(crate) fn end_of_uploaded_gap(&self, offset: Offset) -> Option<Offset> {
+        let Source::Remote(head) = self.source(offset) else { return None };
+        match &*lock(&self.uploaded_gap) {
+            Some(gap) if gap.generation == head.generation && gap.offsets.contains(&offset) => Some(gap.offsets.end),
+            _ => None,
         }
     }
 

@@ -97,7 +97,9 @@ fn topics(logs: &BTreeSet<LogId>, verdicts: &Verdicts) -> Vec<AcknowledgeTopic> 
 fn content(answer: &FetchedPartition) -> BTreeMap<i64, bool> {
     let (bytes, mut content): (Payload, _) = (answer.records.in_memory().into_iter().collect(), BTreeMap::new());
     for batch in batches(&bytes).map_while(Result::ok) {
-        content.extend((batch.header.base_offset.0..batch.header.next_offset().0).map(|offset| (offset, false)));
+        // With the gap before the batch.
+        let first = content.last_key_value().map_or(batch.header.base_offset.0, |(last, _): (&i64, _)| last + 1);
+        content.extend((first..batch.header.next_offset().0).map(|offset| (offset, false)));
         let records = records_of(&batch).filter(|_| !batch.header.attributes.is_control());
         content.extend(records.into_iter().flatten().map(|record| (record.offset.0, true)));
     }

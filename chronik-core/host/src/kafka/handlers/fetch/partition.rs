@@ -1,22 +1,31 @@
 //! Reads one partition for a fetch.
 
+use super::gaps::{self, Found};
+use super::replicas::{FOLLOWERS_SERVE_SINCE, has_lost_controller, leader_if_behind, nearer};
 use super::{Outcome, Parameters};
 use crate::kafka::fetch_sessions::Target;
 use crate::kafka::handler::Call;
 use crate::kafka::reading::{self, sent_from_files, with_permit};
-use crate::kafka::{nodes, resolve};
+use crate::kafka::resolve;
 use crate::partitions::Partition;
 use crate::partitions::partition::Source;
-use chronik_core::ids::{LeaderEpoch, NodeId, Offset};
-use chronik_core::partition::leader::Leader;
+use chronik_core::compaction::skipping::may_have_empty;
+use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::security::{Operation, Resource};
 use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::{ErrorCode, Records};
 use std::sync::Arc;
 
-/// The first version whose consumers can read from followers (KIP-392). Earlier consumers would not look up the leader
-/// again.
-const FOLLOWERS_SERVE_SINCE: i16 = 11;
+/// After skipping this much, a fetch leaves its other partitions for the next one. Skipped batches do not count towards
+/// `max_bytes`, so nothing else limits the work for a request that names a gap many times.
+const SKIPPED_BYTES_MAX: usize = 64 << 20;
+
+/// What the earlier partitions of a fetch have read.
+#[derive(Default)]
+pub(super) struct Used {
+    pub sent_bytes: usize,
+    skipped_bytes: usize,
+}
 
 pub(super) fn find(call: &Call, target: &Target) -> Result<Arc<Partition>, ErrorCode> {
     let image = call.broker.metadata.image();
@@ -25,42 +34,28 @@ pub(super) fn find(call: &Call, target: &Target) -> Result<Arc<Partition>, Error
     resolve::replica(&call.broker, topic, target.partition)
 }
 
-/// The replica that the consumer should read from instead of this leader, if this broker is in another rack: it must be
-/// in the consumer's rack, in sync, active, reachable through the consumer's listener, and have the next records. Of
-/// several, the one with the most records is chosen (KIP-392).
-fn nearer(call: &Call, partition: &Partition, from: Offset, rack: &str) -> Option<NodeId> {
-    let image = call.broker.metadata.image();
-    let is_there = |node: &NodeId| {
-        let broker = image.broker(*node).filter(|it| it.is_active() && it.rack.as_deref() == Some(rack));
-        broker.is_some_and(|broker| nodes::is_reachable(call, broker))
-    };
-    if rack.is_empty() || call.version() < FOLLOWERS_SERVE_SINCE || is_there(&call.broker.node) {
-        return None;
-    }
-    let id = partition.id();
-    let in_sync = &image.partition(id.topic, id.partition)?.isr;
-    let candidates = |leader: &Leader<_>| {
-        let all = leader.replicas().followers();
-        let near = all.filter(|(node, written, ..)| in_sync.contains(node) && *written >= from && is_there(node));
-        near.max_by_key(|(node, written, ..)| (*written, std::cmp::Reverse(*node))).map(|(node, ..)| node)
-    };
-    partition.with_leader(candidates)?
-}
-
 pub(super) async fn read(
     call: &Call,
     partition: &Arc<Partition>,
     target: &Target,
     parameters: &Parameters,
-    room: usize,
-    min_one: bool,
+    used: &mut Used,
 ) -> Result<Outcome, ErrorCode> {
     let status = partition.status();
     if !status.leads && call.version() < FOLLOWERS_SERVE_SINCE {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    resolve::check_leader_epoch(target.wanted.current_leader_epoch, status.epoch.0)?;
     let mut outcome = Outcome::of(&status);
+    if !status.leads
+        && target.wanted.current_leader_epoch > status.epoch.0
+        && !parameters.rack.is_empty()
+        && has_lost_controller(call)
+        && let Some(leader) = leader_if_behind(call, partition)
+    {
+        // This node will not learn the consumer's epoch soon, and an error does not make all clients leave.
+        return Ok(Outcome { leader: Some(leader), ..outcome });
+    }
+    resolve::check_leader_epoch(target.wanted.current_leader_epoch, status.epoch.0)?;
     let from = Offset(target.wanted.fetch_offset);
     if !status.leads && from > status.log_end && partition.tier().is_some_and(|tier| from <= tier.floor()) {
         // The record exists, and the log is about to begin again after it.
@@ -115,14 +110,21 @@ pub(super) async fn read(
     }
     let upto = status.readable_end(parameters.read_committed);
     if from >= upto {
-        return Ok(Outcome { is_idle: true, ..outcome });
+        let leader = if status.leads { None } else { leader_if_behind(call, partition) };
+        return Ok(Outcome { is_idle: true, leader, ..outcome });
     }
     let limit = usize::try_from(target.wanted.max_bytes).unwrap_or(0);
     // If there is no memory now, the partition is left for the next fetch.
     outcome.available = limit;
-    if room == 0 && !min_one {
+    let room = parameters.max_bytes.saturating_sub(used.sent_bytes);
+    let min_one = used.sent_bytes == 0;
+    if room == 0 && !min_one || used.skipped_bytes > SKIPPED_BYTES_MAX {
         return Ok(outcome);
     }
+    let from = match partition.end_of_uploaded_gap(from) {
+        Some(end) if end < upto && !parameters.wants_empty_batches => end,
+        _ => from,
+    };
     let range = ReadRange { from, upto, max_bytes: limit.min(room), min_one };
     let available = |bytes: usize, next: Offset| if next < range.upto { bytes.max(limit) } else { bytes };
     if let Some((records, next)) = in_files(partition, range, parameters)
@@ -139,20 +141,37 @@ pub(super) async fn read(
     let memory = &call.broker.answer_memory;
     let permit = if min_one { memory.take(range.max_bytes).await } else { memory.try_take(range.max_bytes) };
     let Some(permit) = permit else { return Ok(outcome) };
-    let Some((chunk, aborted)) = reading::read(&call.broker, partition, range, parameters.read_committed).await? else {
-        return Ok(Outcome { available: 0, is_downloading: true, ..outcome });
+    let found = match reading::read(&call.broker, partition, range, parameters.read_committed).await? {
+        None => Found::Downloading,
+        Some((chunk, aborted)) if parameters.wants_empty_batches || !may_have_empty(&chunk.bytes) => {
+            Found::Records { bytes: chunk.bytes, next: chunk.next_offset, aborted }
+        }
+        Some(first) => {
+            // In a box, so that other fetches need no memory for it.
+            let skipped_bytes = &mut used.skipped_bytes;
+            Box::pin(gaps::skip(&call.broker, partition, range, parameters.read_committed, first, skipped_bytes))
+                .await?
+        }
     };
-    if !chunk.bytes.is_empty() {
-        partition.fetched(chunk.bytes.len());
-    }
-    let available = available(chunk.bytes.len(), chunk.next_offset);
-    Ok(Outcome { available, records: with_permit(chunk.bytes, permit), aborted, ..outcome })
+    Ok(match found {
+        Found::Records { bytes, next, aborted } => {
+            if !bytes.is_empty() {
+                partition.fetched(bytes.len());
+            }
+            Outcome { available: available(bytes.len(), next), records: with_permit(bytes, permit), aborted, ..outcome }
+        }
+        Found::End(batch) => {
+            Outcome { available: 0, records: batch.to_payload().to_bytes().into(), ends_gap: true, ..outcome }
+        }
+        Found::Downloading => Outcome { available: 0, is_downloading: true, ..outcome },
+    })
 }
 
 /// Records that can be sent from files, and the next offset. The result may be smaller than a read's. It is used only
 /// if it has the bytes that the consumer requested or half of the limit.
 fn in_files(partition: &Partition, range: ReadRange, parameters: &Parameters) -> Option<(Records, Offset)> {
-    let chunk = partition.in_files(range)?;
+    let chunk =
+        if parameters.wants_empty_batches { partition.in_files(range)? } else { partition.records_in_files(range)? };
     let records = sent_from_files(chunk.parts);
     let is_enough = records.len() >= parameters.min_bytes.min(range.max_bytes / 2);
     (is_enough || chunk.next_offset >= range.upto).then_some((records, chunk.next_offset))

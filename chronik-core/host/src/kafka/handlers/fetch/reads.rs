@@ -18,6 +18,12 @@ use std::time::Duration;
 
 /// A fetch without records waits at least this long for a download, whatever it has asked for. Kafka's default.
 const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
+/// How long a fetch without records waits at most before a follower sends it to the leader. A follower that only attaches to a
+/// new leader keeps its readers, and a reader that returns cannot keep it busy.
+const REDIRECT_WAIT: Duration = Duration::from_secs(1);
+/// A response with only an empty batch is this much later than requested. segmentio/kafka-go goes back to offset 1 after such
+/// a response, unless its own wait is over, which it has rounded down for the request.
+const EMPTY_BATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// The partitions that one request has read or must read.
 pub(super) struct Reads {
@@ -65,22 +71,38 @@ impl Reads {
             let bytes = outcomes().fold(0, |sum: usize, outcome| sum.saturating_add(outcome.available));
             let awaits_download = bytes == 0 && outcomes().any(|outcome| outcome.is_downloading);
             let is_enough = bytes >= parameters.min_bytes && !awaits_download || outcomes().any(Outcome::must_send_now);
-            let deadline =
-                parameters.began + if awaits_download { parameters.wait.max(DOWNLOAD_WAIT) } else { parameters.wait };
-            if is_enough || !may_wait || broker.runtime.monotonic() >= deadline || !broker.partitions.may_fetches_wait()
-            {
+            if is_enough || !may_wait {
+                return reads;
+            }
+            let deadline = parameters.began + reads.wait(parameters.wait, awaits_download);
+            if broker.runtime.monotonic() >= deadline || !broker.partitions.may_fetches_wait() {
                 return reads;
             }
             for read in &mut reads.reads {
                 read.watch(&reads.watch);
-                // A waiting fetch must not hold memory.
-                read.outcome.take_if(|outcome| !outcome.is_idle);
+                // A waiting fetch must not hold reserved memory.
+                read.outcome.take_if(|outcome| !outcome.is_idle && !outcome.ends_gap);
             }
             // The deadline is checked above.
             let _ = broker.runtime.timeout_at(deadline, reads.watch.wake.notified()).await;
             let position = broker.metadata.image().position();
             is_new_view = std::mem::replace(&mut view.metadata, position) != position;
         }
+    }
+
+    /// How long the fetch waits for more than it has.
+    fn wait(&self, requested: Duration, awaits_download: bool) -> Duration {
+        let wait = if awaits_download { requested.max(DOWNLOAD_WAIT) } else { requested };
+        let mut delay = Duration::ZERO;
+        for (_, outcome) in self.outcomes() {
+            if outcome.leader.is_some() {
+                return wait.min(REDIRECT_WAIT);
+            }
+            if outcome.ends_gap && !wait.is_zero() {
+                delay = EMPTY_BATCH_DELAY;
+            }
+        }
+        wait + delay
     }
 
     fn new(partitions: Partitions) -> Self {
@@ -135,21 +157,24 @@ impl Reads {
 
     /// Reads the partitions without an outcome, in their order, within the limits of the fetch.
     async fn read(&mut self, call: &Call, parameters: &Parameters) {
-        let mut bytes = 0;
+        let mut used = partition::Used::default();
         for read in &mut self.reads {
             if read.outcome.is_some() {
                 continue;
             }
             let outcome = match partition::find(call, &read.target) {
                 Ok(replica) => {
-                    let (seen, room) = (replica.watchers.seen(), parameters.max_bytes.saturating_sub(bytes));
-                    let outcome = partition::read(call, &replica, &read.target, parameters, room, bytes == 0).await;
+                    let seen = replica.watchers.seen();
+                    let outcome = partition::read(call, &replica, &read.target, parameters, &mut used).await;
                     read.unwatched = Some((replica, seen));
                     outcome
                 }
                 Err(code) => Err(code),
             };
-            bytes += read.outcome.insert(outcome.unwrap_or_else(Outcome::error)).records.len();
+            let outcome = read.outcome.insert(outcome.unwrap_or_else(Outcome::error));
+            if !outcome.ends_gap {
+                used.sent_bytes += outcome.records.len();
+            }
         }
     }
 

@@ -29,6 +29,7 @@
 //!   [`Follower::into_recovered`].
 
 pub mod files;
+mod truncation;
 
 use super::checkpoint::Checkpoint;
 use super::epochs::Epochs;
@@ -229,10 +230,6 @@ impl Follower {
         follower
     }
 
-    pub(crate) fn set_uncompared_epoch(&mut self, epoch: Option<LeaderEpoch>) {
-        self.uncompared_epoch = epoch;
-    }
-
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
@@ -408,19 +405,6 @@ impl Follower {
         (told.min(self.cut_at.unwrap_or(self.log_end)), self.agreed_epoch)
     }
 
-    /// Whether a truncation was requested and is not completed.
-    pub fn is_cutting(&self) -> bool {
-        self.phase == Phase::Cutting
-    }
-
-    /// The records that the truncation in progress removes although they may have been acknowledged. Excludes those below the
-    /// leader's log start, which were deleted on purpose.
-    #[doc(hidden)]
-    pub fn to_keep_aside(&self) -> Option<Range<Offset>> {
-        let from = self.keep_from?.max(self.log_start);
-        (from < self.log_end).then_some(from..self.log_end)
-    }
-
     /// The state to save; `None` while the log is being truncated.
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         (!self.is_cutting()).then(|| Checkpoint {
@@ -476,28 +460,7 @@ impl Follower {
                 self.restore_credit();
                 self.report();
             }
-            Attached::Diverged { epoch, last_epoch, end } if epoch == self.epoch => {
-                // The log may have fewer records of the leader's epoch `last_epoch` than the leader. Everything before
-                // that epoch matches.
-                let from = match self.epochs.end_of(last_epoch, self.log_end) {
-                    Some((ours, our_end)) if ours == last_epoch => end.min(our_end),
-                    Some((_, our_end)) => our_end,
-                    // All records here have later epochs than any that the leader has.
-                    None => self.log_start.min(end),
-                };
-                // In an empty log, the remembered last epoch may be one that the leader does not have.
-                let is_empty = self.log_start == self.log_end;
-                if (from >= self.log_end && !is_empty) || from < Offset::ZERO {
-                    // Nothing would be truncated, so the follower would attach and get the same answer in an endless
-                    // loop without a pause.
-                    return self.wait(now);
-                }
-                // A log cannot be truncated to before its start; it is reset instead.
-                let nothing_stays = from < self.log_start || is_empty;
-                let cut =
-                    if nothing_stays { Effect::Reset { start: from, known: None } } else { Effect::Truncate { from } };
-                self.cut_from(from, cut);
-            }
+            Attached::Diverged { epoch, last_epoch, end } if epoch == self.epoch => self.diverged(now, last_epoch, end),
             Attached::Reset { epoch, start, known } if epoch == self.epoch && start >= Offset::ZERO => {
                 self.cut_from(start.min(self.log_end), Effect::Reset { start, known: Some(known) });
             }
@@ -574,44 +537,6 @@ impl Follower {
         self.report();
     }
 
-    /// The log, which ends at `end`, has refused an append. The state is recovered from the log, and the follower
-    /// attaches again after a pause.
-    pub fn refused(&mut self, now: Now, end: Offset) {
-        if !self.is_cutting() {
-            self.discard_file();
-            self.phase = Phase::Cutting;
-            self.pause_until = Some(now.monotonic + APPEND_RETRY_DELAY);
-            self.cut_at = Some(end);
-            self.effects.retain(|effect| !matches!(effect, Effect::Append { .. }));
-            self.effects.push_back(Effect::Truncate { from: end });
-        }
-    }
-
-    /// Removes all records, also committed ones. See [`Effect::Reset`].
-    pub fn reset(&mut self, start: Offset, known: Bytes) {
-        (self.phase, self.cut_at) = (Phase::Cutting, Some(self.log_start));
-        // A log that reaches `start` is reset because it has diverged, at an unknown offset.
-        self.keep_from = (self.log_end >= start).then_some(self.log_start);
-        self.effects.push_back(Effect::Reset { start, known: Some(known) });
-    }
-
-    /// The log was truncated, and its state recovered.
-    pub fn cut(&mut self, recovered: Recovered) {
-        // The agreed epoch is unchanged, because only uncommitted records were truncated.
-        let Recovered { checkpoint, log, agreed_epoch: _ } = recovered;
-        self.restore_state(checkpoint, log);
-        if self.is_cutting() {
-            self.phase = Phase::Detached;
-            match self.pause_until.take() {
-                Some(until) if self.session => self.phase = Phase::Waiting { until },
-                _ if self.session => self.attach(),
-                _ => {}
-            }
-        }
-        // Records written during the truncation were not synced, and there may be no further records to trigger a sync.
-        self.sync_if_due();
-    }
-
     /// The log now starts at `start`.
     pub fn trimmed(&mut self, start: Offset) {
         self.log_start = self.log_start.max(start);
@@ -667,30 +592,6 @@ impl Follower {
         let waited = now.monotonic.0.saturating_sub(self.waits_since.get_or_insert(now.monotonic).0);
         self.phase =
             Phase::Waiting { until: now.monotonic + (waited / 4).clamp(ATTACH_RETRY_DELAY, ATTACH_RETRY_DELAY_MAX) };
-    }
-
-    /// Whether the leader may lack records that are committed here.
-    fn leader_may_lack_committed(&self) -> bool {
-        self.is_unsettled_since(self.unclean_epoch.max(self.uncompared_epoch))
-    }
-
-    /// Whether the log has yet to be truncated for the election that began this epoch. That is done if it has records of this
-    /// epoch or a later one, or has matched the log of such a leader.
-    fn is_unsettled_since(&self, election: Option<LeaderEpoch>) -> bool {
-        let settled = self.epochs.latest().max(self.agreed_epoch);
-        settled < election
-    }
-
-    fn cut_from(&mut self, from: Offset, effect: Effect) {
-        if from < self.high_watermark && !self.leader_may_lack_committed() {
-            let high_watermark = self.high_watermark;
-            return self.go_offline(Offline::CommittedRecordsMissing { from, high_watermark });
-        }
-        self.phase = Phase::Cutting;
-        self.cut_at = Some(if matches!(effect, Effect::Reset { .. }) { self.log_start } else { from });
-        // The local high watermark lags, so records above it may have been acknowledged, too.
-        self.keep_from = self.leader_may_lack_committed().then_some(from);
-        self.effects.push_back(effect);
     }
 
     fn go_offline(&mut self, why: Offline) {

@@ -360,6 +360,7 @@ impl Begun {
             tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
             tasks.push(runtime.spawn_abortable(repair::run(broker.repairs.clone())));
             tasks.push(runtime.spawn_abortable(repair::handing_over::run(broker.repairs.clone())));
+            tasks.push(runtime.spawn_abortable(repair::removals::run(broker.repairs.clone())));
             tasks.push(runtime.spawn_abortable(repair::scrub::run(
                 broker.repairs.clone(),
                 config.storage.scrub_bytes_per_second.as_u64(),

@@ -54,6 +54,7 @@ struct Indexes {
     replicas: SharedMap<NodeId, usize>,
     returnable: SharedSet<(Arc<str>, i32)>,
     comparing: SharedSet<LogId>,
+    shrinking: SharedSet<LogId>,
     growing: SharedSet<Arc<str>>,
     mirrored: SharedSet<Arc<str>>,
     lowered: SharedSet<TopicId>,
@@ -84,6 +85,7 @@ impl Indexes {
         set_member(&mut self.returnable, (topic.name.clone(), number), is.is_some_and(is_returnable));
         let log = LogId { topic: topic.id, partition: number };
         set_member(&mut self.comparing, log, is.is_some_and(|state| state.comparison.is_pending()));
+        set_member(&mut self.shrinking, log, is.is_some_and(|state| state.is_reassigning() && state.adding.is_empty()));
         let [before, after] = [was, is].map(|state| state.map_or(&[][..], |state| &state.replicas[..]));
         if before == after {
             return;
@@ -151,6 +153,11 @@ impl Topics {
     /// The partitions whose elections wait for a comparison of logs.
     pub fn comparing(&self) -> impl Iterator<Item = LogId> {
         self.indexes.comparing.iter().copied()
+    }
+
+    /// The partitions whose reassignments only remove replicas.
+    pub fn shrinking(&self) -> impl Iterator<Item = LogId> {
+        self.indexes.shrinking.iter().copied()
     }
 
     /// The topics for which more replicas were requested, in the order of their names.

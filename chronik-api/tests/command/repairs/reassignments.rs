@@ -35,6 +35,14 @@ async fn wait_for_replicas(nodes: &Nodes, replicas: &[i32]) {
     }
 }
 
+async fn wait_for_two_in_sync(nodes: &Nodes) {
+    let began = Instant::now();
+    while nodes.partition(1, "t").await.isr_nodes.len() < 2 {
+        nodes.check_time(began, "two replicas are in sync");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 async fn without_node_2(replicas: &[i32]) -> Nodes {
     let nodes = filled(3, NO_SCRUB, "segment.bytes=1048576 --config min.insync.replicas=1");
     accepted(&nodes, Some(replicas)).await;
@@ -86,19 +94,28 @@ async fn replicas_are_not_removed_while_a_remaining_one_is_damaged() {
 async fn a_complete_copy_is_not_cancelled_while_the_original_is_damaged() {
     let mut nodes = without_node_2(&[1]).await;
     accepted(&nodes, Some(&[2, 3])).await;
-    let caught_up = async |nodes: &Nodes| {
-        let began = Instant::now();
-        while nodes.partition(1, "t").await.isr_nodes.len() < 2 {
-            nodes.check_time(began, "node 3 is in sync");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    caught_up(&nodes).await;
+    wait_for_two_in_sync(&nodes).await;
     damage_on(&mut nodes, &[1, 3], spoil);
-    caught_up(&nodes).await;
+    wait_for_two_in_sync(&nodes).await;
     for goal in [None, Some(&[2][..])] {
         assert!(reassign(&nodes, &[goal]).await[0].1.contains("missing on node 1"), "{goal:?}");
     }
+}
+
+#[tokio::test]
+async fn a_removal_waits_if_the_remaining_replica_returns_with_damage() {
+    let mut nodes = without_node_2(&[1, 2]).await;
+    // One record has no copy, so the repair of the missing segment does not end.
+    damage_on(&mut nodes, &[1], spoil);
+    fs::remove_file(place(&nodes, 2, 4).0).expect("removed");
+    accepted(&nodes, Some(&[2])).await;
+    nodes.start(2);
+    wait_for_two_in_sync(&nodes).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(nodes.partition(1, "t").await.replica_nodes, [2, 1]);
+    nodes.wait("the record is given up", || nodes.try_run("cluster scrub t --give-up", "").is_ok());
+    wait_for_replicas(&nodes, &[2]).await;
+    assert!(nodes.records("t") == records(0..4) + &records(5..25));
 }
 
 async fn a_move_waits_for_the_intact_copy(damage: fn((PathBuf, usize))) {

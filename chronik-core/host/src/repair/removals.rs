@@ -1,4 +1,4 @@
-//! Refuses reassignments that may delete the only intact copy of records.
+//! Refuses or delays reassignments that may delete the only intact copy of records.
 //!
 //! A new replica is in sync only after it has received all records intact. So the replicas that are removed after that need no check.
 
@@ -6,15 +6,19 @@ use super::Repairs;
 use crate::error_codes::KafkaError;
 use chronik_client::operations::DescribeDamage;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::controller::Reassignment;
+use chronik_core::metadata::controller::{Reassignment, complete_removals, due_removals};
 use chronik_core::metadata::{Image, Partition};
 use chronik_proto_kafka::ErrorCode;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Nodes answer from memory, and all are asked at once. One that hangs must not prevent reassignments.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// The pause between two checks of the reassignments that wait for a repair.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error(
@@ -63,6 +67,24 @@ impl KnownDamage {
     pub(crate) fn refusal(&self, image: &Image, wanted: &Reassignment) -> Option<DamagedReplica> {
         let on = |node| DamagedReplica { topic: wanted.topic.clone(), partition: wanted.partition, node };
         to_check(image, wanted).into_iter().map(on).find(|replica| self.0.contains(replica))
+    }
+}
+
+/// On the controller, completes the [`due_removals`] without known damage. It sleeps while there are none.
+pub(crate) async fn run(repairs: Arc<Repairs>) {
+    let Some(client) = &repairs.peers.controller_client else { return std::future::pending().await };
+    let mut images = repairs.metadata.subscribe();
+    while images.wait_for(|image| due_removals(image).next().is_some()).await.is_ok() {
+        if client.is_controller() {
+            let image = repairs.metadata.image();
+            let mut due = Vec::from_iter(due_removals(&image));
+            let goals = Vec::from_iter(due.iter().map(|it| it.goal.clone()));
+            let damage = KnownDamage::collect(&repairs, &goals).await;
+            due.retain(|it| damage.refusal(&image, &it.goal).is_none());
+            let complete = move |image: &Image| complete_removals(image, &due);
+            let _is_repeated = repairs.metadata.propose_infallible::<_, Infallible>(complete).await;
+        }
+        repairs.runtime.sleep(CHECK_EVERY).await;
     }
 }
 

@@ -17,6 +17,7 @@ mod obstacles;
 mod placement;
 mod random_moves;
 mod reduce;
+mod removals;
 mod returning;
 mod simulation;
 mod size;

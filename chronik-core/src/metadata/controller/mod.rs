@@ -34,6 +34,7 @@ mod partition_state;
 mod placement;
 mod reassign;
 mod registry_topic;
+mod removals;
 mod scram_credentials;
 mod undo;
 mod unfinalized;
@@ -85,6 +86,8 @@ pub use moves::{
 pub use placement::{BadAssignment, BadReplication};
 pub use reassign::{ReassignError, ReassignReply, Reassigning, Reassignment, reassign_partitions, reassignments};
 pub use registry_topic::create_registry_topic;
+#[doc(hidden)]
+pub use removals::{DueRemoval, complete_removals, due_removals};
 pub use scram_credentials::{
     AlterScramError, AlterScramReply, OLD_PASSWORD_MAX, ScramAlteration, alter_scram_credentials, remove_old_passwords,
 };

@@ -105,7 +105,11 @@ pub(super) fn next_state(
     {
         is.isr = left;
     }
-    complete_reassignment(&mut is, config.min_insync_replicas);
+    // Without a new copy, the remaining replicas must be checked for damage first: see `super::removals`.
+    let awaits_check = was.is_reassigning() && is.adding.is_empty() && image.checks_removals();
+    if !awaits_check {
+        complete_reassignment(&mut is, config.min_insync_replicas);
+    }
 
     // Replicas that had all committed records and still have them.
     let mut eligible: Vec<NodeId> = [&was.isr[..], &was.elr].concat();
@@ -223,7 +227,7 @@ pub(super) fn next_state(
 /// Removes the old replicas when all new ones are in sync and there are enough in-sync replicas among the remaining
 /// ones. So a reassignment cannot leave a partition with fewer in-sync replicas than required (KIP-455). Nor does it
 /// leave a single in-sync replica to a partition that is meant to have several.
-fn complete_reassignment(partition: &mut Partition, in_sync_min: usize) {
+pub(super) fn complete_reassignment(partition: &mut Partition, in_sync_min: usize) {
     if !partition.is_reassigning() {
         return;
     }

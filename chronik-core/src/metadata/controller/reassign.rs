@@ -94,14 +94,22 @@ pub(super) fn moving(was: &Partition, goal: Vec<NodeId>) -> Result<Partition, Re
 }
 
 /// The state after the controller has cancelled a move. `None` if the move must finish, because without its new replicas too few
-/// would have all committed records.
+/// would have all committed records. New replicas that have caught up stay until the [check for damage](super::removals).
 pub(super) fn taken_back(image: &Image, log: LogId) -> Option<Partition> {
     let topic = image.topic_by_id(log.topic)?;
     let was = topic.partition(log.partition)?;
-    let target = moving(was, original(was)).ok()?;
+    let mut target = moving(was, original(was)).ok()?;
     let complete = || was.isr.iter().chain(&was.elr);
     let remaining = complete().filter(|node| target.replicas.contains(node)).count();
-    (remaining >= target.in_sync_min(&topic.config).min(complete().count())).then_some(target)
+    if remaining < target.in_sync_min(&topic.config).min(complete().count()) {
+        return None;
+    }
+    if image.checks_removals() {
+        target.removing.extend(complete().filter(|node| was.adding.contains(node)));
+        target.replicas.extend(&target.removing);
+        target.isr.clone_from(&was.isr);
+    }
+    Some(target)
 }
 
 /// A reassignment in progress.

@@ -108,6 +108,11 @@ pub trait DiskFile: Send + Sync {
         self.read_at(buffer, position, Wait::Yes)
     }
 
+    /// Removes the page with this byte from the page cache, even if sockets refer to it. A truncation at this byte then changes
+    /// nothing that they send. Best effort. It may extend the file with zeros. The file is used for no other calls meanwhile.
+    #[doc(hidden)]
+    fn detach_page(&self, _position: u64) {}
+
     /// Sets the time of the last write. Best effort.
     fn set_modified(&self, _time: SystemTime) {}
 

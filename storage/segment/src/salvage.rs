@@ -90,6 +90,7 @@ impl Files<'_> {
         // Without it, the later segments could look like a torn tail.
         self.add_stand_in(segment.end, &next)?;
         if !segment.is_empty() {
+            open.detach_page(end.data);
             cut_file(&*open, end)?;
             cover(*disk, dir, &segment)?;
         }
@@ -114,6 +115,7 @@ impl Files<'_> {
         if segment.is_empty() {
             remove(&segment.file.path())?;
         } else {
+            open.detach_page(end.data);
             cut_file(&*open, end)?;
             cover(*disk, dir, &segment)?;
         }

@@ -202,6 +202,10 @@ impl DiskFile for HostFile {
         }
     }
 
+    fn detach_page(&self, position: u64) {
+        let _truncated_anyway = platform::detach_page(&self.file, position);
+    }
+
     fn drop_cached(&self) {
         platform::drop_cached(&self.file);
     }

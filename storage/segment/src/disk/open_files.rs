@@ -184,6 +184,10 @@ impl DiskFile for CountedFile {
         self.file.freed_bytes()
     }
 
+    fn detach_page(&self, position: u64) {
+        self.file.detach_page(position);
+    }
+
     fn read_direct(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.file.read_direct(buffer, position)
     }

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | a file is deleted or replaced | the descriptor keeps the bytes | the pages keep them |
 //! | its beginning is freed ([`super::free`]) | waits for the loan | frees only whole pages |
-//! | its end is truncated ([`super::shorten`]) | replaces the file | replaces the file |
+//! | its end is truncated ([`super::shorten`]) | replaces the file, or revokes the loan | replaces the file, or detaches the page |
 
 use super::SegmentLog;
 use chronik_base::ids::Offset;

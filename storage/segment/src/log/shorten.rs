@@ -2,7 +2,8 @@
 //!
 //! Consumers get only committed records, so an ordinary truncation removes nothing that was [lent](super::loans), and shortens
 //! the file itself. After an unclean election or a repair, the kernel may still send the removed bytes. Then the remaining part
-//! is copied to a new file, and the former file is left unchanged.
+//! is copied to a new file, and the former file is left unchanged. If that fails, or if only an earlier process may have sent
+//! the bytes, the page with the new end leaves the page cache before the file is shortened.
 //!
 //! **Crash safety.** The copy is synced before it gets the segment's name. Opening the log deletes an unfinished one.
 
@@ -34,6 +35,9 @@ impl SegmentLog {
             remove_if_there(disk, &copy)?;
         }
         self.loans.revoke_after(end)?;
+        if self.loans.sent_end().max(self.opened_end) > end {
+            file.detach_page(boundary.data);
+        }
         cut_file(&*file, boundary)?;
         file.sync_data()
     }

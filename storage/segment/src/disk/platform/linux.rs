@@ -11,6 +11,9 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+/// Of the position, the length and the address of a direct read or write.
+const ALIGNMENT: usize = 4 << 10;
+
 pub fn sync_filesystem(directory: &File) -> Result<()> {
     rustix::fs::syncfs(directory)
 }
@@ -45,9 +48,8 @@ pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Result<usiz
     rustix::io::preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT)
 }
 
-/// Reads from the device. The position, the length and the address of such a read must be aligned.
+/// Reads from the device.
 pub fn read_direct(file: &File, buffer: &mut [u8], position: u64) -> Result<usize> {
-    const ALIGNMENT: usize = 4 << 10;
     let skipped = (position % ALIGNMENT as u64) as usize;
     let length = (skipped + buffer.len()).next_multiple_of(ALIGNMENT);
     let mut memory = vec![0; length + ALIGNMENT];
@@ -59,6 +61,24 @@ pub fn read_direct(file: &File, buffer: &mut [u8], position: u64) -> Result<usiz
     let read = read?.saturating_sub(skipped).min(buffer.len());
     buffer[..read].copy_from_slice(&aligned[skipped..skipped + read]);
     Ok(read)
+}
+
+/// Writes the block with this byte again, unchanged. A direct write removes its page from the page cache. `fadvise` would skip a
+/// page that is in use.
+pub fn detach_page(file: &File, position: u64) -> Result<()> {
+    let mut memory = [0; 2 * ALIGNMENT];
+    let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    let block = &mut memory[start..start + ALIGNMENT];
+    let block_position = position - position % ALIGNMENT as u64;
+    let read = rustix::io::pread(file, &mut *block, block_position)?;
+    if block_position + read as u64 <= position {
+        return Ok(());
+    }
+    let flags = rustix::fs::fcntl_getfl(file)?;
+    rustix::fs::fcntl_setfl(file, flags | OFlags::DIRECT)?;
+    let written = rustix::io::pwrite(file, block, block_position);
+    rustix::fs::fcntl_setfl(file, flags)?;
+    written.map(drop)
 }
 
 pub fn free(file: &File, range: Range<u64>) -> Result<()> {

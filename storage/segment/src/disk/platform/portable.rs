@@ -37,6 +37,10 @@ pub fn read_direct(_file: &File, _buffer: &mut [u8], _position: u64) -> Result<u
     Err(Errno::NOSYS)
 }
 
+pub fn detach_page(_file: &File, _position: u64) -> Result<()> {
+    Err(Errno::NOSYS)
+}
+
 /// The space returns when the whole segment is deleted.
 pub fn free(_file: &File, _range: Range<u64>) -> Result<()> {
     Err(Errno::NOSYS)

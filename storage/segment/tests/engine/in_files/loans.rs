@@ -1,10 +1,13 @@
 //! File ranges keep their bytes while a response or a socket has them.
 
 use super::*;
+use chronik_kit::threads::SimThreads;
 use chronik_kit::wait::Wait;
+use chronik_storage_segment::disk::HostDisk;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Gives the bytes to sockets, which then refer to the page cache. Returns the ends that receive them.
@@ -116,7 +119,53 @@ fn a_truncation_without_room_for_a_copy_ends_the_responses() {
         let log = Log::open_with(&engine, 1, 1 << 30).await;
         read(&log, range(0, 40, 1 << 20)).await.expect("it is intact");
         let lent = log.wal.in_files(range(0, 40, 1 << 20)).expect("the runs were read");
+        let expected = contents(&lent).2;
+        let sockets = send(&lent);
         log.truncate_suffix(20).await.expect("it needs no room");
         assert!(is_revoked(&lent));
+        assert!(receive(sockets) == expected, "the sockets have other bytes");
     });
+}
+
+#[test]
+fn a_truncation_after_a_restart_changes_no_bytes_of_sockets() {
+    let dir = directory();
+    block_on(async {
+        let engine = start(dir.path());
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[LARGE; 6]).await;
+        let lent = log.wal.in_files(range(0, 40, 1 << 20)).expect("this process wrote the runs");
+        let expected = contents(&lent).2;
+        let sockets = send(&lent);
+        engine.close().await.expect("it closes");
+        let engine = start(dir.path());
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        log.truncate_suffix(20).await.expect("the disk works");
+        assert!(receive(sockets) == expected, "the sockets have other bytes");
+        assert!(log.read_all(Offset(0)).await.to_bytes() == expected[..2 * LARGE], "the log has other bytes");
+    });
+}
+
+#[test]
+fn appends_go_to_the_copy_although_a_read_has_opened_the_former_file() {
+    // The seed orders the read and the truncation.
+    for seed in 0..8 {
+        let dir = directory();
+        let threads = SimThreads::new(seed);
+        let disk = HostDisk::take(dir.path().to_owned()).expect("the directory is free");
+        let options = SegmentOptions { tail_cache_bytes: 1, ..SegmentOptions::default() };
+        let engine = SegmentEngine::over(Arc::new(disk), Arc::new(threads.clone()), options).expect("it starts");
+        threads.drive(async {
+            let log = Log::open_with(&engine, 1, 1 << 30).await;
+            append(&log, &[LARGE; 6]).await;
+            let lent = log.wal.in_files(range(0, 40, 1 << 20)).expect("this process wrote the runs");
+            let expected = contents(&lent).2;
+            let truncated = Pending::start(|done| log.wal.truncate_suffix(Offset(20), done));
+            read(&log, range(0, 10, 1 << 20)).await.expect("it is intact");
+            truncated.await.expect("the disk works");
+            log.append(run_of(20, 1, 1, 5, 2 * LARGE)).await;
+            assert!(contents(&lent).2 == expected, "seed {seed}: the response has other bytes");
+            engine.close().await.expect("it closes");
+        });
+    }
 }

@@ -20,6 +20,9 @@ pub(in crate::cli) struct DiscardArgs {
     /// Only the records of this log, as TOPICID-PARTITION
     #[arg(long, value_name = "LOG")]
     pub log: Option<String>,
+    /// List the files, and delete nothing
+    #[arg(long)]
+    pub dry_run: bool,
     /// Print JSON
     #[arg(long)]
     pub json: bool,
@@ -112,14 +115,18 @@ pub(super) fn discard(args: &DiscardArgs) -> Result<(), Failure> {
         let path = args.path.display();
         return Err(Failure::usage(format!("{path} has no removed records: name {DIRECTORY} in the data directory")));
     };
+    let action = if args.dry_run { "Would delete" } else { "Deleted" };
     for (_, path) in &files {
-        fs::remove_file(path).map_err(cannot("delete", path))?;
+        if !args.dry_run {
+            fs::remove_file(path).map_err(cannot("delete", path))?;
+        }
         if !args.json {
-            writeln!(io::stdout(), "Deleted {}", path.display())?;
+            writeln!(io::stdout(), "{action} {}", path.display())?;
         }
     }
     if args.json {
-        output::json(json!({ "deleted": Vec::from_iter(files.iter().map(|(_, path)| path.to_string_lossy())) }))?;
+        let paths = Vec::from_iter(files.iter().map(|(_, path)| path.to_string_lossy()));
+        output::json(json!({ "deleted": paths, "dry_run": args.dry_run }))?;
     }
     Ok(())
 }

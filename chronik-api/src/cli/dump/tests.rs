@@ -191,8 +191,11 @@ fn removed_records_are_printed_and_discarded_by_log() {
         content[8] ^= 1;
     }
     std::fs::write(path.join(kept.file_name() + ".new"), b"unfinished").expect("written");
-    let discard = |path| removed::discard(&removed::DiscardArgs { path, log: Some(LOG.to_string()), json: false });
-    assert!(discard(data.path().to_owned()).is_err());
-    assert!(discard(path).is_ok());
+    let discard = |path, dry_run| {
+        removed::discard(&removed::DiscardArgs { path, dry_run, log: Some(LOG.to_string()), json: false })
+    };
+    assert!(discard(data.path().to_owned(), false).is_err());
+    assert!(discard(path.clone(), true).is_ok() && path.join(kept.file_name()).exists());
+    assert!(discard(path, false).is_ok());
     assert_eq!(files.list().expect("listed"), [(lost.file_name(), 0)]);
 }

@@ -7,6 +7,7 @@
 use super::epochs::Epochs;
 use super::recovery::Recovered;
 use crate::ids::{LeaderEpoch, Offset};
+use std::ops::Range;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredWatermark {
@@ -23,6 +24,12 @@ impl StoredWatermark {
     /// `None` if the log has no committed record.
     pub fn of(high_watermark: Offset, epochs: &Epochs) -> Option<Self> {
         Some(Self { offset: high_watermark, epoch: epoch_before(high_watermark, epochs)? })
+    }
+
+    /// The committed offsets that a log lacks, or has given to records of later epochs. Excludes those below its start.
+    pub fn lacked_by(self, epochs: &Epochs, log: Range<Offset>) -> Range<Offset> {
+        let common_end = epochs.end_of(self.epoch, log.end).map_or(log.start, |(_, end)| end);
+        common_end.max(log.start).min(self.offset)..self.offset
     }
 
     /// Raises the high watermark of a recovered log, if it still has the same records.
@@ -44,6 +51,21 @@ mod tests {
 
     fn epochs(starts: &[(i32, i64)]) -> Epochs {
         Epochs::from_starts(starts.iter().map(|(epoch, start)| (LeaderEpoch(*epoch), Offset(*start))))
+    }
+
+    #[test]
+    fn a_log_lacks_the_committed_records_after_its_end_of_their_epoch() {
+        let stored = StoredWatermark { offset: Offset(20), epoch: LeaderEpoch(3) };
+        for (case, starts, log, from) in [
+            ("complete", &[(3, 0), (5, 22)][..], 0..25, 20),
+            ("shorter", &[(3, 0)], 0..15, 15),
+            ("continued", &[(1, 0), (5, 8)], 0..25, 8),
+            ("empty", &[], 0..0, 0),
+            ("deleted on purpose", &[(5, 22)], 22..25, 20),
+        ] {
+            let lacked = stored.lacked_by(&epochs(starts), Offset(log.start)..Offset(log.end));
+            assert_eq!(lacked, Offset(from)..Offset(20), "{case}");
+        }
     }
 
     #[test]

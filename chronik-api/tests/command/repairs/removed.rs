@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Three nodes that notice a killed one soon. Without a journal, each record is in one file.
-fn started(in_sync_min: usize) -> Nodes {
+pub(super) fn started(in_sync_min: usize) -> Nodes {
     let mut nodes = Nodes::new(3);
     let library = nodes.compile(&["-DVERSION=1"]);
     nodes
@@ -23,7 +23,7 @@ fn started(in_sync_min: usize) -> Nodes {
     nodes
 }
 
-fn kill(nodes: &Nodes, node: usize) {
+pub(super) fn kill(nodes: &Nodes, node: usize) {
     nodes.process(node).signal(rustix::process::Signal::KILL);
     nodes.wait("the node has ended", || nodes.process(node).has_ended());
 }
@@ -38,7 +38,7 @@ async fn create(nodes: &Nodes, config: &str) -> [usize; 2] {
     [partition.leader_id as usize, *follower as usize]
 }
 
-async fn until_alone_in_sync(nodes: &Nodes, node: usize) {
+pub(super) async fn until_alone_in_sync(nodes: &Nodes, node: usize) {
     let began = Instant::now();
     nodes.wait("the node answers", || nodes.status(node).contains("problems"));
     while nodes.partition(node, "t").await.isr_nodes != [node as i32] {
@@ -74,6 +74,24 @@ async fn every_node_names_the_removed_records_of_a_plugin_until_the_remedy_is_fo
     }
     assert!(outputs[0].contains("\"paid\"") && outputs[0].contains("\"sent\""), "{outputs:?}");
     nodes.wait("the problem has ended", || nodes.ids().all(|it| !nodes.status(it).contains("records_removed")));
+}
+
+#[tokio::test]
+async fn committed_records_are_named_if_only_a_damaged_log_had_them() {
+    let mut nodes = started(1);
+    let [first, second] = create(&nodes, "unclean.leader.election.enable=true").await;
+    kill(&nodes, second);
+    until_alone_in_sync(&nodes, first).await;
+    assert_eq!(nodes.client(first).await.produce("t", -1, sealed(batch(&["paid", "sent"]))).await.error_code, 0);
+    let watermarks = nodes.path(first, "data/watermarks.json");
+    nodes.wait("the watermark is stored", || fs::read_to_string(&watermarks).is_ok_and(|it| it.contains(",3]]")));
+    kill(&nodes, first);
+    fs::write(place(&nodes, first, 0).0.with_file_name("control"), [0xff; 100]).expect("written");
+    nodes.start(second);
+    until_alone_in_sync(&nodes, second).await;
+    nodes.start(first);
+    nodes.wait("the offsets are named", || nodes.status(second).contains("could not keep offsets 1 to 2"));
+    nodes.wait_for_log(first, "a directory with the suffix .damaged");
 }
 
 #[tokio::test]

@@ -232,7 +232,11 @@ impl Engines {
     async fn discard(&self, name: &str, id: LogId) -> Result<(), LogError> {
         let engine = self.engine(name)?;
         match engine.set_aside(id).await {
-            Err(EngineError::CannotSetAside) => Ok(engine.delete(id).await?),
+            Err(EngineError::CannotSetAside) => {
+                engine.delete(id).await?;
+                tracing::warn!(log = %id, engine = name, "the copy from a move was deleted, because its engine cannot set it aside");
+                Ok(())
+            }
             outcome => Ok(outcome?),
         }
     }

@@ -52,7 +52,7 @@ impl Engines {
         }
     }
 
-    pub(super) fn metadata(&self) -> Option<(NodeId, Arc<Image>)> {
+    pub(crate) fn metadata(&self) -> Option<(NodeId, Arc<Image>)> {
         lock(&self.owner.metadata).clone()
     }
 

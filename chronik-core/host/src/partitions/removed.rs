@@ -5,6 +5,7 @@
 //! truncated. Records that cannot be kept are named instead, since a replica that never follows again endangers all later records.
 
 mod reading;
+mod refills;
 #[cfg(test)]
 mod tests;
 
@@ -13,14 +14,15 @@ use crate::engines::Engines;
 use crate::engines::removed_files::RemovedFiles;
 use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
-use chronik_core::ids::Offset;
+use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::partition::removed::{DIRECTORY, Inventory, OverLimit, RemovedRange, encode, has_markers};
 use chronik_core::problems::findings::RemovedRecords;
 use chronik_core::repair::{in_words, joined};
 use chronik_core::wal::{Wal, WalError};
 use reading::{Portion, read_portion};
-use std::collections::BTreeSet;
+use refills::Refill;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,6 +44,8 @@ pub(crate) struct Removed {
     inventory: Mutex<Inventory>,
     /// Ranges that were not kept, and whose empty files the disk has refused so far.
     unwritten: Mutex<BTreeSet<RemovedRange>>,
+    /// At most one for each replica.
+    refills: Mutex<BTreeMap<LogId, Refill>>,
     /// The directory has been listed since the start.
     is_listed: AtomicBool,
     /// A write takes one permit, and a listing all of them.
@@ -66,6 +70,7 @@ impl Removed {
         Self {
             inventory: Mutex::default(),
             unwritten: Mutex::default(),
+            refills: Mutex::default(),
             is_listed: AtomicBool::new(false),
             writing: Semaphore::new(WRITING_MAX as usize),
             added: Notify::new(),
@@ -219,7 +224,7 @@ impl<'a> Keeper<'a> {
     }
 }
 
-/// Finds the files of earlier processes, and notices deleted ones. It sleeps while there are none.
+/// Finds the files of earlier processes, notices deleted ones, and checks [`refills`]. It sleeps while there are none of these.
 pub(crate) async fn run(table: Arc<PartitionTable>) {
     let removed = &table.totals().removed;
     let Some(keeper) = Keeper::new(removed, table.engines()) else { return };
@@ -232,7 +237,8 @@ pub(crate) async fn run(table: Arc<PartitionTable>) {
             tracing::warn!("{DIRECTORY} in the data directory cannot be listed; retrying: {why}");
         }
         has_failed = listed.is_err();
-        if !has_failed && lock(&removed.inventory).0.is_empty() {
+        keeper.check_refills(&table).await;
+        if !has_failed && lock(&removed.inventory).0.is_empty() && lock(&removed.refills).is_empty() {
             removed.added.notified().await;
         }
         table.runtime().sleep(LIST_EVERY).await;

@@ -26,6 +26,7 @@ use crate::engines::{Engines, LogError};
 use crate::metrics::TopicMetrics;
 use crate::runtime::{Runtime, lock};
 use chronik_core::batch;
+use chronik_core::driver::reopening::OfflineUntil;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
@@ -308,6 +309,9 @@ impl PartitionTable {
     fn add_opened(&self, id: LogId, opened: Opened) {
         let Opened { wanted, log, mut recovered, replayed_bytes, skipped, offline_until } = opened;
         self.totals().watermarks.apply(id, &mut recovered);
+        if matches!(offline_until, Some(OfflineUntil::Attached)) {
+            self.note_refill(&wanted, recovered.log.end);
+        }
         skipped.into_iter().for_each(|offset| self.totals().damage.report(id, offset, true));
         lock(&self.unopened).remove(&id);
         lock(&self.retries).forget(id);

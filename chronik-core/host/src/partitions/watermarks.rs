@@ -18,11 +18,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The pause before each write. Of the five seconds that the manual promises, the rest is for two writes.
 const WRITE_AFTER: Duration = Duration::from_secs(2);
+/// How often a locked replica is tried for one write, and the pause in between. A busy one holds its lock for microseconds.
+const LOCK_ATTEMPTS: u32 = 50;
+const LOCK_PAUSE: Duration = Duration::from_millis(2);
 
 type ByLog = BTreeMap<LogId, StoredWatermark>;
 
@@ -46,6 +50,10 @@ impl Watermarks {
             self.changed.add_once(id, is_listed);
             self.has_changes.notify_one();
         }
+    }
+
+    pub fn get(&self, id: LogId) -> Option<StoredWatermark> {
+        lock(&self.latest).get(&id).copied()
     }
 
     pub fn apply(&self, id: LogId, recovered: &mut Recovered) {
@@ -109,20 +117,38 @@ impl PartitionTable {
         *watermarks.is_unwritten.lock().await = is_unusable;
     }
 
+    /// Returns whether one has changed. A replica that stays locked keeps its former value, and stays listed.
+    async fn collect_watermarks(&self) -> bool {
+        let watermarks = &self.totals().watermarks;
+        let mut left = watermarks.changed.take();
+        let mut has_changed = false;
+        for _ in 0..LOCK_ATTEMPTS {
+            for id in std::mem::take(&mut left) {
+                let Some(partition) = self.get(id.topic, id.partition) else { continue };
+                match partition.take_watermark() {
+                    Poll::Pending => _ = left.insert(id),
+                    Poll::Ready(Some(new)) if self.is_persistent(id) => {
+                        has_changed |= lock(&watermarks.latest).insert(id, new) != Some(new);
+                    }
+                    Poll::Ready(_) => has_changed |= lock(&watermarks.latest).remove(&id).is_some(),
+                }
+            }
+            if left.is_empty() {
+                return has_changed;
+            }
+            self.runtime().sleep(LOCK_PAUSE).await;
+        }
+        left.into_iter().for_each(|id| watermarks.changed.add(id));
+        watermarks.has_changes.notify_one();
+        has_changed
+    }
+
     /// Writes the file if a watermark has changed. Returns false if that must wait until the upgrade is finalized.
     async fn store_watermarks(&self) -> io::Result<bool> {
         let watermarks = &self.totals().watermarks;
         let Some(directory_id) = watermarks.directory_id.get() else { return Ok(true) };
         let mut is_unwritten = watermarks.is_unwritten.lock().await;
-        for id in watermarks.changed.take() {
-            let Some(partition) = self.get(id.topic, id.partition) else { continue };
-            match partition.take_watermark() {
-                Some(new) if self.is_persistent(id) => {
-                    *is_unwritten |= lock(&watermarks.latest).insert(id, new) != Some(new);
-                }
-                _ => *is_unwritten |= lock(&watermarks.latest).remove(&id).is_some(),
-            }
-        }
+        *is_unwritten |= self.collect_watermarks().await;
         if *is_unwritten && self.engines().has_release(RELEASE_0_4) {
             let mut all = lock(&watermarks.latest).clone();
             // Replicas may have been removed while the node was down.
@@ -169,9 +195,38 @@ pub(crate) async fn run(table: Arc<PartitionTable>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engines::Engines;
+    use crate::partitions::table::Assignment;
+    use crate::partitions::tests::{assignment, context};
+    use crate::runtime::clock::Clock;
     use chronik_core::ids::TopicId;
+    use chronik_storage_memory::MemoryEngine;
+    use std::collections::BTreeSet;
+    use std::sync::mpsc;
 
     const FORMAT_1: &str = r#"{"topics":{"07070707070707070707070707070707":[[2,3,100]]},"directory_id":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1]}"#;
+
+    #[tokio::test]
+    async fn a_replica_that_stays_locked_is_left_for_the_next_write() {
+        let engines = Arc::new(Engines::only("memory", Arc::new(MemoryEngine::new(1 << 20))));
+        let table = Arc::new(PartitionTable::new(engines, context(Clock::start())));
+        let watermarks = &table.totals().watermarks;
+        watermarks.directory_id.get_or_init(|| [1; 16]);
+        let ids = [0, 1].map(|partition| LogId { partition, ..LogId::default() });
+        assert!(table.assign(ids.map(|id| Assignment { id, ..assignment() }).into()).await.is_empty());
+        let hanging = table.get(ids[0].topic, 0).expect("it is open");
+        let (locks, is_locked) = mpsc::channel();
+        let (_ends_with_the_test, ended) = mpsc::channel::<()>();
+        std::thread::spawn(move || {
+            hanging.with_epochs(|_, _| {
+                locks.send(()).expect("the test waits");
+                ended.recv_timeout(Duration::from_secs(60))
+            })
+        });
+        is_locked.recv().expect("the thread runs");
+        table.collect_watermarks().await;
+        assert_eq!(watermarks.changed.take(), BTreeSet::from([ids[0]]));
+    }
 
     #[test]
     fn format_1_is_read_only_in_its_own_directory() {

@@ -7,8 +7,10 @@ use chronik_core::ids::Offset;
 use chronik_core::partition::watermark::StoredWatermark;
 use chronik_core::time::Monotonic;
 use chronik_core::time::Timestamp;
+use std::sync::TryLockError;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 #[derive(Default)]
@@ -91,15 +93,20 @@ impl Partition {
         self.context.totals.watermarks.list(self.id, &self.listed.for_watermark);
     }
 
-    /// The high watermark to store. A later change lists the replica again.
-    pub(in crate::partitions) fn take_watermark(&self) -> Option<StoredWatermark> {
-        self.listed.for_watermark.store(false, Ordering::SeqCst);
-        let driver = lock(&self.driver);
-        let epochs = match driver.leader() {
-            Some(leader) => leader.epochs(),
-            None => driver.follower()?.epochs(),
+    /// The high watermark to store. A later change lists the replica again. Pending while the driver is locked, since an
+    /// engine that hangs may hold that lock.
+    pub(in crate::partitions) fn take_watermark(&self) -> Poll<Option<StoredWatermark>> {
+        let driver = match self.driver.try_lock() {
+            Ok(driver) => driver,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return Poll::Pending,
         };
-        StoredWatermark::of(driver.status().high_watermark, epochs)
+        self.listed.for_watermark.store(false, Ordering::SeqCst);
+        let epochs = match driver.leader() {
+            Some(leader) => Some(leader.epochs()),
+            None => driver.follower().map(|follower| follower.epochs()),
+        };
+        Poll::Ready(epochs.and_then(|epochs| StoredWatermark::of(driver.status().high_watermark, epochs)))
     }
 
     pub(super) fn list_as_offline(&self) {

@@ -8,6 +8,7 @@ use super::{METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::Purpose;
 use crate::assemble::engines::Engines;
 use crate::config::{Config, Engine};
+use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::wal::{EngineError, WalEngine};
@@ -20,6 +21,9 @@ use chronik_host::runtime::Runtime;
 use chronik_storage_segment::StartError;
 use std::path::Path;
 use std::sync::Arc;
+
+/// The metadata log of a single broker, in its data directory.
+const FORMER_LOG: &str = "logs/00000000000000000000000000000001-0";
 
 /// Why a data directory cannot be used in the configured mode. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +42,8 @@ pub enum DirectoryError {
     InMemory { directory: String, topics: usize },
     #[error(
         "the broker in {directory} has grown into a cluster, and the metadata of that cluster is missing in its folder \
-         {METADATA_DIRECTORY}: put the folder back, or replace the disk by setting node.data_dir to an empty directory"
+         {METADATA_DIRECTORY}: put the folder back if it is intact. Otherwise, if the other voters run with a majority, name them \
+         in cluster.voters, and move {FORMER_LOG} out of the data directory: the node joins again and keeps its logs"
     )]
     MetadataLost { directory: String },
     #[error("this broker cannot grow into a cluster")]
@@ -56,6 +61,21 @@ pub enum DirectoryError {
     Disk(#[from] DiskError),
     #[error("the engine of the metadata log does not start")]
     Start(#[from] StartError),
+    #[doc(hidden)]
+    #[error("{0}")]
+    Damaged(String),
+}
+
+impl DirectoryError {
+    /// Adds the remedy if the metadata of the cluster is damaged or unreadable.
+    fn advised(self) -> Self {
+        if let Self::Disk(why) = &self
+            && let Some(remedy) = why.remedy()
+        {
+            return Self::Damaged(format!("{}. {remedy}", with_causes(&self)));
+        }
+        self
+    }
 }
 
 /// What this directory holds of a cluster's node. Changes nothing in it.
@@ -82,11 +102,22 @@ pub async fn check(
     if !config.is_cluster() && !metadata.exists() {
         return Ok(None);
     }
-    let single = SingleLog::read(&**engines.for_metadata(), defaults.clone()).await?;
+    let single = SingleLog::read(&**engines.for_metadata(), defaults.clone()).await;
+    if let Err(why) = &single
+        && config.is_cluster()
+        && stored(&metadata, purpose).await.is_ok_and(|stored| stored.has_run)
+    {
+        return Err(DirectoryError::Damaged(format!(
+            "{}. That log is from before this broker was in a cluster, and the cluster does not need it. If the error stays, move \
+             {FORMER_LOG} out of {directory}",
+            with_causes(why)
+        )));
+    }
+    let single = single?;
     if config.is_cluster() && single.is_none() {
         return Ok(None);
     }
-    let place = MetadataPlace::of(single.as_ref(), stored(&metadata, purpose).await?);
+    let place = MetadataPlace::of(single.as_ref(), stored(&metadata, purpose).await.map_err(DirectoryError::advised)?);
     // A broker without topics has nothing that could be hidden.
     let topics = single.as_ref().map_or(0, |single| single.image.topics_count());
     match (config.is_cluster(), place, topics) {

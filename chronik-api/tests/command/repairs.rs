@@ -1,6 +1,7 @@
 //! Records, segments and metadata that are damaged or missing on the disks of real nodes.
 
 mod elections;
+mod grown;
 mod reassignments;
 mod rebuilding;
 mod removed;

@@ -110,9 +110,14 @@ impl Nodes {
     }
 
     pub fn start_with(&mut self, node: usize, flags: &[&str]) {
+        let mut flags = flags.to_vec();
+        flags.extend((self.ports.len() > 1).then_some("--bootstrap"));
+        self.start_without_bootstrap(node, &flags);
+    }
+
+    pub fn start_without_bootstrap(&mut self, node: usize, flags: &[&str]) {
         let mut command = Command::new(PROGRAM);
         command.current_dir(self.path(node, "")).args(["serve", "--config", "chronik.toml"]).args(flags);
-        command.args((self.ports.len() > 1).then_some("--bootstrap"));
         let process = Process::spawn_with_log(&mut command, &self.path(node, "log")).expect("it starts");
         self.processes.insert(node, process);
     }

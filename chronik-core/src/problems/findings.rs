@@ -43,6 +43,12 @@ pub enum Unrepaired {
     )]
     NotInSyncYet(NodeId),
     #[error(
+        "Node {0} may have a copy, and can lead only after an unclean election. Run `chronik topic configure TOPIC \
+         unclean.leader.election.enable=true`, and undo that when the partition has a leader. Records that only this replica has \
+         are then lost."
+    )]
+    NeedsElection(NodeId),
+    #[error(
         "The log must be filled again from node {0}, and too few replicas would be in sync meanwhile. Wait until all are in \
          sync. If they are, lower min.insync.replicas for the repair."
     )]

@@ -15,6 +15,7 @@ mod tests;
 
 use crate::ids::NodeId;
 use crate::metadata::Partition;
+use crate::metadata::topic_config::TopicConfig;
 use crate::problems::findings::Unrepaired;
 
 /// A failure may pass, and other nodes may still be starting. So a log is filled again only after so many attempts.
@@ -62,6 +63,8 @@ pub struct Facts {
     pub away: Option<NodeId>,
     /// One of the other [`electable_out_of_sync`] replicas whose log is not offline.
     pub joining: Option<NodeId>,
+    /// One of the other replicas that [`need_unclean_election`], whose log is not offline.
+    pub fallback: Option<NodeId>,
     /// The number of earlier attempts, and the result of the last one.
     pub attempts: u32,
     pub last_result: Unrepaired,
@@ -113,7 +116,14 @@ pub enum Step {
 /// The replicas that an election may choose although they are not in sync, as after a crash of all nodes. They may be intact, and
 /// [`Step::FindIntact`] does not ask them.
 pub fn electable_out_of_sync(state: &Partition) -> impl Iterator<Item = NodeId> {
-    state.elr.iter().chain(&state.comparison.candidates).chain(&state.last_known_leader).copied()
+    let catching_up = state.last_known_elr.iter().filter(|_| state.leader.is_some());
+    state.elr.iter().chain(&state.comparison.candidates).chain(&state.last_known_leader).chain(catching_up).copied()
+}
+
+/// After a crash of all replicas without syncs, only the last leader is elected. These were in sync with it, and may be intact.
+pub fn need_unclean_election<'a>(state: &'a Partition, config: &TopicConfig) -> &'a [NodeId] {
+    let awaits_last_leader = state.leader.is_none() && state.elr.is_empty() && state.is_unsynced(config);
+    if awaits_last_leader { &state.last_known_elr } else { &[] }
 }
 
 pub fn next_step(facts: &Facts, tried: &Tried) -> Step {
@@ -155,6 +165,8 @@ fn without_loss(facts: &Facts, tried: &Tried) -> Option<Step> {
         None if !facts.replaces_ranges && facts.condition == Condition::Online => Some(Step::Rebuild),
         Some(Copied::NoRoom(_)) if facts.may_lead && tried.intact.is_none() => Some(Step::FindIntact),
         Some(Copied::NoRoom(why) | Copied::Failed(why)) => Some(wait(facts, tried, Unrepaired::Failed(why.clone()))),
+        // That replica was intact before the order, so the order has taken no records from it.
+        _ if facts.may_give_up && matches!(facts.last_result, Unrepaired::TooFewInSync(_)) => refill(facts, tried),
         None | Some(Copied::All | Copied::NotAll) => None,
     }
 }
@@ -197,6 +209,13 @@ fn without_copy(facts: &Facts) -> Step {
         && !facts.stops_follower
     {
         return Step::Wait(Unrepaired::NotInSyncYet(node));
+    }
+    if let Some(node) = facts.fallback
+        && facts.away.is_none()
+    {
+        // An online replica is about to be elected.
+        let is_online = facts.condition == Condition::Online;
+        return Step::Wait(if is_online { Unrepaired::NotInSyncYet(node) } else { Unrepaired::NeedsElection(node) });
     }
     Step::Wait(match (facts.away, facts.condition) {
         (Some(node), _) => Unrepaired::NodeAway(node),

@@ -1,6 +1,7 @@
 //! Elections after a crash of all nodes.
 
-use super::{NO_SCRUB, healthy, place, shorten, spoil};
+use super::removed::{kill, started, until_alone_in_sync};
+use super::{NO_SCRUB, healthy, place, records, shorten, spoil, write};
 use crate::isolation::nodes::Nodes;
 use std::fs;
 
@@ -27,4 +28,29 @@ async fn a_damaged_last_batch_makes_no_intact_replica_truncate() {
         healthy(&nodes);
         assert_eq!(nodes.records("t"), written);
     }
+}
+
+#[tokio::test]
+async fn a_damaged_last_leader_without_syncs_advises_the_election_of_an_intact_replica() {
+    let mut nodes = started(2);
+    let config = "--config chronik.durability=replicated --config segment.bytes=1048576";
+    nodes.run(&format!("topic create t --partitions 1 --replication-factor 2 {config}"), "");
+    write(&nodes, 0..25);
+    let partition = nodes.partition(1, "t").await;
+    let leader = partition.leader_id as usize;
+    let follower = partition.replica_nodes.iter().sum::<i32>() as usize - leader;
+    kill(&nodes, follower);
+    until_alone_in_sync(&nodes, leader).await;
+    kill(&nodes, leader);
+    // Without the segment, no checksum proves a copy identical.
+    fs::remove_file(place(&nodes, leader, 14).0).expect("removed");
+    nodes.start(follower);
+    nodes.wait("it is ready again", || nodes.log(follower).matches(" is ready\n").count() == 2);
+    nodes.start(leader);
+    nodes.wait_for_log(leader, "`chronik topic configure TOPIC unclean.leader.election.enable=true`");
+    nodes.run("topic configure t unclean.leader.election.enable=true", "");
+    nodes.wait_for_log(leader, "lower min.insync.replicas for the repair");
+    nodes.run("topic configure t min.insync.replicas=1", "");
+    healthy(&nodes);
+    assert!(nodes.records("t") == records(0..25));
 }

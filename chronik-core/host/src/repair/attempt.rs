@@ -13,7 +13,8 @@ use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::problems::findings::Unrepaired;
 use chronik_core::remote::Head;
 use chronik_core::repair::choice::{
-    ATTEMPTS_BEFORE_REFILL, Condition, Copied, Facts, Step, Tried, electable_out_of_sync, next_step,
+    ATTEMPTS_BEFORE_REFILL, Condition, Copied, Facts, Step, Tried, electable_out_of_sync, need_unclean_election,
+    next_step,
 };
 use chronik_core::repair::{in_words, joined};
 use chronik_core::wal::repair::{Damage, Remains};
@@ -186,6 +187,10 @@ impl<'a> Attempt<'a> {
         let has_open_log =
             |node: NodeId| image.broker(node).is_some_and(|it| it.offline.binary_search(&self.stored.id).is_err());
         let joining = electable_out_of_sync(state).find(|node| *node != own && has_open_log(*node));
+        let fallback = need_unclean_election(state, &topic.config)
+            .iter()
+            .copied()
+            .find(|node| *node != own && has_open_log(*node));
         Some(Facts {
             condition,
             replaces_ranges: repairable(&*self.stored.log).is_some(),
@@ -199,6 +204,7 @@ impl<'a> Attempt<'a> {
             has_other_replicas: !sources.nodes.is_empty(),
             away: sources.away.first().copied(),
             joining,
+            fallback,
             attempts: self.known.attempts,
             last_result: self.known.state.clone(),
         })

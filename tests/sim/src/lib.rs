@@ -17,11 +17,15 @@ pub mod cli;
 pub mod clients;
 pub mod compacted_logs;
 #[cfg(test)]
+mod damaged_plugin_tests;
+#[cfg(test)]
 mod durability_tests;
 pub mod facts;
 #[cfg(test)]
 mod failed_metadata_tests;
 pub mod faults;
+#[cfg(test)]
+mod follower_reads_tests;
 mod impaired;
 pub mod keyed;
 pub mod logs;

@@ -9,9 +9,10 @@
 //! Each mutant is searched several times with independent seeds. The result is the median number of runs until a rule
 //! is broken, because this number varies widely. A mutant with a `beside` line is redundant: other guards prevent the
 //! same fault. It need not be detected. A line `without` gives the option of that name to its searches. A line
-//! `cases` names [single faults](crate::single_faults), which are run once instead of the searches.
+//! `cases` names [single faults](crate::single_faults), which are run once instead of the searches. A line `test` names a
+//! test that must fail instead. Only the searches need an optimised build.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
@@ -22,21 +23,46 @@ use std::process::{Command, ExitCode};
 const APART: u64 = 1_000_000;
 /// Number of runs without any mutant, in which no rule may be broken.
 const STORIES_WITHOUT: u64 = 50;
-/// The environment variable that selects the mutant in the modified executable.
-const CHOSEN: &str = "CHRONIK_MUTANT";
+/// The environment variable with the name of the active mutant. A broker would take one with `CHRONIK_` for a setting.
+const CHOSEN: &str = "ACTIVE_MUTANT";
 
 /// The runs in which a mutant is searched.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Runs {
     Seeds { without: Option<String> },
     Cases(String),
+    Test(Test),
 }
 
 impl Runs {
-    /// Cases are the same in each search, so one is enough.
+    /// Cases and tests are the same in each search, so one is enough.
     fn starts(&self, most: Most) -> u64 {
-        if matches!(self, Self::Cases(_)) { 1 } else { most.starts }
+        if matches!(self, Self::Seeds { .. }) { most.starts } else { 1 }
     }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Test {
+    package: String,
+    /// `lib`, or a program in the package's directory `tests`.
+    target: String,
+    /// With its modules.
+    name: String,
+}
+
+impl Test {
+    fn parse(line: &str) -> Option<Self> {
+        let [package, target, name] = Vec::from_iter(line.split_whitespace().map(str::to_owned)).try_into().ok()?;
+        Some(Self { package, target, name })
+    }
+}
+
+/// Whether the only test in this output has failed. `None` if it has not run to its end, or has skipped its checks.
+fn has_failed(output: &str) -> Option<bool> {
+    if output.contains("test result: FAILED. 0 passed; 1 failed;") {
+        return Some(true);
+    }
+    (output.contains("test result: ok. 1 passed;") && !output.contains("NOT RUN")).then_some(false)
 }
 
 struct Mutant {
@@ -50,18 +76,33 @@ struct Mutant {
     to: String,
 }
 
-/// Parses `guard: …`, `why: …`, `file: …` and optionally `beside: …`, `without: …` or `cases: …`, and then the texts after the lines
-/// `--- has` and `+++ has`.
+impl Mutant {
+    /// The replacement, with an expression for `MUTANT` that compiles in every crate.
+    fn replacement(&self) -> String {
+        let is_chosen = format!("std::env::var({CHOSEN:?}).is_ok_and(|name| name == {:?})", self.name);
+        let cached = format!("static IS_CHOSEN: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {is_chosen});");
+        self.to.replace("MUTANT", &format!("({{ {cached} *IS_CHOSEN }})"))
+    }
+}
+
+/// Parses `guard: …`, `why: …`, `file: …` and optionally `beside: …`, `without: …`, `cases: …` or `test: …`, and then the texts
+/// after the lines `--- has` and `+++ has`.
 fn parse(name: &str, text: &str) -> Option<Mutant> {
     let (head, changes) = text.split_once("--- has\n")?;
     let (from, to) = changes.split_once("+++ has\n")?;
     let field = |key: &str| head.lines().find_map(|line| line.strip_prefix(key)).map(|value| value.trim().to_owned());
     let (guard, _why, file) = (field("guard:")?, field("why:")?, field("file:")?);
+    let runs = match (field("test:"), field("cases:"), field("without:")) {
+        (Some(test), None, None) => Runs::Test(Test::parse(&test)?),
+        (None, Some(cases), None) => Runs::Cases(cases),
+        (None, None, without) => Runs::Seeds { without },
+        _ => return None,
+    };
     to.contains("MUTANT").then(|| Mutant {
         name: name.to_owned(),
         guard,
         beside: field("beside:"),
-        runs: field("cases:").map_or_else(|| Runs::Seeds { without: field("without:") }, Runs::Cases),
+        runs,
         file: file.into(),
         from: from.trim_end().into(),
         to: to.trim_end().into(),
@@ -72,8 +113,8 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap_or(Path::new(".")).to_owned()
 }
 
-/// Copies the source files, and removes files that no longer exist.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies the source files, and removes files that no longer exist. The files in `changed` get these texts.
+fn copy(from: &Path, to: &Path, changed: &BTreeMap<PathBuf, String>) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(to)? {
         let path = entry?.path();
@@ -93,7 +134,9 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         }
         let (there, here) = (to.join(&name), entry.path());
         if entry.file_type()?.is_dir() {
-            copy(&here, &there)?;
+            copy(&here, &there, changed)?;
+        } else if let Some(text) = changed.get(&here) {
+            write(&there, text.as_bytes())?;
         } else {
             write(&there, &fs::read(&here)?)?;
         }
@@ -123,8 +166,8 @@ fn all() -> io::Result<Vec<Mutant>> {
 enum Found {
     /// The number of runs in each search, and the broken rules. `None` is a search without a violation.
     After { searches: Vec<Option<u64>>, rules: Vec<String> },
-    /// The guard's text was not found.
-    Not,
+    /// Why it could not be searched.
+    Not(String),
 }
 
 /// A copy of the source and its build directory.
@@ -134,59 +177,66 @@ struct Scratch {
 }
 
 impl Scratch {
-    /// Writes the copy with mutants that do not overlap. Returns these with their numbers, and the remaining ones.
+    /// Writes the copy with mutants that do not overlap. Returns these, and the remaining ones.
     fn apply<'a>(&self, mutants: Vec<&'a Mutant>) -> io::Result<(Vec<&'a Mutant>, Vec<&'a Mutant>)> {
-        let mut texts: BTreeMap<&Path, String> = BTreeMap::new();
+        let mut texts: BTreeMap<PathBuf, String> = BTreeMap::new();
         let (mut applied, mut waiting) = (Vec::new(), Vec::new());
         for mutant in mutants {
-            let text = match texts.get(&*mutant.file) {
+            let file = root().join(&mutant.file);
+            let text = match texts.get(&file) {
                 Some(text) => text.clone(),
-                None => fs::read_to_string(root().join(&mutant.file))?,
+                None => fs::read_to_string(&file)?,
             };
             if text.matches(&mutant.from).count() != 1 {
                 waiting.push(mutant);
                 continue;
             }
             applied.push(mutant);
-            let of = if mutant.file.starts_with("chronik-core/src") { "crate" } else { "chronik_core" };
-            let to = mutant.to.replace("MUTANT", &format!("{of}::mutant::is({})", applied.len()));
-            texts.insert(&mutant.file, text.replace(&mutant.from, &to));
+            texts.insert(file, text.replace(&mutant.from, &mutant.replacement()));
         }
-        copy(&root(), &self.source)?;
-        for (file, text) in texts {
-            write(&self.source.join(file), text.as_bytes())?;
-        }
-        let head = self.source.join("chronik-core/src/lib.rs");
-        let text = format!("{}\npub mod mutant;\n", fs::read_to_string(root().join("chronik-core/src/lib.rs"))?);
-        write(&head, text.as_bytes())?;
-        let switch = format!(
-            "static CHOSEN: std::sync::LazyLock<u32> =\n    std::sync::LazyLock::new(|| std::env::var(\"{CHOSEN}\")\
-             .ok().and_then(|which| which.parse().ok()).unwrap_or(0));\n\
-             pub fn is(which: u32) -> bool {{ *CHOSEN == which }}\n"
-        );
-        write(&self.source.join("chronik-core/src/mutant.rs"), switch.as_bytes())?;
+        copy(&root(), &self.source, &texts)?;
         Ok((applied, waiting))
     }
 
-    fn build(&self) -> io::Result<()> {
-        let built = Command::new("cargo")
-            .args(["build", "--release", "--quiet", "--locked", "-p", "chronik-sim"])
-            .current_dir(&self.source)
-            .env("CARGO_TARGET_DIR", &self.target)
-            .env("CARGO_PROFILE_RELEASE_LTO", "off")
-            .output()?;
+    /// The command that builds the program for these runs. That of a test also runs it.
+    fn cargo(&self, among: &Runs) -> Command {
+        let mut cargo = Command::new("cargo");
+        match among {
+            Runs::Seeds { .. } => cargo.args(["build", "--release", "-p", "chronik-sim"]),
+            // With the features of the tests, so that both use the same libraries.
+            Runs::Cases(_) => {
+                cargo.args(["build", "-p", "chronik-sim", "-p", "chronik-features", "--features", "tests"])
+            }
+            Runs::Test(test) if test.target == "lib" => cargo.args(["test", "-p", &test.package, "--lib"]),
+            Runs::Test(test) => cargo.args(["test", "-p", &test.package, "--test", &test.target]),
+        };
+        cargo.args(["--quiet", "--locked"]).current_dir(&self.source).env("CARGO_TARGET_DIR", &self.target);
+        cargo
+    }
+
+    fn build(&self, among: &Runs) -> io::Result<()> {
+        let built = self.cargo(among).args(matches!(among, Runs::Test(_)).then_some("--no-run")).output()?;
         if built.status.success() {
             return Ok(());
         }
         Err(io::Error::other(String::from_utf8_lossy(&built.stderr).into_owned()))
     }
 
-    /// Searches for a violation with a mutant, by its number from one on, or without any (zero): from this seed on,
-    /// within the limits. Returns the number of runs and the broken rule.
-    fn search(&self, which: usize, among: &Runs, from: u64, most: Most) -> io::Result<Option<(u64, String)>> {
-        let mut runs = Command::new(self.target.join("release/chronik-sim"));
-        runs.args(["--terse", "1"]).env(CHOSEN, which.to_string());
+    /// Searches for a violation with the mutant of this name: from this seed on, within the limits. Returns the number of runs
+    /// and the broken rule.
+    fn search(&self, which: &str, among: &Runs, from: u64, most: Most) -> io::Result<Option<(u64, String)>> {
+        let profile = if matches!(among, Runs::Seeds { .. }) { "release" } else { "debug" };
+        let mut runs = Command::new(self.target.join(profile).join("chronik-sim"));
+        runs.args(["--terse", "1"]).env(CHOSEN, which);
         match among {
+            Runs::Test(Test { name, .. }) => {
+                let ran =
+                    self.cargo(among).args(["--", "--exact", name, "--show-output"]).env(CHOSEN, which).output()?;
+                let has_failed = has_failed(&String::from_utf8_lossy(&ran.stdout));
+                let has_failed =
+                    has_failed.ok_or_else(|| io::Error::other(format!("the test `{name}` has not run")))?;
+                return Ok(has_failed.then(|| (1, format!("the test `{name}`"))));
+            }
             Runs::Cases(cases) => {
                 runs.args(["--single-faults", cases]);
             }
@@ -204,15 +254,29 @@ impl Scratch {
             runs.args(["--jobs", &jobs.to_string()]);
         }
         // A panic is a violation too, and is reported in one line, so the panic's own message is not needed.
-        let output = runs.stderr(std::process::Stdio::null()).output()?;
-        let output = String::from_utf8_lossy(&output.stdout).into_owned();
+        let ran = runs.stderr(std::process::Stdio::null()).output()?;
         let one =
             |line: &str| line.split_once(' ').and_then(|(after, rule)| Some((after.parse().ok()?, rule.to_owned())));
-        Ok(output.lines().find_map(one))
+        let found = String::from_utf8_lossy(&ran.stdout).lines().find_map(one);
+        if found.is_none() && matches!(among, Runs::Cases(_)) && !ran.status.success() {
+            return Err(io::Error::other(format!("its cases have not run to their end: {}", ran.status)));
+        }
+        Ok(found)
+    }
+
+    /// Fails unless the runs pass with all guards.
+    fn check_without_mutant(&self, among: &Runs, most: Most) -> io::Result<()> {
+        let few = Most { runs: most.runs.min(STORIES_WITHOUT), ..most };
+        match self.search("", among, 0, few)? {
+            Some((after, rule)) => {
+                Err(io::Error::other(format!("violation without any mutant in run {after}: {rule}")))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Searches until the median is known.
-    fn look_for(&self, which: usize, among: &Runs, most: Most) -> io::Result<Found> {
+    fn look_for(&self, which: &str, among: &Runs, most: Most) -> io::Result<Found> {
         let mut searches = Vec::new();
         let mut rules: BTreeMap<String, usize> = BTreeMap::new();
         for start in 0..among.starts(most) {
@@ -245,6 +309,7 @@ impl Most {
     fn in_words(&self, among: &Runs) -> String {
         match self.seconds {
             _ if matches!(among, Runs::Cases(_)) => "not in its cases".to_owned(),
+            _ if matches!(among, Runs::Test(_)) => "not in its test".to_owned(),
             Some(seconds) => format!("not in {seconds} s or {} runs", self.runs),
             None => format!("not in {} runs", self.runs),
         }
@@ -299,28 +364,33 @@ fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> i
                     (most.in_words(&mutant.runs), beside.unwrap_or(some))
                 }
             },
-            Found::Not => {
+            Found::Not(why) => {
                 missed += 1;
-                ("—".into(), format!("its text must occur exactly once in {}", mutant.file.display()))
+                ("—".into(), why)
             }
         };
         println!("| {} (`{}`) | {runs} | {rules} |", mutant.guard, mutant.name);
     };
     while !left.is_empty() {
-        let (applied, waiting) = scratch.apply(left)?;
+        let (mut applied, waiting) = scratch.apply(left)?;
         if applied.is_empty() {
-            waiting.into_iter().for_each(|mutant| say(mutant, Found::Not));
+            for mutant in waiting {
+                say(mutant, Found::Not(format!("its text must occur exactly once in {}", mutant.file.display())));
+            }
             break;
         }
-        scratch.build()?;
-        let few = Most { runs: most.runs.min(STORIES_WITHOUT), ..most };
-        for among in applied.iter().map(|mutant| &mutant.runs).collect::<BTreeSet<_>>() {
-            if let Some((after, rule)) = scratch.search(0, among, 0, few)? {
-                return Err(io::Error::other(format!("violation without any mutant after {after} runs: {rule}")));
+        applied.sort_by_key(|mutant| &mutant.runs);
+        for group in applied.chunk_by(|one, next| one.runs == next.runs) {
+            let among = &group[0].runs;
+            scratch.build(among)?;
+            if let Err(why) = scratch.check_without_mutant(among, most) {
+                group.iter().for_each(|mutant| say(mutant, Found::Not(why.to_string())));
+                continue;
             }
-        }
-        for (number, mutant) in (1..).zip(applied) {
-            say(mutant, scratch.look_for(number, &mutant.runs, most)?);
+            for mutant in group {
+                let found = scratch.look_for(&mutant.name, among, most);
+                say(mutant, found.unwrap_or_else(|why| Found::Not(why.to_string())));
+            }
         }
         left = waiting;
     }
@@ -330,6 +400,20 @@ fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> i
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_test_counts_only_if_it_has_run() {
+        for (output, expected) in [
+            ("test result: ok. 1 passed; 0 failed; 0 ignored;", Some(false)),
+            ("test result: FAILED. 0 passed; 1 failed; 0 ignored;", Some(true)),
+            ("test result: ok. 0 passed; 0 failed; 0 ignored;", None),
+            ("test result: ok. 0 passed; 0 failed; 1 ignored;", None),
+            ("NOT RUN: it needs root\ntest result: ok. 1 passed; 0 failed; 0 ignored;", None),
+            ("running 1 test", None),
+        ] {
+            assert_eq!(has_failed(output), expected, "{output}");
+        }
+    }
 
     #[test]
     fn every_guard_is_found() {

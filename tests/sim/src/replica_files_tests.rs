@@ -187,3 +187,35 @@ fn a_watermark_from_before_a_truncation_is_void() {
         assert!(status.log_end == Offset(7) && status.high_watermark <= Offset(3), "{status:?}");
     });
 }
+
+#[test]
+fn committed_records_that_only_a_damaged_log_had_are_named() {
+    run(UNCLEAN, async |cluster| {
+        let [first, _] = cluster.replicas;
+        cluster.elect_uncleanly().await;
+        cluster.simulation.spoiled(first, &LOG.to_string());
+        cluster.disk(first).put_file(&Path::new(&LOG.to_string()).join("control"), vec![0xff; 100]);
+        cluster.simulation.start(first);
+        cluster.until(first, |status| status.high_watermark == Offset(7)).await;
+        cluster.seconds(10).await;
+        let reports = cluster.reports(first);
+        assert!(matches!(&reports[..], [only] if only.contains("could not keep offsets 3 to 4")), "{reports:?}");
+    });
+}
+
+#[test]
+fn a_follower_names_the_committed_records_that_a_cleanly_elected_leader_lacks() {
+    run(&[("min.insync.replicas", "1")], async |cluster| {
+        let [first, second] = cluster.replicas;
+        cluster.seconds(5).await;
+        cluster.cut_power(second);
+        cluster.seconds(10).await;
+        cluster.cut_power(first);
+        cluster.simulation.rules.borrow_mut().ignore_logs();
+        cluster.disk(first).put_file(Path::new(&format!("{LOG}/{:020}.log", 0)), Vec::new());
+        cluster.replicas.into_iter().for_each(|node| cluster.simulation.start(node));
+        cluster.seconds(10).await;
+        let diverged = cluster.simulation.node(second).and_then(|it| it.broker()).expect("it runs").findings().diverged;
+        assert_eq!(diverged.first().map(|it| it.offsets.clone()), Some(Offset(0)..Offset(3)));
+    });
+}

@@ -2,6 +2,7 @@
 
 mod shared_sync;
 mod size;
+pub(crate) mod small_files;
 
 use super::failing::FailingEngine;
 use super::partition::PartitionContext;

@@ -73,3 +73,27 @@ pub(super) fn spawn(broker: &Broker, turns_away: watch::Sender<bool>) -> Vec<Tas
         runtime.spawn_abortable(ReleaseTask { client, status, metadata, table, session, turns_away }.run()),
     ]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engines::Engines;
+    use crate::engines::notes::Notes;
+    use crate::partitions::tests::context;
+    use crate::partitions::tests::small_files::MemoryNotes;
+    use crate::runtime::clock::Clock;
+    use chronik_storage_memory::MemoryEngine;
+
+    #[tokio::test]
+    async fn a_damaged_note_is_named_and_the_clock_counts_as_behind_until_the_start() {
+        let notes = MemoryNotes::default();
+        notes.write(CLOCK, b"").expect("written");
+        let mut engines = Engines::only("memory", Arc::new(MemoryEngine::new(1 << 20)));
+        engines.notes = Some(Arc::new(notes));
+        let table = PartitionTable::new(Arc::new(engines), context(Clock::start()));
+        let started = table.runtime().wall();
+        read_notes(&table).await.expect("readable");
+        assert_eq!(Vec::from_iter(table.engines().damaged_notes().iter().map(|file| file.name)), [CLOCK]);
+        assert!(*lock(&table.totals().clock_behind_until) >= started);
+    }
+}

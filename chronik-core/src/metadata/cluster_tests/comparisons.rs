@@ -107,6 +107,7 @@ fn a_shorter_log_does_not_take_over_from_the_best_one_without_a_comparison() {
 #[test]
 fn a_majority_resumes_at_the_time_limit() {
     let (mut cluster, log) = crashed(&[1, 2]);
+    assert_eq!(cluster.compare(log, &[(1, 0, 30), (2, 0, 40)], START), None, "node 3 may still return");
     assert_eq!(cluster.compare(log, &[(1, 0, 30), (2, 0, 40)], DEADLINE), Some(2));
     let elected = cluster.state(log).clone();
     assert_eq!([1, 3].map(|id| elected.lossy_epoch(NodeId(id))), [None, Some(elected.leader_epoch)]);
@@ -232,4 +233,20 @@ fn a_deleted_topic_is_restored_with_the_best_log() {
     let restore = Command::Restore(log.topic, Restore { replaces: false, allows_loss: false });
     assert_eq!(cluster.command("t0", restore), Ok(()));
     assert_eq!(cluster.compare(log, &[(1, 0, 30), (2, 0, 40), (3, 0, 40)], START), Some(2));
+}
+
+#[test]
+fn the_registry_skips_ids_unless_a_second_log_was_compared() {
+    for answers in [1, 2] {
+        let (mut cluster, _) = finalized(MIN_2);
+        let topic = crate::metadata::names::SCHEMAS;
+        let replicas = CoordinatorReplicas { topic, key: "the.key", factor: 3, cluster_size: 3 };
+        cluster.carry_out(create_registry_topic(&cluster.image, replicas, TopicId([200; 16])).expect("created"));
+        let log = cluster.image.schemas_log().expect("created");
+        let ends = &[(1, 0, 40), (2, 0, 30)][..answers];
+        cluster.fence(&[1, 2, 3]);
+        ends.iter().for_each(|(id, ..)| cluster.up(*id, CRASHED));
+        assert_eq!(cluster.compare(log, ends, DEADLINE), Some(1));
+        assert_eq!(cluster.image.schema_ids_skipped() > 0, answers == 1);
+    }
 }

@@ -8,6 +8,7 @@ pub mod network;
 pub mod new_segments;
 mod notes;
 pub mod observed;
+pub mod plugin;
 mod replica_files;
 pub mod sized;
 
@@ -108,6 +109,8 @@ pub struct NodeSettings {
     pub lag_max: Duration,
     pub heartbeat: Duration,
     pub checkpoint_every: Duration,
+    /// Each node has a rack, whose name is its id.
+    pub has_own_rack: bool,
     pub segment_bytes: u64,
     pub engine: SegmentOptions,
     /// The default of `chronik.durability`.
@@ -123,6 +126,8 @@ pub struct NodeSettings {
     pub has_registry: bool,
     /// Topics move between two storage engines.
     pub moves: bool,
+    /// Set if [`SECOND_ENGINE`] is a [`plugin`].
+    pub plugin: Option<plugin::DamagedOffsets>,
     /// The nodes that are started without [`SECOND_ENGINE`] at present.
     pub without_second_engine: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Set if disks are balanced.
@@ -200,6 +205,7 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     let millis = |span: Duration| Millis(i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
     let mut config = Config::default();
     config.node.id = node.0;
+    config.node.rack = settings.has_own_rack.then(|| node.to_string());
     let voter = |node: &NodeId| format!("{node}@{}", address(*node, FIRST_MACHINE)).parse::<Voter>().expect("a voter");
     config.cluster.voters = Voters(nodes.iter().map(voter).collect());
     config.cluster.session_timeout_ms = millis(settings.session);
@@ -419,7 +425,11 @@ impl Node {
             let second = SegmentEngine::over(Arc::new(disk), lanes.clone(), settings.engine.clone())?;
             engines.set_found(SECOND_ENGINE, second.list().await?);
             engines.set_found(ENGINE, engines.for_metadata().list().await?);
-            engines.add(SECOND_ENGINE, SECOND_ENGINE.to_owned(), Arc::new(second));
+            let mut second: Arc<dyn WalEngine> = Arc::new(second);
+            if let Some(damaged) = settings.plugin.clone() {
+                second = Arc::new(plugin::Plugin { inner: second, node: context.node, damaged });
+            }
+            engines.add(SECOND_ENGINE, SECOND_ENGINE.to_owned(), second);
         }
         if let Some(own) = &disks.own {
             // Topics that need segments stay in the built-in engine.

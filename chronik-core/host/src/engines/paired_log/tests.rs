@@ -73,3 +73,28 @@ async fn a_second_log_never_lacks_a_received_file() {
         assert_eq!((first, other, log.receives_files()), (true, false, false), "{commits_first}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_log_never_misses_a_compaction() {
+    for commits_first in [true, false] {
+        let home = tempfile::tempdir().expect("a directory");
+        let engine = SegmentEngine::start(home.path().to_owned(), SegmentOptions::default()).expect("starts");
+        let log = PairedLog::new(open(&engine).await);
+        for base in 0..2 {
+            log.roll();
+            log.append(run(base), Done::ignored()).expect("accepted");
+        }
+        Pending::start(|done| log.sync(Offset(2), done)).await.expect("synced");
+        let mut compacted = log.replace(Offset(0)..Offset(1)).expect("it has no second log");
+        compacted.append(run(0)).expect("valid");
+        let second = open(&MemoryEngine::new(1 << 20)).await;
+        let changes = log.changes().expect("none is in progress");
+        log.collect();
+        let pair = || log.pair(second, changes, (Runtime::tokio_without_writes(Clock::start()), true, Arc::default()));
+        let (first, other) = match commits_first {
+            true => (compacted.commit().is_ok(), pair().is_some()),
+            false => (pair().is_some(), compacted.commit().is_ok()),
+        };
+        assert_eq!((first, other, log.take_cut()), (true, false, commits_first.then_some(Offset(0))));
+    }
+}

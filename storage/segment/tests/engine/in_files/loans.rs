@@ -169,3 +169,24 @@ fn appends_go_to_the_copy_although_a_read_has_opened_the_former_file() {
         });
     }
 }
+
+#[test]
+fn the_removal_of_a_damaged_end_changes_no_bytes_of_sockets() {
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[LARGE; 3]).await;
+        let lent = log.wal.in_files(range(0, 30, 1 << 20)).expect("this process wrote the runs");
+        let expected = contents(&lent).2;
+        let sockets = send(&lent);
+        engine.close().await.expect("it closes");
+        // Damages the header of the last run. Headers are not sent.
+        let file = File::options().write(true).open(only_segment(dir.path())).expect("a file");
+        file.write_all_at(&[0xff; 8], lent.parts[2].position - 8).expect("the disk works");
+        let engine = start(dir.path());
+        let id = engine.list().await.expect("the disk works")[0];
+        assert!(engine.salvage(id, Offset(20), true).await.expect("the disk works"));
+        assert!(receive(sockets) == expected, "the sockets have other bytes");
+    });
+}

@@ -1,0 +1,124 @@
+//! Makes a storage engine look like a plug-in with damaged records. It has no segments, so no range of a log can be replaced.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::pending::{Done, Started};
+use chronik_core::time::Timestamp;
+use chronik_core::wal::{
+    Appended, Capabilities, Chunk, EngineError, LogState, OpenOptions, ReadRange, Rejected, Run, Usage, Wal, WalEngine,
+    WalError,
+};
+use chronik_host::runtime::lock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+/// The offsets that cannot be read until their log is deleted. Each must be a batch of its own.
+pub type DamagedOffsets = Arc<Mutex<BTreeMap<(NodeId, LogId), Vec<Offset>>>>;
+
+type Answer<T> = Result<T, WalError>;
+
+pub struct Plugin {
+    pub inner: Arc<dyn WalEngine>,
+    pub node: NodeId,
+    pub damaged: DamagedOffsets,
+}
+
+#[async_trait]
+impl WalEngine for Plugin {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { segments: false, ..self.inner.capabilities() }
+    }
+
+    async fn open(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
+        let inner = self.inner.open(id, options).await?;
+        Ok(Arc::new(PluginLog { inner, replica: (self.node, id), damaged: self.damaged.clone() }))
+    }
+
+    async fn list(&self) -> Result<Vec<LogId>, EngineError> {
+        self.inner.list().await
+    }
+
+    async fn delete(&self, id: LogId) -> Result<(), EngineError> {
+        self.inner.delete(id).await?;
+        lock(&self.damaged).remove(&(self.node, id));
+        Ok(())
+    }
+
+    async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
+        self.delete(id).await
+    }
+
+    fn usage(&self) -> Usage {
+        self.inner.usage()
+    }
+
+    async fn close(&self) -> Result<(), EngineError> {
+        self.inner.close().await
+    }
+}
+
+struct PluginLog {
+    inner: Arc<dyn Wal>,
+    replica: (NodeId, LogId),
+    damaged: DamagedOffsets,
+}
+
+impl Wal for PluginLog {
+    fn read(&self, range: ReadRange, done: Done<Answer<Chunk>>) -> Started<Answer<Chunk>> {
+        let upto = if range.max_bytes == 0 { range.upto.min(range.from + 1) } else { range.upto };
+        let is_read = |offset: &Offset| (range.from..upto).contains(offset);
+        if lock(&self.damaged).get(&self.replica).is_some_and(|offsets| offsets.iter().any(is_read)) {
+            return Started::Now(Err(WalError::Corrupt { offset: range.from }));
+        }
+        self.inner.read(range, done)
+    }
+
+    fn state(&self) -> LogState {
+        self.inner.state()
+    }
+
+    fn append(&self, run: Run, done: Done<Answer<Appended>>) -> Result<Started<Answer<Appended>>, Box<Rejected>> {
+        self.inner.append(run, done)
+    }
+
+    fn write_queued(&self) {
+        self.inner.write_queued();
+    }
+
+    fn sync(&self, upto: Offset, done: Done<Answer<Offset>>) -> Started<Answer<Offset>> {
+        self.inner.sync(upto, done)
+    }
+
+    fn truncate_suffix(&self, from: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {
+        self.inner.truncate_suffix(from, done)
+    }
+
+    fn truncate_prefix(&self, upto: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {
+        self.inner.truncate_prefix(upto, done)
+    }
+
+    fn reset(&self, start: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {
+        self.inner.reset(start, done)
+    }
+
+    fn offset_for_timestamp(
+        &self,
+        time: Timestamp,
+        done: Done<Answer<Option<Offset>>>,
+    ) -> Started<Answer<Option<Offset>>> {
+        self.inner.offset_for_timestamp(time, done)
+    }
+
+    fn meta_put(&self, entries: Vec<(String, Option<Bytes>)>, done: Done<Answer<()>>) -> Started<Answer<()>> {
+        self.inner.meta_put(entries, done)
+    }
+
+    fn meta_get(&self, key: &str, done: Done<Answer<Option<Bytes>>>) -> Started<Answer<Option<Bytes>>> {
+        self.inner.meta_get(key, done)
+    }
+
+    fn close(&self, done: Done<Answer<()>>) -> Started<Answer<()>> {
+        self.inner.close(done)
+    }
+}

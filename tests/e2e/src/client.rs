@@ -17,9 +17,12 @@ use std::time::{Duration, Instant, SystemTime};
 /// Much longer than any command or event takes, so that only a program that hangs exceeds it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Every client program.
+/// Every client program that writes and reads.
 pub const ALL: [&str; 8] =
     ["librdkafka", "confluent-kafka", "kafka-python", "aiokafka", "kafkajs", "franz-go", "sarama", "java"];
+
+/// Further libraries and earlier releases, of which the tests use only the command `read`.
+pub const READERS: [&str; 4] = ["kafka-go", "platformatic", "sarama-1.43", "java-2.8"];
 
 /// The programs that could be prepared on this machine.
 pub fn all() -> Vec<Client> {
@@ -51,7 +54,9 @@ pub fn is_missing(name: &str) -> bool {
     let tool = match name {
         "confluent-kafka" | "kafka-python" | "aiokafka" => "python",
         "kafkajs" => "node",
-        "franz-go" | "sarama" => "go",
+        "franz-go" | "kafka-go" | "sarama" => "go",
+        "sarama-1.43" => "sarama_1_43",
+        "java-2.8" => "java_2_8",
         "quix-streams" => "quix",
         other => other,
     };
@@ -85,13 +90,18 @@ pub fn client(name: &'static str) -> Option<Client> {
         }
         "franz-go" => vec![path(cache().join("go/franzgo"))],
         "sarama" => vec![path(cache().join("go/saramago"))],
+        "sarama-1.43" => vec![path(cache().join("go/sarama-1.43"))],
+        "kafka-go" => vec![path(cache().join("go/kafkago"))],
+        "platformatic" => vec![path(cache().join("node-22/bin/node")), path(sources().join("platformatic/client.js"))],
+        "java-2.8" => java_with("java_2_8", "chronik.e2e.Reads"),
         "java" => java("chronik.e2e.JavaClient"),
         "flink" => java_with("flink", "chronik.e2e.flink.WordCount"),
         "iceberg" => java_with("iceberg", "chronik.e2e.iceberg.Rows"),
         "faust" => vec![path(cache().join("faust/bin/python")), path(sources().join("python/faust_client.py"))],
         _ => panic!("no such client: {name}"),
     };
-    Some(Client { name, words, node_path: cache().join("node/node_modules") })
+    let packages = if name == "platformatic" { name } else { "node" };
+    Some(Client { name, words, node_path: cache().join(packages).join("node_modules") })
 }
 
 /// The command line of a Java class on the prepared class path. `CHRONIK_E2E_JAVA_LOG` is the log level ("error",
@@ -348,6 +358,17 @@ impl Running {
         });
         let state = self.output.state.lock().expect("the mutex is not poisoned");
         state.times.iter().zip(&state.events).filter_map(|(at, event)| Some((*at, partition(event)?))).collect()
+    }
+
+    /// Whether the program has closed its standard output, and all its events were read.
+    pub fn has_ended(&self) -> bool {
+        self.output.state.lock().expect("the mutex is not poisoned").ended
+    }
+
+    /// Kills the program, and returns what it has printed besides events.
+    pub fn into_messages(mut self) -> String {
+        self.end(true);
+        self.output.state.lock().expect("the mutex is not poisoned").other_output.clone()
     }
 
     pub fn events(&self) -> Vec<Value> {

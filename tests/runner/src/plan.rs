@@ -29,6 +29,7 @@ pub const FIXED_SEEDS: &[(&str, &str)] = &[("PROPTEST_RNG_SEED", "1")];
 
 const CLIENTS: &[&str] = &["kcat", "python", "node", "go", "java"];
 const WITH_PROMETHEUS: &[&str] = &["kcat", "python", "node", "go", "java", "prometheus"];
+const READERS: &[&str] = &["kcat", "python", "node", "go", "java", "platformatic", "sarama_1_43", "java_2_8"];
 const GRPC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "grpc")];
 const QUIC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "quic")];
 const KAFKA: &[(&str, &str)] = &[("CHRONIK_TEST_KAFKA", "1")];
@@ -207,6 +208,7 @@ pub const PARTS: &[Part] = &[
     part("store-accidents", Ci, Tests(&["chronik stores::"])),
 
     real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),
+    Part { clients: &["node", "go"], ..real("log-kinds-sample", Ci, 3, Tests(e2e!["clients_logs::sample"])) },
     real("groups", Ci, 3, Tests(e2e!["clients_groups::"])),
     real("cluster", Ci, 1, Tests(e2e!["cluster::", "kills::", "broken_disk::", "handing_over::", "restarts::"])),
     Part { variables: GRPC, ..real("cluster-grpc", Ci, 1, Again(FIRST_CLUSTER)) },
@@ -259,7 +261,7 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["debian", "containers"], together: true, wrapper: Some("tests/e2e/with-image"), reads: PACKAGED,
         ..real("image", Full, 1, Tests(e2e!["image::"])) },
     Part { needs: &["java", "faust", "flink", "iceberg"], ..real("applications", Full, 1, Tests(e2e!["applications::"])) },
-    Part { needs: &["releases"], ..real("upgrade", Full, 1, Tests(e2e!["upgrade::"])) },
+    Part { needs: &["releases"], ..real("upgrade", Full, 1, Tests(&["chronik-e2e upgrade::", "chronik accidents::earlier_commands::"])) },
     Part { needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT], ..real("mirror-traps", Full, 1, Tests(e2e!["mirror::traps::"])) },
     Part { needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT, "chronik-api/docs/mirror.md"],
         ..real("mirror-rehearsal", Full, 1, Tests(e2e!["mirror::rehearsal::"])) },
@@ -278,6 +280,8 @@ pub const PARTS: &[Part] = &[
     // Parts that run alone wait for all commands, so they stand at the end.
     // A round trip has up to six JVMs, and its clients time out without a processor of their own.
     Part { load: Alone, needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT], ..real("mirror-from-kafka", Full, 1, Tests(e2e!["mirror::"])) },
+    // Kafka and 13 clients run at the same time.
+    Part { load: Alone, needs: &["kafka"], clients: READERS, reads: &[KAFKA_SCRIPT], ..real("log-kinds", Full, 1, Tests(e2e!["clients_logs::"])) },
     // These measure times.
     Part { load: Alone, needs: &["namespaces"], clients: &["prometheus"], ..real("transport-limits", Full, 1, Tests(e2e!["transport_limits::"])) },
     Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },

@@ -8,6 +8,7 @@ const snappy = require('kafkajs-snappy')
 const lz4 = require('lz4-napi')
 const fzstd = require('fzstd')
 const zstd = require('@bokuweb/zstd-wasm')
+const { command, options: o, eachRead, emit, text } = require('./common')
 
 CompressionCodecs[CompressionTypes.Snappy] = snappy
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
@@ -26,11 +27,6 @@ const CODECS = {
   zstd: CompressionTypes.ZSTD,
 }
 
-const [command, ...words] = process.argv.slice(2)
-const o = {}
-for (let i = 0; i < words.length; i += 2) o[words[i].slice(2)] = words[i + 1]
-
-const emit = fields => fs.writeSync(1, JSON.stringify(fields) + '\n')
 const read = path => path && fs.readFileSync(path, 'utf-8')
 const ssl = o.ca ? { ca: [read(o.ca)], cert: read(o.cert), key: read(o.key) } : undefined
 const login = o.token
@@ -38,7 +34,6 @@ const login = o.token
   : { username: o.user, password: o.password }
 const sasl = o.mechanism ? { mechanism: o.mechanism.toLowerCase(), ...login } : undefined
 const kafka = new Kafka({ clientId: 'kafkajs', brokers: [o.bootstrap], ssl, sasl, logLevel: logLevel.NOTHING, retry: { retries: 20 } })
-const text = value => (value === null || value === undefined ? null : value.toString())
 
 function record(i) {
   return {
@@ -101,6 +96,30 @@ async function consume() {
   await all
   await consumer.disconnect()
   emit({ event: 'end', count })
+}
+
+async function readLog({ topic, last, offset, time, committed, 'fetch-bytes': limit }) {
+  if (time) offset = (await withAdmin(admin => admin.fetchTopicOffsetsByTimestamp(topic, Number(time))))[0].offset
+  const consumer = kafka.consumer({
+    groupId: `kafkajs-read-${process.pid}-${Date.now()}`,
+    maxWaitTimeInMs: 50,
+    readUncommitted: !committed,
+    maxBytesPerPartition: limit && Number(limit),
+  })
+  await consumer.connect()
+  await consumer.subscribe({ topics: [topic], fromBeginning: true })
+  await new Promise((resolve, reject) => {
+    consumer.on(consumer.events.CRASH, ({ payload }) => reject(payload.error))
+    consumer.run({
+      autoCommit: false,
+      eachMessage: async ({ partition, message }) => {
+        show(topic, partition, message)
+        if (Number(message.offset) >= Number(last)) resolve()
+      },
+    })
+    if (offset) consumer.seek({ topic, partition: 0, offset })
+  })
+  await consumer.disconnect()
 }
 
 async function group() {
@@ -266,7 +285,7 @@ const admin = () =>
 
 zstd
   .init()
-  .then({ produce, consume, group, commit, committed, admin }[command])
+  .then({ produce, consume, read: () => eachRead(readLog), group, commit, committed, admin }[command])
   .then(() => process.exit(0))
   .catch(e => {
     console.error(e)

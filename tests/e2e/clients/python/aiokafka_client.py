@@ -71,7 +71,7 @@ async def consume(o):
         **connection(o),
         auto_offset_reset="earliest",
         enable_auto_commit=False,
-        isolation_level="read_committed" if "committed" in o else "read_uncommitted",
+        isolation_level=common.isolation(o),
     )
     await consumer.start()
     metadata = await consumer._client.fetch_all_metadata()
@@ -84,6 +84,27 @@ async def consume(o):
                 count += 1
     await consumer.stop()
     emit(event="end", count=count)
+
+
+async def read(_):
+    for o in common.reads():
+        limit = {"max_partition_fetch_bytes": int(o["fetch-bytes"])} if "fetch-bytes" in o else {}
+        consumer = AIOKafkaConsumer(**connection(o), **limit, fetch_max_wait_ms=50, isolation_level=common.isolation(o))
+        await consumer.start()
+        at = TopicPartition(o["topic"], 0)
+        consumer.assign([at])
+        if "time" in o:
+            found = await consumer.offsets_for_times({at: int(o["time"])})
+            consumer.seek(at, found[at].offset)
+        elif "offset" in o:
+            consumer.seek(at, int(o["offset"]))
+        else:
+            await consumer.seek_to_beginning(at)
+        async for message in consumer:
+            show(common.emit_record, at.topic, message)
+            if message.offset >= int(o["last"]):
+                break
+        await consumer.stop()
 
 
 async def group(o):
@@ -245,4 +266,4 @@ async def admin(o):
 
 if __name__ == "__main__":
     command, options = common.arguments()
-    asyncio.run({f.__name__: f for f in (produce, consume, group, commit, committed, admin)}[command](options))
+    asyncio.run({f.__name__: f for f in (produce, consume, read, group, commit, committed, admin)}[command](options))

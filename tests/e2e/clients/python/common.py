@@ -12,6 +12,10 @@
                                             every record from the beginning, as {"event":"record"}, then {"event":"end"}. With
                                             --committed, without records of aborted transactions. Clients that can read only as
                                             members of a group use one whose name begins with G
+    read                                    one read with a new consumer for each line of standard input. The line has further
+                                            options: --topic T --last N [--offset N | --time MS] [--fetch-bytes N] [--committed true].
+                                            The records of partition 0 up to the offset of --last, then {"event":"end"}. It has no
+                                            time limit. kafka-go, @platformatic/kafka and Java 2.8 have only this command
     group    --group G --topics A,B [--strategy S] [--protocol consumer] [--instance I] [--out FILE]
                                             reads and commits until "leave" arrives on standard input:
                                             {"event":"assigned"|"revoked","partitions":[[topic,partition],...]}; records go
@@ -67,15 +71,26 @@ import time
 TIMEOUT_S = 120
 
 
-def arguments():
+def arguments(more=()):
     """Returns the command and its options."""
-    words = sys.argv[1:]
+    words = [*sys.argv[1:], *more]
     options = {}
     for name, value in zip(words[1::2], words[2::2], strict=True):
         if not name.startswith("--"):
             raise SystemExit(f"not an option: {name}")
         options[name[2:]] = value
     return words[0], options
+
+
+def reads():
+    """Yields the options of each read of the command "read", and reports its end."""
+    for line in sys.stdin:
+        yield arguments(line.split())[1]
+        emit(event="end")
+
+
+def isolation(o):
+    return "read_committed" if "committed" in o else "read_uncommitted"
 
 
 def security_protocol(o):

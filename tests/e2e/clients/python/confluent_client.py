@@ -74,6 +74,28 @@ def consume(o):
     emit(event="end", count=count)
 
 
+def read(_):
+    for o in common.reads():
+        settings = {"group.id": "unused", "enable.auto.commit": False, "fetch.wait.max.ms": 50}
+        if "fetch-bytes" in o:
+            settings["max.partition.fetch.bytes"] = o["fetch-bytes"]
+        consumer = Consumer({**connection(o), **settings, "isolation.level": common.isolation(o)})
+        # An assignment without metadata waits for a timer.
+        consumer.list_topics(o["topic"], timeout=30)
+        if "time" in o:
+            consumer.assign(consumer.offsets_for_times([TopicPartition(o["topic"], 0, int(o["time"]))], timeout=30))
+        else:
+            consumer.assign([TopicPartition(o["topic"], 0, int(o.get("offset", OFFSET_BEGINNING)))])
+        while True:
+            message = consumer.poll()
+            if message.error():
+                raise KafkaException(message.error())
+            show(common.emit_record, message)
+            if message.offset() >= int(o["last"]):
+                break
+        consumer.close()
+
+
 def show(where, m):
     where(m.topic(), m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers())
 
@@ -291,4 +313,4 @@ def admin(o):
 
 if __name__ == "__main__":
     command, options = common.arguments()
-    {f.__name__: f for f in (produce, consume, group, work, commit, committed, lines, admin)}[command](options)
+    {f.__name__: f for f in (produce, consume, read, group, work, commit, committed, lines, admin)}[command](options)

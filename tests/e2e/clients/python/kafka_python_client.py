@@ -71,7 +71,7 @@ def consume(o):
         **connection(o),
         auto_offset_reset="earliest",
         enable_auto_commit=False,
-        isolation_level="read_committed" if "committed" in o else "read_uncommitted",
+        isolation_level=common.isolation(o),
     )
     topics = o["topics"].split(",")
     consumer.assign([TopicPartition(t, p) for t in topics for p in consumer.partitions_for_topic(t)])
@@ -83,6 +83,26 @@ def consume(o):
                 count += 1
     consumer.close()
     emit(event="end", count=count)
+
+
+def read(_):
+    for o in common.reads():
+        limit = {"max_partition_fetch_bytes": int(o["fetch-bytes"])} if "fetch-bytes" in o else {}
+        consumer = KafkaConsumer(**connection(o), **limit, fetch_max_wait_ms=50, isolation_level=common.isolation(o))
+        at = TopicPartition(o["topic"], 0)
+        consumer.assign([at])
+        if "time" in o:
+            found = consumer.offsets_for_times({at: int(o["time"])})
+            consumer.seek(at, found[at].offset)
+        elif "offset" in o:
+            consumer.seek(at, int(o["offset"]))
+        else:
+            consumer.seek_to_beginning(at)
+        for message in consumer:
+            show(common.emit_record, at.topic, message)
+            if message.offset >= int(o["last"]):
+                break
+        consumer.close()
 
 
 def group(o):
@@ -222,4 +242,4 @@ def admin(o):
 
 if __name__ == "__main__":
     command, options = common.arguments()
-    {f.__name__: f for f in (produce, consume, group, commit, committed, admin)}[command](options)
+    {f.__name__: f for f in (produce, consume, read, group, commit, committed, admin)}[command](options)

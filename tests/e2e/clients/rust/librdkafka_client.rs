@@ -36,6 +36,16 @@ const OFFSETS_LIMIT: Duration = Duration::from_secs(15);
 struct Options(HashMap<String, String>);
 
 impl Options {
+    /// The options of the command line, and these.
+    fn with(more: &str) -> Self {
+        let mut words = std::env::args().skip(2).chain(more.split_whitespace().map(String::from));
+        let mut options = HashMap::new();
+        while let (Some(name), Some(value)) = (words.next(), words.next()) {
+            options.insert(name.trim_start_matches("--").to_string(), value);
+        }
+        Self(options)
+    }
+
     fn get(&self, name: &str) -> &str {
         self.find(name).unwrap_or_else(|| panic!("--{name} is missing"))
     }
@@ -56,16 +66,12 @@ impl Options {
 }
 
 fn main() {
-    let mut words = std::env::args().skip(1);
-    let command = words.next().expect("a command");
-    let mut options = HashMap::new();
-    while let (Some(name), Some(value)) = (words.next(), words.next()) {
-        options.insert(name.trim_start_matches("--").to_string(), value);
-    }
-    let o = Options(options);
+    let command = std::env::args().nth(1).expect("a command");
+    let o = Options::with("");
     match command.as_str() {
         "produce" => produce(&o),
         "consume" => consume(&o),
+        "read" => std::io::stdin().lines().map_while(Result::ok).for_each(|line| read(&Options::with(&line))),
         "group" => group(&o),
         "lines" => lines(&o),
         "copy" => copy(&o),
@@ -317,6 +323,38 @@ fn consume(o: &Options) {
         }
     }
     emit(json!({"event": "end", "count": count}));
+}
+
+fn read(o: &Options) {
+    let mut config = o.config();
+    config.set("group.id", "unused").set("enable.auto.commit", "false").set("fetch.wait.max.ms", "50");
+    if o.find("committed").is_none() {
+        config.set("isolation.level", "read_uncommitted");
+    }
+    if let Some(limit) = o.find("fetch-bytes") {
+        config.set("max.partition.fetch.bytes", limit);
+    }
+    let consumer: BaseConsumer = config.create().expect("a consumer");
+    // An assignment without metadata waits for a timer.
+    consumer.fetch_metadata(Some(o.get("topic")), BRIEF).expect("metadata");
+    let mut start = TopicPartitionList::new();
+    start.add_partition_offset(o.get("topic"), 0, Offset::Beginning).expect("a valid offset");
+    if o.find("offset").is_some() {
+        start.set_all_offsets(Offset::Offset(o.number("offset"))).expect("a valid offset");
+    }
+    if o.find("time").is_some() {
+        start.set_all_offsets(Offset::Offset(o.number("time"))).expect("a valid time");
+        start = consumer.offsets_for_times(start, BRIEF).expect("an offset");
+    }
+    consumer.assign(&start).expect("an assignment");
+    for message in &consumer {
+        let message = message.expect("a readable record");
+        emit(show(&message));
+        if message.offset() >= o.number("last") {
+            break;
+        }
+    }
+    emit(json!({"event": "end"}));
 }
 
 /// Prints the complete assignment after each change, for eager and cooperative rebalances.

@@ -13,6 +13,7 @@ mod clients;
 mod clients_admin;
 mod clients_faults;
 mod clients_groups;
+mod clients_logs;
 mod clients_sasl;
 mod clients_schemas;
 mod clients_tls;

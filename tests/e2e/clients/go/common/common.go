@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"sort"
 	"strconv"
@@ -23,13 +24,28 @@ const Timeout = 120 * time.Second
 type Options map[string]string
 
 // Arguments returns the command and its options.
-func Arguments() (string, Options) {
-	o := Options{}
-	for i := 2; i+1 < len(os.Args); i += 2 {
-		o[strings.TrimPrefix(os.Args[i], "--")] = os.Args[i+1]
+func Arguments() (string, Options) { return os.Args[1], Options{}.with(os.Args[2:]) }
+
+func (o Options) with(words []string) Options {
+	all := maps.Clone(o)
+	for i := 0; i+1 < len(words); i += 2 {
+		all[strings.TrimPrefix(words[i], "--")] = words[i+1]
 	}
-	return os.Args[1], o
+	return all
 }
+
+// EachRead returns the command "read", which calls readLog with the options of each line.
+func EachRead(readLog func(Options)) func(Options) {
+	return func(o Options) {
+		for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+			readLog(o.with(strings.Fields(lines.Text())))
+			Emit(F{"event": "end"})
+		}
+	}
+}
+
+// IsLast returns whether a read ends with this record.
+func (o Options) IsLast(offset int64) bool { return offset >= int64(o.Int("last")) }
 
 func (o Options) Int(name string) int {
 	n, err := strconv.Atoi(o[name])

@@ -124,6 +124,35 @@ func consume(o common.Options) {
 	common.Emit(common.F{"event": "end", "count": count})
 }
 
+func readLog(o common.Options) {
+	start := kgo.NewOffset().AtStart()
+	if o["offset"] != "" {
+		start = kgo.NewOffset().At(int64(o.Int("offset")))
+	}
+	if o["time"] != "" {
+		start = kgo.NewOffset().AfterMilli(int64(o.Int("time")))
+	}
+	options := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{o["topic"]: {0: start}}), kgo.FetchMaxWait(50 * time.Millisecond)}
+	if o["committed"] != "" {
+		options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
+	if o["fetch-bytes"] != "" {
+		options = append(options, kgo.FetchMaxPartitionBytes(int32(o.Int("fetch-bytes"))))
+	}
+	client := open(o, options...)
+	defer client.Close()
+	for {
+		fetches := client.PollFetches(ctx)
+		common.Must(fetches.Err())
+		for _, r := range fetches.Records() {
+			read(r).Emit()
+			if o.IsLast(r.Offset) {
+				return
+			}
+		}
+	}
+}
+
 func group(o common.Options) {
 	balancer := kgo.RangeBalancer()
 	switch o["strategy"] {
@@ -307,6 +336,6 @@ func main() {
 	command, o := common.Arguments()
 	map[string]func(common.Options){
 		"produce": produce, "consume": consume, "group": group, "lines": lines, "sequence": sequence, "commit": commit, "committed": committed, "admin": admin,
-		"work": work, "queue": queue,
+		"work": work, "queue": queue, "read": common.EachRead(readLog),
 	}[command](o)
 }

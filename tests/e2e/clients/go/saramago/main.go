@@ -1,4 +1,4 @@
-// The client sarama. Commands: see ../../python/common.py.
+// The client sarama. It is also built with the release in ../sarama-1.43.mod. Commands: see ../../python/common.py.
 package main
 
 import (
@@ -150,6 +150,34 @@ func consume(o common.Options) {
 		}
 	}
 	common.Emit(common.F{"event": "end", "count": count})
+}
+
+func readLog(o common.Options) {
+	c := config(o)
+	c.Consumer.MaxWaitTime = 100 * time.Millisecond
+	if o["committed"] != "" {
+		c.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
+	if o["fetch-bytes"] != "" {
+		c.Consumer.Fetch.Default = int32(o.Int("fetch-bytes"))
+	}
+	client := value(sarama.NewClient(hosts(o), c))
+	defer client.Close()
+	start := sarama.OffsetOldest
+	if o["offset"] != "" {
+		start = int64(o.Int("offset"))
+	}
+	if o["time"] != "" {
+		start = value(client.GetOffset(o["topic"], 0, int64(o.Int("time"))))
+	}
+	partition := value(value(sarama.NewConsumerFromClient(client)).ConsumePartition(o["topic"], 0, start))
+	defer partition.Close()
+	for m := range partition.Messages() {
+		read(m).Emit()
+		if o.IsLast(m.Offset) {
+			return
+		}
+	}
 }
 
 // member handles the sessions of a group member. Each session is one generation of the group.
@@ -354,5 +382,6 @@ func main() {
 	command, o := common.Arguments()
 	map[string]func(common.Options){
 		"produce": produce, "consume": consume, "group": group, "commit": commit, "committed": committed, "admin": admin,
+		"read": common.EachRead(readLog),
 	}[command](o)
 }

@@ -1,7 +1,7 @@
 //! `chronik mirror` with Apache Kafka and real clients. The tests between two chronik brokers are in `chronik-api/tests`.
 
 mod applications;
-mod kafka;
+pub mod kafka;
 mod rehearsal;
 mod round_trips;
 mod speed;

@@ -35,6 +35,7 @@ public final class JavaClient {
         switch (options.command) {
             case "produce" -> produce(options);
             case "consume" -> consume(options);
+            case "read" -> Reads.main(words);
             case "group" -> group(options);
             case "lines" -> lines(options);
             case "sequence" -> sequence(options);

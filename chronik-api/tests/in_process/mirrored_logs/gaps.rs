@@ -197,3 +197,21 @@ async fn gaps_are_skipped_across_objects_that_do_not_fit_into_memory_together() 
     fill(&mut mirror, [gap(0, 2), large(1)]).await;
     assert_eq!(shapes(&client.fetch("t", 6, 30_000).await.records), [(12..13, 1)]);
 }
+
+/// After an early empty batch, kafka-go reads the log again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopping_broker_sends_no_empty_batch() {
+    let home = tempfile::tempdir().expect("a directory");
+    let broker = start(on_disk(home.path())).await;
+    fill(&mut Mirror::create(&broker, "t", &[]), [gap(0, 3)]).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("other", 1, &[]).await;
+    client.send(NAMED_FETCH, 1, &fetch_from("t", 0, 300_000)).await;
+    // The next request of the connection shows that the fetch has arrived.
+    client.send(NAMED_PRODUCE, 2, &produce_to("other", -1, sealed(large(1)))).await;
+    assert_eq!(Client::to(&broker).await.fetch("other", 0, 60_000).await.high_watermark, 1);
+    broker.stop().await;
+    let (_, answer) = client.receive::<FetchRequest>(NAMED_FETCH).await;
+    let data = &answer.responses[0].partitions[0];
+    assert_eq!((data.error_code, data.high_watermark, shapes(&data.records)), (0, 3, vec![]));
+}

@@ -13,6 +13,7 @@ use crate::kafka::handler::Call;
 use crate::partitions::Partition;
 use crate::partitions::watch::{Seen, Watch};
 use crate::runtime::lock;
+use chronik_proto_kafka::Records;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,7 +76,11 @@ impl Reads {
                 return reads;
             }
             let deadline = parameters.began + reads.wait(parameters.wait, awaits_download);
-            if broker.runtime.monotonic() >= deadline || !broker.partitions.may_fetches_wait() {
+            if broker.runtime.monotonic() >= deadline {
+                return reads;
+            }
+            if !broker.partitions.may_fetches_wait() {
+                reads.drop_empty_batches();
                 return reads;
             }
             for read in &mut reads.reads {
@@ -87,6 +92,16 @@ impl Reads {
             let _ = broker.runtime.timeout_at(deadline, reads.watch.wake.notified()).await;
             let position = broker.metadata.image().position();
             is_new_view = std::mem::replace(&mut view.metadata, position) != position;
+        }
+    }
+
+    /// For a response that cannot wait for [`EMPTY_BATCH_DELAY`].
+    fn drop_empty_batches(&mut self) {
+        for outcome in self.reads.iter_mut().filter_map(|read| read.outcome.as_mut()) {
+            if outcome.ends_gap {
+                outcome.ends_gap = false;
+                outcome.records = Records::default();
+            }
         }
     }
 

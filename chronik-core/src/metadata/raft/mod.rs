@@ -234,8 +234,8 @@ pub struct HardState {
     pub term: u64,
     /// The candidate that got this node's vote in that term.
     pub vote: Option<RaftId>,
-    /// A lower bound for the commit index. Only written together with the other two, and before a configuration change
-    /// is applied, so the actual commit index may be higher.
+    /// A lower bound for the commit index. It is written together with the other two, before a configuration change
+    /// is applied, and at a tick without other writes.
     pub commit: u64,
 }
 

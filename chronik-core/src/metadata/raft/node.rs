@@ -297,6 +297,7 @@ impl MetadataRaft {
         if now < self.next_tick {
             return;
         }
+        self.save_commit_if_idle();
         let next = self.next_tick + self.settings.tick;
         self.next_tick = if next > now { next } else { now + self.settings.tick };
         self.ticks += 1;

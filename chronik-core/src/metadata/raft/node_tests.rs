@@ -281,6 +281,16 @@ fn configuration_changes_wait_for_a_durable_commit_index() {
 }
 
 #[test]
+fn the_commit_index_is_stored_once_after_it_has_risen() {
+    let mut test = TestNode::leader(1);
+    let effects = test.wait();
+    let stored = Vec::from_iter(persists(&effects).iter().filter_map(|it| Some(it.hard_state?.commit)));
+    assert_eq!(stored, [2]);
+    test.complete(effects);
+    assert!(persists(&test.wait()).is_empty());
+}
+
+#[test]
 fn a_member_can_change_its_address() {
     let mut test = TestNode::leader(3);
     let before = test.raft.membership().configuration.clone();

@@ -317,6 +317,14 @@ impl MetadataRaft {
         changed
     }
 
+    /// With the stored commit index, a start can tell damage at the end of the log from a torn write. Otherwise this node could
+    /// vote for a leader that lacks committed entries. Storing takes two syncs, so it is done at a tick and not for each entry.
+    pub(super) fn save_commit_if_idle(&mut self) {
+        if self.out.waiting.is_empty() {
+            self.save_commit(self.durable_commit());
+        }
+    }
+
     fn save_commit(&mut self, index: u64) {
         // If it is already being written, it is only necessary to wait.
         if self.out.saved.commit < index {

@@ -10,6 +10,7 @@
 //! 4. The controller elects the best log when all candidates have answered, or at a time limit.
 //! 5. A candidate that has not answered is [`Partition::uncompared`]. As long as it stays eligible, nothing is committed
 //!    without it. It is then [`Comparison::awaited`], and its return repeats the election.
+//! 6. If only one log has answered, the other candidates are [`Comparison::retained`].
 
 use super::features::{RELEASE, RELEASE_0_4};
 use super::image::{Image, Partition};
@@ -45,6 +46,9 @@ pub struct Comparison {
     pub is_among_running: bool,
     /// Eligible replicas that were absent at the last comparison. They follow no leader, so that their logs stay unchanged.
     pub awaited: BTreeSet<NodeId>,
+    /// Candidates that were absent when the only log that answered was elected. They may have the only copy of committed records.
+    /// No reassignment removes them until they are in sync or compared, have lost their log, or are unregistered.
+    pub retained: BTreeSet<NodeId>,
 }
 
 impl Comparison {
@@ -59,6 +63,11 @@ impl Partition {
     #[doc(hidden)]
     pub fn leader_to_follow(&self, node: NodeId) -> Option<NodeId> {
         if self.comparison.awaited.contains(&node) { None } else { self.leader }
+    }
+
+    /// The [`Comparison::retained`] replicas for which a reassignment waits.
+    pub(crate) fn retained_removals(&self) -> impl Iterator<Item = NodeId> {
+        self.removing.iter().copied().filter(|node| self.comparison.retained.contains(node))
     }
 }
 
@@ -88,6 +97,8 @@ pub struct ComparisonRecord {
     pub awaited: Vec<i32>,
     #[prost(message, repeated, tag = "5")]
     pub uncompared: Vec<UncomparedRecord>,
+    #[prost(int32, repeated, tag = "6")]
+    pub retained: Vec<i32>,
 }
 
 /// An entry of [`Partition::uncompared`].
@@ -115,6 +126,7 @@ impl ComparisonRecord {
             is_among_running: comparison.is_among_running,
             awaited: numbers(&comparison.awaited),
             uncompared: uncompared.collect(),
+            retained: numbers(&comparison.retained),
         }))
     }
 
@@ -125,6 +137,7 @@ impl ComparisonRecord {
             candidates: nodes(&self.candidates),
             is_among_running: self.is_among_running,
             awaited: nodes(&self.awaited),
+            retained: nodes(&self.retained),
         }
     }
 

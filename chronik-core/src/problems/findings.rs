@@ -157,6 +157,10 @@ impl RemovedRecords {
                            producer commit again in this partition. ";
         }
         let files = format!("--log {log} {}", shell_quoted(directory));
+        if kept.is_empty() {
+            let todo = format!("Produce again what is needed. Then run `chronik log discard {files}` on that node.");
+            return Problem::new(Kind::RecordsRemoved, false, what, todo);
+        }
         let todo = format!(
             "On that node, read them with `chronik log dump --records {files}`. {for_markers}Produce again what is needed. \
              Then run `chronik log discard {files}` there."
@@ -171,18 +175,27 @@ pub struct DivergedReplica {
     pub log: LogId,
     pub topic: String,
     pub offsets: Range<Offset>,
+    /// An absent replica whose return repeats the election, unless this one gets in sync before.
+    pub awaited: Option<NodeId>,
 }
 
 impl DivergedReplica {
     fn problem(&self, node: NodeId) -> Problem {
-        let Self { log, topic, offsets } = self;
+        let Self { log, topic, offsets, awaited } = self;
         let what = format!(
             "Node {node} does not follow the leader of {topic}-{}, which lacks committed records: {}.",
             log.partition,
             in_words(std::slice::from_ref(offsets))
         );
+        let first_step = match awaited {
+            Some(other) => format!(
+                "Start node {other}: it may have all records, and the election is then repeated. Only if its disk is lost, stop \
+                 node {node}"
+            ),
+            None => "Stop that node".to_owned(),
+        };
         let todo = format!(
-            "Stop that node, move the log {log} out of its storage, and start the node. It then copies the leader's log. Read \
+            "{first_step}, move the log {log} out of its storage, and start the node. It then copies the leader's log. Read \
              the moved one with `chronik log dump --records`, and produce again what is needed."
         );
         Problem::new(Kind::NotInSync, false, what, todo)

@@ -12,6 +12,7 @@ mod logs;
 mod mirrors;
 mod partitions;
 mod remote;
+pub(crate) mod retained;
 #[cfg(test)]
 mod tests;
 mod transports;

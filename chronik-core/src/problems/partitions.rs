@@ -1,7 +1,7 @@
 //! Problems of partitions and their replicas.
 
 use super::words::{have, nodes};
-use super::{Facts, Kind, Problem};
+use super::{Facts, Kind, Problem, retained};
 use crate::ids::NodeId;
 use crate::metadata::obstacles::Obstacle;
 use std::collections::BTreeSet;
@@ -20,6 +20,8 @@ pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<P
     let (mut could_lead, mut lacking) = (BTreeSet::new(), BTreeSet::new());
     let mut comparing = Vec::new();
     let mut candidates: BTreeSet<NodeId> = BTreeSet::new();
+    let mut retaining = Vec::new();
+    let mut holders = BTreeSet::new();
     // The first ones are named, so the operator's own topics come before internal ones.
     let mut topics: Vec<_> = facts.image.topics().collect();
     topics.sort_by_key(|topic| topic.internal);
@@ -28,6 +30,10 @@ pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<P
             let missing = |node: &&NodeId| !partition.isr.contains(node) && !partition.adding.contains(node);
             let out = partition.replicas.iter().filter(missing);
             let name = || format!("{}-{number}", topic.name);
+            if partition.retained_removals().next().is_some() {
+                retaining.push(name());
+                holders.extend(partition.retained_removals());
+            }
             if partition.comparison.is_pending() {
                 comparing.push(name());
                 candidates.extend(&partition.comparison.candidates);
@@ -60,6 +66,10 @@ pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<P
         let todo = "Start those of these nodes that are down. After cluster.log_comparison_timeout_ms, the best of the other \
                     logs is elected.";
         found.push(Problem::new(Kind::NoLeader, true, what, todo).with_command(status));
+    }
+    if !retaining.is_empty() {
+        let what = retained::what(&retaining, &holders);
+        found.push(Problem::new(Kind::NotInSync, false, what, retained::REMEDY).with_command(status));
     }
     let start: BTreeSet<NodeId> = lacking.intersection(down).copied().collect();
     let hindered = hindered(facts);

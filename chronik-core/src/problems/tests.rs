@@ -275,3 +275,13 @@ fn the_advice_for_a_full_disk_knows_the_remote_tier() {
     image.apply_entry(Offset(1), LeaderEpoch(1), &[enable], &mut Delta::default()).expect("it can be applied");
     assert!(advice(&image).contains("lower local.retention.bytes"));
 }
+
+#[test]
+fn an_awaited_replica_is_started_before_a_diverged_one_is_emptied() {
+    let log = crate::ids::LogId { topic: crate::ids::TopicId([1; 16]), partition: 0 };
+    for (awaited, first_step) in [(Some(NodeId(2)), "Start node 2"), (None, "Stop that node")] {
+        let replica = findings::DivergedReplica { log, topic: "t".into(), offsets: Offset(0)..Offset(5), awaited };
+        let found = findings::Findings { diverged: vec![replica], ..Default::default() }.problems(NodeId(3));
+        assert!(found[0].todo.starts_with(first_step), "{}", found[0].todo);
+    }
+}

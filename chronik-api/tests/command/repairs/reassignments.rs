@@ -113,6 +113,12 @@ async fn a_removal_waits_if_the_remaining_replica_returns_with_damage() {
     wait_for_two_in_sync(&nodes).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(nodes.partition(1, "t").await.replica_nodes, [2, 1]);
+    // Until it is fenced, the node is in sync and does not answer.
+    nodes.process(2).kill();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(nodes.partition(1, "t").await.replica_nodes, [2, 1]);
+    nodes.start(2);
+    wait_for_two_in_sync(&nodes).await;
     nodes.wait("the record is given up", || nodes.try_run("cluster scrub t --give-up", "").is_ok());
     wait_for_replicas(&nodes, &[2]).await;
     assert!(nodes.records("t") == records(0..4) + &records(5..25));

@@ -38,7 +38,12 @@ impl KafkaError for DamagedReplica {
 }
 
 /// What the nodes with remaining replicas have found.
-pub(crate) struct KnownDamage(BTreeSet<DamagedReplica>);
+#[derive(Default)]
+pub(crate) struct KnownDamage {
+    replicas: BTreeSet<DamagedReplica>,
+    /// The nodes that have not answered.
+    silent: BTreeSet<NodeId>,
+}
 
 impl KnownDamage {
     /// Nodes that are down, late, or of release 0.2.0 report nothing.
@@ -48,25 +53,34 @@ impl KnownDamage {
         nodes.retain(|node| *node == repairs.node || image.compares_with_peers(*node));
         let ask = |node| async move {
             let request = DescribeDamage { topic: None, retries: false };
-            let found = if node == repairs.node {
-                repairs.describe(&request)
-            } else {
-                repairs.peers.operate(node, &request, ANSWER_WITHIN).await.unwrap_or_default()
-            };
-            Vec::from_iter(found.into_iter().map(|it| DamagedReplica {
-                topic: it.topic,
-                partition: it.partition,
-                node,
-            }))
+            if node == repairs.node {
+                return (node, Some(repairs.describe(&request)));
+            }
+            (node, repairs.peers.operate(node, &request, ANSWER_WITHIN).await)
         };
-        let answers = join_all(nodes.into_iter().map(ask)).await;
-        Self(answers.into_iter().flatten().collect())
+        let mut known = Self::default();
+        for (node, answer) in join_all(nodes.into_iter().map(ask)).await {
+            if answer.is_none() {
+                known.silent.insert(node);
+            }
+            for found in answer.unwrap_or_default() {
+                known.replicas.insert(DamagedReplica { topic: found.topic, partition: found.partition, node });
+            }
+        }
+        known
+    }
+
+    /// Whether a remaining in-sync replica has not answered. A node that is down leaves the in-sync replicas, which ends the wait.
+    fn lacks_answer(&self, image: &Image, wanted: &Reassignment) -> bool {
+        let state = image.topic(&wanted.topic).and_then(|topic| topic.partition(wanted.partition));
+        let is_in_sync = |node| state.is_some_and(|state| state.isr.contains(&node));
+        to_check(image, wanted).into_iter().any(|node| self.silent.contains(&node) && is_in_sync(node))
     }
 
     /// The replica whose damage forbids this reassignment.
     pub(crate) fn refusal(&self, image: &Image, wanted: &Reassignment) -> Option<DamagedReplica> {
         let on = |node| DamagedReplica { topic: wanted.topic.clone(), partition: wanted.partition, node };
-        to_check(image, wanted).into_iter().map(on).find(|replica| self.0.contains(replica))
+        to_check(image, wanted).into_iter().map(on).find(|replica| self.replicas.contains(replica))
     }
 }
 
@@ -81,6 +95,7 @@ pub(crate) async fn run(repairs: Arc<Repairs>) {
             let goals = Vec::from_iter(due.iter().map(|it| it.goal.clone()));
             let damage = KnownDamage::collect(&repairs, &goals).await;
             due.retain(|it| damage.refusal(&image, &it.goal).is_none());
+            due.retain(|it| !damage.lacks_answer(&image, &it.goal));
             let complete = move |image: &Image| complete_removals(image, &due);
             let _is_repeated = repairs.metadata.propose_infallible::<_, Infallible>(complete).await;
         }

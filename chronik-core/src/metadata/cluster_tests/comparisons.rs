@@ -250,3 +250,37 @@ fn the_registry_skips_ids_unless_a_second_log_was_compared() {
         assert_eq!(cluster.image.schema_ids_skipped() > 0, answers == 1);
     }
 }
+
+/// Node 1 was elected with these answers, and the absent node 3 is to be removed.
+fn removing_an_absent_candidate(ends: &[End]) -> (Cluster, LogId) {
+    let (mut cluster, log) = crashed(&Vec::from_iter(ends.iter().map(|end| end.0)));
+    assert_eq!(cluster.compare(log, ends, DEADLINE), Some(1));
+    if ends.len() == 1 {
+        cluster.up(2, CRASHED);
+        // Node 1 has written meanwhile, so its log wins whatever it lacks.
+        assert_eq!(cluster.compare(log, &[(1, 9, 31), (2, 0, 10)], START), Some(1));
+    }
+    cluster.in_sync(log, &[1, 2]);
+    cluster.reassign("t0", Some(&[1, 2])).expect("started");
+    (cluster, log)
+}
+
+#[test]
+fn an_absent_candidate_is_removed_at_once_only_if_two_logs_were_compared() {
+    let (cluster, log) = removing_an_absent_candidate(&[(1, 0, 30), (2, 0, 30)]);
+    assert_eq!(cluster.state(log).replicas, nodes(&[1, 2]));
+
+    let (mut cluster, log) = removing_an_absent_candidate(&[(1, 0, 30)]);
+    assert_eq!(cluster.state(log).replicas, nodes(&[1, 2, 3]));
+    cluster.up(3, CRASHED);
+    assert_eq!(due_removals(&cluster.image).count(), 0, "node 3 has not kept its records aside yet");
+    cluster.in_sync(log, &[1, 2, 3]);
+    assert_eq!(due_removals(&cluster.image).count(), 1);
+}
+
+#[test]
+fn no_removal_waits_for_an_unregistered_candidate() {
+    let (mut cluster, _) = removing_an_absent_candidate(&[(1, 0, 30)]);
+    cluster.carry_out(unregister_broker(&cluster.image, NodeId(3)).expect("registered"));
+    assert_eq!(due_removals(&cluster.image).count(), 1);
+}

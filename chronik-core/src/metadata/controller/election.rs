@@ -111,7 +111,7 @@ fn best_logs(ends: &BTreeMap<NodeId, LogEnd>) -> Vec<NodeId> {
 impl Elected {
     /// Updates what `is` says about comparisons. It has its new leader and sets. `epoch` is that of a new leader.
     pub fn record(self, is: &mut Partition, epoch: LeaderEpoch, lead: Lead<'_>, serves: impl Fn(&NodeId) -> bool) {
-        let Comparison { unverified, candidates, is_among_running, awaited } = &mut is.comparison;
+        let Comparison { unverified, candidates, is_among_running, awaited, retained } = &mut is.comparison;
         *is_among_running = is.leader.is_none() && self.is_among_running;
         candidates.clear();
         if let Some(leader) = is.leader {
@@ -120,6 +120,10 @@ impl Elected {
                 let Some((end, best)) = ends.get(&node).zip(ends.get(&leader)) else {
                     is.uncompared.insert(node, epoch);
                     awaited.insert(node);
+                    // An operator who requests an unclean election gives up the absent logs.
+                    if ends.len() == 1 && !self.is_among_running {
+                        retained.insert(node);
+                    }
                     continue;
                 };
                 // A shorter log may lack committed records, so it is compared again if the new leader fails.
@@ -140,5 +144,6 @@ impl Elected {
         unverified.retain(|node| is.elr.contains(node));
         awaited.retain(|node| is.elr.contains(node));
         is.uncompared.retain(|node, _| is.replicas.contains(node) && !is.isr.contains(node));
+        retained.retain(|node| is.uncompared.contains_key(node));
     }
 }

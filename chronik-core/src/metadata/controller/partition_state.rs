@@ -105,6 +105,7 @@ pub(super) fn next_state(
     {
         is.isr = left;
     }
+    is.comparison.retained.retain(|node| !is.isr.contains(node) && has_log(node) && image.broker(*node).is_some());
     // Without a new copy, the remaining replicas must be checked for damage first: see `super::removals`.
     let awaits_check = was.is_reassigning() && is.adding.is_empty() && image.checks_removals();
     if !awaits_check {
@@ -228,7 +229,7 @@ pub(super) fn next_state(
 /// ones. So a reassignment cannot leave a partition with fewer in-sync replicas than required (KIP-455). Nor does it
 /// leave a single in-sync replica to a partition that is meant to have several.
 pub(super) fn complete_reassignment(partition: &mut Partition, in_sync_min: usize) {
-    if !partition.is_reassigning() {
+    if !partition.is_reassigning() || partition.retained_removals().next().is_some() {
         return;
     }
     let staying: Vec<NodeId> = partition.staying().collect();

@@ -82,7 +82,8 @@ pub(super) fn original(was: &Partition) -> Vec<NodeId> {
 pub(super) fn moving(was: &Partition, goal: Vec<NodeId>) -> Result<Partition, ReassignError> {
     let had = original(was);
     let adding: Vec<NodeId> = goal.iter().copied().filter(|node| !had.contains(node)).collect();
-    let removing: Vec<NodeId> = had.into_iter().filter(|node| !goal.contains(node)).collect();
+    let retained = was.adding.iter().copied().filter(|node| was.comparison.retained.contains(node));
+    let removing: Vec<NodeId> = had.into_iter().chain(retained).filter(|node| !goal.contains(node)).collect();
     let replicas: Vec<NodeId> = goal.into_iter().chain(removing.iter().copied()).collect();
     let isr: Vec<NodeId> = was.isr.iter().copied().filter(|node| replicas.contains(node)).collect();
     // If the partition has no leader, at least one of the replicas that can become leader must remain.
@@ -105,8 +106,9 @@ pub(super) fn taken_back(image: &Image, log: LogId) -> Option<Partition> {
         return None;
     }
     if image.checks_removals() {
-        target.removing.extend(complete().filter(|node| was.adding.contains(node)));
-        target.replicas.extend(&target.removing);
+        let copies: Vec<NodeId> = complete().copied().filter(|node| !target.replicas.contains(node)).collect();
+        target.removing.extend(&copies);
+        target.replicas.extend(copies);
         target.isr.clone_from(&was.isr);
     }
     Some(target)

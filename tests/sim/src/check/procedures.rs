@@ -105,7 +105,8 @@ impl Rule for Moves {
                 if cluster.is_reassigned || before.kept_topic(topic.id).is_some() {
                     continue;
                 }
-                if was.is_some_and(|was| complete(is) < complete(was)) {
+                // The copy of a cancelled move stays until the other replicas are checked.
+                if was.is_some_and(|was| complete(is) < complete(was).min(was.staying().count())) {
                     return broken("moves keep the number of replicas");
                 }
                 if topic.config.replicas.is_none() && was_wanted.is_some_and(|wanted| complete(is) < wanted) {

@@ -20,6 +20,11 @@ fn partitions_on(image: &Image, node: NodeId) -> impl Iterator<Item = &Partition
     image.topics().flat_map(|topic| &topic.partitions).filter(move |partition| partition.replicas.contains(&node))
 }
 
+/// Whether the drain asks for the node, because it has missed an election.
+fn is_retained(image: &Image, node: NodeId) -> bool {
+    partitions_on(image, node).any(|partition| partition.comparison.retained.contains(&node))
+}
+
 impl Simulation {
     pub(super) async fn drain_nodes(self: Rc<Self>) {
         let (wanted, voters) = (Wanted::default(), self.scenario.voters());
@@ -137,7 +142,7 @@ impl Simulation {
                 self.take_out(node, false);
             }
         } else if self.present().into_iter().all(|other| image.is_active(other))
-            && (self.may_depend_on(image, node) || self.has_last_log(image, node))
+            && (self.may_depend_on(image, node) || self.has_last_log(image, node) || is_retained(image, node))
         {
             self.note("dead node started for records that only it has", node);
             self.bring_in(node);

@@ -60,7 +60,8 @@ impl Partition {
         if state.leader_epoch != epoch || state.depends_on(self.context.node) {
             return None;
         }
-        Some(DivergedReplica { log: self.id, topic: self.topic.clone(), offsets: from..high_watermark })
+        let awaited = state.comparison.awaited.first().copied();
+        Some(DivergedReplica { log: self.id, topic: self.topic.clone(), offsets: from..high_watermark, awaited })
     }
 
     /// The epoch of this follower, if its leader lacks records that are committed here.

@@ -9,6 +9,7 @@ use crate::metadata::image::{Image, Partition};
 use crate::metadata::moves::DISK_PERCENT;
 use crate::metadata::obstacles::link;
 use crate::metadata::rooms::Fit;
+use crate::problems::retained;
 use crate::problems::words::{have, named, nodes};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,8 @@ enum Cause {
     TargetCutOff,
     /// The new replicas are complete, but with too few others in sync.
     TooFewInSync,
+    /// An old replica may have the only copy of records.
+    Retained,
 }
 
 /// One text for each cause that stops moves, with the remedy. Moves that only wait for their turn are not named.
@@ -86,6 +89,10 @@ fn cause(
         return is_full.then(|| (Cause::NoRoom, targets.iter().map(|(node, _)| *node).collect()));
     }
     if incomplete(partition).next().is_none() {
+        let retained = Vec::from_iter(partition.retained_removals());
+        if !retained.is_empty() {
+            return Some((Cause::Retained, retained));
+        }
         let missing = partition.staying().filter(|node| !partition.isr.contains(node));
         return Some((Cause::TooFewInSync, missing.collect()));
     }
@@ -130,6 +137,7 @@ fn describe(image: &Image, cause: Cause, partitions: &[String], culprits: &BTree
             "{named} cannot be copied: the leader has no replication connection to {nodes}. `chronik cluster \
              check-links` tests the network."
         ),
+        Cause::Retained => format!("{} {}", retained::what(partitions, culprits), retained::REMEDY),
         Cause::TooFewInSync => format!(
             "{named} would have fewer in-sync replicas than min.insync.replicas, or only one. Bring {nodes} back in \
              sync, or drain what is lost."

@@ -4,7 +4,7 @@
 //! dropped when the client disconnects.
 //!
 //! **The end.** A producer with acks=0 closes its connection without waiting for anything. So all complete requests of a client
-//! that has disconnected still take effect, in their order, and only the responses are dropped. They count for its quotas, but
+//! that has disconnected are still handled, in their order, and the pending responses are dropped. They count for its quotas, but
 //! cause no pause: that could keep the connection for days, and a new connection would not be paused either.
 //!
 //! **Time limits.** A wait for memory does not count as the client's delay. Nor does a pause because of a quota.

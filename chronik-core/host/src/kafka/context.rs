@@ -2,6 +2,7 @@
 
 use super::last_topic::LastTopic;
 use super::quotas::ConnectionQuotas;
+use super::redirects::Redirects;
 use super::shares::sessions::ConnectionGuard;
 use crate::identity::Identity;
 use crate::partitions::ack_latency::AckSampleSlot;
@@ -40,6 +41,7 @@ pub struct ConnectionContext {
     pub last_topic: LastTopic,
     /// Ends the share sessions of this connection with it.
     pub share_sessions: OnceLock<ConnectionGuard>,
+    pub(super) redirects: Mutex<Redirects>,
     software: Mutex<Option<(String, String)>>,
     is_own_command: AtomicBool,
     user_place: OnceLock<UserPlace>,
@@ -55,6 +57,7 @@ impl ConnectionContext {
             quotas: ConnectionQuotas::default(),
             last_topic: LastTopic::default(),
             share_sessions: OnceLock::new(),
+            redirects: Mutex::default(),
             software: Mutex::new(None),
             is_own_command: AtomicBool::new(false),
             user_place: OnceLock::new(),

@@ -50,6 +50,7 @@ pub mod own_requests;
 pub mod quotas;
 pub mod reading;
 pub mod recode;
+mod redirects;
 pub mod registry;
 pub mod requests;
 pub mod resolve;

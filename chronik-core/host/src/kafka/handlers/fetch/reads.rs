@@ -7,7 +7,7 @@
 //! A consumer that has given up a request may send the next one of its session. The earlier one is then *superseded*: it ends
 //! when it is woken, and leaves the changes and the order of the session to the later one.
 
-use super::{Outcome, Parameters, audited, partition};
+use super::{Outcome, Parameters, audited, partition, replicas};
 use crate::kafka::fetch_sessions::{Fetch, InSession, PartitionResult, Partitions, Target, View};
 use crate::kafka::handler::Call;
 use crate::partitions::Partition;
@@ -184,7 +184,7 @@ impl Reads {
                     read.unwatched = Some((replica, seen));
                     outcome
                 }
-                Err(code) => Err(code),
+                Err(code) => replicas::without_replica(call, &read.target, &parameters.rack, code),
             };
             let outcome = read.outcome.insert(outcome.unwrap_or_else(Outcome::error));
             if !outcome.ends_gap {

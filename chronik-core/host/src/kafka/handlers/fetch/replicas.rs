@@ -6,11 +6,15 @@
 //!
 //! The conditions of the two sides are opposites, so that a consumer is not sent back and forth.
 
+use super::Outcome;
+use crate::kafka::fetch_sessions::Target;
 use crate::kafka::handler::Call;
-use crate::kafka::nodes;
+use crate::kafka::{nodes, resolve};
 use crate::partitions::Partition;
+use crate::runtime::lock;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::partition::leader::Leader;
+use chronik_proto_kafka::ErrorCode;
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
@@ -44,7 +48,8 @@ pub(super) fn nearer(call: &Call, partition: &Partition, from: Offset, rack: &st
         let near = attached.filter(|(node, written, ..)| in_sync.contains(node) && *written >= from && is_there(node));
         near.max_by_key(|(node, written, ..)| (*written, Reverse(*node))).map(|(node, ..)| node)
     };
-    partition.with_leader(candidates)?
+    let follower = partition.with_leader(candidates)??;
+    lock(&call.context.connection.redirects).permit(id, call.broker.runtime.monotonic()).then_some(follower)
 }
 
 /// The leader, if it may commit records that this follower does not get.
@@ -55,4 +60,22 @@ pub(super) fn leader_if_behind(call: &Call, partition: &Partition) -> Option<Nod
         return None;
     }
     state.leader.filter(|leader| *leader != call.broker.node && nodes::is_alive(call, &image, *leader))
+}
+
+/// The outcome if this node has no usable replica, for example after a reassignment. kafkajs and librdkafka 2.0 stay with their
+/// preferred replica after an error, so their version of the request gets the leader instead.
+pub(super) fn without_replica(call: &Call, target: &Target, rack: &str, code: ErrorCode) -> Result<Outcome, ErrorCode> {
+    // The right to read is checked before these errors.
+    let lacks_replica = code == ErrorCode::NOT_LEADER_OR_FOLLOWER || code == ErrorCode::KAFKA_STORAGE_ERROR;
+    if !lacks_replica || rack.is_empty() || call.version() != FOLLOWERS_SERVE_SINCE {
+        return Err(code);
+    }
+    let image = call.broker.metadata.image();
+    let topic = resolve::topic_if(&image, &target.topic, |_| true)?;
+    match topic.partition(target.partition).and_then(|state| state.leader) {
+        Some(leader) if leader != call.broker.node && nodes::is_alive(call, &image, leader) => {
+            Ok(Outcome { leader: Some(leader), ..Outcome::error(ErrorCode::NONE) })
+        }
+        _ => Err(code),
+    }
 }

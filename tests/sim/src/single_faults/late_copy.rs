@@ -1,6 +1,7 @@
 //! The only intact in-sync copy returns after an election has stopped waiting for it. It must keep aside what it removes.
 
 use super::case::Crash;
+use super::files::{Directory, JOURNALS};
 use super::operator::{REMEDIES_WORK, STATUS_IS_TRUE};
 use super::workload::{LogKind, NOTHING_LOST};
 use super::{MAJORITY_WITHIN, Run};
@@ -47,6 +48,14 @@ impl Run {
         for path in disk.files() {
             let Some(range) = path.file_name().and_then(|name| RemovedRange::of_file(name.to_str()?)) else { continue };
             let offsets = in_words(&[range.offsets()]);
+            let file = self.case.file;
+            let has_records = file.directory == Directory::Replica && file.suffix == ".log";
+            if !has_records && !JOURNALS.contains(&file.suffix) {
+                return violation(
+                    NOTHING_LOST,
+                    format!("n{node} removes {offsets}, and the faulty file has no records"),
+                );
+            }
             let mut reports = problems.iter().filter(|problem| problem.kind == Kind::RecordsRemoved);
             if !reports.any(|it| it.what.contains(&offsets) && it.todo.contains(&range.log.to_string())) {
                 return violation(STATUS_IS_TRUE, format!("it does not name {path:?}. {}", self.status_text()));

@@ -170,6 +170,7 @@ impl Run {
 
     async fn check_recovery(&self) -> Result<(), Violation> {
         self.write(true).await?;
+        self.check_early_reads().await?;
         self.scrub().await?;
         self.write(true).await?;
         self.until_healthy().await?;

@@ -3,6 +3,8 @@
 //! A remedy is recognised by its words. A problem without a known remedy must end by itself.
 
 use super::Run;
+use super::case::FileFault;
+use super::files::JOURNALS;
 use crate::check::{Violation, violation};
 use crate::clients::PATIENCE;
 use crate::clients::connection::Client;
@@ -16,6 +18,7 @@ use std::time::Duration;
 
 pub const STATUS_IS_TRUE: &str = "the status is true";
 pub const REMEDIES_WORK: &str = "the printed remedies end all problems";
+const REPAIRS_ITSELF: &str = "only failed reads and a damaged journal need a new data directory";
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long a running node may try to solve a problem by itself.
 const ACTS_AFTER: Duration = Duration::from_secs(6);
@@ -162,6 +165,9 @@ impl Run {
                 "remedy: metadata moved away"
             }
             Remedy::EmptyDirectory => {
+                if self.case.fault != FileFault::FailedRead && !JOURNALS.contains(&self.case.file.suffix) {
+                    return violation(REPAIRS_ITSELF, format!("n{node} asks for an empty data directory"));
+                }
                 self.simulation.end(node, false, true, true);
                 lock(&self.drives).unreadable.clear();
                 "remedy: empty data directory"

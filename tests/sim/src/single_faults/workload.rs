@@ -30,6 +30,8 @@ const WRITES_RESUME: &str = "writes resume";
 const RESUME_WITHIN: Duration = Duration::from_secs(60);
 /// A node learns of a new leader or high watermark within this time.
 const READ_WITHIN: Duration = Duration::from_secs(3);
+/// Enough for the few fetches of a log, and shorter than the operator's patience.
+const EARLY_READ_WITHIN: Duration = Duration::from_millis(200);
 const TRANSACTIONAL_ID: &str = "writer";
 const TRANSACTION_COORDINATOR: i8 = 1;
 /// Longer than any run.
@@ -61,6 +63,15 @@ struct Producer {
     id: i64,
     epoch: i16,
     sequence: i32,
+}
+
+/// What a consumer has got from one replica.
+struct Served {
+    records: Vec<KeyedRecord>,
+    position: Offset,
+    is_complete: bool,
+    /// That of the last response.
+    error: Option<ErrorCode>,
 }
 
 /// The idempotent producer of one log.
@@ -225,13 +236,13 @@ impl Run {
     }
 
     /// The committed records of one replica.
-    async fn read(&self, node: NodeId, kind: LogKind) -> Result<Vec<KeyedRecord>, Violation> {
+    async fn read(&self, node: NodeId, kind: LogKind, within: Duration) -> Served {
         let Writer { client, log, .. } = self.writer(kind);
         let began = self.now();
         let mut records = Vec::new();
         let mut position = Offset::ZERO;
         let mut error = None;
-        while self.now() < began + READ_WITHIN {
+        while self.now() < began + within {
             let wanted = FetchPartition {
                 fetch_offset: position.0,
                 partition_max_bytes: 1 << 20,
@@ -256,20 +267,17 @@ impl Run {
                 records.extend(batches.iter().filter_map(records_of).flatten().filter(|it| it.offset >= position));
                 position = next;
                 if position >= end {
-                    return Ok(records);
+                    return Served { records, position, is_complete: true, error };
                 }
             }
             self.back_off(began).await;
         }
-        let what =
-            format!("it has shown no problem, and n{node} serves {} only up to {position}: {error:?}", kind.topic());
-        Err(Violation { rule: super::operator::STATUS_IS_TRUE, what })
+        Served { records, position, is_complete: false, error }
     }
 
-    /// The acknowledged records that a replica lacks, unless compaction may have removed them. Fails if it serves others.
-    async fn lost_records(&self, node: NodeId, kind: LogKind) -> Result<Vec<KeyedRecord>, Violation> {
+    /// Fails for a record that was not committed, and for a missing one below `upto` that compaction cannot have removed.
+    fn compare(&self, node: NodeId, kind: LogKind, mut read: Vec<KeyedRecord>, upto: Offset) -> Result<(), Violation> {
         let writer = self.writer(kind);
-        let mut read = self.read(node, kind).await?;
         let is_excused = |record: &KeyedRecord| writer.has_lost_abort.get() && writer.aborted.borrow().contains(record);
         if read.iter().any(is_excused) {
             self.simulation.rules.borrow_mut().count(LOST_ABORT);
@@ -284,17 +292,34 @@ impl Run {
             let last: BTreeMap<_, _> = expected.iter().map(|record| (record.key, *record)).collect();
             expected = last.into_values().collect();
         }
-        expected.retain(|record| !read.contains(record));
-        Ok(expected)
+        expected.retain(|record| record.offset < upto && !read.contains(record));
+        if !expected.is_empty() {
+            let lost = Vec::from_iter(expected.iter().map(|record| record.offset.0));
+            return violation(NOTHING_LOST, format!("n{node} lacks the offsets {lost:?} of {}", kind.topic()));
+        }
+        Ok(())
+    }
+
+    /// Before a repair, the faulty node may refuse fetches. What it serves must be right.
+    pub(super) async fn check_early_reads(&self) -> Result<(), Violation> {
+        for kind in LogKind::ALL {
+            let served = self.read(self.faulty(), kind, EARLY_READ_WITHIN).await;
+            self.compare(self.faulty(), kind, served.records, served.position)?;
+        }
+        Ok(())
     }
 
     pub(super) async fn check_records(&self) -> Result<(), Violation> {
         for node in self.replicas {
             for kind in LogKind::ALL {
-                let lost = Vec::from_iter(self.lost_records(node, kind).await?.iter().map(|record| record.offset.0));
-                if !lost.is_empty() {
-                    return violation(NOTHING_LOST, format!("n{node} lacks the offsets {lost:?} of {}", kind.topic()));
+                let Served { records, position, is_complete, error } = self.read(node, kind, READ_WITHIN).await;
+                if !is_complete {
+                    let topic = kind.topic();
+                    let what =
+                        format!("it has shown no problem, and n{node} serves {topic} only up to {position}: {error:?}");
+                    return violation(super::operator::STATUS_IS_TRUE, what);
                 }
+                self.compare(node, kind, records, Offset(i64::MAX))?;
             }
         }
         Ok(())

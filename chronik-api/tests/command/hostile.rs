@@ -67,7 +67,6 @@ fn invalid_requests_close_the_connection() {
         ("a version too new", unsupported),
         ("produce before version 3", refused_produce),
         ("half a header", half_a_header),
-        ("text that is none", not_utf8),
         ("null for a name", null_name),
         ("a negative count", negative_count),
         ("a varint without end", long_varint),
@@ -76,6 +75,9 @@ fn invalid_requests_close_the_connection() {
         connection.send(&frame);
         assert!(connection.is_closed(), "{what}");
     }
+    let mut connection = broker.connect();
+    connection.send(&not_utf8);
+    assert!(connection.answer().is_some(), "Kafka tolerates text that is not UTF-8");
     // Kafka ignores bytes after a request's body, and librdkafka relies on that.
     let mut trailing = api_versions();
     trailing.extend_from_slice(b"more");

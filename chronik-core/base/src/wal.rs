@@ -242,6 +242,8 @@ pub trait Wal: Send + Sync {
     /// The engine must not change bytes that the kernel may still send. That makes their truncation expensive, and the file may
     /// end early after it. So only send ranges below the high watermark. A caller that reads the bytes itself may set `upto` to
     /// `i64::MAX`: the engine then need not keep them after a truncation.
+    ///
+    /// Consumers must get no empty batches, so their responses use `in_files_without_short_runs`. Without it, they use `read`.
     fn in_files(&self, range: ReadRange) -> Option<ChunkInFiles> {
         let _ = range;
         None

@@ -72,7 +72,7 @@ pub fn encode_request<R: Request>(request: &R, version: i16, correlation_id: i32
 /// Reads a request's body, after [`RequestHeader::decode`].
 ///
 /// Bytes after the body are ignored, as in Kafka: librdkafka sends three additional bytes when it requests the metadata
-/// of all topics. Strings that are not UTF-8 are converted, and different names stay different.
+/// of all topics. Strings that are not UTF-8 are converted. Different invalid names stay different.
 pub fn decode_request<R: Request>(input: &mut Decoder, version: i16) -> Result<R, DecodeError> {
     if version >= R::FLEXIBLE_SINCE {
         RequestHeader::skip_tagged_fields(input)?;

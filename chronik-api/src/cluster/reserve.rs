@@ -114,4 +114,20 @@ mod tests {
         assert!(!file.exists() && !reserve.release(), "the writer that fills the disk would use it up");
         assert!(ReservedFile::new(home.path()).release(), "the next process creates it");
     }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_file_system_without_a_size_gets_a_reserve() {
+        use std::process::Command;
+
+        let home = tempfile::tempdir().expect("a directory");
+        let mount =
+            Command::new("mount").args(["-t", "tmpfs", "-o", "size=0", "chronik-unlimited"]).arg(home.path()).output();
+        if !mount.is_ok_and(|mount| mount.status.success()) {
+            return eprintln!("NOT RUN: this test needs permission to mount file systems");
+        }
+        let was_reserved = ReservedFile::new(home.path()).release();
+        Command::new("umount").arg("--lazy").arg(home.path()).status().expect("it runs");
+        assert!(was_reserved);
+    }
 }

@@ -43,7 +43,7 @@ impl Author for Memory {
         chronik_plugin_sdk::spawn("completes", move || outcomes.into_iter().for_each(|outcome| outcome()))
             .map_err(|why| why.to_string())?;
         let complete = options.contains("later").then_some(complete);
-        Ok(DelayedEngine { engine: MemoryEngine::new(MEMORY_BYTES), complete })
+        Ok(DelayedEngine { engine: MemoryEngine::new(MEMORY_BYTES), complete, has_size: !options.contains("no size") })
     }
 }
 
@@ -54,6 +54,7 @@ type Outcome = Box<dyn FnOnce() + Send>;
 struct DelayedEngine {
     engine: MemoryEngine,
     complete: Option<Sender<Outcome>>,
+    has_size: bool,
 }
 
 struct MemoryLog {
@@ -114,7 +115,8 @@ impl WalEngine for DelayedEngine {
         self.engine.delete(id).await
     }
     fn usage(&self) -> Usage {
-        self.engine.usage()
+        let usage = self.engine.usage();
+        if self.has_size { usage } else { Usage { device_total_bytes: Some(0), device_free_bytes: Some(0), ..usage } }
     }
     async fn close(&self) -> Result<(), EngineError> {
         self.engine.close().await
@@ -275,4 +277,15 @@ fn closed_logs_are_released_when_others_are_opened() {
     assert!(are_two, "{} logs exist, but two are open", COUNTED.load(Ordering::SeqCst));
     block_on(again.append(run_of(0, 1, 0, 0, 64)));
     block_on(last.append(run_of(0, 1, 0, 0, 64)));
+}
+
+#[test]
+fn a_device_without_a_size_has_unknown_room() {
+    for (options, bytes) in [("{}", Some(MEMORY_BYTES)), ("no size", None)] {
+        let temp_dir = tempfile::tempdir().expect("a directory");
+        let engine = start_with(HostMinor::Own, options, temp_dir.path());
+        let usage = engine.usage();
+        assert_eq!((usage.device_total_bytes, usage.device_free_bytes), (bytes, bytes));
+        block_on(engine.close()).expect("closed");
+    }
 }

@@ -1,17 +1,24 @@
 //! Stored high watermarks and removed records, for a partition with two replicas.
 
+use crate::clients::PATIENCE;
 use crate::clients::connection::Client;
 use crate::disk::SimDisk;
 use crate::rt::SIMULATION;
 use crate::script::{self, TOPIC};
 use crate::simulation::Simulation;
+use bytes::Bytes;
+use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::driver::ReplicaStatus;
-use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
+use chronik_core::ids::{LogId, NodeId, Offset, ProducerId, TopicId};
 use chronik_core::metadata::controller::{self, NewTopic};
 use chronik_core::partition::removed::{self, DIRECTORY, HEADER_BYTES};
 use chronik_core::problems::Kind;
+use chronik_core::time::Timestamp;
 use chronik_core::wal::ReadRange;
 use chronik_host::engines::notes::WATERMARKS;
+use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
+use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use chronik_proto_kafka::{ErrorCode, Uuid};
 use chronik_storage_segment::disk::{self, Disk, Durable};
 use std::path::Path;
 use std::rc::Rc;
@@ -28,8 +35,22 @@ struct Cluster {
 
 /// The script begins with three committed records. No checkpoints are saved.
 fn run(configs: &'static [(&str, &str)], script: impl AsyncFnOnce(Cluster) + 'static) {
+    run_without_records(None, configs, async move |cluster| {
+        cluster.produce(cluster.replicas[0], 3).await;
+        script(cluster).await;
+    });
+}
+
+fn run_without_records(
+    release_max: Option<i16>,
+    configs: &'static [(&str, &str)],
+    script: impl AsyncFnOnce(Cluster) + 'static,
+) {
     script::run_with(
-        |scenario| scenario.node.checkpoint_every = Duration::from_secs(3600),
+        |scenario| {
+            scenario.node.checkpoint_every = Duration::from_secs(3600);
+            scenario.node.release_max = release_max;
+        },
         async move |simulation| {
             simulation.sim.sleep(SIMULATION, Duration::from_secs(5)).await;
             let configs = configs.iter().chain(&[("chronik.durability", "fsync")]);
@@ -41,7 +62,6 @@ fn run(configs: &'static [(&str, &str)], script: impl AsyncFnOnce(Cluster) + 'st
             let image = simulation.image().expect("all nodes run");
             let replicas = &image.partition(LOG.topic, 0).expect("created").replicas;
             let cluster = Cluster { simulation, replicas: [replicas[0], replicas[1]] };
-            cluster.produce(replicas[0], 3).await;
             script(cluster).await;
         },
     );
@@ -217,5 +237,52 @@ fn a_follower_names_the_committed_records_that_a_cleanly_elected_leader_lacks() 
         cluster.seconds(10).await;
         let diverged = cluster.simulation.node(second).and_then(|it| it.broker()).expect("it runs").findings().diverged;
         assert_eq!(diverged.first().map(|it| it.offsets.clone()), Some(Offset(0)..Offset(3)));
+    });
+}
+
+#[test]
+fn neither_watermarks_nor_removed_records_are_stored_before_the_upgrade_is_finalized() {
+    run_without_records(Some(0), UNCLEAN, async |cluster| {
+        let [first, _] = cluster.replicas;
+        cluster.produce(first, 3).await;
+        cluster.elect_uncleanly().await;
+        cluster.simulation.start(first);
+        cluster.until(first, |status| status.high_watermark == Offset(7)).await;
+        assert_eq!(cluster.read(first, WATERMARKS), None);
+        assert_eq!(cluster.read(first, Path::new(DIRECTORY).join(format!("{LOG}_0_3_4.kept"))), None);
+        assert!(cluster.reports(first).is_empty());
+    });
+}
+
+#[test]
+fn an_empty_log_accepts_any_sequence_while_a_replica_is_uncompared() {
+    run_without_records(None, &[], async |cluster| {
+        let [survivor, absent] = cluster.replicas;
+        cluster.seconds(5).await;
+        let nodes = cluster.simulation.ids();
+        nodes.iter().for_each(|node| cluster.cut_power(*node));
+        // The rules do not know the batch below.
+        cluster.simulation.rules.borrow_mut().ignore_logs();
+        nodes.iter().filter(|node| **node != absent).for_each(|node| cluster.simulation.start(*node));
+        cluster.until(survivor, |status| status.leads).await;
+        cluster.seconds(1).await;
+        let image = cluster.simulation.node(survivor).and_then(|it| it.image()).expect("it runs");
+        let state = image.partition(LOG.topic, 0).expect("it exists");
+        assert!(state.unclean_epoch.is_none() && state.uncompared.contains_key(&absent), "{state:?}");
+
+        let client = Client::new(cluster.simulation.clone());
+        let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        let given = client.call(survivor, 5, &request, PATIENCE).await.expect("it answers");
+        assert_eq!(ErrorCode(given.error_code), ErrorCode::NONE);
+        cluster.seconds(1).await;
+        let mut builder = Builder::new(Timestamp(1)).idempotent(ProducerId(given.producer_id), 0, 7);
+        builder.push(&RecordOut { key: Some(b"key"), ..RecordOut::default() });
+        let batch = builder.build();
+        let records: Bytes = [&batch.header.to_bytes()[..], &batch.records].concat().into();
+        let partition_data = vec![PartitionProduceData { index: 0, records: Some(std::iter::once(records).collect()) }];
+        let topic_data = vec![TopicProduceData { topic_id: Uuid(LOG.topic.0), partition_data, ..Default::default() }];
+        let request = ProduceRequest { acks: 1, timeout_ms: 2_000, topic_data, ..Default::default() };
+        let response = client.call(survivor, 13, &request, PATIENCE).await.expect("it answers");
+        assert_eq!(ErrorCode(response.responses[0].partition_responses[0].error_code), ErrorCode::NONE);
     });
 }

@@ -283,6 +283,7 @@ impl Scenario {
             has_registry: false,
             moves: false,
             plugin: None,
+            release_max: None,
             without_second_engine: Default::default(),
             disk_sizes: None,
             single_fault: None,

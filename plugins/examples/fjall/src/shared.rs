@@ -200,3 +200,16 @@ impl Shared {
         self.logs().get(&id).cloned()
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_full() {
+        // It reports no blocks. Nothing is written to it.
+        let shared = Shared::new(Path::new("/proc"), 1 << 20, 1 << 20);
+        assert_eq!(shared.ask_device(), None);
+        assert!(shared.take_room(100).is_ok());
+    }
+}

@@ -3,11 +3,14 @@
 
 use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::{Log, run_of};
+use chronik_kit::threads::SimThreads;
 use chronik_storage_segment::disk::{Disk, HostDisk};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
+use futures::future::join_all;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
 /// Unmounts the file system when it is dropped.
 struct Mounted<'a>(&'a Path);
@@ -64,4 +67,27 @@ fn a_file_system_without_a_size_has_unknown_room() {
     let log = block_on(Log::open_with(&engine, 1, 1 << 30));
     block_on(log.append(run_of(0, 1, 0, 0, 100)));
     assert_eq!(log.state().written_end.0, 1);
+}
+
+#[test]
+fn a_file_system_without_a_size_gets_a_journal() {
+    let home = tempfile::tempdir().expect("a temporary directory can be created");
+    let Some(_disk) = Mounted::at(&["-t", "tmpfs", "-o", "size=0", "chronik-unlimited"], home.path()) else {
+        return eprintln!("NOT RUN: this test needs permission to mount file systems");
+    };
+    let disk = HostDisk::take(home.path().join("logs")).expect("the directory is not in use");
+    let threads = SimThreads::new(1);
+    let mut options = SegmentOptions::default();
+    options.sync.journal_bytes = 2 << 20;
+    let engine = SegmentEngine::over(Arc::new(disk), Arc::new(threads.clone()), options).expect("it starts");
+    let logs = [1, 2, 3, 4].map(|number| threads.drive(Log::open_with(&engine, number, 1 << 30)));
+    // The journal is created when small syncs often wait together.
+    for offset in 0..100 {
+        for log in &logs {
+            threads.drive(log.append(run_of(offset, 1, 0, 0, 100)));
+        }
+        threads.drive(join_all(logs.iter().map(|log| log.sync())));
+    }
+    threads.settle();
+    assert!(home.path().join("logs/journal-0").exists());
 }

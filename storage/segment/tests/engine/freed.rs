@@ -2,14 +2,17 @@
 
 use crate::bench::Bench;
 use chronik_base::ids::Offset;
-use chronik_base::pending::Pending;
+use chronik_base::pending::{Done, Inbox, Pending};
 use chronik_base::wal::{ReadRange, Run, WalEngine, WalError};
 use chronik_conformance::wal::{Log, run_of};
 use chronik_kit::disk::{Kind, SimDisk};
+use chronik_kit::threads::SimThreads;
+use chronik_storage_segment::disk::HostDisk;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 const MIB: u64 = 1 << 20;
 /// Ten runs take almost a mebibyte.
@@ -210,4 +213,42 @@ fn payloads_that_are_freed_after_their_table_was_read_are_not_returned() {
     bench.disk.meanwhile(Kind::Read, move || disk.meanwhile(Kind::Read, delete));
     let outcome = read(5);
     assert!(matches!(outcome, Err(WalError::OutOfRange { start: Offset(75), .. })), "{outcome:?}");
+}
+
+/// Notes the space that a log uses when a call completes.
+struct UsedAtCompletion {
+    directory: PathBuf,
+    bytes: OnceLock<u64>,
+}
+
+impl Inbox<Result<(), WalError>> for UsedAtCompletion {
+    fn deliver(&self, _: u64, outcome: Result<(), WalError>) {
+        outcome.expect("the disk works");
+        self.bytes.get_or_init(|| used_bytes(&self.directory));
+    }
+}
+
+#[test]
+fn space_is_freed_only_after_a_pending_truncation() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let path = directory.path();
+    let disk = HostDisk::take(path.to_owned()).expect("the directory is free");
+    let threads = SimThreads::new(1);
+    let engine =
+        SegmentEngine::over(Arc::new(disk), Arc::new(threads.clone()), SegmentOptions::default()).expect("it starts");
+    let used = Arc::new(UsedAtCompletion { directory: path.to_owned(), bytes: OnceLock::new() });
+    threads.drive(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, 0..50).await;
+        log.wal.segmented().expect("segments").roll();
+        append(&log, 50..52).await;
+        // Closing writes the index files. Without them, nothing is freed during a truncation anyway.
+        log.close().await.expect("it closes");
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        let _completes_later = log.wal.truncate_prefix(Offset(45), Done::new(used.clone(), 0));
+        log.truncate_suffix(51).await.expect("the disk works");
+        check(&log, 45, 51).await;
+    });
+    assert!(used.bytes.get().is_some_and(|bytes| *bytes > 4 * MIB), "{:?} bytes were in use", used.bytes);
+    assert!(used_bytes(path) < 3 * MIB, "{} bytes are in use", used_bytes(path));
 }

@@ -27,6 +27,7 @@ use chronik_config::{ByteSize, Config, Durability, Millis, Principals, Voter, Vo
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::controller::supported_features;
+use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::raft::{Member, Settings};
 use chronik_core::metadata::{EngineTraits, Image, Listener, StorageEngines};
 use chronik_core::replication::ReplicationChannel;
@@ -128,6 +129,8 @@ pub struct NodeSettings {
     pub moves: bool,
     /// Set if [`SECOND_ENGINE`] is a [`plugin`].
     pub plugin: Option<plugin::DamagedOffsets>,
+    /// The highest level of the feature [`RELEASE`] that the nodes register with, if it is not the latest.
+    pub release_max: Option<i16>,
     /// The nodes that are started without [`SECOND_ENGINE`] at present.
     pub without_second_engine: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Set if disks are balanced.
@@ -502,6 +505,10 @@ impl Node {
             status: handle.status,
         };
         self.started.borrow_mut().cluster = Some(handles.clone());
+        let mut features = supported_features();
+        if let Some(level) = settings.release_max {
+            features.insert(RELEASE.to_owned(), 0..=level);
+        }
         let parts = ClusterParts {
             handles,
             directory_id,
@@ -509,7 +516,7 @@ impl Node {
             clean,
             listeners: vec![registered_listener(node)],
             replication_address: Some(format!("n{node}:9192")),
-            features: if launch.has_earlier_release { BTreeMap::new() } else { supported_features() },
+            features: if launch.has_earlier_release { BTreeMap::new() } else { features },
         };
         Ok((metadata, Joined { parts, forwarded: handle.forwarded }))
     }

@@ -164,3 +164,17 @@ async fn the_list_of_lost_ends_permits_no_truncation() {
     notes::write(&*node.notes, LOST_ENDS, [LOG.to_string()]).expect("written");
     node.assert_stays_offline("`--serve-copy t` gives it up").await;
 }
+
+#[tokio::test]
+async fn a_damaged_list_of_marked_logs_is_noticed_and_written_again() {
+    let node = Node::without_log();
+    node.notes.write(MARKED_LOGS, b"").expect("written");
+    let mut engines = Engines::only(BUILT_IN, node.engine(BUILT_IN));
+    engines.notes = Some(node.notes.clone());
+    let table = PartitionTable::new(Arc::new(engines), context(Clock::start()));
+    table.engines().read_created().await.expect("readable");
+    assert!(table.engines().is_note_damaged(MARKED_LOGS));
+    table.engines().record_marked().await.expect("written");
+    let marked: Option<Vec<String>> = table.engines().read_note(MARKED_LOGS).await.expect("readable");
+    assert_eq!(marked, Some(Vec::new()));
+}

@@ -190,3 +190,48 @@ fn the_removal_of_a_damaged_end_changes_no_bytes_of_sockets() {
         assert!(receive(sockets) == expected, "the sockets have other bytes");
     });
 }
+
+#[test]
+fn the_replacement_of_a_damaged_end_of_an_earlier_segment_changes_no_bytes_of_sockets() {
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[LARGE; 3]).await;
+        let lent = log.wal.in_files(range(0, 30, 1 << 20)).expect("this process wrote the runs");
+        let expected = contents(&lent).2;
+        let sockets = send(&lent);
+        log.wal.segmented().expect("segments").roll();
+        append(&log, &[LARGE]).await;
+        engine.close().await.expect("it closes");
+        // Damages the last header of the first segment.
+        let file = File::options().write(true).open(only_segment(dir.path())).expect("a file");
+        file.write_all_at(&[0xff; 8], lent.parts[2].position - 8).expect("the disk works");
+        let engine = start(dir.path());
+        let id = engine.list().await.expect("the disk works")[0];
+        assert!(engine.salvage(id, Offset(20), false).await.expect("the disk works"));
+        assert!(file.metadata().expect("a file").len() < lent.parts[2].position);
+        assert!(receive(sockets) == expected, "the sockets have other bytes");
+    });
+}
+
+#[test]
+fn a_reopening_ends_the_responses_with_runs_that_the_log_has_lost() {
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[LARGE; 3]).await;
+        let kept = log.wal.in_files(range(0, 20, 1 << 20)).expect("this process wrote the runs");
+        let lost = log.wal.in_files(range(0, 30, 1 << 20)).expect("this process wrote the runs");
+        log.close().await.expect("it closes");
+        // Without an index file, a part of a header counts as a torn write.
+        let segment = only_segment(dir.path());
+        std::fs::remove_file(segment.with_extension("index")).expect("closing has written it");
+        let file = File::options().write(true).open(segment).expect("a file");
+        file.set_len(lost.parts[2].position - 8).expect("the disk works");
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        assert_eq!(log.state().end, Offset(20));
+        assert!(!is_revoked(&kept) && is_revoked(&lost));
+    });
+}

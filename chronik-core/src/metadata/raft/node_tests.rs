@@ -385,6 +385,8 @@ fn a_node_does_not_campaign_before_a_snapshot_is_applied() {
     let effects = test.input(Input::Persisted { number: persist.number });
     assert!(effects.contains(&Effect::Install(Box::new(snapshot))), "{effects:?}");
     assert_eq!(sent(&effects), [MessageType::MsgAppendResponse]);
+    let stores_commit = test.wait();
+    assert_eq!(sent(&test.complete(stores_commit)), []);
     assert_eq!(sent(&test.wait()), [], "the snapshot is not applied");
     let effects = test.receive(2, |message| message.set_msg_type(MessageType::MsgTimeoutNow));
     assert_eq!((sent(&effects), test.raft.dropped()[&Dropped::DiskBehind]), (vec![], 1));

@@ -220,3 +220,17 @@ fn a_damaged_leader_does_not_hand_over_before_the_upgrade_is_finalized() {
         assert_eq!(cluster.state().leader, Some(NodeId(1)));
     });
 }
+
+#[test]
+fn a_waiting_reassignment_finds_damage_that_no_node_knows() {
+    run(2, async |cluster| {
+        let written = cluster.records(1).await;
+        cluster.kill(2).await;
+        assert_eq!(cluster.reassign(&[2]).await, ErrorCode::NONE);
+        cluster.damage(&[(2, &[6])]).await;
+        cluster.simulation.start(NodeId(2));
+        cluster.seconds(10).await;
+        let holder = if cluster.state().replicas.contains(&NodeId(1)) { 1 } else { 2 };
+        assert_eq!(cluster.records(holder).await, written);
+    });
+}

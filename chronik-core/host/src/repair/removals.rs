@@ -2,11 +2,11 @@
 //!
 //! A new replica is in sync only after it has received all records intact. So the replicas that are removed after that need no check.
 
-use super::Repairs;
+use super::{Repairs, sources};
 use crate::error_codes::KafkaError;
 use chronik_client::operations::DescribeDamage;
-use chronik_core::ids::NodeId;
-use chronik_core::metadata::controller::{Reassignment, complete_removals, due_removals};
+use chronik_core::ids::{LogId, NodeId};
+use chronik_core::metadata::controller::{DueRemoval, Reassignment, complete_removals, due_removals};
 use chronik_core::metadata::{Image, Partition};
 use chronik_proto_kafka::ErrorCode;
 use futures_util::future::join_all;
@@ -19,6 +19,8 @@ use std::time::Duration;
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// The pause between two checks of the reassignments that wait for a repair.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// Removals that share one entry of the metadata. Their logs are read one after the other.
+const REMOVALS_PER_ENTRY: usize = 16;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error(
@@ -38,12 +40,7 @@ impl KafkaError for DamagedReplica {
 }
 
 /// What the nodes with remaining replicas have found.
-#[derive(Default)]
-pub(crate) struct KnownDamage {
-    replicas: BTreeSet<DamagedReplica>,
-    /// The nodes that have not answered.
-    silent: BTreeSet<NodeId>,
-}
+pub(crate) struct KnownDamage(BTreeSet<DamagedReplica>);
 
 impl KnownDamage {
     /// Nodes that are down, late, or of release 0.2.0 report nothing.
@@ -53,38 +50,29 @@ impl KnownDamage {
         nodes.retain(|node| *node == repairs.node || image.compares_with_peers(*node));
         let ask = |node| async move {
             let request = DescribeDamage { topic: None, retries: false };
-            if node == repairs.node {
-                return (node, Some(repairs.describe(&request)));
-            }
-            (node, repairs.peers.operate(node, &request, ANSWER_WITHIN).await)
+            let found = if node == repairs.node {
+                repairs.describe(&request)
+            } else {
+                repairs.peers.operate(node, &request, ANSWER_WITHIN).await.unwrap_or_default()
+            };
+            Vec::from_iter(found.into_iter().map(|it| DamagedReplica {
+                topic: it.topic,
+                partition: it.partition,
+                node,
+            }))
         };
-        let mut known = Self::default();
-        for (node, answer) in join_all(nodes.into_iter().map(ask)).await {
-            if answer.is_none() {
-                known.silent.insert(node);
-            }
-            for found in answer.unwrap_or_default() {
-                known.replicas.insert(DamagedReplica { topic: found.topic, partition: found.partition, node });
-            }
-        }
-        known
-    }
-
-    /// Whether a remaining in-sync replica has not answered. A node that is down leaves the in-sync replicas, which ends the wait.
-    fn lacks_answer(&self, image: &Image, wanted: &Reassignment) -> bool {
-        let state = image.topic(&wanted.topic).and_then(|topic| topic.partition(wanted.partition));
-        let is_in_sync = |node| state.is_some_and(|state| state.isr.contains(&node));
-        to_check(image, wanted).into_iter().any(|node| self.silent.contains(&node) && is_in_sync(node))
+        let answers = join_all(nodes.into_iter().map(ask)).await;
+        Self(answers.into_iter().flatten().collect())
     }
 
     /// The replica whose damage forbids this reassignment.
     pub(crate) fn refusal(&self, image: &Image, wanted: &Reassignment) -> Option<DamagedReplica> {
         let on = |node| DamagedReplica { topic: wanted.topic.clone(), partition: wanted.partition, node };
-        to_check(image, wanted).into_iter().map(on).find(|replica| self.replicas.contains(replica))
+        to_check(image, wanted).into_iter().map(on).find(|replica| self.0.contains(replica))
     }
 }
 
-/// On the controller, completes the [`due_removals`] without known damage. It sleeps while there are none.
+/// On the controller, completes the [`due_removals`] with an intact replica and without known damage. It sleeps while there are none.
 pub(crate) async fn run(repairs: Arc<Repairs>) {
     let Some(client) = &repairs.peers.controller_client else { return std::future::pending().await };
     let mut images = repairs.metadata.subscribe();
@@ -95,12 +83,37 @@ pub(crate) async fn run(repairs: Arc<Repairs>) {
             let goals = Vec::from_iter(due.iter().map(|it| it.goal.clone()));
             let damage = KnownDamage::collect(&repairs, &goals).await;
             due.retain(|it| damage.refusal(&image, &it.goal).is_none());
-            due.retain(|it| !damage.lacks_answer(&image, &it.goal));
-            let complete = move |image: &Image| complete_removals(image, &due);
-            let _is_repeated = repairs.metadata.propose_infallible::<_, Infallible>(complete).await;
+            for removals in due.chunks(REMOVALS_PER_ENTRY) {
+                complete_if_intact(&repairs, removals).await;
+            }
         }
         repairs.runtime.sleep(CHECK_EVERY).await;
     }
+}
+
+async fn complete_if_intact(repairs: &Repairs, removals: &[DueRemoval]) {
+    let mut checked = Vec::new();
+    for removal in removals {
+        if keeps_intact_replica(repairs, &removal.goal).await {
+            checked.push(removal.clone());
+        }
+    }
+    let complete = move |image: &Image| complete_removals(image, &checked);
+    let _is_repeated = repairs.metadata.propose_infallible::<_, Infallible>(complete).await;
+}
+
+/// Lets the remaining in-sync replicas read their logs, until one is intact. A node that has just returned does not know its damage.
+async fn keeps_intact_replica(repairs: &Repairs, goal: &Reassignment) -> bool {
+    let image = repairs.metadata.image();
+    let Some(topic) = image.topic(&goal.topic) else { return false };
+    let Some(state) = topic.partition(goal.partition) else { return false };
+    let log = LogId { topic: topic.id, partition: goal.partition };
+    for node in &state.isr {
+        if !state.removing.contains(node) && sources::has_intact_log(repairs, *node, log).await {
+            return true;
+        }
+    }
+    false
 }
 
 fn to_check(image: &Image, wanted: &Reassignment) -> Vec<NodeId> {

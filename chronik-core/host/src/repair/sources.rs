@@ -5,7 +5,7 @@ use super::inspecting::Stored;
 use chronik_client::operations::ReadCopy;
 use chronik_client::operations::repair::{Offer, Position};
 use chronik_core::batch::{Batch, batches};
-use chronik_core::ids::{NodeId, Offset};
+use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::payload::Payload;
@@ -49,6 +49,22 @@ pub(crate) async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) 
         compacted_to: stored.compacted_to().await?.map(|it| it.0),
         ..offer
     })
+}
+
+/// Lets this node or another one check its whole log. `false` if it does not answer.
+pub(super) async fn has_intact_log(repairs: &Repairs, node: NodeId, log: LogId) -> bool {
+    let mut from = Offset::ZERO;
+    loop {
+        let request = ReadCopy { from: Position::new(log, from), upto: None };
+        let answer = if node == repairs.node {
+            offer(repairs, request).await.ok()
+        } else {
+            repairs.peers.operate(node, &request, ANSWER_WITHIN).await
+        };
+        let Some(Offer { is_damaged: false, next, .. }) = answer else { return false };
+        let Some(next) = next else { return true };
+        from = Offset(next);
+    }
 }
 
 /// What there is for the beginning of a damaged range.

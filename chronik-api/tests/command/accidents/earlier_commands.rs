@@ -34,7 +34,8 @@ fn the_backup_of_0_3_gets_empty_batches_and_finds_lost_markers() {
         println!("NOT RUN: the earlier releases are not built");
         return;
     }
-    let mut site = Site::started();
+    // The earlier command refuses the metadata of a finalized upgrade.
+    let mut site = Site::upgraded_from(&release("d2f03bd"));
     site.admin("topic create table --config cleanup.policy=compact");
     for value in 0..2 {
         Producer::new(&site, None).write(&site, ("table", 0), &[(0, Some(value))], 100);

@@ -49,7 +49,8 @@ pub(super) fn nearer(call: &Call, partition: &Partition, from: Offset, rack: &st
         near.max_by_key(|(node, written, ..)| (*written, Reverse(*node))).map(|(node, ..)| node)
     };
     let follower = partition.with_leader(candidates)??;
-    lock(&call.context.connection.redirects).permit(id, call.broker.runtime.monotonic()).then_some(follower)
+    let unread = (from < partition.status().high_watermark).then_some(from);
+    lock(&call.context.connection.redirects).permit(id, unread, call.broker.runtime.monotonic()).then_some(follower)
 }
 
 /// The leader, if it may commit records that this follower does not get.

@@ -365,6 +365,11 @@ impl Running {
         self.output.state.lock().expect("the mutex is not poisoned").ended
     }
 
+    /// Waits until the program exits, and returns whether its exit code is 0.
+    pub fn succeeds(&mut self) -> bool {
+        self.process.wait().is_ok_and(|status| status.success())
+    }
+
     /// Kills the program, and returns what it has printed besides events.
     pub fn into_messages(mut self) -> String {
         self.end(true);

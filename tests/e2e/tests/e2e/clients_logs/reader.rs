@@ -138,7 +138,7 @@ impl Reader {
 
     /// Returns the records that the client has delivered. The error says why it has not reached the end.
     pub fn read(&mut self, log: &Log, way: Way) -> Result<Vec<Value>, String> {
-        let program = match (&self.client, self.idle.take()) {
+        let mut program = match (&self.client, self.idle.take()) {
             (None, _) => way.start_kcat(log),
             (Some(_), Some((program, bootstrap))) if bootstrap == log.bootstrap && !program.has_ended() => program,
             (Some(client), _) => client.start("read", &log.bootstrap, &[]),
@@ -155,7 +155,8 @@ impl Reader {
         let why = loop {
             let has_ended = program.has_ended();
             program.read_events(|events| records.extend_from_slice(&events[seen + records.len()..]));
-            if records.pop_if(|event| event["event"] == "end").is_some() || has_ended && self.client.is_none() {
+            let kcat_is_done = has_ended && self.client.is_none() && program.succeeds();
+            if records.pop_if(|event| event["event"] == "end").is_some() || kcat_is_done {
                 self.idle = Some((program, log.bootstrap.clone()));
                 return Ok(records);
             }

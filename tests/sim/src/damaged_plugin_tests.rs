@@ -2,7 +2,7 @@
 
 use crate::clients::PATIENCE;
 use crate::clients::connection::Client;
-use crate::node::plugin::DamagedOffsets;
+use crate::node::plugin::SharedFaults;
 use crate::node::{ENGINE, SECOND_ENGINE};
 use crate::rt::SIMULATION;
 use crate::scenario::Fault;
@@ -29,7 +29,7 @@ const RECORDS: u64 = 12;
 
 struct Cluster {
     simulation: Rc<Simulation>,
-    damaged: DamagedOffsets,
+    faults: SharedFaults,
 }
 
 /// The script begins with [`RECORDS`] on the first `replicas` nodes. Node 1 leads.
@@ -38,8 +38,8 @@ fn run(replicas: i32, script: impl AsyncFnOnce(Cluster) + 'static) {
 }
 
 fn run_at(release_max: Option<i16>, replicas: i32, script: impl AsyncFnOnce(Cluster) + 'static) {
-    let damaged = DamagedOffsets::default();
-    let plugin = Some(damaged.clone());
+    let faults = SharedFaults::default();
+    let plugin = Some(faults.clone());
     script::run_with(
         |scenario| {
             // The fault allows errors of storage. It is never injected.
@@ -51,7 +51,7 @@ fn run_at(release_max: Option<i16>, replicas: i32, script: impl AsyncFnOnce(Clus
             scenario.node.release_max = release_max;
         },
         async move |simulation| {
-            let cluster = Cluster { simulation: simulation.clone(), damaged };
+            let cluster = Cluster { simulation: simulation.clone(), faults };
             cluster.seconds(5).await;
             let topic = NewTopic {
                 assignments: vec![(0, (1..=replicas).map(NodeId).collect())],
@@ -93,7 +93,7 @@ impl Cluster {
     async fn damage(&self, places: &[(i32, &[i64])]) {
         for &(node, offsets) in places {
             self.simulation.spoiled(NodeId(node), &LOG.to_string());
-            lock(&self.damaged).insert((NodeId(node), LOG), offsets.iter().copied().map(Offset).collect());
+            lock(&self.faults).damaged.insert((NodeId(node), LOG), offsets.iter().copied().map(Offset).collect());
         }
         let client = Client::new(self.simulation.clone());
         for &(node, _) in places.iter().filter(|(node, _)| self.simulation.node(NodeId(*node)).is_some()) {
@@ -232,5 +232,30 @@ fn a_waiting_reassignment_finds_damage_that_no_node_knows() {
         cluster.seconds(10).await;
         let holder = if cluster.state().replicas.contains(&NodeId(1)) { 1 } else { 2 };
         assert_eq!(cluster.records(holder).await, written);
+    });
+}
+
+#[test]
+fn a_cancelled_removal_stops_reading_the_remaining_log() {
+    run(3, async |cluster| {
+        cluster.kill(3).await;
+        assert_eq!(cluster.reassign(&[2, 3]).await, ErrorCode::NONE);
+        lock(&cluster.faults).slow_node = Some(NodeId(2));
+        cluster.simulation.start(NodeId(3));
+        while lock(&cluster.faults).held_reads.is_empty() {
+            cluster.seconds(1).await;
+        }
+        let leader = cluster.broker(1).partitions.get(LOG.topic, 0).expect("it is open");
+        // Each read takes so long that the controller must ask for the next one.
+        let answer_one_batch = async || {
+            cluster.seconds(2).await;
+            let (range, done) = lock(&cluster.faults).held_reads.pop().expect("the check reads");
+            done.complete(Ok(leader.read(ReadRange { upto: range.from + 1, ..range }).await.expect("it is intact")));
+            cluster.seconds(1).await;
+        };
+        answer_one_batch().await;
+        assert_eq!(cluster.reassign(&[1, 2, 3]).await, ErrorCode::NONE);
+        answer_one_batch().await;
+        assert_eq!(lock(&cluster.faults).held_reads.len(), 0);
     });
 }

@@ -40,7 +40,12 @@ impl KafkaError for DamagedReplica {
 }
 
 /// What the nodes with remaining replicas have found.
-pub(crate) struct KnownDamage(BTreeSet<DamagedReplica>);
+#[derive(Default)]
+pub(crate) struct KnownDamage {
+    replicas: BTreeSet<DamagedReplica>,
+    /// The nodes that were asked and have not answered.
+    silent: BTreeSet<NodeId>,
+}
 
 impl KnownDamage {
     /// Nodes that are down, late, or of release 0.2.0 report nothing.
@@ -50,25 +55,29 @@ impl KnownDamage {
         nodes.retain(|node| *node == repairs.node || image.compares_with_peers(*node));
         let ask = |node| async move {
             let request = DescribeDamage { topic: None, retries: false };
-            let found = if node == repairs.node {
-                repairs.describe(&request)
-            } else {
-                repairs.peers.operate(node, &request, ANSWER_WITHIN).await.unwrap_or_default()
-            };
-            Vec::from_iter(found.into_iter().map(|it| DamagedReplica {
-                topic: it.topic,
-                partition: it.partition,
-                node,
-            }))
+            if node == repairs.node {
+                return Some(repairs.describe(&request));
+            }
+            repairs.peers.operate(node, &request, ANSWER_WITHIN).await
         };
-        let answers = join_all(nodes.into_iter().map(ask)).await;
-        Self(answers.into_iter().flatten().collect())
+        let answers = join_all(nodes.iter().copied().map(ask)).await;
+        let mut known = Self::default();
+        for (node, answer) in nodes.into_iter().zip(answers) {
+            let Some(found) = answer else {
+                known.silent.insert(node);
+                continue;
+            };
+            for damaged in found {
+                known.replicas.insert(DamagedReplica { topic: damaged.topic, partition: damaged.partition, node });
+            }
+        }
+        known
     }
 
     /// The replica whose damage forbids this reassignment.
     pub(crate) fn refusal(&self, image: &Image, wanted: &Reassignment) -> Option<DamagedReplica> {
         let on = |node| DamagedReplica { topic: wanted.topic.clone(), partition: wanted.partition, node };
-        to_check(image, wanted).into_iter().map(on).find(|replica| self.0.contains(replica))
+        to_check(image, wanted).into_iter().map(on).find(|replica| self.replicas.contains(replica))
     }
 }
 
@@ -84,17 +93,17 @@ pub(crate) async fn run(repairs: Arc<Repairs>) {
             let damage = KnownDamage::collect(&repairs, &goals).await;
             due.retain(|it| damage.refusal(&image, &it.goal).is_none());
             for removals in due.chunks(REMOVALS_PER_ENTRY) {
-                complete_if_intact(&repairs, removals).await;
+                complete_if_intact(&repairs, &image, &damage.silent, removals).await;
             }
         }
         repairs.runtime.sleep(CHECK_EVERY).await;
     }
 }
 
-async fn complete_if_intact(repairs: &Repairs, removals: &[DueRemoval]) {
+async fn complete_if_intact(repairs: &Repairs, image: &Image, silent: &BTreeSet<NodeId>, removals: &[DueRemoval]) {
     let mut checked = Vec::new();
     for removal in removals {
-        if keeps_intact_replica(repairs, &removal.goal).await {
+        if keeps_intact_replica(repairs, image, silent, &removal.goal).await {
             checked.push(removal.clone());
         }
     }
@@ -103,13 +112,28 @@ async fn complete_if_intact(repairs: &Repairs, removals: &[DueRemoval]) {
 }
 
 /// Lets the remaining in-sync replicas read their logs, until one is intact. A node that has just returned does not know its damage.
-async fn keeps_intact_replica(repairs: &Repairs, goal: &Reassignment) -> bool {
-    let image = repairs.metadata.image();
+///
+/// The `silent` nodes are left out, because each partition would wait for them again.
+async fn keeps_intact_replica(
+    repairs: &Repairs,
+    image: &Image,
+    silent: &BTreeSet<NodeId>,
+    goal: &Reassignment,
+) -> bool {
     let Some(topic) = image.topic(&goal.topic) else { return false };
     let Some(state) = topic.partition(goal.partition) else { return false };
     let log = LogId { topic: topic.id, partition: goal.partition };
+    // After a change of the partition or of the controller, the result would be ignored.
+    let is_needed = || {
+        let present = repairs.metadata.image().partition(log.topic, log.partition).map(|it| it.partition_epoch);
+        let is_controller = repairs.peers.controller_client.as_ref().is_some_and(|client| client.is_controller());
+        is_controller && present == Some(state.partition_epoch)
+    };
     for node in &state.isr {
-        if !state.removing.contains(node) && sources::has_intact_log(repairs, *node, log).await {
+        if state.removing.contains(node) || silent.contains(node) {
+            continue;
+        }
+        if sources::has_intact_log(repairs, *node, log, is_needed).await {
             return true;
         }
     }

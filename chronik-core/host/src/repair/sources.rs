@@ -51,10 +51,10 @@ pub(crate) async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) 
     })
 }
 
-/// Lets this node or another one check its whole log. `false` if it does not answer.
-pub(super) async fn has_intact_log(repairs: &Repairs, node: NodeId, log: LogId) -> bool {
+/// Lets this node or another one check its whole log. `false` if it does not answer, or once `is_needed` is false.
+pub(super) async fn has_intact_log(repairs: &Repairs, node: NodeId, log: LogId, is_needed: impl Fn() -> bool) -> bool {
     let mut from = Offset::ZERO;
-    loop {
+    while is_needed() {
         let request = ReadCopy { from: Position::new(log, from), upto: None };
         let answer = if node == repairs.node {
             offer(repairs, request).await.ok()
@@ -65,6 +65,7 @@ pub(super) async fn has_intact_log(repairs: &Repairs, node: NodeId, log: LogId) 
         let Some(next) = next else { return true };
         from = Offset(next);
     }
+    false
 }
 
 /// What there is for the beginning of a damaged range.

@@ -128,7 +128,7 @@ pub struct NodeSettings {
     /// Topics move between two storage engines.
     pub moves: bool,
     /// Set if [`SECOND_ENGINE`] is a [`plugin`].
-    pub plugin: Option<plugin::DamagedOffsets>,
+    pub plugin: Option<plugin::SharedFaults>,
     /// The highest level of the feature [`RELEASE`] that the nodes register with, if it is not the latest.
     pub release_max: Option<i16>,
     /// The nodes that are started without [`SECOND_ENGINE`] at present.
@@ -429,8 +429,8 @@ impl Node {
             engines.set_found(SECOND_ENGINE, second.list().await?);
             engines.set_found(ENGINE, engines.for_metadata().list().await?);
             let mut second: Arc<dyn WalEngine> = Arc::new(second);
-            if let Some(damaged) = settings.plugin.clone() {
-                second = Arc::new(plugin::Plugin { inner: second, node: context.node, damaged });
+            if let Some(faults) = settings.plugin.clone() {
+                second = Arc::new(plugin::Plugin { inner: second, node: context.node, faults });
             }
             engines.add(SECOND_ENGINE, SECOND_ENGINE.to_owned(), second);
         }

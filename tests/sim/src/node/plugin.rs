@@ -13,15 +13,24 @@ use chronik_host::runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-/// The offsets that cannot be read until their log is deleted. Each must be a batch of its own.
-pub type DamagedOffsets = Arc<Mutex<BTreeMap<(NodeId, LogId), Vec<Offset>>>>;
+/// What a test makes the plug-ins of all nodes do.
+#[derive(Debug, Default)]
+pub struct Faults {
+    /// The offsets that cannot be read until their log is deleted. Each must be a batch of its own.
+    pub damaged: BTreeMap<(NodeId, LogId), Vec<Offset>>,
+    /// The reads of this node wait in `held_reads` until the test answers them.
+    pub slow_node: Option<NodeId>,
+    pub held_reads: Vec<(ReadRange, Done<Answer<Chunk>>)>,
+}
+
+pub type SharedFaults = Arc<Mutex<Faults>>;
 
 type Answer<T> = Result<T, WalError>;
 
 pub struct Plugin {
     pub inner: Arc<dyn WalEngine>,
     pub node: NodeId,
-    pub damaged: DamagedOffsets,
+    pub faults: SharedFaults,
 }
 
 #[async_trait]
@@ -32,7 +41,7 @@ impl WalEngine for Plugin {
 
     async fn open(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
         let inner = self.inner.open(id, options).await?;
-        Ok(Arc::new(PluginLog { inner, replica: (self.node, id), damaged: self.damaged.clone() }))
+        Ok(Arc::new(PluginLog { inner, replica: (self.node, id), faults: self.faults.clone() }))
     }
 
     async fn list(&self) -> Result<Vec<LogId>, EngineError> {
@@ -41,7 +50,7 @@ impl WalEngine for Plugin {
 
     async fn delete(&self, id: LogId) -> Result<(), EngineError> {
         self.inner.delete(id).await?;
-        lock(&self.damaged).remove(&(self.node, id));
+        lock(&self.faults).damaged.remove(&(self.node, id));
         Ok(())
     }
 
@@ -61,15 +70,19 @@ impl WalEngine for Plugin {
 struct PluginLog {
     inner: Arc<dyn Wal>,
     replica: (NodeId, LogId),
-    damaged: DamagedOffsets,
+    faults: SharedFaults,
 }
 
 impl Wal for PluginLog {
     fn read(&self, range: ReadRange, done: Done<Answer<Chunk>>) -> Started<Answer<Chunk>> {
         let upto = if range.max_bytes == 0 { range.upto.min(range.from + 1) } else { range.upto };
         let is_read = |offset: &Offset| (range.from..upto).contains(offset);
-        if lock(&self.damaged).get(&self.replica).is_some_and(|offsets| offsets.iter().any(is_read)) {
+        if lock(&self.faults).damaged.get(&self.replica).is_some_and(|offsets| offsets.iter().any(is_read)) {
             return Started::Now(Err(WalError::Corrupt { offset: range.from }));
+        }
+        if lock(&self.faults).slow_node == Some(self.replica.0) {
+            lock(&self.faults).held_reads.push((range, done));
+            return Started::Later;
         }
         self.inner.read(range, done)
     }

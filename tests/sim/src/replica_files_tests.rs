@@ -255,6 +255,26 @@ fn neither_watermarks_nor_removed_records_are_stored_before_the_upgrade_is_final
 }
 
 #[test]
+fn the_records_of_a_damaged_log_are_not_noted_before_the_upgrade_is_finalized() {
+    run_without_records(Some(0), UNCLEAN, async |cluster| {
+        let [first, second] = cluster.replicas;
+        cluster.produce(first, 3).await;
+        cluster.elect_uncleanly().await;
+        // The file gives the node the watermark that it would have in memory without the restart.
+        let image = cluster.simulation.node(second).and_then(|it| it.image()).expect("it runs");
+        let directory = image.broker(first).expect("it is registered").directory_id;
+        let content = format!(r#"{{"topics":{{"{}":[[0,0,5]]}},"directory_id":{directory:?}}}"#, LOG.topic);
+        cluster.disk(first).put_file(Path::new(WATERMARKS), format!(r#"{{"format":1,"content":{content}}}"#).into());
+        cluster.simulation.spoiled(first, &LOG.to_string());
+        cluster.disk(first).put_file(&Path::new(&LOG.to_string()).join("control"), vec![0xff; 100]);
+        cluster.simulation.start(first);
+        cluster.until(first, |status| status.high_watermark == Offset(7)).await;
+        cluster.seconds(10).await;
+        assert_eq!(cluster.reports(first), [""; 0]);
+    });
+}
+
+#[test]
 fn an_empty_log_accepts_any_sequence_while_a_replica_is_uncompared() {
     run_without_records(None, &[], async |cluster| {
         let [survivor, absent] = cluster.replicas;

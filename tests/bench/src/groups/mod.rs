@@ -17,7 +17,6 @@ use crate::requests::topics::{Cluster, Topic};
 use crate::runner::{CaseGroup, Figure, Observation};
 use clap::Args;
 use members::Members;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 
 const STABLE: Figure = Figure::lower("left to stable", "s");
@@ -63,8 +62,7 @@ pub fn run(args: &GroupsArgs) -> Result<(), BenchError> {
         args.partitions = args.partitions.div_ceil(QUICK_DIVISOR);
     }
     // Each member has a connection. If this fails, the first connection beyond the limit reports it.
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    crate::machine::process::allow_all_open_files();
     let connections = (args.members * args.idle_groups).saturating_add(OTHER_CONNECTIONS);
     let limits = ["limits.connections", "limits.connections_per_ip"].map(|key| format!("{key}={connections}"));
     let run = args.comparing.begin(Ending::AfterTheTurn)?;

@@ -2,6 +2,7 @@
 
 use super::window::Spent;
 use super::{number_after, read};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
@@ -76,6 +77,12 @@ impl Usage {
 /// `None` without the permission to read it. Not a part of [`Usage`], because counting would disturb a measured process.
 pub fn open_files(pid: u32) -> Option<usize> {
     std::fs::read_dir(format!("/proc/{pid}/fd")).ok().map(Iterator::count)
+}
+
+/// Raises the limit of this process as far as it may.
+pub fn allow_all_open_files() {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
 /// User and system time, including ended threads.

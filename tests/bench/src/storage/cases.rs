@@ -12,6 +12,8 @@ const APPEND_BYTES: [usize; 4] = [200, 4 << 10, 64 << 10, 1 << 20];
 const READ_BYTES: [usize; 2] = [64 << 10, 1 << 20];
 /// Size of the batches of many callers.
 const SHARED_BYTES: usize = 4 << 10;
+/// Further sizes with many callers and syncs. With its header, a batch of 64 KiB is too large for the journal of `segment`.
+const FULL_BYTES: [usize; 5] = [16 << 10, 60 << 10, 64 << 10, 256 << 10, 1 << 20];
 /// Size of the batches for space and recovery: the default of the Java producer.
 pub const BATCH_BYTES: usize = 16 << 10;
 
@@ -57,6 +59,14 @@ pub fn all(is_quick: bool, logs: usize, callers: usize) -> Vec<Case> {
         let work = Work::Callers { callers, logs, bytes: SHARED_BYTES, syncs };
         add(format!("{verb}, {callers} callers, {whither}"), about, work, &[("", RATE)], at == 0);
     }
+    for bytes in FULL_BYTES {
+        let name = format!("append and sync {}, {callers} callers", size(bytes));
+        let about = format!(
+            "{callers} threads append batches of {} to {logs} log(s). Each waits until its batch is synced.",
+            size(bytes)
+        );
+        add(name, about, Work::Callers { callers, logs, bytes, syncs: true }, &[], false);
+    }
     for bytes in READ_BYTES {
         let about = format!(
             "A log of 64 MiB, which has just been written, in reads of {} at most, again and again.",
@@ -95,6 +105,6 @@ mod tests {
         };
         assert_eq!(titles(true), titles(false));
         assert_eq!(titles(true)[2], "append and sync, 16 callers, 100 logs");
-        assert_eq!([all(true, 100, 16).len(), all(false, 100, 16).len(), all(false, 1, 16).len()], [6, 15, 14]);
+        assert_eq!([all(true, 100, 16).len(), all(false, 100, 16).len(), all(false, 1, 16).len()], [6, 20, 19]);
     }
 }

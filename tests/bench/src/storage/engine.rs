@@ -1,8 +1,9 @@
 //! Runs a storage engine in a separate process.
 
 use super::cases::BATCH_BYTES;
+use super::floor::{Files, Floor};
 use super::logs::{Logs, random_bytes};
-use super::work::{Engine, Order, Seen, Work};
+use super::work::{Engine, Order, Seen, SyncedAppends, Work};
 use crate::part::{self, PartMessage};
 use crate::stats::Latencies;
 use chronik_core::wal::{OpenMode, Survives, WalEngine};
@@ -11,7 +12,6 @@ use chronik_plugin_check::{Subject, whole};
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
-use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,8 @@ const MEMORY_BYTES: u64 = 512 << 20;
 const READABLE_BYTES: u64 = 64 << 20;
 /// Size of its batches.
 const READABLE_BATCH_BYTES: usize = 64 << 10;
+
+const SURVIVES_POWER_LOSS: &str = "a power failure, once synced";
 
 /// Executes the order from the main process.
 pub fn run() -> Result<(), String> {
@@ -34,8 +36,14 @@ pub fn run() -> Result<(), String> {
     done.map(drop)
 }
 
-fn started(engine: &Engine, directory: &Path) -> Result<Box<dyn WalEngine>, String> {
-    Ok(match engine {
+/// An engine and its logs, which are not closed while this exists.
+type Open = (Option<Logs>, Box<dyn WalEngine>);
+
+fn measured(order: &Order) -> Result<(Seen, Option<Open>), String> {
+    let (random, began) = (random_bytes(), Instant::now());
+    let directory = &order.directory;
+    let engine: Box<dyn WalEngine> = match &order.engine {
+        Engine::Floor(floor) => return Ok((of_floor(*floor, order)?, None)),
         Engine::Segment => {
             Box::new(SegmentEngine::start(directory.to_owned(), SegmentOptions::default()).map_err(|why| whole(&why))?)
         }
@@ -44,15 +52,7 @@ fn started(engine: &Engine, directory: &Path) -> Result<Box<dyn WalEngine>, Stri
             let subject = Subject { library: library.clone(), options: options.clone() };
             Box::new(subject.start(directory).map_err(|why| whole(&why))?)
         }
-    })
-}
-
-/// An engine and its logs, which are not closed while this exists.
-type Open = (Option<Logs>, Box<dyn WalEngine>);
-
-fn measured(order: &Order) -> Result<(Seen, Open), String> {
-    let (random, began) = (random_bytes(), Instant::now());
-    let engine = started(&order.engine, &order.directory)?;
+    };
     let open = |count, mode| Logs::open(&*engine, count, mode, random);
     let (seen, logs) = match order.work {
         Work::Append { bytes } => {
@@ -89,9 +89,17 @@ fn measured(order: &Order) -> Result<(Seen, Open), String> {
     let words = match survives {
         Survives::Nothing => "nothing",
         Survives::Process => "the end of the process",
-        Survives::PowerLoss => "a power failure, once synced",
+        Survives::PowerLoss => SURVIVES_POWER_LOSS,
     };
-    Ok((Seen { survives: words.to_owned(), is_volatile: survives == Survives::Nothing, ..seen }, (logs, engine)))
+    Ok((Seen { survives: words.to_owned(), is_volatile: survives == Survives::Nothing, ..seen }, Some((logs, engine))))
+}
+
+fn of_floor(floor: Floor, order: &Order) -> Result<Seen, String> {
+    let SyncedAppends { callers, logs, bytes } = order.work.synced_appends().ok_or(super::ONLY_SYNCED_APPENDS)?;
+    let failed = |why| format!("cannot write in {}: {why}. Give another --data-dir", order.directory.display());
+    let files = Files::create(floor, &order.directory, logs, bytes).map_err(failed)?;
+    let seen = of_callers(order, callers, &|turn| files.append(turn).map(|()| bytes as u64).map_err(failed))?;
+    Ok(Seen { survives: SURVIVES_POWER_LOSS.to_owned(), ..seen })
 }
 
 /// What a caller has done in the measurement.

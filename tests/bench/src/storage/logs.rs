@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// The logs are emptied when they have this size together, so that the disk or the memory does not fill up.
-const ON_DISK_BYTES_MAX: u64 = 2 << 30;
+pub const ON_DISK_BYTES_MAX: u64 = 2 << 30;
 const IN_MEMORY_BYTES_MAX: u64 = 256 << 20;
 /// Batches are parts of this many random bytes, so that an engine cannot compress them.
 const RANDOM_BYTES: usize = 2 << 20;

@@ -3,6 +3,7 @@
 
 mod cases;
 pub mod engine;
+mod floor;
 mod logs;
 mod work;
 
@@ -16,6 +17,7 @@ use crate::runner::{Figure, Observation};
 use crate::stats::Latencies;
 use crate::{BenchError, broker, memory};
 use clap::{Args, ValueEnum};
+use floor::Floor;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use work::{Engine, Order, Seen, Work};
@@ -37,12 +39,17 @@ const WARM_UP_SECONDS: f64 = 0.2;
 /// Time limit for a work of a fixed size, also on a slow disk.
 const FIXED_WORK_WITHIN: Duration = Duration::from_secs(600);
 const VOLATILE: &str = "it keeps no records on a disk";
+const ONLY_SYNCED_APPENDS: &str = "a floor only appends and syncs";
 const MEMORY: &str = "memory";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum BuiltIn {
     Segment,
     Memory,
+    /// No engine: one write to the end of a file, and one sync.
+    Floor,
+    /// No engine: one direct write over existing blocks, and one sync.
+    FloorDirect,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -75,6 +82,8 @@ fn engines(args: &StorageArgs) -> Result<Vec<(String, Engine)>, BenchError> {
     let built_in = args.engines.iter().map(|engine| match engine {
         BuiltIn::Segment => ("segment".to_owned(), Engine::Segment),
         BuiltIn::Memory => (MEMORY.to_owned(), Engine::Memory),
+        BuiltIn::Floor => ("floor".to_owned(), Engine::Floor(Floor::Buffered)),
+        BuiltIn::FloorDirect => ("floor-direct".to_owned(), Engine::Floor(Floor::Direct)),
     });
     let mut engines: Vec<_> = built_in.collect();
     for path in &args.plugin {
@@ -118,6 +127,9 @@ pub fn run(args: &StorageArgs) -> Result<(), BenchError> {
 }
 
 fn turn(engine: &Engine, directory: &Path, work: Work, seconds: f64) -> Result<Observation, BenchError> {
+    if matches!(engine, Engine::Floor(_)) && work.synced_appends().is_none() {
+        return Ok(Observation::missing(ONLY_SYNCED_APPENDS));
+    }
     let order = Order {
         engine: engine.clone(),
         directory: directory.to_owned(),

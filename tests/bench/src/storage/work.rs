@@ -1,5 +1,6 @@
 //! The orders for an engine's process, and its results.
 
+use super::floor::Floor;
 use crate::stats::latencies::Counts;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -8,6 +9,7 @@ use std::path::PathBuf;
 pub enum Engine {
     Segment,
     Memory,
+    Floor(Floor),
     Plugin { library: PathBuf, options: String },
 }
 
@@ -45,6 +47,23 @@ pub enum Work {
     Store {
         batches: usize,
     },
+}
+
+/// A work whose callers wait for the sync of each append.
+pub struct SyncedAppends {
+    pub callers: usize,
+    pub logs: usize,
+    pub bytes: usize,
+}
+
+impl Work {
+    pub fn synced_appends(self) -> Option<SyncedAppends> {
+        match self {
+            Self::AppendAndSync { bytes } => Some(SyncedAppends { callers: 1, logs: 1, bytes }),
+            Self::Callers { callers, logs, bytes, syncs: true } => Some(SyncedAppends { callers, logs, bytes }),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

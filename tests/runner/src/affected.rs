@@ -108,12 +108,12 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("transports/quic", &[LINKS, QUIC, PLATFORMS]),
     ("transports/tcp", &[CLUSTERS, LINKS]),
 
-    ("tests/bench", &[&["without-librdkafka", "changing-transports", "transport-limits", "full-load"]]),
+    ("tests/bench", &[&["without-librdkafka", "bench-cluster", "changing-transports", "transport-limits", "full-load"]]),
     ("tests/conformance", &[ENGINES]),
     ("tests/e2e", &[ALL]),
     // Modules of tests that other modules use.
     ("tests/e2e/tests/e2e/changing_engines.rs", &[&["browser", "log-kinds"]]),
-    ("tests/e2e/tests/e2e/changing_transports.rs", &[&["full-load", "transport-limits"]]),
+    ("tests/e2e/tests/e2e/changing_transports.rs", &[&["bench-cluster", "full-load", "transport-limits"]]),
     ("tests/e2e/tests/e2e/impaired.c", &[&["upgrade"]]),
     ("tests/e2e/tests/e2e/impaired.rs", &[&["upgrade"]]),
     ("tests/e2e/tests/e2e/mirror/kafka.rs", &[&["log-kinds"]]),

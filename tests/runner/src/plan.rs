@@ -242,6 +242,7 @@ pub const PARTS: &[Part] = &[
     ])) },
     real("cluster-admin", Full, 1, Tests(e2e!["cluster_admin::"])),
     Part { clients: WITH_PROMETHEUS, ..real("changing-transports", Full, 2, Tests(e2e!["changing_transports::"])) },
+    Part { clients: &[], ..real("bench-cluster", Full, 1, Tests(e2e!["bench_cluster::"])) },
     real("engines", Full, 1, Tests(e2e!["changing_engines::", "plugins::"])),
     real("compaction", Full, 2, Tests(e2e!["compaction::"])),
     Part { clients: WITH_PROMETHEUS, ..real("disks", Full, 2, Tests(e2e!["full_disk::", "power_cuts::"])) },

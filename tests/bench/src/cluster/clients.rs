@@ -1,15 +1,17 @@
-//! The producers and consumers of a topic. They work in *steps*, each at one rate.
+//! The producers and consumers of a topic. They work in *steps*, each with one [`Load`].
 //!
 //! **Invariant:** after a step that has succeeded, every record that was sent is acknowledged, read and checked.
 
+use super::load::Load;
 use super::producer::Producer;
 use super::records::{self, Acknowledged, Consumed, Content, Faults, PRODUCERS};
 use super::session::Session;
-use crate::load::{CLIENT_NICE, Timetable, become_sender, joined, raise_priority};
+use crate::load::{CLIENT_NICE, become_sender, joined, raise_priority};
 use crate::requests::topics::{Cluster, Topic};
 use crate::stats::Latencies;
 use std::io;
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -17,6 +19,8 @@ use std::time::{Duration, Instant};
 pub const CONSUMERS: usize = 4;
 /// Time limit for an acknowledgement, and for reading the rest. It is the Java producer's limit for a delivery.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(120);
+/// Brokers close connections that are idle for ten minutes.
+const IDLE_MAX: Duration = Duration::from_mins(9);
 /// How soon a waiting thread sees that the step was abandoned.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -32,9 +36,11 @@ pub enum StepError {
 /// What the threads of a step share.
 pub struct Step<'a> {
     pub content: &'a Content,
-    timetable: Timetable,
-    /// The number of the step's first record.
-    base: u64,
+    pub load: Load,
+    /// The number of the step's first unit. It is a multiple of [`PRODUCERS`].
+    pub base: u64,
+    /// Set if the span of a closed loop ends before its planned time.
+    early_end: OnceLock<Instant>,
     /// The step is abandoned when a record is unacknowledged for this time, so that an overloaded cluster can recover.
     patience: Duration,
     is_abandoned: AtomicBool,
@@ -42,22 +48,14 @@ pub struct Step<'a> {
 }
 
 impl Step<'_> {
-    pub fn numbers(&self) -> Range<u64> {
-        self.base..self.base + self.timetable.total
-    }
-
-    /// The planned time of one of [`Self::numbers`].
-    pub fn due(&self, number: u64) -> Instant {
-        self.timetable.due(number - self.base)
-    }
-
-    pub fn is_measured(&self, number: u64) -> bool {
-        number >= self.base + self.timetable.first
-    }
-
     /// The time after the warm-up.
     pub fn span(&self) -> Range<Instant> {
-        self.timetable.due(self.timetable.first)..self.timetable.due(self.timetable.total)
+        let planned = self.load.span();
+        planned.start..self.early_end.get().map_or(planned.end, |end| (*end).clamp(planned.start, planned.end))
+    }
+
+    pub fn end_span(&self) {
+        self.early_end.get_or_init(Instant::now);
     }
 
     /// Whether the producers must send no further records.
@@ -65,7 +63,7 @@ impl Step<'_> {
         self.is_abandoned.load(Ordering::Relaxed)
     }
 
-    fn abandon(&self) {
+    pub fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Relaxed);
     }
 
@@ -75,8 +73,8 @@ impl Step<'_> {
     }
 
     /// Applies the time limits to a producer's oldest record.
-    pub fn note_unacknowledged(&self, number: u64) -> io::Result<()> {
-        let waited = self.due(number).elapsed();
+    pub fn note_unacknowledged(&self, number: u64, due: Instant) -> io::Result<()> {
+        let waited = due.elapsed();
         if waited > self.patience {
             self.abandon();
         }
@@ -96,10 +94,18 @@ impl Step<'_> {
         }
     }
 
-    fn latencies(&self, arrivals: impl Iterator<Item = (u64, Instant)>) -> Latencies {
+    /// `arrivals` has the due time and the time of arrival. A closed loop has its full load only in the span.
+    fn latencies(&self, arrivals: impl Iterator<Item = (Instant, Instant)>) -> Latencies {
+        let span = self.span();
         let mut latencies = Latencies::new();
-        for (number, at) in arrivals.filter(|(number, _)| self.is_measured(*number)) {
-            latencies.record(at.saturating_duration_since(self.due(number)));
+        for (due, at) in arrivals {
+            let counts = match self.load {
+                Load::Rate(_) => due >= span.start,
+                Load::Batches { .. } => span.contains(&at),
+            };
+            if counts {
+                latencies.record(at.saturating_duration_since(due));
+            }
         }
         latencies
     }
@@ -112,12 +118,17 @@ impl Step<'_> {
     ) -> Result<Traffic, Faults> {
         records::check(self.base, &mut acknowledged, consumed)?;
         let span = self.span();
-        let in_span = acknowledged.iter().filter(|record| span.contains(&record.at)).count();
+        let per_second = |units: usize| units as f64 / (span.end - span.start).as_secs_f64();
+        let due_of = |unit: &Consumed| {
+            let index = acknowledged.binary_search_by_key(&unit.number?, |it| it.number).ok()?;
+            Some(acknowledged[index].due)
+        };
         Ok(Traffic {
-            records: acknowledged.len() as u64,
-            per_second: in_span as f64 / (span.end - span.start).as_secs_f64(),
-            acknowledged: self.latencies(acknowledged.iter().map(|record| (record.number, record.at))),
-            consumed: self.latencies(consumed.iter().filter_map(|record| Some((record.number?, record.at)))),
+            units: acknowledged.len() as u64,
+            per_second: per_second(acknowledged.iter().filter(|unit| span.contains(&unit.at)).count()),
+            consumed_per_second: per_second(consumed.iter().filter(|unit| span.contains(&unit.at)).count()),
+            acknowledged: self.latencies(acknowledged.iter().map(|unit| (unit.due, unit.at))),
+            consumed: self.latencies(consumed.iter().filter_map(|unit| Some((due_of(unit)?, unit.at)))),
             late,
             is_abandoned: self.is_abandoned(),
         })
@@ -128,9 +139,10 @@ impl Step<'_> {
 #[derive(Default)]
 pub struct Traffic {
     /// Including those of the warm-up.
-    pub records: u64,
-    /// The rate of acknowledgements in the measured span.
+    pub units: u64,
+    /// The rate of acknowledged units in the measured span.
     pub per_second: f64,
+    pub consumed_per_second: f64,
     pub acknowledged: Latencies,
     pub consumed: Latencies,
     /// By how much the producers' threads were late.
@@ -139,12 +151,12 @@ pub struct Traffic {
 }
 
 pub struct Clients {
-    pub topic: String,
     content: Content,
     producers: Vec<Producer>,
     sessions: Vec<Session>,
-    /// The number of records that all steps have planned.
-    pub planned: u64,
+    /// The [`Step::base`] of the next step.
+    base: u64,
+    last_used: Instant,
 }
 
 impl Clients {
@@ -154,22 +166,29 @@ impl Clients {
         for leader in &topic.leaders {
             for consumer in 0..CONSUMERS.min(leader.partitions.len()) {
                 let own: Vec<i32> = leader.partitions.iter().copied().skip(consumer).step_by(CONSUMERS).collect();
-                sessions.push(Session::open(&leader.address, &topic.name, &own)?);
+                sessions.push(Session::at_ends(&leader.address, &topic.name, &own)?);
             }
         }
-        Ok(Self { topic: topic.name.clone(), content: Content::new(partitions), producers, sessions, planned: 0 })
+        Ok(Self { content: Content::new(partitions), producers, sessions, base: 0, last_used: Instant::now() })
     }
 
     /// Makes a step. `watch` runs meanwhile on a thread of its own.
     pub fn step<T: Send>(
         &mut self,
-        timetable: Timetable,
+        load: Load,
         patience: Duration,
         watch: impl FnOnce(&Step<'_>) -> T + Send,
     ) -> Result<(Traffic, T), StepError> {
         let (is_abandoned, is_produced) = (AtomicBool::new(false), AtomicBool::new(false));
-        let step = &Step { content: &self.content, timetable, base: self.planned, patience, is_abandoned, is_produced };
-        self.planned += timetable.total;
+        let step = &Step {
+            content: &self.content,
+            load,
+            base: self.base,
+            early_end: OnceLock::new(),
+            patience,
+            is_abandoned,
+            is_produced,
+        };
         let (producers, sessions) = (self.producers.iter_mut(), self.sessions.iter_mut());
         let (produced, read, watched) = std::thread::scope(|scope| {
             let consume = |session: &mut Session| {
@@ -197,7 +216,16 @@ impl Clients {
             acknowledged.extend(records);
             late.add(&lag);
         }
+        self.last_used = Instant::now();
+        if let Some(last) = acknowledged.iter().map(|unit| unit.number).max() {
+            self.base = (last + 1).next_multiple_of(PRODUCERS);
+        }
         Ok((step.checked(acknowledged, &read?.concat(), late).map_err(StepError::Records)?, watched))
+    }
+
+    /// Whether the turns of other sides took so long that the brokers may have closed the connections.
+    pub fn may_be_closed(&self) -> bool {
+        self.last_used.elapsed() > IDLE_MAX
     }
 
     pub fn close(self) -> io::Result<()> {

@@ -1,29 +1,33 @@
-//! The figures of a step, and their places in the report.
+//! The figures of a step.
 
-use super::ClusterArgs;
+use super::backlog::CaughtUp;
 use super::clients::Traffic;
-use super::records::PRODUCERS;
+use super::load::Batches;
+use super::records::{PRODUCERS, VALUE_BYTES};
 use crate::ack_stages::Stages;
-use crate::comparison::decision::{Column, Decision};
-use crate::comparison::sweep::{Curve, Sweep};
 use crate::machine::disk::Written;
 use crate::machine::window::{Spent, Used};
-use crate::runner::{Case, CaseGroup, Figure, Observation, lag};
+use crate::runner::{Figure, Observation, lag};
 
-const HIGHEST: Figure = Figure::higher("highest rate", "records/s");
+pub const HIGHEST: Figure = Figure::higher("highest rate", "records/s");
 const RATE: Figure = Figure::neither("acknowledgements", "1/s");
-const CPU: Figure = Figure::lower("CPU, all brokers", "µs/record");
+pub const THROUGHPUT: Figure = Figure::higher("throughput", "MB/s");
+pub const CATCH_UP: Figure = Figure::higher("catch-up", "MB/s");
+const FROM_DISK: Figure = Figure::neither("read from the disk", "% of the backlog");
+const SPAN: Figure = Figure::neither("span", "s");
+const PACKETS: Figure = Figure::lower("packets", "1/record");
+pub const CPU: Figure = Figure::lower("CPU, all brokers", "µs/record");
 const COMPILERS: Figure = Figure::neither("JVM compilers", "% of CPU");
 const SWITCHES: Figure = Figure::lower("context switches, all brokers", "1/record");
 const MEMORY: Figure = Figure::lower("memory, all brokers", "MB");
 const WRITES: Figure = Figure::lower("device writes", "1/record");
-const ALL_WRITES: Figure = Figure::lower("device writes with a final sync", "1/record");
+pub const ALL_WRITES: Figure = Figure::lower("device writes with a final sync", "1/record");
 const ALL_BYTES: Figure = Figure::lower("device bytes with a final sync", "KiB/record");
 const CHECKED: Figure = Figure::neither("checked", "records");
 const LAG: Figure = Figure::neither("generator late, p99", "µs");
 const CLIENT: Figure = Figure::neither("client busy", "CPU s/s");
-const ACKNOWLEDGED: &str = "acknowledged";
-const CONSUMED: &str = "consumed";
+pub const ACKNOWLEDGED: &str = "acknowledged";
+pub const CONSUMED: &str = "consumed";
 
 /// Late producers do not matter if they cause at most this part of the p99. Near the highest rate all threads are late.
 const LATE_SHARE_MAX: f64 = 0.1;
@@ -34,7 +38,7 @@ const COMPILER_SHARE_MAX: f64 = 0.1;
 /// The result of a step.
 #[derive(Default)]
 pub struct Measured {
-    /// The planned records per second.
+    /// The planned records per second; 0 in a closed loop.
     pub rate: u32,
     pub traffic: Traffic,
     /// `None` if the processes were not read at the beginning and at the end of the span.
@@ -42,6 +46,8 @@ pub struct Measured {
     pub resident_bytes: Option<u64>,
     /// In the measured span.
     pub written: Option<Written>,
+    pub packets: Option<u64>,
+    pub caught_up: Option<CaughtUp>,
     /// From the first record of the warm-up to the end of a sync after the step.
     pub written_in_all: Option<Written>,
     pub stages: Stages,
@@ -50,24 +56,32 @@ pub struct Measured {
 }
 
 impl Measured {
+    pub fn missing(rate: u32, why: String) -> Self {
+        Self { rate, not_carried: Some(why), ..Self::default() }
+    }
+
+    pub fn is_compiling(&self) -> bool {
+        self.compiler_share() > Some(COMPILER_SHARE_MAX)
+    }
+
     pub fn is_within(&self, p99_ms: u32) -> bool {
         let p99 = self.traffic.acknowledged.micros(0.99).max(self.traffic.consumed.micros(0.99));
         self.not_carried.is_none() && p99 <= f64::from(p99_ms) * 1e3
     }
 
-    /// Divides an amount of the measured span. `None` if no record was acknowledged in it.
-    fn per_record(&self, amount: Option<f64>) -> Option<f64> {
+    /// Divides an amount of the measured span. `None` if no unit was acknowledged in it.
+    fn per_unit(&self, amount: Option<f64>) -> Option<f64> {
         Some(amount? / self.used.as_ref()?.seconds / self.traffic.per_second).filter(|each| each.is_finite())
     }
 
     /// The load continues while the processes are read, so their amounts belong to a longer time than the span.
-    fn spent_per_record(&self, amount: impl Fn(Spent) -> f64) -> Option<f64> {
+    fn spent_per_unit(&self, amount: impl Fn(Spent) -> f64) -> Option<f64> {
         let used = self.used.as_ref()?;
-        self.per_record(Some(amount(used.together()?) * used.seconds / used.seconds_between_readings))
+        self.per_unit(Some(amount(used.together()?) * used.seconds / used.seconds_between_readings))
     }
 
-    fn cpu_micros_per_record(&self) -> Option<f64> {
-        self.spent_per_record(|spent| spent.cpu_seconds * 1e6)
+    fn cpu_micros_per_unit(&self) -> Option<f64> {
+        self.spent_per_unit(|spent| spent.cpu_seconds * 1e6)
     }
 
     fn compiler_share(&self) -> Option<f64> {
@@ -82,10 +96,10 @@ impl Measured {
         }
         match self.compiler_share() {
             _ if !has_visible_processes => Ok(self.traffic.acknowledged.micros(0.5)),
-            Some(share) if share > COMPILER_SHARE_MAX => {
+            Some(share) if self.is_compiling() => {
                 Err(format!("JVM compilers use {:.0} % of the processor time", share * 100.0))
             }
-            _ => self.cpu_micros_per_record().ok_or_else(|| "the processor time was not read".to_owned()),
+            _ => self.cpu_micros_per_unit().ok_or_else(|| "the processor time was not read".to_owned()),
         }
     }
 
@@ -101,27 +115,46 @@ impl Measured {
         self.observed(HIGHEST, self.traffic.per_second.min(self.rate.into()))
     }
 
+    /// Records count only if they are acknowledged and read, so a cluster gains nothing by neglecting its consumers.
+    pub fn with_batches(&self, batches: Batches) -> Observation {
+        if let Some(why) = &self.not_carried {
+            return Observation::missing(why);
+        }
+        let per_second = self.traffic.per_second.min(self.traffic.consumed_per_second);
+        let mut shown = self.observed(THROUGHPUT, per_second * (batches.records * VALUE_BYTES) as f64 / 1e6);
+        for (figure, _) in &mut shown.figures {
+            figure.unit = unit_for_batches(figure.unit);
+        }
+        // A closed loop has no planned times.
+        shown.figures.retain(|(figure, _)| *figure != LAG);
+        shown
+            .figure_if_known(SPAN, self.used.as_ref().map(|it| it.seconds))
+            .figure_if_known(CATCH_UP, self.caught_up.map(|it| it.bytes_per_second / 1e6))
+            .figure_if_known(FROM_DISK, self.caught_up.and_then(|it| Some(it.share_from_disk? * 100.0)))
+    }
+
     fn observed(&self, rate: Figure, per_second: f64) -> Observation {
         let Traffic { acknowledged, consumed, late, .. } = &self.traffic;
-        let records = self.traffic.records as f64;
+        let units = self.traffic.units as f64;
         let shown = Observation::default()
             .figure(rate, per_second)
-            .figure_if_known(CPU, self.cpu_micros_per_record())
+            .figure_if_known(CPU, self.cpu_micros_per_unit())
             .figure_if_known(COMPILERS, self.compiler_share().map(|share| share * 100.0))
-            .figure_if_known(SWITCHES, self.spent_per_record(|it| it.context_switches as f64))
+            .figure_if_known(SWITCHES, self.spent_per_unit(|it| it.context_switches as f64))
+            .figure_if_known(PACKETS, self.per_unit(self.packets.map(|it| it as f64)))
             .figure_if_known(MEMORY, self.resident_bytes.map(|bytes| bytes as f64 / 1e6))
-            .figure_if_known(WRITES, self.per_record(self.written.map(|it| it.writes as f64)))
-            .figure_if_known(ALL_WRITES, self.written_in_all.map(|it| it.writes as f64 / records))
-            .figure_if_known(ALL_BYTES, self.written_in_all.map(|it| it.bytes as f64 / 1024.0 / records))
-            .figure(CHECKED, records)
+            .figure_if_known(WRITES, self.per_unit(self.written.map(|it| it.writes as f64)))
+            .figure_if_known(ALL_WRITES, self.written_in_all.map(|it| it.writes as f64 / units))
+            .figure_if_known(ALL_BYTES, self.written_in_all.map(|it| it.bytes as f64 / 1024.0 / units))
+            .figure(CHECKED, units)
             .figure(LAG, late.micros(0.99));
         let shown = match &self.used {
             Some(used) => used.busy(shown.figure(CLIENT, used.own_busy)),
             None => Observation { missing: Some("the costs were read too late: give more --seconds".into()), ..shown },
         };
-        let matters = late.micros(0.99) > LATE_SHARE_MAX * acknowledged.micros(0.99);
+        let matters = self.rate > 0 && late.micros(0.99) > LATE_SHARE_MAX * acknowledged.micros(0.99);
         Observation {
-            invalid: lag::judge(late, f64::from(self.rate) / PRODUCERS as f64).filter(|_| matters),
+            invalid: if matters { lag::judge(late, f64::from(self.rate) / PRODUCERS as f64) } else { None },
             latencies: vec![(ACKNOWLEDGED, acknowledged.clone()), (CONSUMED, consumed.clone())],
             stages: self.stages.clone(),
             ..shown
@@ -129,53 +162,14 @@ impl Measured {
     }
 }
 
-pub fn counted(partitions: u16) -> String {
-    format!("{partitions} partition{}", if partitions == 1 { "" } else { "s" })
-}
-
-fn at_rate(partitions: u16, rate: u32) -> String {
-    format!("{} at {rate}/s", counted(partitions))
-}
-
-fn at_limit(partitions: u16) -> String {
-    format!("{} at the limit", counted(partitions))
-}
-
-/// The cases of a turn: the highest rate, and then the fixed ones.
-pub fn group(args: &ClusterArgs, partitions: u16) -> CaseGroup {
-    let highest = (!args.no_search).then(|| Case {
-        name: at_limit(partitions),
-        about: format!(
-            "The highest rate with a p99 of at most {} ms, to the acknowledgement and to a consumer.",
-            args.p99_max
-        ),
-    });
-    let fixed = args.rates().into_iter().map(|rate| Case {
-        name: at_rate(partitions, rate),
-        about: format!("{rate} records a second. Latencies count from the planned time of sending."),
-    });
-    CaseGroup { cases: highest.into_iter().chain(fixed).collect() }
-}
-
-/// The first table, and the curves of latency over rate.
-pub fn decision(args: &ClusterArgs) -> Decision {
-    let column =
-        |case: String, figure: &str| Column { title: format!("{case}: {figure}"), case, figure: figure.into() };
-    let latencies = [format!("{ACKNOWLEDGED} p50"), format!("{ACKNOWLEDGED} p99"), format!("{CONSUMED} p99")];
-    let (rates, mut columns, mut curves) = (args.rates(), Vec::new(), Vec::new());
-    for partitions in args.partitions() {
-        columns.extend(match rates.first().filter(|_| args.no_search) {
-            Some(rate) => [&latencies[1], CPU.name, ALL_WRITES.name].map(|it| column(at_rate(partitions, *rate), it)),
-            None => [HIGHEST, CPU, ALL_WRITES].map(|it| column(at_limit(partitions), it.name)),
-        });
-        curves.extend(latencies.iter().map(|figure| Curve {
-            title: format!("{}: {figure}", counted(partitions)),
-            points: rates.iter().map(|rate| column(at_rate(partitions, *rate), figure)).collect(),
-        }));
+fn unit_for_batches(unit: &'static str) -> &'static str {
+    match unit {
+        "µs/record" => "µs/batch",
+        "1/record" => "1/batch",
+        "KiB/record" => "KiB/batch",
+        "records" => "batches",
+        other => other,
     }
-    let values = rates.iter().map(u32::to_string).collect();
-    let sweep = Sweep { property: "records a second".into(), values, curves, is_of_latencies: true };
-    Decision { columns, sweep: Some(sweep), ..Decision::default() }
 }
 
 #[cfg(test)]
@@ -200,7 +194,7 @@ mod tests {
 
     #[test]
     fn slow_readings_do_not_raise_the_cost_of_a_record() {
-        assert_eq!(step(0.0).cpu_micros_per_record(), Some(10_000.0));
+        assert_eq!(step(0.0).cpu_micros_per_unit(), Some(10_000.0));
     }
 
     #[test]

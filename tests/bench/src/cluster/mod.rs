@@ -1,19 +1,24 @@
-//! `cluster`: three nodes with many partitions, many producers with small batches, and consumers at the end of the logs.
+//! `cluster`: three nodes with many partitions, many producers, and consumers at the end of the logs.
 //!
-//! A turn is one side with one number of partitions. It makes a step at each fixed rate, and then searches the highest rate.
+//! A turn is one side with one number of partitions. It makes a step at each fixed rate, and then searches the highest rate. With
+//! `--batch-kib`, it makes a step with each size of batches instead.
 //!
-//! - [`sides`]: the clusters. [`workload`]: the topic of a turn, and the measurement of a step.
-//! - [`clients`]: the threads of a step, each a [`producer`] or a fetch [`session`].
+//! - [`sides`]: the clusters, each with a [`topic`]. [`workload`]: the measurement of a step with its [`load`].
+//! - [`clients`]: the threads of a step, each a [`producer`] or a fetch [`session`]. [`backlog`]: a consumer that catches up.
 //! - [`records`]: what they send, and the check of what they read.
-//! - [`search`]: the next rate. [`figures`]: the report.
+//! - [`search`]: the next rate. [`cases`] and [`figures`]: the report.
 
+mod backlog;
+mod cases;
 mod clients;
 mod figures;
+mod load;
 mod producer;
 mod records;
 mod search;
 mod session;
 mod sides;
+mod topic;
 mod workload;
 
 use crate::BenchError;
@@ -22,22 +27,37 @@ use crate::compare::peer::Peer;
 use crate::compare::warm;
 use crate::comparison::Fact;
 use crate::comparison::options::{Comparing, Ending, Run, Subject};
+use crate::requests::topics::Cluster;
 use crate::runner::Observation;
-use clap::{Args, value_parser};
+use clap::{ArgGroup, Args, ValueEnum, value_parser};
 use clients::{ANSWER_WITHIN, CONSUMERS, StepError};
 use figures::Measured;
+use load::{Batches, Load};
 use producer::LINGER;
 use records::{PRODUCERS, VALUE_BYTES};
 use sides::{Side, Sides, SidesArgs};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use topic::{Kept, Retention, SINGLE_RECORDS_SEGMENT_BYTES_MIN};
 use workload::Workload;
 
-/// A quick run has the first two of each.
+/// A quick run has the first two of each. So have the partitions of a run with full batches.
 const PARTITIONS: [u16; 4] = [1, 100, 1_000, 4_000];
 const RATES: [u32; 4] = [300, 1_000, 3_000, 10_000];
+/// The journal of the engine `segment` takes batches of 60 records, but not those of 64.
+const BATCH_KIB: [u16; 6] = [1, 16, 60, 64, 256, 1_024];
+const BATCH_KIB_QUICK: [u16; 2] = [16, 256];
+const TOPIC_MIB: u32 = 2_048;
+const TOPIC_MIB_QUICK: u32 = 512;
+/// The preset `open-messaging`. The kernel writes data back after 30 s, so a shorter span would favour brokers that do not sync.
+const PRESET_PARTITIONS: u16 = 100;
+const PRESET_BATCH_KIB: u16 = 128;
+const PRESET_SECONDS: f64 = 40.0;
+const PRESET_SECONDS_MIN: f64 = 30.0;
+/// At 100 MB/s, a segment of this topic lasts for a whole span.
+const PRESET_TOPIC_MIB: u32 = 8_192;
 const RATE_MAX: u32 = 1_000_000;
-/// The check keeps about 150 bytes for each record of a step.
+/// The check keeps about 150 bytes for each record of a step, or for each full batch.
 const STEP_RECORDS_MAX: f64 = 1e7;
 /// A step is abandoned when an acknowledgement takes twice `--p99-max`, and at least this.
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
@@ -46,14 +66,21 @@ const _: () = assert!(2 * P99_MS_MAX < ANSWER_WITHIN.as_millis() as i64);
 /// A warm-up watches spans of this length, because a JVM compiles in bursts.
 const WATCHED_SECONDS: f64 = 10.0;
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Preset {
+    /// Like the common workload of the OpenMessaging Benchmark: 100 partitions, batches of 128 KiB, spans of 40 s.
+    OpenMessaging,
+}
+
 #[derive(Args, Clone, Debug)]
 #[command(
+    group(ArgGroup::new("batches").args(["batch_kib", "preset"]).conflicts_with_all(["rates", "p99_max", "rate_max", "no_search"])),
     mut_arg("replicas", |arg| arg.default_value("3").help("Number of replicas of each partition")),
     // Three JVMs on few processors compile for minutes.
     mut_arg("warm_up_max", |arg| arg.default_value("900").requires("against"))
 )]
 pub struct ClusterArgs {
-    /// Numbers of partitions; by default 1,100,1000,4000, and the first two with --quick.
+    /// Numbers of partitions; by default 1,100,1000,4000, and the first two with --quick or --batch-kib.
     #[arg(long, value_delimiter = ',', value_parser = value_parser!(u16).range(1..=20_000))]
     partitions: Vec<u16>,
     /// The fixed rates, in records per second of all producers; by default 300,1000,3000,10000, and the first two with --quick.
@@ -68,6 +95,24 @@ pub struct ClusterArgs {
     /// Measure only the fixed rates.
     #[arg(long, conflicts_with_all = ["p99_max", "rate_max"])]
     no_search: bool,
+    /// Send full batches of these sizes as fast as they are acknowledged, instead of single records at fixed rates. Without a
+    /// value: 1,16,60,64,256,1024, and 16,256 with --quick.
+    #[arg(long, value_name = "KIB", num_args = 0..=1, value_delimiter = ',', value_parser = value_parser!(u16).range(1..=1_024))]
+    batch_kib: Option<Vec<u16>>,
+    /// A workload with full batches.
+    #[arg(long, value_enum, conflicts_with_all = ["partitions", "quick"])]
+    preset: Option<Preset>,
+    /// The unacknowledged records of all producers of full batches. Each producer has at least one batch, and at most 64.
+    #[arg(long, value_name = "RECORDS", default_value_t = 16_384, requires = "batches", value_parser = value_parser!(u32).range(1..))]
+    unacknowledged: u32,
+    /// Add a case with the largest batches, in which a further consumer reads a backlog from the disk. This drops all logs of the
+    /// brokers from the page cache.
+    #[arg(long, requires = "batches")]
+    catch_up: bool,
+    /// The size of one replica of the topic. Retention keeps half of it, and the rest is for the current segments. By default
+    /// 2048, 8192 with --preset, and 512 with --quick.
+    #[arg(long, value_name = "MIB", value_parser = value_parser!(u32).range(64..=1 << 20))]
+    topic_mib: Option<u32>,
     #[command(flatten)]
     sides: SidesArgs,
     #[command(flatten)]
@@ -92,25 +137,55 @@ pub enum ClusterError {
          --rates or fewer --seconds"
     )]
     TooManyRecords { rate: u32, seconds: f64 },
+    #[error(
+        "--seconds {0} is too short for --preset, which must include postponed writes: give at least {PRESET_SECONDS_MIN}"
+    )]
+    ShortPreset(f64),
     #[error("the nodes report links with {reported}, not {wanted}. {logs}")]
     OtherLinks { reported: String, wanted: String, logs: String },
-    #[error("{side}, {}: {why}. {logs}", figures::counted(*.partitions))]
+    #[error("{side}, {}: {why}. {logs}", cases::counted(*.partitions))]
     Step { side: String, partitions: u16, why: StepError, logs: String },
+    #[error("the topic {topic} of {side} was not deleted: {why}. Delete it if it exists")]
+    NotDeleted { side: String, topic: String, why: std::io::Error },
     #[error("{0} has failed the check of the records in a turn: see the notes of the report")]
     Check(String),
 }
 
 pub fn run(args: &ClusterArgs) -> Result<(), BenchError> {
-    args.check_rates()?;
+    args.check()?;
     let run =
         args.comparing.begin(if args.brokers.against.is_empty() { Ending::AtOnce } else { Ending::AfterTheTurn })?;
-    let (sides, partitions) = (Sides::new(&args.sides, &args.brokers)?, args.partitions());
-    for side in &sides.all {
+    let sides = Sides::new(&args.sides, &args.brokers, args.topic_bytes())?;
+    let mut topics: Vec<Option<Kept>> = sides.all.iter().map(|_| None).collect();
+    let mut outcome = warm_up(args, &run, &sides, &mut topics).and_then(|()| compare(args, &run, &sides, &mut topics));
+    for (side, kept) in sides.all.iter().zip(&mut topics) {
+        let (Side::Against(peer), Some(kept)) = (side, kept) else { continue };
+        if let Err(why) = kept.delete(Cluster { bootstrap: &peer.bootstrap, tls: None }) {
+            let failure = ClusterError::NotDeleted { side: peer.name.clone(), topic: kept.topic.name.clone(), why };
+            if outcome.is_ok() {
+                outcome = Err(failure.into());
+            } else {
+                eprintln!("{failure}");
+            }
+        }
+    }
+    outcome
+}
+
+/// `topics` has an entry for each side.
+fn warm_up(
+    args: &ClusterArgs,
+    run: &Run<'_>,
+    sides: &Sides<'_>,
+    topics: &mut [Option<Kept>],
+) -> Result<(), BenchError> {
+    for (side, kept) in sides.all.iter().zip(topics) {
         let Side::Against(peer) = side else { continue };
-        for &count in &partitions {
-            let warm = || {
-                sides
-                    .with(side, |running| Workload::during(args, running, count, |it| args.warm(&run, peer, count, it)))
+        for count in args.partitions() {
+            let mut warm = || {
+                sides.with(side, |running| {
+                    Workload::during(args, running, count, kept, |it| args.warm(run, peer, count, it))
+                })
             };
             match warm() {
                 // A broker that is not warm yet may be too slow to keep its partitions.
@@ -122,23 +197,52 @@ pub fn run(args: &ClusterArgs) -> Result<(), BenchError> {
             }
         }
     }
+    Ok(())
+}
+
+fn compare(
+    args: &ClusterArgs,
+    run: &Run<'_>,
+    sides: &Sides<'_>,
+    topics: &mut [Option<Kept>],
+) -> Result<(), BenchError> {
+    let partitions = args.partitions();
+    let batching = if args.has_batches() { "full batches".to_owned() } else { format!("linger {LINGER:?}") };
+    let segment_mib =
+        |count: &u16| format!("{} MiB with {}", args.retention(*count).segment_bytes >> 20, cases::counted(*count));
+    let segments: Vec<String> = partitions.iter().map(segment_mib).collect();
+    let topic = format!("about {} MiB in each replica; segments of {}", args.topic_bytes() >> 20, segments.join(", "));
+    let mut notes =
+        vec!["Device writes are those of all replicas, and of all other processes on the device.".to_owned()];
+    if partitions.len() > 1 && !args.brokers.against.is_empty() {
+        notes.push(
+            "Each turn has a new topic, after which a JVM compiles again. One number of --partitions avoids that."
+                .to_owned(),
+        );
+    }
     let clients = format!(
         "{PRODUCERS} idempotent producers, records of {VALUE_BYTES} B to random partitions with {} replicas, acks=all, \
-         linger {LINGER:?}; {CONSUMERS} consumers with fetch sessions divide the partitions; not encrypted",
+         {batching}; {CONSUMERS} consumers with fetch sessions divide the partitions; not encrypted",
         args.brokers.replicas
     );
     let subject = Subject {
         benchmark: "cluster",
         candidates: sides.all.iter().map(|side| side.name().to_owned()).collect(),
-        groups: partitions.iter().map(|count| figures::group(args, *count)).collect(),
-        conditions: sides.conditions.iter().cloned().chain([Fact::new("clients", clients)]).collect(),
-        notes: vec!["Device writes are those of all replicas, and of all other processes on the device.".to_owned()],
+        groups: partitions.iter().map(|count| cases::group(args, *count)).collect(),
+        conditions: sides
+            .conditions
+            .iter()
+            .cloned()
+            .chain([Fact::new("clients", clients), Fact::new("topic", topic)])
+            .collect(),
+        notes,
     };
     // The runner repeats a turn that has failed. A wrong record must still fail the run.
     let mut wrong = None;
-    run.compare(subject, &figures::decision(args), |group, candidate| {
+    run.compare(subject, &cases::decision(args), |group, candidate| {
         let (side, count) = (&sides.all[candidate], partitions[group]);
-        let shown = sides.with(side, |running| Workload::during(args, running, count, |it| args.turn(&run, it)));
+        let kept = &mut topics[candidate];
+        let shown = sides.with(side, |running| Workload::during(args, running, count, kept, |it| args.turn(run, it)));
         if let Err(BenchError::Cluster(ClusterError::Step { why: StepError::Records(_), side, .. })) = &shown {
             wrong = Some(ClusterError::Check(side.clone()));
         }
@@ -147,21 +251,75 @@ pub fn run(args: &ClusterArgs) -> Result<(), BenchError> {
     wrong.map_or(Ok(()), |wrong| Err(wrong.into()))
 }
 
-impl ClusterArgs {
-    /// The given values or the defaults, in ascending order and each once.
-    fn chosen<T: Copy + Ord>(&self, given: &[T], defaults: &[T; 4]) -> Vec<T> {
-        let defaults = if self.comparing.quick { &defaults[..2] } else { &defaults[..] };
-        let values = if given.is_empty() { defaults } else { given };
-        BTreeSet::from_iter(values).into_iter().copied().collect()
-    }
+/// The given values or the defaults, in ascending order and each once.
+fn chosen<T: Copy + Ord>(given: &[T], defaults: &[T]) -> Vec<T> {
+    let values = if given.is_empty() { defaults } else { given };
+    BTreeSet::from_iter(values).into_iter().copied().collect()
+}
 
+impl ClusterArgs {
     fn partitions(&self) -> Vec<u16> {
-        self.chosen(&self.partitions, &PARTITIONS)
+        if self.preset.is_some() {
+            return vec![PRESET_PARTITIONS];
+        }
+        chosen(
+            &self.partitions,
+            if self.comparing.quick || self.has_batches() { &PARTITIONS[..2] } else { &PARTITIONS },
+        )
     }
 
     /// There is at least one.
     fn rates(&self) -> Vec<u32> {
-        self.chosen(&self.rates, &RATES)
+        chosen(&self.rates, if self.comparing.quick { &RATES[..2] } else { &RATES })
+    }
+
+    fn has_batches(&self) -> bool {
+        self.batch_kib.is_some() || self.preset.is_some()
+    }
+
+    /// In KiB.
+    fn batch_sizes(&self) -> Vec<u16> {
+        match &self.batch_kib {
+            Some(given) => chosen(given, if self.comparing.quick { &BATCH_KIB_QUICK } else { &BATCH_KIB }),
+            None => Vec::from_iter(self.preset.map(|_| PRESET_BATCH_KIB)),
+        }
+    }
+
+    fn catch_up_size(&self) -> Option<u16> {
+        self.batch_sizes().pop().filter(|_| self.catch_up)
+    }
+
+    fn batches(&self, kib: u16) -> Batches {
+        Batches::new(kib, self.unacknowledged)
+    }
+
+    fn seconds(&self) -> f64 {
+        match self.preset {
+            Some(_) => self.comparing.clone().or(self.comparing.rounds(), PRESET_SECONDS).seconds(),
+            None => self.comparing.seconds(),
+        }
+    }
+
+    fn topic_bytes(&self) -> u64 {
+        let default = match self.preset {
+            Some(_) => PRESET_TOPIC_MIB,
+            None if self.comparing.quick => TOPIC_MIB_QUICK,
+            None => TOPIC_MIB,
+        };
+        u64::from(self.topic_mib.unwrap_or(default)) << 20
+    }
+
+    fn retention(&self, partitions: u16) -> Retention {
+        let mut retention = Retention::new(self.topic_bytes(), partitions);
+        if !self.has_batches() {
+            retention.segment_bytes = retention.segment_bytes.max(SINGLE_RECORDS_SEGMENT_BYTES_MIN);
+        }
+        retention
+    }
+
+    /// A closed loop with the smallest batches of the run.
+    fn saturating_load(&self, seconds: f64) -> Load {
+        Load::of_batches(self.batches(self.batch_sizes().first().copied().unwrap_or(1)), seconds)
     }
 
     fn patience(&self) -> Duration {
@@ -170,13 +328,16 @@ impl ClusterArgs {
 
     /// The highest rate of any step.
     fn ceiling(&self) -> u32 {
-        self.rate_max.min((STEP_RECORDS_MAX / self.comparing.seconds()) as u32)
+        self.rate_max.min((STEP_RECORDS_MAX / self.seconds()) as u32)
     }
 
-    fn check_rates(&self) -> Result<(), ClusterError> {
+    fn check(&self) -> Result<(), ClusterError> {
+        if self.preset.is_some() && self.seconds() < PRESET_SECONDS_MIN {
+            return Err(ClusterError::ShortPreset(self.seconds()));
+        }
         match self.rates().into_iter().find(|rate| *rate > self.ceiling()) {
             Some(rate) if rate > self.rate_max => Err(ClusterError::AboveMax { rate, max: self.rate_max }),
-            Some(rate) => Err(ClusterError::TooManyRecords { rate, seconds: self.comparing.seconds() }),
+            Some(rate) => Err(ClusterError::TooManyRecords { rate, seconds: self.seconds() }),
             None => Ok(()),
         }
     }
@@ -185,7 +346,7 @@ impl ClusterArgs {
     fn fixed_steps(&self, run: &Run<'_>, workload: &mut Workload<'_>) -> Result<Vec<Measured>, BenchError> {
         let mut steps = Vec::new();
         for rate in self.rates() {
-            let step = run.unless_stopped(|| workload.measure(rate, self.comparing.seconds()))?;
+            let step = run.unless_stopped(|| workload.measure(Load::at_rate(rate, self.seconds())))?;
             if steps.push_mut(step).not_carried.is_some() {
                 break;
             }
@@ -193,22 +354,38 @@ impl ClusterArgs {
         Ok(steps)
     }
 
-    /// Repeats the fixed rates until the processor time at the lowest one is steady. A compiler's time shows most there.
+    /// Repeats whole turns until the processor time at the lowest rate is steady. A compiler's time shows most there.
     fn warm(&self, run: &Run<'_>, peer: &Peer, partitions: u16, workload: &mut Workload<'_>) -> Result<(), BenchError> {
         let (quick, is_visible) = (self.comparing.quick, !peer.pids.is_empty());
-        let name = format!("{} ({})", peer.name, figures::counted(partitions));
+        let name = format!("{} ({})", peer.name, cases::counted(partitions));
         let unit = if is_visible { "µs of CPU per record" } else { "µs to the acknowledgement (p50)" };
-        let seconds = if quick { self.comparing.seconds() } else { WATCHED_SECONDS };
+        let seconds = if quick { self.seconds() } else { WATCHED_SECONDS };
         warm::until_steady(run, &name, unit, self.warm_up.limit(quick, self.partitions().len()), || {
-            self.fixed_steps(run, workload)?;
-            let step = workload.measure(self.rates()[0], seconds)?;
+            self.turn(run, workload)?;
+            let step = workload.measure(Load::at_rate(self.rates()[0], seconds))?;
             let value = step.warm_value(is_visible).inspect_err(|why| eprintln!("{name} is not warm: {why}"));
             Ok(value.unwrap_or(f64::INFINITY))
         })
     }
 
-    /// The observations for the cases of [`figures::group`].
+    /// The observations for the cases of [`cases::group`].
     fn turn(&self, run: &Run<'_>, workload: &mut Workload<'_>) -> Result<Vec<Observation>, BenchError> {
+        if self.has_batches() { self.turn_with_batches(run, workload) } else { self.turn_at_rates(run, workload) }
+    }
+
+    fn turn_with_batches(&self, run: &Run<'_>, workload: &mut Workload<'_>) -> Result<Vec<Observation>, BenchError> {
+        let mut shown = Vec::new();
+        for batches in self.batch_sizes().into_iter().map(|kib| self.batches(kib)) {
+            let step = run.unless_stopped(|| workload.measure(Load::of_batches(batches, self.seconds())))?;
+            shown.push(step.with_batches(batches));
+        }
+        if let Some(batches) = self.catch_up_size().map(|kib| self.batches(kib)) {
+            shown.push(run.unless_stopped(|| workload.catch_up(batches))?.with_batches(batches));
+        }
+        Ok(shown)
+    }
+
+    fn turn_at_rates(&self, run: &Run<'_>, workload: &mut Workload<'_>) -> Result<Vec<Observation>, BenchError> {
         let steps = self.fixed_steps(run, workload)?;
         let mut shown: Vec<Observation> = steps.iter().map(Measured::at_fixed_rate).collect();
         shown.resize(self.rates().len(), Observation::missing("not tried, because a lower rate was too high"));
@@ -229,7 +406,7 @@ impl ClusterArgs {
         let tried =
             |steps: &[Measured]| steps.iter().map(|it| (it.rate, it.is_within(self.p99_max))).collect::<Vec<_>>();
         while let Some(rate) = search::next(&tried(&steps), self.ceiling(), precision) {
-            steps.push(run.unless_stopped(|| workload.measure(rate, self.comparing.seconds()))?);
+            steps.push(run.unless_stopped(|| workload.measure(Load::at_rate(rate, self.seconds())))?);
         }
         let Some(best) = steps.iter().filter(|step| step.is_within(self.p99_max)).max_by_key(|step| step.rate) else {
             return Ok(Observation::missing(format!("no rate had a p99 within {} ms (--p99-max)", self.p99_max)));

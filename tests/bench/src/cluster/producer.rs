@@ -2,10 +2,11 @@
 //! leader. It repeats no request: an error ends the step.
 
 use super::clients::{ANSWER_WITHIN, Step};
+use super::load::{Load, REQUEST_RECORDS_MAX};
 use super::records::{Acknowledged, PRODUCERS, Place};
 use crate::requests::connection::{ACKS_ALL, PRODUCE_VERSION, check};
 use crate::requests::exchange::{Exchange, frame, invalid};
-use crate::requests::topics::{Cluster, Topic};
+use crate::requests::topics::{Cluster, Leader, Topic};
 use crate::requests::{batches, coordinator};
 use crate::stats::Latencies;
 use bytes::Bytes;
@@ -23,14 +24,11 @@ use std::time::{Duration, Instant};
 pub const LINGER: Duration = Duration::from_millis(1);
 /// Requests on one connection. Brokers remember five batches of an idempotent producer.
 const IN_FLIGHT_MAX: usize = 5;
-/// These fit into 16 KiB and into 1 MiB.
-const BATCH_RECORDS_MAX: usize = 15;
-const REQUEST_RECORDS_MAX: usize = 900;
 /// The time limits are checked at least this often.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
 pub struct Producer {
-    /// It sends the records whose numbers leave this remainder.
+    /// It sends the units whose numbers leave this remainder.
     remainder: u64,
     identity: (ProducerId, i16),
     topic: Str,
@@ -43,17 +41,61 @@ struct Connection {
     exchange: Exchange,
     /// The socket of `exchange`, to wait for a response.
     socket: TcpStream,
-    /// The next sequence number of each partition.
+    /// The next sequence number of each partition of this leader.
     sequences: BTreeMap<i32, i32>,
-    unsent: VecDeque<u64>,
+    unsent: VecDeque<Unit>,
     in_flight: VecDeque<Sent>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Unit {
+    number: u64,
+    partition: i32,
+    due: Instant,
 }
 
 /// A request without a response.
 struct Sent {
-    oldest: u64,
-    /// The numbers of the records, by partition.
-    batches: BTreeMap<i32, Vec<u64>>,
+    oldest: Unit,
+    /// By partition.
+    batches: BTreeMap<i32, Vec<Unit>>,
+}
+
+/// When a producer makes the unit with this number. `None` at the end of the step, and while its window is full.
+fn due(step: &Step<'_>, number: u64, unacknowledged: usize, now: Instant) -> Option<Instant> {
+    let index = number - step.base;
+    match step.load {
+        _ if step.is_abandoned() => None,
+        Load::Rate(timetable) => (index < timetable.total).then(|| timetable.due(index)),
+        Load::Batches { batches, began, .. } => {
+            if index as f64 > super::STEP_RECORDS_MAX {
+                step.end_span();
+            }
+            (unacknowledged < batches.window && now < step.span().end).then(|| now.max(began))
+        }
+    }
+}
+
+/// Takes the oldest units for one request: a batch for each of the leader's `partitions`, until the request is full.
+fn take(unsent: &mut VecDeque<Unit>, load: &Load, partitions: usize) -> Option<Sent> {
+    let mut sent = Sent { oldest: *unsent.front()?, batches: BTreeMap::new() };
+    let mut room = (REQUEST_RECORDS_MAX / load.unit_records()).min(partitions * load.batch_units_max());
+    let mut skipped = Vec::new();
+    while room > 0
+        && let Some(unit) = unsent.pop_front()
+    {
+        let batch = sent.batches.entry(unit.partition).or_default();
+        if batch.len() < load.batch_units_max() {
+            batch.push(unit);
+            room -= 1;
+        } else {
+            skipped.push(unit);
+        }
+    }
+    for unit in skipped.into_iter().rev() {
+        unsent.push_front(unit);
+    }
+    Some(sent)
 }
 
 impl Producer {
@@ -62,7 +104,7 @@ impl Producer {
         let (mut connections, mut routes) = (Vec::new(), BTreeMap::new());
         for leader in &topic.leaders {
             routes.extend(leader.partitions.iter().map(|partition| (*partition, connections.len())));
-            connections.push(Connection::open(&leader.address)?);
+            connections.push(Connection::open(leader)?);
         }
         Ok(Self { remainder, identity, topic: topic.name.as_str().into(), connections, routes })
     }
@@ -70,36 +112,39 @@ impl Producer {
     /// Sends its records of a step, and waits for all responses. Also returns how late this thread was for each record.
     pub fn run(&mut self, step: &Step<'_>) -> io::Result<(Vec<Acknowledged>, Latencies)> {
         let (mut acknowledged, mut late) = (Vec::new(), Latencies::new());
-        let remainder = self.remainder;
-        let mut planned = step.numbers().filter(|number| number % PRODUCERS == remainder).peekable();
+        // A full batch does not wait for further records.
+        let linger = if step.load.batch_units_max() > 1 { LINGER } else { Duration::ZERO };
+        let mut number = step.base + self.remainder;
+        let mut made = 0;
         loop {
-            let (now, is_abandoned) = (Instant::now(), step.is_abandoned());
-            while let Some(number) = planned.next_if(|number| !is_abandoned && step.due(*number) <= now) {
-                if step.is_measured(number) {
-                    late.record(now.saturating_duration_since(step.due(number) + LINGER));
+            let now = Instant::now();
+            while let Some(due) = due(step, number, made - acknowledged.len(), now).filter(|due| *due <= now) {
+                if due >= step.span().start {
+                    late.record(now.saturating_duration_since(due + linger));
                 }
                 let partition = step.content.partition(number);
                 let route = self.routes.get(&partition);
                 let route = route.ok_or_else(|| invalid(format!("the metadata lacks partition {partition}")))?;
-                self.connections[*route].unsent.push_back(number);
+                self.connections[*route].unsent.push_back(Unit { number, partition, due });
+                number += PRODUCERS;
+                made += 1;
             }
             for connection in &mut self.connections {
-                if is_abandoned {
+                if step.is_abandoned() {
                     connection.unsent.clear();
                 }
-                while connection.sendable().is_some_and(|number| step.due(number) + LINGER <= now) {
+                while connection.sendable().is_some_and(|due| due + linger <= now) {
                     connection.send(step, &self.topic, self.identity)?;
                 }
             }
-            let coming = planned.peek().copied().filter(|_| !is_abandoned);
+            let coming = due(step, number, made - acknowledged.len(), now);
             let next = self.connections.iter().filter_map(Connection::sendable).chain(coming).min();
             match self.connections.iter().filter_map(|it| Some(it.in_flight.front()?.oldest)).min() {
-                Some(oldest) => step.note_unacknowledged(oldest)?,
+                Some(oldest) => step.note_unacknowledged(oldest.number, oldest.due)?,
                 None if next.is_none() => return Ok((acknowledged, late)),
                 None => {}
             }
-            let wait =
-                next.map_or(WAIT_MAX, |next| (step.due(next) + LINGER).saturating_duration_since(Instant::now()));
+            let wait = next.map_or(WAIT_MAX, |next| (next + linger).saturating_duration_since(Instant::now()));
             for index in self.readable(wait.min(WAIT_MAX))? {
                 self.connections[index].receive(&mut acknowledged)?;
             }
@@ -118,38 +163,31 @@ impl Producer {
 }
 
 impl Connection {
-    fn open(address: &str) -> io::Result<Self> {
-        let exchange = Exchange::open(address, None)?;
+    fn open(leader: &Leader) -> io::Result<Self> {
+        let exchange = Exchange::open(&leader.address, None)?;
+        let sequences = leader.partitions.iter().map(|partition| (*partition, 0)).collect();
         let socket = exchange.socket()?;
-        Ok(Self { exchange, socket, sequences: BTreeMap::new(), unsent: VecDeque::new(), in_flight: VecDeque::new() })
+        Ok(Self { exchange, socket, sequences, unsent: VecDeque::new(), in_flight: VecDeque::new() })
     }
 
-    /// The oldest unsent record, if a further request is allowed.
-    fn sendable(&self) -> Option<u64> {
-        self.unsent.front().copied().filter(|_| self.in_flight.len() < IN_FLIGHT_MAX)
-    }
-
-    /// Takes the oldest records, until a batch or the request is full.
-    fn take(&mut self, step: &Step<'_>) -> Option<Sent> {
-        let mut sent = Sent { oldest: *self.unsent.front()?, batches: BTreeMap::new() };
-        for number in std::iter::from_fn(|| self.unsent.pop_front()).take(REQUEST_RECORDS_MAX) {
-            let batch = sent.batches.entry(step.content.partition(number)).or_default();
-            batch.push(number);
-            if batch.len() == BATCH_RECORDS_MAX {
-                break;
-            }
-        }
-        Some(sent)
+    /// When the oldest unsent unit was due, if a further request is allowed.
+    fn sendable(&self) -> Option<Instant> {
+        self.unsent.front().map(|unit| unit.due).filter(|_| self.in_flight.len() < IN_FLIGHT_MAX)
     }
 
     fn send(&mut self, step: &Step<'_>, topic: &Str, (id, epoch): (ProducerId, i16)) -> io::Result<()> {
-        let Some(sent) = self.take(step) else { return Ok(()) };
+        let Some(sent) = take(&mut self.unsent, &step.load, self.sequences.len()) else { return Ok(()) };
         let now = batches::now();
-        let partitions = sent.batches.iter().map(|(&index, numbers)| {
+        let partitions = sent.batches.iter().map(|(&index, units)| {
             let sequence = self.sequences.entry(index).or_default();
             let mut builder = Builder::new(now).idempotent(id, epoch, *sequence);
-            for number in numbers {
-                builder.push(&RecordOut { value: Some(&step.content.value(*number)), ..RecordOut::default() });
+            for unit in units {
+                for record in 0..step.load.unit_records() {
+                    builder.push(&RecordOut {
+                        value: Some(&step.content.value(unit.number, record)),
+                        ..RecordOut::default()
+                    });
+                }
             }
             let Batch { header, records } = builder.build();
             *sequence = sequence_after(*sequence, header.records_count);
@@ -170,9 +208,11 @@ impl Connection {
             let mut sent = self.in_flight.pop_front().ok_or_else(|| invalid("a response has no request"))?;
             for answer in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
                 check(answer.error_code, answer.index)?;
-                for (delta, number) in (0..).zip(sent.batches.remove(&answer.index).unwrap_or_default()) {
+                for (delta, Unit { number, due, .. }) in
+                    (0..).zip(sent.batches.remove(&answer.index).unwrap_or_default())
+                {
                     let place = Place { partition: answer.index, offset: answer.base_offset.saturating_add(delta) };
-                    acknowledged.push(Acknowledged { number, place, at });
+                    acknowledged.push(Acknowledged { number, place, due, at });
                 }
             }
             match sent.batches.keys().next() {
@@ -180,5 +220,26 @@ impl Connection {
                 None => Ok(()),
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::load::Batches;
+
+    /// The numbers in each request, for units with these partitions.
+    fn requests(kib: u16, partitions: &[i32]) -> Vec<Vec<u64>> {
+        let load = Load::of_batches(Batches::new(kib, 1), 1.0);
+        let units = (0..).zip(partitions).map(|(number, &partition)| Unit { number, partition, due: Instant::now() });
+        let mut unsent = units.collect();
+        let numbers = |sent: Sent| sent.batches.into_values().flatten().map(|unit| unit.number).collect();
+        std::iter::from_fn(|| take(&mut unsent, &load, 3)).map(numbers).collect()
+    }
+
+    #[test]
+    fn a_request_has_the_oldest_batch_of_each_partition_that_fits() {
+        assert_eq!(requests(16, &[0, 0, 0, 1, 2, 1]), [vec![0, 3, 4], vec![1, 5], vec![2]]);
+        assert_eq!(requests(500, &[0, 0, 0, 1, 2, 1]), [vec![0, 3], vec![1, 4], vec![2, 5]]);
     }
 }

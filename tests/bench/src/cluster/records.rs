@@ -1,6 +1,6 @@
 //! The records of a topic, and their check.
 //!
-//! A record's number determines its producer, its partition and its value. So producers and consumers share no state.
+//! The number of a [unit](super::load) determines its producer, its partition and its values. So producers and consumers share no state.
 
 use crate::stats::Rng;
 use chronik_base::rng::mix;
@@ -10,7 +10,7 @@ use std::time::Instant;
 
 pub const PRODUCERS: u64 = 16;
 pub const VALUE_BYTES: usize = 1024;
-/// A value is the record's number, and then this many random bytes.
+/// A value is the unit's number, and then this many random bytes.
 const FILL_BYTES: usize = VALUE_BYTES - size_of::<u64>();
 /// The number of different fills. They overlap, and fit into a processor's cache.
 const FILLS: usize = 1 << 16;
@@ -32,18 +32,22 @@ impl Content {
         (if turn < self.partitions { turn } else { mix(number) % self.partitions }) as i32
     }
 
-    fn fill(&self, number: u64) -> &[u8] {
-        &self.fills[(mix(number) >> 32) as usize % FILLS..][..FILL_BYTES]
+    fn fill(&self, number: u64, index: usize) -> &[u8] {
+        &self.fills[((mix(number) >> 32) as usize + index) % FILLS..][..FILL_BYTES]
     }
 
-    pub fn value(&self, number: u64) -> Vec<u8> {
-        [&number.to_be_bytes(), self.fill(number)].concat()
+    /// `index` counts the records of the unit.
+    pub fn value(&self, number: u64, index: usize) -> [u8; VALUE_BYTES] {
+        let mut value = [0; VALUE_BYTES];
+        value[..size_of::<u64>()].copy_from_slice(&number.to_be_bytes());
+        value[size_of::<u64>()..].copy_from_slice(self.fill(number, index));
+        value
     }
 
-    /// `None` if no record has this value.
-    pub fn number_of(&self, value: &[u8]) -> Option<u64> {
+    /// `None` if no unit has this value at this index.
+    pub fn number_of(&self, value: &[u8], index: usize) -> Option<u64> {
         let (number, fill) = value.split_first_chunk()?;
-        Some(u64::from_be_bytes(*number)).filter(|number| fill == self.fill(*number))
+        Some(u64::from_be_bytes(*number)).filter(|number| fill == self.fill(*number, index))
     }
 }
 
@@ -57,6 +61,8 @@ pub struct Place {
 pub struct Acknowledged {
     pub number: u64,
     pub place: Place,
+    /// Latencies count from this time.
+    pub due: Instant,
     pub at: Instant,
 }
 
@@ -101,7 +107,7 @@ impl fmt::Display for Faults {
 }
 
 /// Compares all records of a step. Numbers below `base` belong to earlier steps, which have passed this check. `consumed` has
-/// the records of each partition in the order of their arrival.
+/// the records of each partition in the order of their arrival. Sorts `acknowledged` by number.
 pub fn check(base: u64, acknowledged: &mut [Acknowledged], consumed: &[Consumed]) -> Result<(), Faults> {
     acknowledged.sort_unstable_by_key(|record| record.number);
     let (mut faults, mut is_read) = (Faults::default(), vec![false; acknowledged.len()]);
@@ -134,7 +140,7 @@ mod tests {
     fn faults(acknowledged: &[u64], consumed: &[u64]) -> String {
         let (at, place) = (Instant::now(), |offset| Place { partition: 7, offset });
         let acknowledged =
-            (0..).zip(acknowledged).map(|(offset, &number)| Acknowledged { number, place: place(offset), at });
+            (0..).zip(acknowledged).map(|(offset, &number)| Acknowledged { number, place: place(offset), due: at, at });
         let consumed =
             (0..).zip(consumed).map(|(offset, &number)| Consumed { number: Some(number), place: place(offset), at });
         let checked = check(10, &mut acknowledged.collect::<Vec<_>>(), &consumed.collect::<Vec<_>>());
@@ -173,12 +179,12 @@ mod tests {
     #[test]
     fn a_change_of_any_byte_is_seen() {
         let content = Content::new(3);
-        let value = content.value(42);
-        assert_eq!((value.len(), content.number_of(&value)), (VALUE_BYTES, Some(42)));
+        let value = content.value(42, 0);
+        assert_eq!((value.len(), content.number_of(&value, 0)), (VALUE_BYTES, Some(42)));
         for at in 0..VALUE_BYTES {
-            let mut changed = value.clone();
+            let mut changed = value;
             changed[at] ^= 1;
-            assert_eq!((content.number_of(&changed), content.number_of(&value[..at])), (None, None), "byte {at}");
+            assert_eq!((content.number_of(&changed, 0), content.number_of(&value[..at], 0)), (None, None), "byte {at}");
         }
     }
 

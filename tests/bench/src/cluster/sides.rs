@@ -24,6 +24,11 @@ const CHOSEN: [(&str, &str); 4] = [
     ("topics.durability=", "--durabilities"),
 ];
 
+/// `beside-kafka` gives Kafka the same interval. Each check visits all partitions.
+const RETENTION_CHECK: &str = "topics.retention_check_interval_ms=5000";
+/// The room of the engine `memory` beyond the size of the topic. It is for the records between two checks of retention.
+const SPARE_MEMORY_BYTES: u64 = 4 << 30;
+
 #[derive(Args, Clone, Debug)]
 pub struct SidesArgs {
     /// The transports between the started nodes, named as for `transports`.
@@ -80,6 +85,7 @@ impl Side {
 
 pub struct Sides<'a> {
     brokers: &'a BrokersArgs,
+    topic_bytes: u64,
     /// Those of `--against` come first.
     pub all: Vec<Side>,
     pub conditions: Vec<Fact>,
@@ -89,7 +95,7 @@ pub struct Sides<'a> {
 
 impl<'a> Sides<'a> {
     /// Checks the options, the running clusters and the broker's program.
-    pub fn new(args: &SidesArgs, brokers: &'a BrokersArgs) -> Result<Self, BenchError> {
+    pub fn new(args: &SidesArgs, brokers: &'a BrokersArgs, topic_bytes: u64) -> Result<Self, BenchError> {
         for (key, option) in CHOSEN {
             if let Some(setting) = brokers.broker_set.iter().find(|setting| setting.starts_with(key)) {
                 return Err(ClusterError::BySetting { setting: setting.clone(), option }.into());
@@ -123,7 +129,7 @@ impl<'a> Sides<'a> {
         conditions.push(Fact::new("durability", durabilities.join("; ")));
         let home = broker::directory(brokers.data_dir.as_deref())?;
         certs::make(home.path(), &NODES)?;
-        Ok(Self { brokers, all, conditions, home })
+        Ok(Self { brokers, topic_bytes, all, conditions, home })
     }
 
     /// Calls `work` while a side runs. It has a new thread, because `--broker-processors` binds the thread until it ends.
@@ -154,7 +160,14 @@ impl<'a> Sides<'a> {
                 Running { name, bootstrap: bootstrap.clone(), pids: pids.clone(), nodes: None, device: None }
             }
             Side::Started(Combination { layer, engine, durability, .. }, binary) => {
-                let chosen = [format!("storage.engine={engine}"), format!("topics.durability={durability}")];
+                let mut chosen = vec![
+                    format!("storage.engine={engine}"),
+                    format!("topics.durability={durability}"),
+                    RETENTION_CHECK.to_owned(),
+                ];
+                if engine == "memory" {
+                    chosen.push(format!("storage.memory.bytes={}", self.topic_bytes + SPARE_MEMORY_BYTES));
+                }
                 let settings = self.brokers.with_defaults(chosen).broker_set;
                 let (home, parent) = (self.home.path(), self.brokers.data_dir.as_deref());
                 let nodes = Nodes::start(binary, *layer, network::ends(), home, parent, &settings, &NODES)?;

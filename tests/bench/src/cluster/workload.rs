@@ -1,165 +1,286 @@
-//! Measures steps on a running cluster. Creates the topic for them, and deletes it.
+//! Measures steps on a running cluster, and prepares its topic for them.
 
+use super::backlog::Backlog;
 use super::clients::{ANSWER_WITHIN, Clients, Step, StepError};
 use super::figures::Measured;
+use super::load::{Batches, Load};
 use super::records::{PRODUCERS, VALUE_BYTES};
+use super::session::OVERTAKEN;
 use super::sides::Running;
+use super::topic::Kept;
 use super::{ClusterArgs, ClusterError};
 use crate::BenchError;
 use crate::ack_stages::Stages;
 use crate::load::{Timetable, number};
 use crate::machine::disk::Device;
-use crate::machine::{Usage, Window, memory, quiet};
+use crate::machine::quiet::Room;
+use crate::machine::{Usage, Window, memory, packets, page_cache, quiet};
 use crate::requests::exchange::UNAVAILABLE;
 use crate::requests::topics::{Cluster, Topic};
+use crate::runner::stop;
 use std::io;
 use std::time::{Duration, Instant};
 
 /// Time for the threads to start.
 const BEGIN_AFTER: Duration = Duration::from_millis(50);
-/// A step begins with a warm-up of half its span, and at most this.
-const WARM_UP_SECONDS_MAX: f64 = 1.0;
 /// Costs do not count if they are read later than this part of the span. That happens on a busy machine.
 const READ_LATE_SHARE_MAX: f64 = 0.25;
 /// The rate of the first record of each producer in each partition.
 const FIRST_PER_SECOND: f64 = 4_000.0;
-/// The longest span of the step that follows those records, and does not count.
+/// The longest span of the steps that follow those records, and do not count.
 const SETTLING_SECONDS_MAX: f64 = 10.0;
-/// A topic is replaced before it has more records. This limits the disk space, and fits the default of the engine `memory`.
-const TOPIC_RECORDS_MAX: u64 = 800_000;
-
-/// A warm-up, and a span of these seconds.
-fn timetable(rate: u32, seconds: f64) -> Timetable {
-    Timetable::new(Instant::now(), rate.into(), (seconds / 2.0).min(WARM_UP_SECONDS_MAX), seconds)
-}
-
-fn has_room(clients: &Clients, records: u64) -> bool {
-    clients.planned + records <= TOPIC_RECORDS_MAX
-}
+/// Those steps are repeated while JVMs compile, up to this time.
+const SETTLED_WITHIN: Duration = Duration::from_secs(60);
+/// The span of each step that writes a backlog, and the time limit for writing it and for reading it.
+const FILLING_SECONDS: f64 = 2.0;
+const BACKLOG_WITHIN: Duration = Duration::from_secs(120);
+/// A step fails with less free space on the brokers' disk. That is checked at this interval.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+const ROOM_CHECK_EVERY: Duration = Duration::from_millis(200);
+/// An estimate of a closed loop's rate, for the memory that its records need.
+const BATCHED_BYTES_PER_SECOND: f64 = 200e6;
 
 pub struct Workload<'a> {
     args: &'a ClusterArgs,
     running: &'a Running<'a>,
     partitions: u16,
-    topic: Option<Topic>,
-    /// `None` before the first step, and after one that has failed.
-    clients: Option<Clients>,
+    kept: &'a mut Option<Kept>,
 }
 
 impl<'a> Workload<'a> {
-    /// Calls `work`. The topic is deleted after a failure too. The first failure is reported.
+    /// Calls `work`. `kept` has the topic of the side's last turn, and gets that of this one. The caller deletes it in the end.
     pub fn during<T>(
         args: &'a ClusterArgs,
         running: &'a Running<'a>,
         partitions: u16,
+        kept: &'a mut Option<Kept>,
         work: impl FnOnce(&mut Self) -> Result<T, BenchError>,
     ) -> Result<T, BenchError> {
-        let mut workload = Self { args, running, partitions, topic: None, clients: None };
+        let mut workload = Self { args, running, partitions, kept };
         let done = work(&mut workload);
-        // Started nodes are deleted with their data.
-        let deleted = if running.nodes.is_some() { Ok(()) } else { workload.delete() };
-        done.and_then(|done| deleted.map(|()| done).map_err(|why| workload.failed(why.into())))
+        if running.nodes.is_some() {
+            // Started nodes are deleted with their data.
+            *workload.kept = None;
+        } else if !args.comparing.quick {
+            quiet::wait_until_idle(&running.pids);
+        }
+        done
     }
 
     fn cluster(&self) -> Cluster<'a> {
         Cluster { bootstrap: &self.running.bootstrap, tls: None }
     }
 
-    fn failed(&self, why: StepError) -> BenchError {
+    fn failed(&self, why: impl Into<StepError>) -> BenchError {
         let (side, logs) = (self.running.name.to_owned(), self.running.logs());
-        ClusterError::Step { side, partitions: self.partitions, why, logs }.into()
+        ClusterError::Step { side, partitions: self.partitions, why: why.into(), logs }.into()
     }
 
-    fn delete(&mut self) -> io::Result<()> {
-        let closed = self.clients.take().map_or(Ok(()), Clients::close);
-        if let Some(topic) = self.topic.take() {
-            self.cluster().delete(topic)?;
-            quiet::wait_until_idle(&self.running.pids);
+    /// Whether the next step can use the present topic and its clients.
+    fn is_prepared(&self) -> io::Result<bool> {
+        let Some(kept) = self.kept.as_ref() else { return Ok(false) };
+        if kept.partitions != self.partitions || kept.clients.as_ref().is_none_or(Clients::may_be_closed) {
+            return Ok(false);
         }
-        closed
-    }
-
-    /// The clients of a topic that has room for these records, and whose replicas are in sync.
-    fn prepared(&mut self, records: u64) -> Result<Clients, StepError> {
-        let clients = match self.clients.take_if(|clients| has_room(clients, records)) {
-            Some(clients) => clients,
-            None => self.create()?,
-        };
-        self.cluster().until_in_sync(&clients.topic, self.partitions.into())?;
-        Ok(clients)
+        match kept.is_too_large(self.args.topic_bytes()) {
+            Ok(false) => Ok(true),
+            Ok(true) => {
+                eprintln!(
+                    "{}: the topic is replaced, because retention has not kept it near --topic-mib. Give a larger value, or a \
+                     shorter log.retention.check.interval.ms",
+                    self.running.name
+                );
+                Ok(false)
+            }
+            // A leader has changed.
+            Err(why) if why.kind() == UNAVAILABLE => Ok(false),
+            Err(why) => Err(why),
+        }
     }
 
     /// Replaces the topic. No measured record is the first of its producer in a partition, which needs new files and state.
-    fn create(&mut self) -> Result<Clients, StepError> {
-        self.delete()?;
-        let (cluster, name) = (self.cluster(), format!("bench-cluster-{}-{}", std::process::id(), number()));
+    fn create(&mut self) -> Result<(), StepError> {
+        let cluster = self.cluster();
+        if let Some(kept) = self.kept {
+            kept.delete(cluster)?;
+            quiet::wait_until_idle(&self.running.pids);
+        }
+        let name = format!("bench-cluster-{}-{}", std::process::id(), number());
+        let configs = self.args.retention(self.partitions).configs();
         // The topic may also exist after a failure.
-        self.topic = Some(Topic { name: name.clone(), leaders: Vec::new() });
-        let topic = cluster.create(name, self.partitions.into(), self.args.brokers.replicas)?;
-        let mut clients = Clients::open(cluster, &topic, self.partitions)?;
+        let topic = Topic { name: name.clone(), leaders: Vec::new() };
+        let kept = self.kept.insert(Kept { topic, partitions: self.partitions, clients: None });
+        kept.topic = cluster.create_configured(name, self.partitions.into(), self.args.brokers.replicas, &configs)?;
+        let mut clients = Clients::open(cluster, &kept.topic, self.partitions)?;
         let total = u64::from(self.partitions) * PRODUCERS;
         let once = Timetable { began: Instant::now(), per_second: FIRST_PER_SECOND, first: 0, total };
-        clients.step(once, ANSWER_WITHIN, |_| ())?;
-        Ok(clients)
+        clients.step(Load::Rate(once), ANSWER_WITHIN, |_| ())?;
+        kept.clients = Some(clients);
+        Ok(())
     }
 
-    /// Makes a step with a measured span of these seconds.
-    pub fn measure(&mut self, rate: u32, seconds: f64) -> Result<Measured, BenchError> {
-        let measured = timetable(rate, seconds);
-        if !self.clients.as_ref().is_some_and(|clients| has_room(clients, measured.total)) {
-            self.clients = Some(self.create().map_err(|why| self.failed(why))?);
-            // Brokers are slow for some time after a change of topics, so this step does not count.
-            let lowest = self.args.rates()[0];
-            self.step(lowest, timetable(lowest, seconds.min(SETTLING_SECONDS_MAX)))?;
+    /// Brokers are slow for some time after a change of topics, so these steps do not count.
+    fn settle(&mut self) -> Result<(), BenchError> {
+        let load = Load::at_rate(self.args.rates()[0], self.args.seconds().min(SETTLING_SECONDS_MAX));
+        let began = Instant::now();
+        while self.step(load, None)?.is_compiling() {
+            if self.args.comparing.quick || began.elapsed() > SETTLED_WITHIN || stop::is_asked() {
+                break;
+            }
         }
-        self.step(rate, measured)
+        Ok(())
     }
 
-    fn step(&mut self, rate: u32, timetable: Timetable) -> Result<Measured, BenchError> {
-        let mut clients = self.prepared(timetable.total).map_err(|why| self.failed(why))?;
+    pub fn measure(&mut self, load: Load) -> Result<Measured, BenchError> {
+        if !self.is_prepared().map_err(|why| self.failed(why))? {
+            self.create().map_err(|why| self.failed(why))?;
+            if self.running.nodes.is_none() && !self.args.comparing.quick {
+                // A JVM compiles again only what it runs. The steps at a low rate then give its compilers time.
+                self.step(self.args.saturating_load(SETTLING_SECONDS_MAX), None)?;
+            }
+            self.settle()?;
+        }
+        self.step(load, None)
+    }
+
+    /// Makes a step that lasts until a further consumer has read half of what retention keeps.
+    pub fn catch_up(&mut self, batches: Batches) -> Result<Measured, BenchError> {
+        let partition_bytes = self.args.retention(self.partitions).retention_bytes / 2;
+        let began = Instant::now();
+        // Earlier steps may have had other batches, so the whole backlog is written now.
+        let mut written_bytes = 0;
+        while written_bytes < partition_bytes * u64::from(self.partitions) {
+            if began.elapsed() > BACKLOG_WITHIN || stop::is_asked() {
+                let why = format!("the backlog was not written in {BACKLOG_WITHIN:?}: give a smaller --topic-mib");
+                return Ok(Measured::missing(0, why));
+            }
+            let step = self.measure(Load::of_batches(batches, FILLING_SECONDS))?;
+            if step.not_carried.is_some() {
+                return Ok(step);
+            }
+            written_bytes += step.traffic.units * (batches.records * VALUE_BYTES) as u64;
+        }
+        let backlog = self.kept.as_ref().map(|kept| Backlog::at_the_ends(&kept.topic, partition_bytes));
+        let backlog = backlog.transpose().map_err(|why| self.failed(why))?;
         quiet::wait_until_written_back();
-        memory::use_once(timetable.total * VALUE_BYTES as u64 * self.args.brokers.replicas as u64)?;
-        match self.watched(&mut clients, rate, timetable) {
+        if !page_cache::drop_segments(&self.running.pids) {
+            return Ok(Measured::missing(
+                0,
+                "it has no segment files that this program can drop from the page cache".into(),
+            ));
+        }
+        self.step(Load::of_batches(batches, BACKLOG_WITHIN.as_secs_f64()), backlog.as_ref())
+    }
+
+    /// About how many bytes a step adds to one replica.
+    fn added_bytes(&self, load: Load) -> u64 {
+        let bytes = match load {
+            Load::Rate(timetable) => timetable.total * VALUE_BYTES as u64,
+            Load::Batches { began, .. } => ((load.span().end - began).as_secs_f64() * BATCHED_BYTES_PER_SECOND) as u64,
+        };
+        bytes.min(self.args.topic_bytes())
+    }
+
+    fn step(&mut self, load: Load, backlog: Option<&Backlog>) -> Result<Measured, BenchError> {
+        let taken = self.kept.as_mut().and_then(|kept| Some((kept.clients.take()?, kept.topic.name.clone())));
+        let Some((mut clients, topic)) = taken else {
+            return Ok(Measured::missing(
+                load.rate(),
+                "the cluster has not carried the first steps of a new topic".into(),
+            ));
+        };
+        self.cluster().until_in_sync(&topic, self.partitions.into()).map_err(|why| self.failed(why))?;
+        quiet::wait_until_written_back();
+        memory::use_once(self.added_bytes(load) * self.args.brokers.replicas as u64)?;
+        match self.watched(&mut clients, &topic, load, backlog) {
             Ok(measured) => {
-                self.clients = Some(clients);
+                if let Some(kept) = self.kept {
+                    kept.clients = Some(clients);
+                }
                 Ok(measured)
             }
             // An overloaded node may lose its partitions. The next step gets a new topic, when that node is back.
-            Err(StepError::Request(why)) if why.kind() == UNAVAILABLE => {
-                let why = format!("at {rate} records a second, {why}; the records of that step were not checked");
+            Err(StepError::Request(why)) if [UNAVAILABLE, OVERTAKEN].contains(&why.kind()) => {
+                let why = format!("{}, {why}; the records of that step were not checked", load.words());
                 eprintln!("{}: {why}", self.running.name);
-                let recovered = self.cluster().until_in_sync(&clients.topic, self.partitions.into());
-                recovered.and_then(|()| clients.close()).map_err(|why| self.failed(why.into()))?;
-                Ok(Measured { rate, not_carried: Some(why), ..Measured::default() })
+                let recovered = self.cluster().until_in_sync(&topic, self.partitions.into());
+                recovered.and_then(|()| clients.close()).map_err(|why| self.failed(why))?;
+                Ok(Measured::missing(load.rate(), why))
             }
             Err(why) => Err(self.failed(why)),
         }
     }
 
-    fn watched(&self, clients: &mut Clients, rate: u32, timetable: Timetable) -> Result<Measured, StepError> {
-        let (pids, device, patience) = (&self.running.pids, self.running.device(), self.args.patience());
-        let watch = |step: &Step<'_>| {
-            let span = step.span();
-            let is_near = |time: Instant| time.elapsed() < (span.end - span.start).mul_f64(READ_LATE_SHARE_MAX);
-            step.wait_until(span.start);
-            let window = Some(Window::open(pids)).filter(|_| is_near(span.start));
-            let ((), written) = Device::during(device, || step.wait_until(span.end));
-            let used = window.map(Window::close).filter(|_| is_near(span.end));
-            (used, written, pids.iter().map(|pid| Some(Usage::of(*pid)?.resident_bytes)).sum::<Option<u64>>())
-        };
-        let step = || clients.step(Timetable { began: Instant::now() + BEGIN_AFTER, ..timetable }, patience, watch);
+    fn watched(
+        &self,
+        clients: &mut Clients,
+        topic: &str,
+        load: Load,
+        backlog: Option<&Backlog>,
+    ) -> Result<Measured, StepError> {
+        let pids = &self.running.pids;
+        let device = self.running.device();
+        // A closed loop cannot overload a cluster.
+        let patience = if matches!(load, Load::Rate(_)) { self.args.patience() } else { ANSWER_WITHIN };
+        let watch = |step: &Step<'_>| costs_in_span(step, pids, device, backlog);
+        let step = || clients.step(load.beginning_at(Instant::now() + BEGIN_AFTER), patience, watch);
         let ((done, is_synced), in_all) =
             Device::during(device, || (Stages::during(&self.running.admins(), step), quiet::wait_until_written_back()));
-        let ((traffic, (used, written, resident_bytes)), stages) = done?;
+        let ((traffic, costs), stages) = done?;
         let not_carried = if traffic.is_abandoned {
-            Some(format!("at {rate} records a second, an acknowledgement took more than {patience:?}"))
-        } else if !self.cluster().is_in_sync(&clients.topic)? {
-            Some(format!("at {rate} records a second, a follower was not in sync"))
+            Some(format!("{}, an acknowledgement took more than {patience:?}", load.words()))
+        } else if !self.cluster().is_in_sync(topic)? {
+            Some(format!("{}, a follower was not in sync", load.words()))
         } else {
             None
         };
-        let (resident_bytes, written_in_all) =
-            (resident_bytes.filter(|_| !pids.is_empty()), in_all.filter(|_| is_synced));
-        Ok(Measured { rate, traffic, used, resident_bytes, written, written_in_all, stages, not_carried })
+        let written_in_all = in_all.filter(|_| is_synced);
+        Ok(Measured { rate: load.rate(), traffic, written_in_all, stages, not_carried, ..costs? })
     }
+}
+
+/// Waits for the end of the span. A cluster that applies retention too rarely must not fill its disk meanwhile.
+fn wait_for_end(step: &Step<'_>, room: Option<&Room>) -> io::Result<()> {
+    while Instant::now() < step.span().end && !step.is_abandoned() {
+        if room.is_some_and(|room| room.is_below(FREE_BYTES_MIN)) {
+            step.abandon();
+            let mib = FREE_BYTES_MIN >> 20;
+            return Err(io::Error::other(format!(
+                "the brokers' disk has less than {mib} MiB free: give a smaller --topic-mib"
+            )));
+        }
+        step.wait_until(step.span().end.min(Instant::now() + ROOM_CHECK_EVERY));
+    }
+    Ok(())
+}
+
+/// Reads the processes and the machine at both ends of the span. Reads the backlog between them.
+fn costs_in_span(
+    step: &Step<'_>,
+    pids: &[u32],
+    device: Option<Device>,
+    backlog: Option<&Backlog>,
+) -> io::Result<Measured> {
+    let is_near = |time: Instant| time.elapsed() < (step.span().end - step.span().start).mul_f64(READ_LATE_SHARE_MAX);
+    let room = Room::now(pids);
+    step.wait_until(step.span().start);
+    let window = Some(Window::open(pids)).filter(|_| is_near(step.span().start));
+    let packets_before = packets::sent();
+    let (caught_up, written) = Device::during(device, || {
+        let caught_up = backlog.map(|backlog| backlog.read(step, pids));
+        wait_for_end(step, room.as_ref())?;
+        caught_up.transpose()
+    });
+    let packets = packets::sent().zip(packets_before).and_then(|(after, before)| after.checked_sub(before));
+    let used = window.map(Window::close).filter(|_| is_near(step.span().end));
+    let resident_bytes: Option<u64> = pids.iter().map(|pid| Some(Usage::of(*pid)?.resident_bytes)).sum();
+    Ok(Measured {
+        used,
+        written,
+        // Of a cluster on other machines, only the clients' packets would count.
+        packets: packets.filter(|_| !pids.is_empty()),
+        resident_bytes: resident_bytes.filter(|_| !pids.is_empty()),
+        caught_up: caught_up?,
+        ..Measured::default()
+    })
 }

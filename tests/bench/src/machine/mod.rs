@@ -4,6 +4,8 @@ pub mod about;
 pub mod disk;
 pub mod listeners;
 pub mod memory;
+pub mod packets;
+pub mod page_cache;
 pub mod process;
 pub mod processors;
 pub mod quiet;

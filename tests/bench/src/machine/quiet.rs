@@ -64,6 +64,11 @@ impl Room {
         Some(Self { free_bytes: free_bytes(&segment)?, segment })
     }
 
+    pub fn is_below(&self, bytes: u64) -> bool {
+        // Retention may have deleted the segment.
+        self.segment.ancestors().find_map(free_bytes).is_some_and(|free| free < bytes)
+    }
+
     /// Waits until there is as much free space again, up to the time limit.
     pub fn wait_until_back(&self) {
         let began = Instant::now();
@@ -76,11 +81,15 @@ impl Room {
 
 /// A log segment that the process has open. All brokers name segments by their first offset.
 pub fn open_segment(pid: u32) -> Option<PathBuf> {
-    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-    files.filter_map(|file| std::fs::read_link(file.path()).ok()).find(|path| is_segment(path))
+    open_segments(pid).next()
 }
 
-fn is_segment(path: &Path) -> bool {
+pub(super) fn open_segments(pid: u32) -> impl Iterator<Item = PathBuf> {
+    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    files.filter_map(|file| std::fs::read_link(file.path()).ok()).filter(|path| is_segment(path))
+}
+
+pub(super) fn is_segment(path: &Path) -> bool {
     let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     path.extension().is_some_and(|kind| kind == "log") && stem.parse::<u64>().is_ok()
 }

@@ -4,7 +4,9 @@ use super::exchange::{Exchange, invalid, refusal};
 use super::tls::Tls;
 use crate::load::NO_UNDO;
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
+use chronik_proto_kafka::api::create_topics::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
 use chronik_proto_kafka::api::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -13,6 +15,7 @@ use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRe
 use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -28,8 +31,9 @@ const SERVED_WITHIN: Duration = Duration::from_secs(30);
 const PARTITION_WITHIN: Duration = Duration::from_millis(50);
 /// The pause between two requests, for each hundred partitions in them.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// The timestamp that stands for the end of the log.
+/// The timestamps that stand for the end and the start of the log.
 const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 
 pub fn check(code: i16) -> io::Result<()> {
     match ErrorCode(code) {
@@ -54,6 +58,7 @@ pub struct Cluster<'a> {
 }
 
 /// A topic for one turn or several.
+#[derive(Clone)]
 pub struct Topic {
     pub name: String,
     pub leaders: Vec<Leader>,
@@ -79,8 +84,24 @@ impl Cluster<'_> {
 
     /// Creates a topic, and waits until all partitions have a leader that accepts requests.
     pub fn create(&self, name: String, partitions: i32, replicas: i32) -> io::Result<Topic> {
+        self.create_configured(name, partitions, replicas, &[])
+    }
+
+    /// Like [`Self::create`], with these keys and values.
+    pub fn create_configured(
+        &self,
+        name: String,
+        partitions: i32,
+        replicas: i32,
+        configs: &[(&str, u64)],
+    ) -> io::Result<Topic> {
         let replication_factor = i16::try_from(replicas).map_err(invalid)?;
-        let topic = CreatableTopic { num_partitions: partitions, replication_factor, ..Default::default() };
+        let config = |(key, value): &(&str, u64)| CreatableTopicConfig {
+            name: (*key).into(),
+            value: Some(value.to_string().as_str().into()),
+        };
+        let configs = configs.iter().map(config).collect();
+        let topic = CreatableTopic { num_partitions: partitions, replication_factor, configs, ..Default::default() };
         self.create_like(name, topic, partitions)
     }
 
@@ -183,8 +204,24 @@ fn leaders(metadata: &MetadataResponse, partitions: i32) -> Option<Vec<Leader>> 
 
 /// The end offset of each partition. Fails unless the leader serves all of them.
 pub fn end_offsets(exchange: &mut Exchange, topic: &str, partitions: &[i32]) -> io::Result<BTreeMap<i32, i64>> {
-    let partition =
-        |&partition_index| ListOffsetsPartition { partition_index, timestamp: LATEST, ..Default::default() };
+    offsets_at(exchange, topic, partitions, LATEST)
+}
+
+/// The offsets that each partition of a leader has at present.
+pub fn stored_offsets(leader: &Leader, topic: &str) -> io::Result<BTreeMap<i32, Range<i64>>> {
+    let mut exchange = Exchange::open(&leader.address, None)?;
+    let starts = offsets_at(&mut exchange, topic, &leader.partitions, EARLIEST)?;
+    let ends = end_offsets(&mut exchange, topic, &leader.partitions)?;
+    Ok(starts.into_iter().zip(ends.into_values()).map(|((partition, start), end)| (partition, start..end)).collect())
+}
+
+fn offsets_at(
+    exchange: &mut Exchange,
+    topic: &str,
+    partitions: &[i32],
+    timestamp: i64,
+) -> io::Result<BTreeMap<i32, i64>> {
+    let partition = |&partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
     let topic = ListOffsetsTopic { name: topic.into(), partitions: partitions.iter().map(partition).collect() };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
     exchange.ask(LIST_OFFSETS_VERSION, &request, |response| {

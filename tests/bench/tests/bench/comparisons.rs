@@ -110,6 +110,15 @@ fn storage_engines_are_measured_in_separate_processes() {
 }
 
 #[test]
+fn the_floor_has_figures_only_for_synced_appends() {
+    let report = report(&["storage", "--engines", "floor", "--logs", "8", "--callers", "4"]);
+    for case in report["cases"].as_array().expect("a list") {
+        let syncs = case["name"].as_str().is_some_and(|name| name.starts_with("append and sync"));
+        assert_eq!(median(&case["candidates"][0], "operations") > Some(0.0), syncs, "{case}");
+    }
+}
+
+#[test]
 fn a_stopped_comparison_ends_all_its_processes() {
     let mut run = Command::new(env!("CARGO_BIN_EXE_chronik-bench"))
         .args(["storage", "--rounds", "1000", "--seconds", "0.1", "--steal-max", "100"])
@@ -193,6 +202,9 @@ fn invalid_arguments_are_refused_before_the_measurement() {
     refused(&["cluster", "--rate-max", "500"], "the fixed rate 1000 is above --rate-max 500");
     refused(&["cluster", "--rates", "100000", "--seconds", "600"], "fewer --seconds");
     refused(&["cluster", "--warm-up-max", "5"], "--against");
+    refused(&["cluster", "--batch-kib", "--rates", "300"], "cannot be used with");
+    refused(&["cluster", "--catch-up"], "--batch-kib");
+    refused(&["cluster", "--preset", "open-messaging", "--seconds", "5"], "give at least 30");
     if cfg!(feature = "librdkafka") {
         refused(&["compare"], "--against");
         refused(&["compare", "--against", "nobody"], "NAME=HOST:PORT");

@@ -3,6 +3,7 @@
 mod aging;
 mod applications;
 mod backup;
+mod bench_cluster;
 mod broken_disk;
 mod browser;
 mod changing_engines;

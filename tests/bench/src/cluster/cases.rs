@@ -1,0 +1,110 @@
+//! The cases of a turn, and their places in the report.
+
+use super::ClusterArgs;
+use super::figures::{ACKNOWLEDGED, ALL_WRITES, CATCH_UP, CONSUMED, CPU, HIGHEST, THROUGHPUT};
+use super::load::Batches;
+use crate::comparison::decision::{Column, Decision};
+use crate::comparison::sweep::{Curve, Sweep};
+use crate::runner::{Case, CaseGroup};
+
+pub fn counted(partitions: u16) -> String {
+    format!("{partitions} partition{}", if partitions == 1 { "" } else { "s" })
+}
+
+fn at_rate(partitions: u16, rate: u32) -> String {
+    format!("{} at {rate}/s", counted(partitions))
+}
+
+fn at_limit(partitions: u16) -> String {
+    format!("{} at the limit", counted(partitions))
+}
+
+fn with_batches(partitions: u16, kib: u16) -> String {
+    format!("{}, {kib} KiB", counted(partitions))
+}
+
+fn with_backlog(partitions: u16) -> String {
+    format!("{} with a backlog", counted(partitions))
+}
+
+fn column(case: String, figure: &str) -> Column {
+    Column { title: format!("{case}: {figure}"), case, figure: figure.into() }
+}
+
+pub fn group(args: &ClusterArgs, partitions: u16) -> CaseGroup {
+    if args.has_batches() { group_of_batches(args, partitions) } else { group_of_rates(args, partitions) }
+}
+
+pub fn decision(args: &ClusterArgs) -> Decision {
+    if args.has_batches() { decision_of_batches(args) } else { decision_of_rates(args) }
+}
+
+/// The highest rate, and then the fixed ones.
+fn group_of_rates(args: &ClusterArgs, partitions: u16) -> CaseGroup {
+    let highest = (!args.no_search).then(|| Case {
+        name: at_limit(partitions),
+        about: format!(
+            "The highest rate with a p99 of at most {} ms, to the acknowledgement and to a consumer.",
+            args.p99_max
+        ),
+    });
+    let fixed = args.rates().into_iter().map(|rate| Case {
+        name: at_rate(partitions, rate),
+        about: format!("{rate} records a second. Latencies count from the planned time of sending."),
+    });
+    CaseGroup { cases: highest.into_iter().chain(fixed).collect() }
+}
+
+/// The first table, and the curves of latency over rate.
+fn decision_of_rates(args: &ClusterArgs) -> Decision {
+    let latencies = [format!("{ACKNOWLEDGED} p50"), format!("{ACKNOWLEDGED} p99"), format!("{CONSUMED} p99")];
+    let (rates, mut columns, mut curves) = (args.rates(), Vec::new(), Vec::new());
+    for partitions in args.partitions() {
+        columns.extend(match rates.first().filter(|_| args.no_search) {
+            Some(rate) => [&latencies[1], CPU.name, ALL_WRITES.name].map(|it| column(at_rate(partitions, *rate), it)),
+            None => [HIGHEST, CPU, ALL_WRITES].map(|it| column(at_limit(partitions), it.name)),
+        });
+        curves.extend(latencies.iter().map(|figure| Curve {
+            title: format!("{}: {figure}", counted(partitions)),
+            points: rates.iter().map(|rate| column(at_rate(partitions, *rate), figure)).collect(),
+        }));
+    }
+    let values = rates.iter().map(u32::to_string).collect();
+    let sweep = Sweep { property: "records a second".into(), values, curves, is_of_latencies: true };
+    Decision { columns, sweep: Some(sweep), ..Decision::default() }
+}
+
+/// Each size of batches, and then the consumer that catches up.
+fn group_of_batches(args: &ClusterArgs, partitions: u16) -> CaseGroup {
+    let about = |kib| {
+        let Batches { records, window } = args.batches(kib);
+        format!("A closed loop: each producer keeps {window} batch(es) of {records} record(s) unacknowledged.")
+    };
+    let mut cases = Vec::new();
+    for kib in args.batch_sizes() {
+        cases.push(Case { name: with_batches(partitions, kib), about: about(kib) });
+    }
+    if let Some(kib) = args.catch_up_size() {
+        let about = format!("{} The span lasts until a further consumer has read a backlog from the disk.", about(kib));
+        cases.push(Case { name: with_backlog(partitions), about });
+    }
+    CaseGroup { cases }
+}
+
+/// The first table, and the curves of throughput over the size of batches.
+fn decision_of_batches(args: &ClusterArgs) -> Decision {
+    let sizes = args.batch_sizes();
+    let mut columns = Vec::new();
+    let mut curves = Vec::new();
+    for partitions in args.partitions() {
+        let points: Vec<_> = sizes.iter().map(|kib| column(with_batches(partitions, *kib), THROUGHPUT.name)).collect();
+        columns.extend(points.iter().map(|point| Column { title: point.case.clone(), ..point.clone() }));
+        if args.catch_up_size().is_some() {
+            columns.extend([THROUGHPUT, CATCH_UP].map(|figure| column(with_backlog(partitions), figure.name)));
+        }
+        curves.push(Curve { title: format!("{}: {}", counted(partitions), THROUGHPUT.name), points });
+    }
+    let values = sizes.iter().map(u16::to_string).collect();
+    let sweep = Sweep { property: "KiB in a batch".into(), values, curves, is_of_latencies: false };
+    Decision { columns, sweep: (sizes.len() > 1).then_some(sweep), ..Decision::default() }
+}

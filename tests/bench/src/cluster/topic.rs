@@ -1,0 +1,77 @@
+//! The topic of a side and its clients. Retention bounds its size, so that it can be kept: a new topic makes Kafka compile again.
+
+use super::clients::Clients;
+use super::records::VALUE_BYTES;
+use crate::requests::topics::{Cluster, Topic, stored_offsets};
+use std::io;
+
+/// Kafka allows no smaller segments, and the largest batch fits. The upper limit is the default of Kafka.
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+/// Kafka syncs each full segment. Single records fill a topic slowly, so they get large segments and rarely a new topic instead.
+pub const SINGLE_RECORDS_SEGMENT_BYTES_MIN: u64 = 64 << 20;
+/// Brokers apply retention periodically. A topic that exceeds its size by this factor is replaced, so that the disk does not fill.
+const EXCESS_MAX: u64 = 2;
+
+/// The limits of each partition. It keeps `retention_bytes`, and up to one segment more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    pub retention_bytes: u64,
+    pub segment_bytes: u64,
+}
+
+impl Retention {
+    pub fn new(topic_bytes: u64, partitions: u16) -> Self {
+        let share = topic_bytes / u64::from(partitions);
+        let segment_bytes = (share / 2).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        Self { retention_bytes: share.saturating_sub(segment_bytes).max(share / 2), segment_bytes }
+    }
+
+    pub fn configs(self) -> [(&'static str, u64); 2] {
+        [("retention.bytes", self.retention_bytes), ("segment.bytes", self.segment_bytes)]
+    }
+}
+
+/// What stays between the steps of a side. For a cluster of `--against`, it also stays between the turns.
+pub struct Kept {
+    pub topic: Topic,
+    pub partitions: u16,
+    /// `None` before the first step, and after one that has failed.
+    pub clients: Option<Clients>,
+}
+
+impl Kept {
+    /// The size of the values in one replica.
+    fn bytes(&self) -> io::Result<u64> {
+        let mut records = 0;
+        for leader in &self.topic.leaders {
+            records +=
+                stored_offsets(leader, &self.topic.name)?.values().map(|it| it.end.abs_diff(it.start)).sum::<u64>();
+        }
+        Ok(records * VALUE_BYTES as u64)
+    }
+
+    pub fn is_too_large(&self, topic_bytes: u64) -> io::Result<bool> {
+        Ok(self.bytes()? > EXCESS_MAX * topic_bytes)
+    }
+
+    pub fn delete(&mut self, cluster: Cluster<'_>) -> io::Result<()> {
+        // A broker may have closed idle connections, or evicted the sessions.
+        let _already_closed = self.clients.take().map(Clients::close);
+        cluster.delete(self.topic.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_partitions_divide_the_size_within_the_limits_of_segments() {
+        let kib =
+            |topic_mib: u64, partitions| Retention::new(topic_mib << 20, partitions).configs().map(|(_, it)| it >> 10);
+        assert_eq!(kib(2_048, 128), [8 << 10, 8 << 10]);
+        assert_eq!(kib(2_048, 4_096), [256, 1 << 10]);
+        assert_eq!(kib(8_192, 1), [7 << 20, 1 << 20]);
+    }
+}

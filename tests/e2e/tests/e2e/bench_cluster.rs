@@ -1,0 +1,44 @@
+//! `chronik bench cluster` with real nodes. These tests check what it reports and leaves behind, not its speed.
+
+use crate::changing_transports::bench;
+use serde_json::Value;
+
+/// The report of one short round.
+fn report(words: &[&str]) -> Value {
+    let common = ["cluster", "--quick", "--rounds", "1", "--seconds", "2", "--partitions", "6", "--json", "-"];
+    let output = bench(&[&common, words].concat()).output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).expect("it is one JSON document")
+}
+
+/// The median of the first side.
+fn figure(case: &Value, name: &str) -> f64 {
+    let figures = case["candidates"][0]["figures"].as_array().expect("a list");
+    let found = figures.iter().find(|figure| figure["name"] == name);
+    found.and_then(|figure| figure["median"].as_f64()).unwrap_or_else(|| panic!("no figure {name} in {case}"))
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn each_size_of_batches_and_the_backlog_are_written_and_read() {
+    let report = report(&["--batch-kib", "1,64", "--unacknowledged", "1024", "--catch-up"]);
+    let cases = report["cases"].as_array().expect("a list");
+    let names: Vec<_> = cases.iter().map(|case| &case["name"]).collect();
+    assert_eq!(names, ["6 partitions, 1 KiB", "6 partitions, 64 KiB", "6 partitions with a backlog"]);
+    // Each producer sends at least its window.
+    assert!(figure(&cases[0], "checked") >= 1024.0 && figure(&cases[1], "checked") >= 16.0, "{report}");
+    assert!(figure(&cases[2], "catch-up") > 0.0, "{report}");
+    assert_eq!(report["decision"]["sweep"]["values"], serde_json::json!(["1", "64"]));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_running_cluster_gets_the_planned_records_and_loses_the_topic_in_the_end() {
+    let cluster = chronik_e2e::cluster::Cluster::start(3, &[]);
+    let against = format!("other={}", cluster.bootstrap());
+    let report = report(&["--against", &against, "--rates", "50", "--rate-max", "50", "--p99-max", "30000"]);
+    // A warm-up of 1 s, and the span.
+    assert_eq!(figure(&report["cases"][1], "checked"), 150.0);
+    let topics = chronik_e2e::client::chronik(&cluster.bootstrap(), &["topic", "list"], "");
+    assert!(!topics.contains("bench-cluster"), "{topics}");
+}

@@ -89,6 +89,14 @@ struct Queue {
     epoch: Option<LeaderEpoch>,
 }
 
+/// A record that successive responses of a session have left out.
+struct PassedOver {
+    record: Waiting,
+    times: usize,
+    /// The most partitions of the session in these responses. Those that it has lost since then have had their turns.
+    partitions_max: usize,
+}
+
 /// What the workers and the brokers have told each other.
 #[derive(Default)]
 pub struct Shares {
@@ -101,8 +109,8 @@ pub struct Shares {
     found: BTreeMap<String, BTreeMap<(i32, i64), bool>>,
     /// The partitions of each topic when a worker first got one of its records. Later ones must be read from their beginning.
     first_partitions: BTreeMap<TopicId, usize>,
-    /// For each session, the records that its latest responses with records have passed over, and how many did.
-    passed: BTreeMap<u64, BTreeMap<LogId, (Waiting, usize)>>,
+    /// For each session, the records that its latest responses with records have passed over.
+    passed: BTreeMap<u64, BTreeMap<LogId, PassedOver>>,
     /// The partitions and offsets of the rejections that brokers have received, in any topic.
     rejected: BTreeSet<(i32, i64)>,
     /// The offsets at which workers have found records of transactions, by partition.
@@ -277,12 +285,14 @@ impl Shares {
         let before = self.passed.remove(&session).unwrap_or_default();
         // A late request may have changed the partitions of the session.
         for (log, record) in passed.into_iter().filter(|_| !self.overtaken.contains(&worker)) {
-            let times = 1 + before.get(&log).filter(|(known, _)| *known == record).map_or(0, |(_, times)| *times);
-            if times > 2 * partitions {
+            let earlier = before.get(&log).filter(|earlier| earlier.record == record);
+            let times = 1 + earlier.map_or(0, |earlier| earlier.times);
+            let partitions_max = partitions.max(earlier.map_or(0, |earlier| earlier.partitions_max));
+            if times > 2 * partitions_max {
                 let what = format!("{log}: worker {worker} got other records {times} times, and not {record:?}");
                 return violation("the partitions of a session take turns", what);
             }
-            self.passed.entry(session).or_default().insert(log, (record, times));
+            self.passed.entry(session).or_default().insert(log, PassedOver { record, times, partitions_max });
         }
         Ok(())
     }
@@ -345,5 +355,21 @@ impl Shares {
             ),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_may_wait_for_the_partitions_that_its_session_had() {
+        let waiting = (LogId::default(), Waiting { epoch: LeaderEpoch(0), offset: 0, version: 0 });
+        let first_violation = |sizes: &[usize]| {
+            let mut shares = Shares::default();
+            sizes.iter().position(|partitions| shares.pass_over(1, 1, *partitions, vec![waiting]).is_err())
+        };
+        assert_eq!(first_violation(&[2, 2, 2, 2, 2]), Some(4));
+        assert_eq!(first_violation(&[3, 3, 3, 3, 2, 2, 2]), Some(6));
     }
 }

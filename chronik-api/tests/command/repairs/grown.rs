@@ -40,10 +40,17 @@ fn follow(nodes: &mut Nodes, advice: &str, folder: &str) {
 
 #[test]
 fn each_damaged_metadata_log_has_a_remedy_that_keeps_the_records() {
-    for damaged in ["metadata", FORMER_LOG] {
+    // The topic is in the log of snapshots. A start reads the log of entries beside it earlier, and in another place.
+    for (damaged, is_each_log) in [("metadata", false), ("metadata", true), (FORMER_LOG, false)] {
         let mut nodes = grown();
         let (file, _) = find(&nodes.path(1, "data").join(damaged), "segment.bytes").expect("the record of the topic");
         fs::write(file.with_file_name("control"), [0xff; 100]).expect("written");
+        if is_each_log {
+            let entries = nodes.path(1, "data/metadata").read_dir().expect("it exists").flatten();
+            for control in entries.map(|entry| entry.path().join("control")).filter(|path| path.exists()) {
+                fs::write(control, [0xff; 100]).expect("written");
+            }
+        }
         if damaged == "metadata" {
             follow(&mut nodes, "move the folder `metadata` out of", damaged);
         }

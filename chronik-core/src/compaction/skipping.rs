@@ -55,7 +55,8 @@ pub fn select(payload: &Payload, max_bytes: usize, min_one: bool) -> Result<Sele
     let mut without_records = Selected::Nothing;
     for batch in batches(payload) {
         let batch = batch?;
-        if batch.header.records_count == 0 {
+        // Damage can zero the count. The consumer must get such a batch, and see its wrong checksum.
+        if batch.header.records_count == 0 && batch.is_intact() {
             without_records = Selected::OnlyEmpty { last: batch.header };
         } else if kept_bytes + batch.header.size_bytes() <= max_bytes || min_one && kept.is_empty() {
             kept_bytes += batch.header.size_bytes();

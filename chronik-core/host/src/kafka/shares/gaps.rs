@@ -35,6 +35,10 @@ pub(super) async fn find(broker: &Broker, bytes: &Payload, aborted: &[AbortedTra
         let is_aborted = header.attributes.is_transactional()
             && of_producer.any(|it| (it.first..=it.last).contains(&header.base_offset));
         let lacks_records = header.records_count <= header.last_offset_delta;
+        // Damage can lower the count. The worker must get these offsets, and see the wrong checksum.
+        if lacks_records && !is_aborted && !batch.is_intact() {
+            continue;
+        }
         gaps.is_compacted |= lacks_records;
         if is_aborted || header.attributes.is_control() || header.records_count == 0 {
             gaps.offsets.push(header.base_offset.0..header.next_offset().0);

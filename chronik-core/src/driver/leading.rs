@@ -58,7 +58,12 @@ impl<K> PartitionDriver<K> {
         key: Option<K>,
         now: Now,
     ) -> Result<Placed, AppendError> {
-        let admitted = self.working_leader()?.admit(batch, acks, verified)?;
+        let leader = self.working_leader()?;
+        // The node was elected again during the verification. The producer retries this error, but not that of a void token.
+        if verified.is_some_and(|token| token.leader_epoch != Some(leader.epoch())) {
+            return Err(AppendError::NotLeader);
+        }
+        let admitted = leader.admit(batch, acks, verified)?;
         self.place(admitted, acks, key, now)
     }
 

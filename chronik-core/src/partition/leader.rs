@@ -327,7 +327,9 @@ impl<K> Leader<K> {
         if let Some(state) = self.read_only {
             return Err(Refused::ReadOnly(state));
         }
-        Ok(Verification::Needed(self.verifications.begin(batch, now)))
+        let mut token = self.verifications.begin(batch, now);
+        token.leader_epoch = Some(self.epoch());
+        Ok(Verification::Needed(token))
     }
 
     /// A verification has failed, or its batch was refused.

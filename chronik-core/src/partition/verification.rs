@@ -9,7 +9,7 @@
 //! producer is new in the partition, one of these could otherwise begin, and the first batch would be out of order for ever.
 
 use crate::batch::Header;
-use crate::ids::ProducerId;
+use crate::ids::{LeaderEpoch, ProducerId};
 use crate::time::Timestamp;
 use std::collections::BTreeMap;
 
@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 pub struct VerificationToken {
     producer: ProducerId,
     number: u64,
+    /// Set by the leader. Each leader epoch has its own verifications, and numbers them anew.
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
 }
 
 /// A batch that may need a verification.
@@ -64,7 +66,7 @@ impl Verifications {
         let earlier = earlier.filter(|first| first.epoch == batch.epoch).map_or(i32::MAX, |first| first.sequence);
         let first = Unverified { sequence: batch.sequence.min(earlier), ..batch };
         self.entries.insert(producer, Entry { number: Some(number), first, since: now });
-        VerificationToken { producer, number }
+        VerificationToken { producer, number, leader_epoch: None }
     }
 
     /// Whether the token is valid for this batch.

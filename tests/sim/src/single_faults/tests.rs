@@ -58,3 +58,14 @@ fn a_file_that_stays_unreadable_at_a_start_has_a_remedy() {
         assert_eq!(seen.get("remedy: empty data directory"), Some(&1), "{file}");
     }
 }
+
+#[test]
+fn a_batch_with_a_zeroed_count_is_not_skipped_as_empty() {
+    passed("sealed-segment-format-2/zeroed-block/end/leader/running");
+    passed("sealed-segment-format-2/zeroed-block/end/follower/running");
+}
+
+#[test]
+fn a_transaction_continues_if_its_leader_is_elected_again_during_the_verification() {
+    passed("journal/zeroed-block/beginning/follower/power-cut-321");
+}

@@ -1,13 +1,14 @@
 //! How the driver handles a log that failed in an operation of another component, and completions that arrive after a
-//! truncation.
+//! truncation or an election.
 
 use super::{AppendError, Completion, Environment, HostEffect, Inboxes, Part, PartitionDriver, RoleChange};
 use crate::batch::{Builder, CheckedBatch, RecordOut};
-use crate::ids::{LeaderEpoch, NodeId, Offset};
+use crate::ids::{LeaderEpoch, NodeId, Offset, ProducerId};
 use crate::partition::flush::Flush;
 use crate::partition::leader::{Acks, Durability};
 use crate::partition::recovery::Recovered;
 use crate::partition::replicas::Membership;
+use crate::partition::verification::{Unverified, Verification};
 use crate::pending::{Done, Inbox, Started};
 use crate::replication::{Attach, Message};
 use crate::throttle::Throttles;
@@ -320,4 +321,21 @@ fn appends_that_complete_during_the_recovery_count_as_written() {
     test.driver.cut(Recovered::empty(before), NOW);
     test.become_role(2, lead());
     assert_eq!(test.ends(), (2, 0));
+}
+
+#[test]
+fn a_verification_of_an_earlier_leader_epoch_gets_an_error_that_producers_retry() {
+    let mut driver = driver_over(accepting_log(), lead(), 0, NOW);
+    let first = Unverified { producer: ProducerId(7), epoch: 0, sequence: 0, enlists: false };
+    let Ok(Verification::Needed(token)) = driver.verify(first, NOW) else { panic!("the producer is new") };
+    let next = RoleChange {
+        epoch: LeaderEpoch(1),
+        durability: Durability::Fsync,
+        flush: Flush::default(),
+        throttled: false,
+        part: lead(),
+    };
+    driver.become_role(next, NOW);
+    let refused = driver.append_verified(batch(), Acks::All, Some(token), None, NOW);
+    assert!(matches!(refused, Err(AppendError::NotLeader)), "{refused:?}");
 }

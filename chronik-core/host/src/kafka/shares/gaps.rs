@@ -28,6 +28,23 @@ pub(super) struct Gaps {
 
 /// Finds the gaps from offset `from` on. Only batches that have lost some of their records are decompressed.
 pub(super) async fn find(broker: &Broker, bytes: &Payload, aborted: &[AbortedTransaction], from: i64) -> Gaps {
+    let (mut gaps, partial) = whole_batches(bytes, aborted);
+    if !partial.is_empty() {
+        let inflated_max = broker.config.limits.inflated_batch_bytes.as_usize();
+        let search = move || {
+            let all = partial.iter().flat_map(|batch| removed(batch, from, inflated_max).unwrap_or_default());
+            all.take(GAPS_MAX).collect::<Vec<_>>()
+        };
+        let found = broker.runtime.blocking(search).await;
+        gaps.unknown_from = found.get(GAPS_MAX - 1).map(|last| last.end);
+        gaps.offsets.extend(found);
+        gaps.offsets.sort_unstable_by_key(|offsets| offsets.start);
+    }
+    gaps
+}
+
+/// The gaps that are whole batches, and the batches that have lost only some of their records.
+fn whole_batches(bytes: &Payload, aborted: &[AbortedTransaction]) -> (Gaps, Vec<Batch>) {
     let (mut gaps, mut partial) = (Gaps::default(), Vec::new());
     for batch in batches(bytes).flatten() {
         let header = &batch.header;
@@ -46,18 +63,7 @@ pub(super) async fn find(broker: &Broker, bytes: &Payload, aborted: &[AbortedTra
             partial.push(batch.clone());
         }
     }
-    if !partial.is_empty() {
-        let inflated_max = broker.config.limits.inflated_batch_bytes.as_usize();
-        let search = move || {
-            let all = partial.iter().flat_map(|batch| removed(batch, from, inflated_max).unwrap_or_default());
-            all.take(GAPS_MAX).collect::<Vec<_>>()
-        };
-        let found = broker.runtime.blocking(search).await;
-        gaps.unknown_from = found.get(GAPS_MAX - 1).map(|last| last.end);
-        gaps.offsets.extend(found);
-        gaps.offsets.sort_unstable_by_key(|offsets| offsets.start);
-    }
-    gaps
+    (gaps, partial)
 }
 
 /// The offsets of a batch that have no record. Returns `None` if the batch cannot be decoded. Workers then get all its offsets.
@@ -76,4 +82,28 @@ fn removed(batch: &Batch, from: i64, inflated_max: usize) -> Option<Vec<Range<i6
     }
     add(next..end);
     Some(gaps)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::batch::{Builder, RecordOut};
+    use chronik_core::compaction::gaps::filler;
+    use chronik_core::compaction::skipping::{Selected, select};
+    use chronik_core::ids::{LeaderEpoch, Offset};
+    use chronik_core::time::Timestamp;
+
+    #[test]
+    fn a_batch_with_a_zeroed_count_is_no_gap_for_workers_or_consumers() {
+        let empty = filler(Offset(0), Offset(1), LeaderEpoch(0)).to_payload();
+        assert_eq!(whole_batches(&empty, &[]).0.offsets.first(), Some(&(0..1)));
+        let mut builder = Builder::new(Timestamp(1));
+        builder.push(&RecordOut::default());
+        let mut batch = builder.build();
+        batch.header.records_count = 0;
+        let damaged = batch.to_payload();
+        assert_eq!(whole_batches(&damaged, &[]).0.offsets.first(), None);
+        let expected = Selected::Records { bytes: damaged.to_bytes(), next: Offset(1) };
+        assert_eq!(select(&damaged, usize::MAX, false), Ok(expected));
+    }
 }

@@ -1,5 +1,5 @@
-//! Reads: from the tail if it covers the range, otherwise from files by position. Each frame's checksum is checked, unless
-//! the frame was verified before ([`super::verified`]) and is in the page cache.
+//! Reads: from the tail if it covers the range, otherwise from files by position. Each frame's checksum is checked, also in
+//! the page cache: the kernel may have read it from the device again, and Kafka's checksum does not cover a batch's offset.
 //!
 //! A read first runs on the calling thread with operations that do not wait for the device. If that is not possible, it
 //! runs on a reader thread. One answer may combine several parts, from files and then from the tail. The frame headers
@@ -360,15 +360,8 @@ impl SegmentLog {
                 Ok(None) | Err(_) => {}
             }
         }
-        // Cached bytes that were verified before are not verified again. A read that waits may get them from the device.
-        let verified_end = match wait {
-            Wait::No if self.shared.options.send_from_files => {
-                self.inner().reads.verified.verified_end(file.number, at)
-            }
-            _ => at,
-        };
         loop {
-            let find = |bytes: &[u8]| self.find_frames(piece, table, Window { at, bytes }, verified_end, gathered);
+            let find = |bytes: &[u8]| self.find_frames(piece, table, Window { at, bytes }, gathered);
             let (frames, buffer) = if bytes <= SCRATCH_BYTES as u64 {
                 // Copying only the frames that fit keeps the memory for many small answers low.
                 with_scratch(|scratch| {
@@ -384,14 +377,12 @@ impl SegmentLog {
             if let Some(end) = frames.last.map(|last| last.after()) {
                 let mut inner = self.inner();
                 if inner.layout() != piece.layout || gathered.chunk.next_offset < inner.offsets.start {
-                    // The frames may be those of another file. Or they were freed or truncated, and verified bytes are zeros now.
+                    // The frames may be those of another file. Or they were freed or truncated since.
                     return Err(LookupError::Stale);
                 }
                 inner.reads.small_runs = end.data - at < (frames.payloads.len() * RUN_BYTES_MIN) as u64;
                 inner.put_bookmark(frames.next_offset, file.number, end.header);
-                if end.data > verified_end {
-                    inner.reads.verified.add(file.number, frames.start..end.data);
-                }
+                inner.reads.verified.add(file.number, frames.start..end.data);
                 drop(inner);
                 let more = frames.more;
                 gathered.add(frames, buffer);
@@ -423,14 +414,12 @@ impl SegmentLog {
         }
     }
 
-    /// Finds the frames from the beginning of `table` on that are complete in `window` and fit, and checks them. The checksums
-    /// of payloads before `verified_end` are not checked again.
+    /// Finds the frames from the beginning of `table` on that are complete in `window` and fit, and checks them.
     fn find_frames(
         &self,
         piece: &Piece,
         table: Window<'_>,
         window: Window<'_>,
-        verified_end: u64,
         gathered: &ReadBuilder,
     ) -> Result<Frames, LookupError> {
         let mut frames = Frames {
@@ -467,7 +456,7 @@ impl SegmentLog {
             if payload.end > window.bytes.len() {
                 break;
             }
-            if span.end() > verified_end && crc32c::crc32c(&window.bytes[payload.clone()]) != header.payload_crc {
+            if crc32c::crc32c(&window.bytes[payload.clone()]) != header.payload_crc {
                 return self.valid_frames(piece, frames);
             }
             if frames.last.is_none() {
@@ -486,6 +475,8 @@ impl SegmentLog {
     /// The frames before invalid data. If there are none: an error for damaged data, or [`LookupError::Stale`] if the log
     /// was truncated meanwhile.
     fn valid_frames(&self, piece: &Piece, frames: Frames) -> Result<Frames, LookupError> {
+        // The invalid data is cached now, and the kernel must not send it.
+        self.inner().reads.verified.clear();
         if !frames.payloads.is_empty() {
             Ok(Frames { more: false, ..frames })
         } else if self.inner().layout() == piece.layout {

@@ -1,5 +1,5 @@
 //! Verified ranges: bytes of a log's files that were written since the log was opened, from checked memory, or that
-//! were read since and had valid checksums.
+//! were read since and had valid checksums. Only these are sent directly from the files.
 //!
 //! This module does not know whether verified bytes are still in memory, and the device may change bytes that memory
 //! has evicted. Callers must check that the bytes are still cached. A segment that is shortened by a truncation gets a

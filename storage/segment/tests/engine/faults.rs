@@ -8,6 +8,7 @@ use chronik_base::wal::{EngineError, ReadRange, Refused, WalError};
 use chronik_conformance::wal::{Model, run_of};
 use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::SegmentOptions;
+use chronik_storage_segment::disk::{Disk, write_all};
 use std::io::ErrorKind;
 
 #[test]
@@ -566,4 +567,20 @@ fn a_read_during_a_truncation_returns_the_old_or_the_new_data() {
         let first = &bytes[..100];
         assert!(first == old.bytes.to_bytes() || first == new.bytes.to_bytes(), "cut at {}", at * 3);
     }
+}
+
+#[test]
+fn a_read_finds_damage_in_bytes_that_were_verified_before() {
+    let disk = SimDisk::with_holes();
+    let uncached = SegmentOptions { tail_cache_bytes: 0, ..options() };
+    let bench = Bench::open_with(&disk, 1, uncached).expect("an empty disk is usable");
+    bench.append(run_of(0, 1, 0, 0, 300)).expect("the disk works");
+    bench.sync().expect("the disk works");
+    assert!(bench.read_from(Offset(0)).2.is_none());
+    let is_segment = |name: &std::path::PathBuf| name.extension().is_some_and(|kind| kind == "log");
+    let segment = disk.files().into_iter().find(is_segment).expect("it was written");
+    let damaged = [disk.file(&segment).expect("it was listed")[100] ^ 1];
+    write_all(&*disk.open(&segment).expect("it was listed"), &damaged, 100).expect("the disk works");
+    let error = bench.read_from(Offset(0)).2;
+    assert!(matches!(error, Some(WalError::Corrupt { offset: Offset(0) })), "{error:?}");
 }

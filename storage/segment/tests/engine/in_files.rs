@@ -227,3 +227,17 @@ fn truncated_data_is_not_returned_and_new_data_is() {
         assert!(log.wal.in_files(range(20, 1000, 1 << 20)).is_none());
     });
 }
+
+#[test]
+fn verified_data_is_no_longer_returned_when_a_read_has_found_it_damaged() {
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[LARGE; 3]).await;
+        let file = File::options().write(true).open(only_segment(dir.path())).expect("the segment");
+        file.write_all_at(b"damaged", 1000).expect("written");
+        assert!(read(&log, range(0, 10, 1 << 20)).await.is_err());
+        assert!(log.wal.in_files(range(0, 10, 1 << 20)).is_none());
+    });
+}

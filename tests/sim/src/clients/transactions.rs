@@ -278,8 +278,7 @@ pub(crate) fn committed_batches(position: Offset, data: PartitionData) -> (Vec<B
     let mut skipped = BTreeSet::new();
     let mut committed = Vec::new();
     let mut next = position;
-    // Like Java's consumer, it stops at a wrong checksum. A broker does not verify cached bytes twice.
-    for batch in batch::batches(&bytes).map_while(Result::ok).take_while(Batch::is_intact) {
+    for batch in batch::batches(&bytes).map_while(Result::ok) {
         let header = batch.header;
         while let Some(begun) = aborted.next_if(|begun| begun.first_offset <= header.last_offset().0) {
             skipped.insert(begun.producer_id);

@@ -267,9 +267,12 @@ impl Journal {
         let make = |name: &str| -> io::Result<Arc<dyn DiskFile>> {
             remove_if_there(disk, Path::new(name))?;
             let file = disk.create(Path::new(name))?;
-            write_zeros(&*file, 0..file_bytes)?;
-            file.sync_data()?;
-            file.drop_cached();
+            // The node is busy now. One sync of the whole file would make all acknowledgements wait for the device.
+            for from in (0..file_bytes).step_by(BATCH_BYTES_MAX as usize) {
+                write_zeros(&*file, from..file_bytes.min(from + BATCH_BYTES_MAX))?;
+                file.sync_data()?;
+                file.drop_cached();
+            }
             Ok(file)
         };
         if !self.state().slots.iter().all(|slot| slot.file.is_none() && slot.logs.is_empty()) {

@@ -102,7 +102,10 @@ impl Syncer {
         while let Some(step) = self.next(shared) {
             match step {
                 Step::FileSystem(logs) => Self::sync_all(shared, logs.into_iter().map(PendingRound::begin).collect()),
-                Step::InPlace(gathered) => Self::sync_in_place(shared, gathered),
+                Step::InPlace(mut gathered) => {
+                    gathered.log.extend_round(&mut gathered.round);
+                    Self::sync_in_place(shared, gathered);
+                }
                 Step::Gather(logs) => self.gather(shared, logs),
                 Step::Alone(log) => Self::sync_in_place(shared, PendingRound::begin(log)),
             }

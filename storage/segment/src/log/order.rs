@@ -1,6 +1,7 @@
 //! Ordering an append: all checks and the assignment of the run's position, under the log's lock and without system
 //! calls.
 
+use super::in_files::RUN_BYTES_MIN;
 use super::{Answer, Op, QueuedRun, SegmentLog, Tables};
 use crate::disk_space::NoSpace;
 use crate::extent::TABLE_RUN_BYTES_MAX;
@@ -11,6 +12,10 @@ use chronik_base::ids::TopicId;
 use chronik_base::pending::Done;
 use chronik_base::wal::{Appended, Refused, Rejected, Run};
 use std::sync::Arc;
+
+/// A table costs each sync a further write of the device. If so few runs share a sync, those that can be sent from the file by
+/// themselves begin no table.
+const RUNS_OF_SMALL_SYNC: usize = 4;
 
 impl QueuedRun {
     pub(super) fn frame_bytes(&self) -> u64 {
@@ -72,11 +77,14 @@ impl SegmentLog {
         }
         // Fits: `run_bytes_max` is a `u32`.
         let payload_bytes = run.bytes.len() as u32;
-        let (suits_table, tables) = (self.suits_table(payload_bytes), inner.values.tables);
+        let slows_syncs = run.bytes.len() >= RUN_BYTES_MIN && inner.syncs.pacing.is_synced_every(RUNS_OF_SMALL_SYNC);
+        let suits_table = self.suits_table(payload_bytes);
+        let tables = inner.values.tables;
+        let begins_table = suits_table && !slows_syncs && tables == Tables::Yes;
         let Some(last) = inner.segments.back_mut() else {
             unreachable!("a segment was added above if there was none");
         };
-        let info = RunInfo::of(&run, last.boundary.place(payload_bytes, suits_table && tables == Tables::Yes));
+        let info = RunInfo::of(&run, last.boundary.place(payload_bytes, begins_table));
         last.push(info);
         let segment = last.file.clone();
         inner.offsets.end = run.next_offset;

@@ -47,6 +47,15 @@ impl Pacing {
         self.in_round = std::mem::take(&mut self.written);
     }
 
+    pub(super) fn extend_round(&mut self) {
+        self.in_round = self.in_round.saturating_add(std::mem::take(&mut self.written));
+    }
+
+    /// Whether the last round had at most so many runs, and no more were written since.
+    pub(super) fn is_synced_every(&self, runs: usize) -> bool {
+        (1..=runs).contains(&self.in_round) && self.written <= runs
+    }
+
     /// Returns the number of a wait that begins now. The caller passes it to [`Self::expire`] after `limit`.
     pub(super) fn end_round(&mut self, limit: Duration) -> Option<u64> {
         let in_flight = self.in_round.saturating_add(self.written);

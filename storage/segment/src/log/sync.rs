@@ -1,8 +1,8 @@
 //! Sync rounds: what one sync of a log covers, and which calls it completes.
 //!
 //! A round writes the queued operations, records the written end and the files that were written, syncs these files,
-//! and then reports exactly this end as durable. Data that is written meanwhile belongs to the next round, which begins
-//! if a call waits for it, unless [`super::pacing`] delays it.
+//! and then reports exactly this end as durable. Data that is written during the sync belongs to the next round, which
+//! begins if a call waits for it, unless [`super::pacing`] delays it.
 
 use super::lookup::LookupError;
 use super::write::Outcomes;
@@ -165,6 +165,21 @@ impl SegmentLog {
             began,
             is_in_journal: false,
         }
+    }
+
+    /// Adds the data that was written while the round waited for a thread, unless it needs more than a sync of the same file.
+    /// That sync writes the data anyway, and must not have begun.
+    pub fn extend_round(&self, round: &mut Round) {
+        let mut inner = self.inner();
+        let (Some(last), [later]) = (round.dirty.last_mut(), &inner.syncs.dirty[..]) else { return };
+        if round.era != inner.era || inner.syncs.dirty_names || !Arc::ptr_eq(&last.file, &later.file) {
+            return;
+        }
+        last.extend(later);
+        round.upto = inner.offsets.written_end;
+        inner.syncs.dirty.clear();
+        inner.syncs.dirty_bytes = 0;
+        inner.syncs.pacing.extend_round();
     }
 
     /// Completes the calls that wait for a round. Does not block. [`Self::end_round`] must follow.

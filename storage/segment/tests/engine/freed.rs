@@ -113,6 +113,9 @@ fn format_2_frees_whole_extents_and_keeps_the_last_bytes() {
         append(&log, 0..1).await;
         // Waits for the change of the format, too. Tables then begin with the runs 1, 65 and 129.
         Pending::start(|done| log.wal.meta_put(Vec::new(), done)).await.expect("stored");
+        // Right after the sync of a single run, such large runs would begin no table.
+        engine.close().await.expect("it closes");
+        let (engine, log) = start(path).await;
         append(&log, 1..100).await;
         engine.close().await.expect("it closes");
         // A block of the index begins with run 100, inside a table.

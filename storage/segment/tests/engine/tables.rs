@@ -207,3 +207,16 @@ fn damage_in_durable_slots_or_payloads_is_reported_and_not_truncated() {
         }
     }
 }
+
+#[test]
+fn large_runs_begin_no_table_while_each_is_synced() {
+    let disk = SimDisk::with_holes();
+    let (bench, ..) = prepared(&disk);
+    for _ in 0..8 {
+        append(&bench, &[64 << 10]);
+        bench.sync().expect("the disk works");
+    }
+    assert!(!has_tables(&disk));
+    append(&bench, &[64 << 10; 6]);
+    assert!(has_tables(&disk));
+}

@@ -289,3 +289,50 @@ fn only_logs_that_are_synced_alone_get_zeros_ahead() {
     assert!(is_preallocated(SimDisk::with_holes(), 0));
     assert!(!is_preallocated(disk_with_journal_of(FILE_BYTES), FILE_BYTES));
 }
+
+/// Syncs large runs of two logs. `meanwhile` gets the second log during the sync of the first.
+fn while_a_round_waits(meanwhile: fn(&dyn Wal)) -> (SimDisk, Simulation) {
+    let (disk, mut sim) = in_the_journal(2, 2000);
+    for log in 0..2 {
+        sim.logs[log].wal.segmented().expect("it has segments").set_segment_bytes(1 << 30);
+        sim.append_run(log, 1, 70_000).expect("the disk works");
+    }
+    let waiting = sim.logs[1].wal.clone();
+    let end = waiting.state().end;
+    disk.meanwhile(Kind::SyncData, move || meanwhile(&*waiting));
+    sim.sync(&[0, 1]).expect("the disk works");
+    assert!(sim.logs[1].wal.state().written_end > end);
+    (disk, sim)
+}
+
+fn assert_segments_are_durable(disk: &SimDisk, count: usize) {
+    let mut segments = disk.files();
+    segments.retain(|name| name.extension().is_some_and(|kind| kind == "log"));
+    assert_eq!(segments.len(), count);
+    let after = disk.if_power_cut(None);
+    assert!(segments.iter().all(|name| after.file(name) == disk.file(name)));
+}
+
+fn write_one(wal: &dyn Wal) {
+    let run = run_of(wal.state().end.0, 1, 0, 0, 100);
+    drop(Pending::start(|done| wal.append(run, done).expect("the log works")));
+    wal.write_queued();
+}
+
+#[test]
+fn a_round_covers_what_was_written_while_it_waited() {
+    let (disk, sim) = while_a_round_waits(write_one);
+    let state = sim.logs[1].wal.state();
+    assert_eq!(state.durable_end, state.end);
+    assert_segments_are_durable(&disk, 2);
+}
+
+#[test]
+fn a_round_does_not_cover_a_segment_that_began_while_it_waited() {
+    let (disk, sim) = while_a_round_waits(|wal| {
+        wal.segmented().expect("it has segments").roll();
+        write_one(wal);
+    });
+    sim.threads.settle();
+    assert_segments_are_durable(&disk, 3);
+}

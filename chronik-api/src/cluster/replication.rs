@@ -142,6 +142,11 @@ impl Events for Host {
         self.partitions.handle(event);
     }
 
+    fn awaits_watermarks(&self, peer: NodeId) -> bool {
+        // A rack changes only with a new registration, which has a new session.
+        self.metadata.image().broker(peer).is_none_or(|broker| broker.rack.is_some())
+    }
+
     fn admits(&self, peer: NodeId, broker_epoch: Offset) -> Result<(), String> {
         let image = self.metadata.image();
         match image.broker(peer) {

@@ -13,15 +13,24 @@
 //!
 //! **Catching up yields.** One call of the transport gets only a small part of the records for followers that are not in sync.
 //! Frames of other streams overtake the rest.
+//!
+//! **A deferred update waits for the next frame**, for at most 10 ms. Both then share a packet and a system call.
+
+#[cfg(test)]
+mod tests;
 
 use crate::link::{Frame, LaneSender, LinkError};
 use crate::{in_place, lock};
 use chronik_core::replication::Permit;
+use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
-use std::sync::{Mutex, MutexGuard};
-use std::task::{Poll, Waker};
+use std::pin::Pin;
+use std::sync::{LazyLock, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+use tokio::time::Sleep;
 
 /// Maximum number of frames passed to the transport in one call.
 const GATHER_FRAMES: usize = 64;
@@ -38,6 +47,9 @@ const JOINED_PARTS_MAX: usize = 512;
 
 /// From this many waiting bytes on, another thread may send them while the caller continues; see [`in_place`].
 const PARALLEL_BYTES_MIN: usize = 128 << 10;
+
+/// Longest wait of a deferred update. From some hundred frames a second on, most find another frame within this time.
+const DEFERRED_MAX: Duration = Duration::from_millis(10);
 
 /// The limits of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,13 +96,18 @@ struct Queue<S> {
     /// Sorted by number.
     waiting: BTreeMap<u64, Waiting<S>>,
     /// The positions of the streams' waiting updates.
-    latest: HashMap<(S, u8), u64>,
+    latest: FxHashMap<(S, u8), u64>,
     /// The position of each stream's last frame that is not an update.
-    last: HashMap<S, u64>,
+    last: FxHashMap<S, u64>,
     bytes: usize,
     closed: bool,
-    /// Set while the sending task waits for frames. Every frame wakes it, since a thread that has woken it before may be blocked.
+    /// Set while the sending task waits for frames. Every urgent frame wakes it, since a thread that has woken it before may be
+    /// blocked.
     idle: Option<Waker>,
+    /// A frame waits that is not deferred.
+    is_urgent: bool,
+    /// Ends the wait of deferred updates. It continues when they are sent earlier, and then serves the next ones.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 #[derive(Debug)]
@@ -106,11 +123,13 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
         let queue = Queue {
             next: 0,
             waiting: BTreeMap::new(),
-            latest: HashMap::new(),
-            last: HashMap::new(),
+            latest: FxHashMap::default(),
+            last: FxHashMap::default(),
             bytes: 0,
             closed: false,
             idle: None,
+            is_urgent: false,
+            timer: None,
         };
         Self { queue: Mutex::new(queue), bound, frame_bytes_max }
     }
@@ -121,23 +140,43 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
     }
 
     /// Like [`Outbox::push`]. The permit is dropped when the transport has taken the frame.
-    pub(crate) fn push_with(&self, frame: Frame, order: Order<S>, mut permit: Option<Permit>) -> Result<(), SendError> {
+    pub(crate) fn push_with(&self, frame: Frame, order: Order<S>, permit: Option<Permit>) -> Result<(), SendError> {
+        let mut queue = self.add(frame, order, permit)?;
+        queue.is_urgent = true;
+        wake_sender(queue);
+        Ok(())
+    }
+
+    /// Like [`Outbox::push`], for an update that may wait for other frames.
+    pub(crate) fn defer(&self, frame: Frame, order: Order<S>) -> Result<(), SendError> {
+        let queue = self.add(frame, order, None)?;
+        // The sending task starts the timer.
+        if queue.timer.is_none() {
+            wake_sender(queue);
+        }
+        Ok(())
+    }
+
+    /// Returns the locked queue, so that the caller can wake the sending task.
+    fn add(
+        &self,
+        frame: Frame,
+        order: Order<S>,
+        mut permit: Option<Permit>,
+    ) -> Result<MutexGuard<'_, Queue<S>>, SendError> {
         let bytes = frame.body_bytes();
         if bytes > self.frame_bytes_max {
             return Err(SendError::TooLarge { bytes, max: self.frame_bytes_max });
         }
         let mut queue = lock(&self.queue);
         if queue.closed {
-            return Ok(());
+            return Ok(queue);
         }
         let frame = match order {
             Order::Joined(stream, kind) => {
                 match queue.join(frame, &mut permit, bytes, stream, kind, self.bound.bytes) {
                     Some(frame) => frame,
-                    None => {
-                        wake_sender(queue);
-                        return Ok(());
-                    }
+                    None => return Ok(queue),
                 }
             }
             _ => frame,
@@ -180,8 +219,7 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
         }
         queue.bytes = before + bytes;
         queue.waiting.insert(number, Waiting { frame, bytes, order, permits: permit.into_iter().collect() });
-        wake_sender(queue);
-        Ok(())
+        Ok(queue)
     }
 
     /// Closes the queue and drops the waiting frames.
@@ -227,6 +265,7 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
             }
             into.push_back(frame);
         }
+        queue.is_urgent &= !queue.waiting.is_empty();
         !queue.closed
     }
 
@@ -248,7 +287,8 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
     async fn changed(&self) {
         std::future::poll_fn(|cx| {
             let mut queue = lock(&self.queue);
-            queue.idle = (queue.waiting.is_empty() && !queue.closed).then(|| cx.waker().clone());
+            let has_work = queue.is_urgent || queue.closed || queue.has_timer_expired(cx);
+            queue.idle = (!has_work).then(|| cx.waker().clone());
             if queue.idle.is_some() { Poll::Pending } else { Poll::Ready(()) }
         })
         .await;
@@ -266,7 +306,22 @@ fn wake_sender<S>(queue: MutexGuard<'_, Queue<S>>) {
     }
 }
 
+/// The time until the next multiple of [`DEFERRED_MAX`]. The timers of all lanes expire together, and wake the node once.
+fn until_next_tick() -> Duration {
+    static FIRST_TICK: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let since_tick = FIRST_TICK.elapsed().as_nanos() % DEFERRED_MAX.as_nanos();
+    DEFERRED_MAX - Duration::from_nanos(since_tick as u64)
+}
+
 impl<S: Copy + Eq + Hash> Queue<S> {
+    /// Starts the timer if updates wait without one.
+    fn has_timer_expired(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.timer.is_none() && !self.waiting.is_empty() {
+            self.timer = Some(Box::pin(tokio::time::sleep(until_next_tick())));
+        }
+        self.timer.take_if(|timer| timer.as_mut().poll(cx).is_ready()).is_some()
+    }
+
     /// Combines a frame with the last one of its stream if both have the same kind; otherwise returns it.
     fn join(
         &mut self,
@@ -300,150 +355,5 @@ impl<S: Copy + Eq + Hash> Queue<S> {
             self.bytes -= told.bytes;
         }
         None
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bytes::Bytes;
-
-    fn frame(number: u64, bytes: usize) -> Frame {
-        Frame::new(1, number).with(Bytes::from(vec![0; bytes]))
-    }
-
-    fn numbers(outbox: &Outbox<char>) -> Vec<u64> {
-        let mut frames = VecDeque::new();
-        outbox.take(&mut frames, &mut Vec::new());
-        frames.iter().map(|frame| frame.number).collect()
-    }
-
-    fn outbox(frames: usize, bytes: usize) -> Outbox<char> {
-        Outbox::new(Bound { frames, bytes }, 1_000)
-    }
-
-    #[test]
-    fn a_later_update_replaces_an_earlier_one_in_its_position() {
-        use Order::{Alone, Each, Latest};
-        let outbox = outbox(10, 1_000);
-        // Frames of other streams do not delay a frequent update.
-        let queue = [(1, Latest('a', 0)), (2, Each('b')), (3, Alone), (4, Latest('b', 0)), (5, Latest('a', 0))];
-        for (number, order) in queue {
-            outbox.push(frame(number, 10), order).expect("there is room");
-        }
-        assert_eq!(numbers(&outbox), [5, 2, 3, 4]);
-        outbox.push(frame(6, 10), Latest('a', 0)).expect("there is room");
-        assert_eq!(numbers(&outbox), [6], "a frame that was taken must not be replaced");
-    }
-
-    #[test]
-    fn other_streams_overtake_records_that_catch_up() {
-        use Order::{Each, Joined, Latest};
-        let outbox = Outbox::new(Bound { frames: 10, bytes: 10 << 20 }, 1 << 20);
-        let queue =
-            [(Each('a'), true), (Each('b'), true), (Latest('b', 0), false), (Each('c'), true), (Joined('d', 0), false)];
-        for (number, (order, is_catch_up)) in (1..).zip(queue) {
-            let mut permit = Permit::unlimited();
-            permit.is_catch_up = is_catch_up;
-            outbox.push_with(frame(number, CATCH_UP_BYTES), order, Some(permit)).expect("there is room");
-        }
-        assert_eq!([(); 3].map(|()| numbers(&outbox)), [&[1, 5][..], &[2, 3], &[4]]);
-    }
-
-    #[test]
-    fn an_update_overtakes_no_frame_of_its_stream() {
-        use Order::{Each, Latest};
-        let outbox = outbox(10, 1_000);
-        let queue =
-            [(1, Latest('a', 0)), (2, Latest('a', 1)), (3, Each('a')), (4, Latest('a', 0)), (5, Latest('a', 0))];
-        for (number, order) in queue {
-            outbox.push(frame(number, 10), order).expect("there is room");
-        }
-        assert_eq!(numbers(&outbox), [2, 3, 5], "behind later frames of the stream, separately for each kind");
-        // Frames that were sent already have no effect on the order.
-        for (number, order) in [(6, Latest('a', 0)), (7, Each('b')), (8, Latest('a', 0))] {
-            outbox.push(frame(number, 10), order).expect("there is room");
-        }
-        assert_eq!(numbers(&outbox), [8, 7]);
-    }
-
-    #[test]
-    fn waiting_records_are_combined() {
-        use Order::{Each, Joined, Latest};
-        let of = |parts: [&'static str; 2]| Frame::new(1, 0).with(parts[0].into()).with(parts[1].into());
-        let outbox = outbox(10, 1_000);
-        let queue = [
-            (of(["1", "a"]), Joined('x', 1)),
-            (of(["2", "b"]), Joined('y', 1)),
-            (of(["3", "news"]), Latest('x', 1)),
-            (of(["4", "cd"]), Joined('x', 1)),
-            (of(["5", "asks"]), Each('x')),
-            (of(["6", "e"]), Joined('x', 1)),
-            (of(["7", "news"]), Latest('y', 1)),
-            (of(["8", "news"]), Latest('y', 2)),
-            (of(["9", "f"]), Joined('y', 1)),
-        ];
-        for (frame, order) in queue {
-            outbox.push(frame, order).expect("there is room");
-        }
-        let mut frames = VecDeque::new();
-        outbox.take(&mut frames, &mut Vec::new());
-        let texts = |frames: &VecDeque<Frame>| -> Vec<String> {
-            frames.iter().map(|frame| String::from_utf8_lossy(&frame.clone().into_body()).into_owned()).collect()
-        };
-        assert_eq!(
-            texts(&frames),
-            ["4acd", "9bf", "5asks", "6e", "8news"],
-            "records must not overtake other frames of their stream"
-        );
-        assert_eq!(lock(&outbox.queue).bytes, 0);
-        outbox.push(of(["1", "a"]), Joined('x', 1)).expect("there is room");
-        outbox.push(of(["2", "news"]), Latest('x', 1)).expect("there is room");
-        outbox.push(of(["3", "asks"]), Each('x')).expect("there is room");
-        outbox.push(of(["4", "b"]), Joined('x', 1)).expect("there is room");
-        frames.clear();
-        outbox.take(&mut frames, &mut Vec::new());
-        assert_eq!(texts(&frames), ["1a", "3asks", "4b"], "records must replace the update");
-        assert_eq!(lock(&outbox.queue).bytes, 0);
-    }
-
-    #[test]
-    fn a_combined_frame_has_a_limit() {
-        let outbox = Outbox::new(Bound { frames: 10, bytes: usize::MAX }, JOINED_BYTES_MAX * 2);
-        for _ in 0..3 {
-            let half = Frame::new(1, 0).with("1".into()).with(vec![0; JOINED_BYTES_MAX / 2 - 1].into());
-            outbox.push(half, Order::Joined('x', 1)).expect("there is room");
-        }
-        let mut frames = VecDeque::new();
-        outbox.take(&mut frames, &mut Vec::new());
-        let bytes: Vec<_> = frames.iter().map(Frame::body_bytes).collect();
-        assert_eq!(bytes, [JOINED_BYTES_MAX - 1, JOINED_BYTES_MAX / 2]);
-        for _ in 0..JOINED_PARTS_MAX {
-            let small = Frame::new(1, 0).with("1".into()).with("a".into());
-            outbox.push(small, Order::Joined('x', 1)).expect("there is room");
-        }
-        frames.clear();
-        outbox.take(&mut frames, &mut Vec::new());
-        assert_eq!(frames.len(), 2);
-    }
-
-    #[test]
-    fn the_queue_is_limited_but_always_accepts_one_large_frame() {
-        let outbox = outbox(3, 100);
-        outbox.push(frame(1, 500), Order::Alone).expect("a single frame is always accepted");
-        assert_eq!(outbox.push(frame(2, 1), Order::Alone), Err(SendError::Full));
-        assert_eq!(numbers(&outbox), [1]);
-        for number in 2..5 {
-            outbox.push(frame(number, 0), Order::Latest('a', number as u8)).expect("there is room");
-        }
-        assert_eq!(outbox.push(frame(5, 0), Order::Alone), Err(SendError::Full));
-        outbox.push(frame(6, 0), Order::Latest('a', 3)).expect("it needs no more room");
-        assert_eq!(outbox.push(frame(7, 101), Order::Latest('a', 3)), Ok(()), "the replaced frame must not count");
-        assert_eq!(outbox.push(frame(8, 1), Order::Latest('a', 2)), Err(SendError::Full));
-        assert_eq!(numbers(&outbox), [2, 7, 4], "a refused frame must change nothing");
-        assert_eq!(outbox.push(frame(9, 1_001), Order::Alone), Err(SendError::TooLarge { bytes: 1_001, max: 1_000 }));
-        outbox.push(frame(10, 0), Order::Alone).expect("there is room");
-        outbox.close();
-        assert_eq!(numbers(&outbox), Vec::<u64>::new());
     }
 }

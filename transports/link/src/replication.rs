@@ -2,7 +2,8 @@
 //!
 //! All messages of a partition use the same lane, so they stay in order. Records are sent as slices of the leader's
 //! log: whole batches after some fixed fields. The receiver's records are slices of the frame. Updates of offsets, and
-//! messages without records, replace earlier ones that still wait.
+//! messages without records, replace earlier ones that still wait. A new high watermark is deferred unless consumers may
+//! wait for it: with many partitions, it would otherwise be every third packet between nodes.
 //!
 //! Records keep their permits while they wait, so a slow lane makes the leaders read less. All other messages are answers or
 //! updates, of which a partition has only a few waiting.
@@ -11,6 +12,7 @@ use crate::handshake::{Identity, Peer, Plane};
 use crate::hub::Hub;
 use crate::lane::{Bound, Order};
 use crate::link::{Endpoint, Frame, Incoming, Link};
+use crate::lock;
 use crate::session::{Owner, PeerStatus, Session, Settings};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_core::batch::Batch;
@@ -43,6 +45,12 @@ pub trait Events: Send + Sync + 'static {
 
     /// Checks whether a peer may replicate: it must be a broker of the cluster. The error is the reason for a refusal.
     fn admits(&self, peer: NodeId, broker_epoch: Offset) -> Result<(), String>;
+
+    /// Whether consumers may be sent to the peer's followers, where they wait for the high watermark. Asked once for a session.
+    #[doc(hidden)]
+    fn awaits_watermarks(&self, _peer: NodeId) -> bool {
+        true
+    }
 }
 
 /// The lanes of the replication plane.
@@ -92,7 +100,16 @@ impl ReplicationLanes {
             Message::Records(_) => Order::Joined(log, RECORDS),
             _ => Order::Each(log),
         };
-        if let Err(why) = session.outbox(lane_of(&log)).push_with(encode(&log, message), order, permit) {
+        let outbox = session.outbox(lane_of(&log));
+        let is_deferred = match &message {
+            Message::Records(records) if records.batches.is_empty() => {
+                lock(&session.deferral).may_wait(log, records.log_start)
+            }
+            _ => false,
+        };
+        let frame = encode(&log, message);
+        let queued = if is_deferred { outbox.defer(frame, order) } else { outbox.push_with(frame, order, permit) };
+        if let Err(why) = queued {
             tracing::warn!(node = to.0, "closing the connection to node {to}: {why}");
             session.end();
         }
@@ -135,6 +152,7 @@ impl Owner for Inbox {
     fn up(&self, session: &Arc<Session>) {
         let node = session.peer.node;
         tracing::info!(plane = "replication", node = node.0, transport = session.transport, "connected to node {node}");
+        lock(&session.deferral).is_allowed = !self.0.awaits_watermarks(node);
         self.0.take(Event::Up { peer: node, broker_epoch: session.peer.broker_epoch });
     }
 

@@ -6,6 +6,7 @@
 //!
 //! Frames are handled on the task that reads them, which avoids switching tasks.
 
+mod deferral;
 mod silence;
 
 use crate::handshake::{PING, PONG, Peer};
@@ -83,6 +84,7 @@ pub struct Session {
     pub(crate) announced: Mutex<Option<Announcement>>,
     /// What the other end of each lane has shown; none without TLS.
     pub(crate) certified: Vec<Certified>,
+    pub(crate) deferral: Mutex<deferral::Deferral>,
     lanes: Vec<Outbox<LogId>>,
     ended: AtomicBool,
     end: Notify,
@@ -109,6 +111,7 @@ impl Session {
             announced: Mutex::default(),
             certified: lanes.iter().filter_map(|lane| lane.certified.clone()).collect(),
             lanes: lanes.iter().map(|_| Outbox::new(settings.bound, settings.frame_bytes_max)).collect(),
+            deferral: Mutex::default(),
             ended: AtomicBool::new(false),
             end: Notify::new(),
             over: AtomicBool::new(false),

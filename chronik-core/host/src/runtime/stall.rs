@@ -2,7 +2,7 @@
 //!
 //! A worker of the runtime that blocks in a write may be the one that polls the sockets, while the other workers sleep.
 //! Waking another worker before each write would cost more than most writes. So a thread checks every [`CHECK`], and
-//! wakes a worker with an empty task only if a write has lasted [`STALL`]. For [`SLOW_FOR`] after such a write, it checks
+//! wakes a worker with an empty task only if a write has lasted [`STALL`]. For [`STALLS_FOR`] after such a write, it checks
 //! every [`STALL`]. After [`QUIET`] without a write the thread sleeps until the next one.
 //!
 //! This does not help if there is no other worker, or if all are blocked. So for [`SLOW_FOR`] after a write that has
@@ -20,6 +20,9 @@ use std::time::{Duration, Instant};
 const STALL: Duration = Duration::from_millis(2);
 /// The interval of checks while writes are fast. At low rates, more checks take a noticeable part of the processor time.
 const CHECK: Duration = Duration::from_millis(10);
+/// How long further stalls are expected. On a busy machine, some write waits for a processor several times a second, and
+/// permanent frequent checks would take 3 % of the processor time.
+const STALLS_FOR: Duration = Duration::from_millis(20);
 /// Longer than any wait for a processor, and than any write to a healthy disk.
 const SLOW: Duration = Duration::from_millis(100);
 /// How long further slow writes are expected after a slow one.
@@ -146,7 +149,7 @@ fn look(watch: &Weak<StallWatch>, runtime: &tokio::runtime::Handle) {
             None => {}
         }
         drop(watch);
-        std::thread::sleep(if last_stall.is_some_and(|at| at.elapsed() < SLOW_FOR) { STALL } else { CHECK });
+        std::thread::sleep(if last_stall.is_some_and(|at| at.elapsed() < STALLS_FOR) { STALL } else { CHECK });
     }
 }
 

@@ -87,9 +87,11 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Returns early if the step is abandoned.
+    /// Returns earlier if the span ends, or if the step is abandoned.
     pub fn wait_until(&self, time: Instant) {
-        while let Some(left) = time.checked_duration_since(Instant::now()).filter(|_| !self.is_abandoned()) {
+        while let Some(left) =
+            time.min(self.span().end).checked_duration_since(Instant::now()).filter(|_| !self.is_abandoned())
+        {
             std::thread::sleep(left.min(LOOK_EVERY));
         }
     }

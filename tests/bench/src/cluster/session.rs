@@ -125,6 +125,7 @@ impl Session {
     /// Passes each batch to `each`, with its partition and the time of the response.
     fn fetch(&mut self, mut each: impl FnMut(i32, &Batch, Instant) -> io::Result<()>) -> io::Result<()> {
         let request = self.request();
+        let mut out_of_range = None;
         self.exchange.ask(FETCH_VERSION, &request, |response| {
             let at = Instant::now();
             topics::check(response.error_code)?;
@@ -135,10 +136,8 @@ impl Session {
             for got in response.responses.iter().flat_map(|topic| &topic.partitions) {
                 let partition = got.partition_index;
                 if ErrorCode(got.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
-                    let why = format!(
-                        "partition {partition} no longer has the next records of a consumer (give a larger --topic-mib)"
-                    );
-                    return Err(io::Error::new(OVERTAKEN, why));
+                    out_of_range = Some(partition);
+                    break;
                 }
                 check(got.error_code, partition)?;
                 let bytes = got.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
@@ -150,7 +149,18 @@ impl Session {
                 }
             }
             Ok(())
-        })
+        })?;
+        let Some(partition) = out_of_range else { return Ok(()) };
+        let starts = topics::start_offsets(&mut self.exchange, &self.topic, &[partition])?;
+        if self.offsets.get(&partition) < starts.get(&partition) {
+            let why = format!(
+                "partition {partition} no longer has the next records of a consumer (give a larger --topic-mib)"
+            );
+            return Err(io::Error::new(OVERTAKEN, why));
+        }
+        Err(invalid(format!(
+            "partition {partition} has lost records that a consumer has read: see the logs of the brokers"
+        )))
     }
 
     /// Frees the session in the broker, which has a limited number of them.

@@ -42,7 +42,7 @@ pub struct Kept {
 
 impl Kept {
     /// The size of the values in one replica.
-    fn bytes(&self) -> io::Result<u64> {
+    pub fn bytes(&self) -> io::Result<u64> {
         let mut records = 0;
         for leader in &self.topic.leaders {
             records +=

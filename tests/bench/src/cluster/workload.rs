@@ -11,7 +11,7 @@ use super::topic::Kept;
 use super::{ClusterArgs, ClusterError};
 use crate::BenchError;
 use crate::ack_stages::Stages;
-use crate::load::{Timetable, number};
+use crate::load::{Timetable, joined, number};
 use crate::machine::disk::Device;
 use crate::machine::quiet::Room;
 use crate::machine::{Usage, Window, memory, packets, page_cache, quiet};
@@ -34,6 +34,8 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 /// The span of each step that writes a backlog, and the time limit for writing it and for reading it.
 const FILLING_SECONDS: f64 = 2.0;
 const BACKLOG_WITHIN: Duration = Duration::from_secs(120);
+/// The batches that fill a new topic.
+const FILLING_KIB: u16 = 256;
 /// A step fails with less free space on the brokers' disk. That is checked at this interval.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 const ROOM_CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -86,8 +88,8 @@ impl<'a> Workload<'a> {
             Ok(false) => Ok(true),
             Ok(true) => {
                 eprintln!(
-                    "{}: the topic is replaced, because retention has not kept it near --topic-mib. Give a larger value, or a \
-                     shorter log.retention.check.interval.ms",
+                    "{}: the topic is replaced, because retention has not kept it near --topic-mib. Give a larger value. With \
+                     full batches, also check log.retention.check.interval.ms",
                     self.running.name
                 );
                 Ok(false)
@@ -131,12 +133,29 @@ impl<'a> Workload<'a> {
         Ok(())
     }
 
+    /// Writes as much as retention keeps. A side with a new topic would otherwise delete no segments, unlike one that keeps its topic.
+    fn fill(&mut self) -> Result<(), BenchError> {
+        let wanted = self.args.retention(self.partitions).retention_bytes * u64::from(self.partitions);
+        let began = Instant::now();
+        while began.elapsed() < BACKLOG_WITHIN && !stop::is_asked() {
+            let Some(kept) = self.kept.as_ref().filter(|kept| kept.clients.is_some()) else { break };
+            if kept.bytes().map_err(|why| self.failed(why))? >= wanted {
+                break;
+            }
+            self.step(Load::of_batches(self.args.batches(FILLING_KIB), FILLING_SECONDS), None)?;
+        }
+        Ok(())
+    }
+
     pub fn measure(&mut self, load: Load) -> Result<Measured, BenchError> {
         if !self.is_prepared().map_err(|why| self.failed(why))? {
             self.create().map_err(|why| self.failed(why))?;
             if self.running.nodes.is_none() && !self.args.comparing.quick {
                 // A JVM compiles again only what it runs. The steps at a low rate then give its compilers time.
                 self.step(self.args.saturating_load(SETTLING_SECONDS_MAX), None)?;
+            }
+            if self.args.has_batches() && !self.args.brokers.against.is_empty() && !self.args.comparing.quick {
+                self.fill()?;
             }
             self.settle()?;
         }
@@ -249,7 +268,7 @@ fn wait_for_end(step: &Step<'_>, room: Option<&Room>) -> io::Result<()> {
                 "the brokers' disk has less than {mib} MiB free: give a smaller --topic-mib"
             )));
         }
-        step.wait_until(step.span().end.min(Instant::now() + ROOM_CHECK_EVERY));
+        step.wait_until(Instant::now() + ROOM_CHECK_EVERY);
     }
     Ok(())
 }
@@ -267,9 +286,12 @@ fn costs_in_span(
     let window = Some(Window::open(pids)).filter(|_| is_near(step.span().start));
     let packets_before = packets::sent();
     let (caught_up, written) = Device::during(device, || {
-        let caught_up = backlog.map(|backlog| backlog.read(step, pids));
-        wait_for_end(step, room.as_ref())?;
-        caught_up.transpose()
+        let Some(backlog) = backlog else { return wait_for_end(step, room.as_ref()).map(|()| None) };
+        std::thread::scope(|scope| {
+            let reading = scope.spawn(|| backlog.read(step, pids));
+            let ended = wait_for_end(step, room.as_ref());
+            ended.and(joined(reading)).map(Some)
+        })
     });
     let packets = packets::sent().zip(packets_before).and_then(|(after, before)| after.checked_sub(before));
     let used = window.map(Window::close).filter(|_| is_near(step.span().end));

@@ -168,7 +168,9 @@ impl Cluster<'_> {
         let request =
             DeleteTopicsRequest { topic_names: vec![topic.name.as_str().into()], timeout_ms, ..Default::default() };
         self.connect()?.ask(DELETE_VERSION, &request, |response| {
-            response.responses.iter().try_for_each(|topic| check(topic.error_code))
+            // Its creation may have failed.
+            let codes = response.responses.iter().map(|topic| topic.error_code);
+            codes.filter(|code| ErrorCode(*code) != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).try_for_each(check)
         })
     }
 }
@@ -207,10 +209,14 @@ pub fn end_offsets(exchange: &mut Exchange, topic: &str, partitions: &[i32]) -> 
     offsets_at(exchange, topic, partitions, LATEST)
 }
 
+pub fn start_offsets(exchange: &mut Exchange, topic: &str, partitions: &[i32]) -> io::Result<BTreeMap<i32, i64>> {
+    offsets_at(exchange, topic, partitions, EARLIEST)
+}
+
 /// The offsets that each partition of a leader has at present.
 pub fn stored_offsets(leader: &Leader, topic: &str) -> io::Result<BTreeMap<i32, Range<i64>>> {
     let mut exchange = Exchange::open(&leader.address, None)?;
-    let starts = offsets_at(&mut exchange, topic, &leader.partitions, EARLIEST)?;
+    let starts = start_offsets(&mut exchange, topic, &leader.partitions)?;
     let ends = end_offsets(&mut exchange, topic, &leader.partitions)?;
     Ok(starts.into_iter().zip(ends.into_values()).map(|((partition, start), end)| (partition, start..end)).collect())
 }

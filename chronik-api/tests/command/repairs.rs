@@ -18,9 +18,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// From the second batch on, the headers of the frames are in a table before it.
-const TABLE_BYTES: usize = 4_096;
-const HEADER_BYTES: usize = 64;
+/// The header of each frame begins with this, whether it is in a table or before its batch.
+const FRAME_MAGIC: &[u8] = b"cRn";
 const NO_SCRUB: &str = "storage.scrub_bytes_per_second = 0";
 
 /// Ten records fill a segment.
@@ -69,6 +68,14 @@ fn find(path: &Path, text: &str) -> Option<(PathBuf, usize)> {
 
 fn place(nodes: &Nodes, node: usize, record: usize) -> (PathBuf, usize) {
     find(&nodes.path(node, "data"), &format!("record-{record:02}")).expect("the node has the record")
+}
+
+/// A byte in the header of a record's frame, after its magic and checksum. The record must be in the first segment.
+fn in_header(nodes: &Nodes, node: usize, record: usize) -> (PathBuf, usize) {
+    let path = place(nodes, node, record).0;
+    let bytes = fs::read(&path).expect("it exists");
+    let mut headers = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(FRAME_MAGIC));
+    (path, headers.nth(record).expect("each record has a frame") + 8)
 }
 
 fn spoil((path, at): (PathBuf, usize)) {
@@ -144,8 +151,7 @@ fn a_compacted_log_takes_other_batches_only_instead_of_giving_them_up() {
     while_stopped(&mut nodes, |nodes| {
         for node in nodes.ids() {
             // The header of the frame has the checksum that could prove a batch identical.
-            let (path, at) = place(nodes, node, 1);
-            spoil((path, at - TABLE_BYTES + node * HEADER_BYTES));
+            spoil(in_header(nodes, node, node + 2));
         }
     });
     assert!(nodes.try_run("cluster scrub t", "").is_err_and(|why| why.contains("--give-up")));

@@ -13,6 +13,7 @@ mod producer;
 mod ack_latency;
 mod admin;
 mod audit_topic;
+mod busy_engine;
 mod cluster_answers;
 mod compaction;
 mod compressed;

@@ -8,13 +8,16 @@
 //! thread ([`crate::kafka::recode`]); the connection's next request waits for them.
 //!
 //! [`transactional`]: batches of transactions. [`first_batches`] must learn of each refused batch before the next request.
-//! [`validated`]: batches of topics that validate schemas.
+//! [`validated`]: batches of topics that validate schemas. [`busy`]: batches that wait for their engine.
 
+mod busy;
+mod response;
 mod transactional;
 mod validated;
 
 pub use chronik_proto_kafka::api::produce::ProduceRequest;
 
+use self::response::{answer_when_stored, close_on_error, refuse_all, respond, take_acks};
 use self::transactional::{Transaction, Waiting};
 use self::validated::{Checking, Unvalidated};
 use crate::error_codes::KafkaError;
@@ -23,22 +26,21 @@ use crate::kafka::broker::Broker;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
-use crate::kafka::{first_batches, nodes, resolve};
+use crate::kafka::{first_batches, resolve};
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::{AckReceiver, AppendOptions};
 use crate::partitions::{Partition, gathering};
 use chronik_core::batch::{CheckedBatch, Header, Rejection, Rules};
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::metadata::{Topic, TopicConfig};
-use chronik_core::partition::leader::{Abandoned, Acks};
+use chronik_core::partition::leader::Acks;
 use chronik_core::security::Operation;
-use chronik_core::time::{Now, Timestamp};
+use chronik_core::time::{Monotonic, Now, Timestamp};
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::produce::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot::error::TryRecvError;
 
 /// The first version with zstd (KIP-110), and the first with topic ids.
 const ZSTD_SINCE: i16 = 7;
@@ -164,7 +166,8 @@ impl Handler for ProduceRequest {
             // After an error, the client would ask this broker for the leader again.
             return Reply::Close(Close(RELEASED.to_owned()));
         }
-        let transaction = match Transaction::of(&self, &entries, &call) {
+        let busy_wait = timeout.min(busy::WAIT_MAX);
+        let transaction = match Transaction::of(&self, &entries, &call, busy_wait) {
             Ok(transaction) => transaction,
             Err(code) if acks == Acks::None => {
                 return Reply::Close(Close(format!("produce with acks=0 in a transaction failed: {code}")));
@@ -172,37 +175,28 @@ impl Handler for ProduceRequest {
             Err(code) => return Reply::Now(refuse_all(&self, code)),
         };
         if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..) | Slot::Unvalidated(_))) {
-            let broker = call.broker.clone();
-            let recoded = async move {
+            let appending = call.clone();
+            return exclusively(names, acks, timeout, call, async move {
+                let broker = &appending.broker;
                 let mut entries = entries;
                 if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..))) {
                     let in_pool = broker.clone();
-                    entries = recode::in_pool(&broker, move || recode_all(&in_pool, entries, now.wall)).await;
+                    entries = recode::in_pool(broker, move || recode_all(&in_pool, entries, now.wall)).await;
                 }
                 if entries.iter().any(|entry| matches!(entry.slot, Slot::Unvalidated(_))) {
-                    entries = validated::finish(entries, acks, &call).await;
+                    entries = validated::finish(entries, acks, &appending).await;
                 }
                 let now = broker.runtime.now();
-                let entries = append(&broker, entries, transaction.as_ref(), &AckSampleSlot::default(), acks, now);
-                match transaction {
-                    Some(transaction) => (names, transaction.append_waiting(entries, acks, &call).await, call),
-                    None => (names, entries, call),
-                }
-            };
-            return if acks == Acks::None {
-                Reply::ExclusiveNothing(Box::pin(async move {
-                    let (_, entries, _) = recoded.await;
-                    close_on_error(&entries)
-                }))
-            } else {
-                Reply::exclusive(async move {
-                    let (names, entries, call) = recoded.await;
-                    answer_when_stored(names, entries, timeout, &call).await
-                })
-            };
+                let entries = append(broker, entries, transaction.as_ref(), &AckSampleSlot::default(), acks, now);
+                append_rest(entries, transaction, acks, now.monotonic + busy_wait, appending).await
+            });
         }
         let mut entries =
             append(&call.broker, entries, transaction.as_ref(), &call.context.connection.ack_sample, acks, now);
+        if busy::has_batches(&entries) {
+            let appended = append_rest(entries, transaction, acks, now.monotonic + busy_wait, call.clone());
+            return exclusively(names, acks, timeout, call, appended);
+        }
         if let Some(transaction) = transaction
             && entries.iter().any(|entry| matches!(entry.slot, Slot::Waiting(_)))
         {
@@ -218,6 +212,35 @@ impl Handler for ProduceRequest {
             return Reply::Now(respond(names, entries, &call));
         }
         Reply::later(async move { answer_when_stored(names, entries, timeout, &call).await })
+    }
+}
+
+/// Answers a request whose batches are appended by `appended`. The connection's next request waits for it.
+fn exclusively(
+    names: Names,
+    acks: Acks,
+    timeout: Duration,
+    call: Call,
+    appended: impl Future<Output = Vec<Entry>> + Send + 'static,
+) -> Reply<ProduceResponse> {
+    if acks == Acks::None {
+        return Reply::ExclusiveNothing(Box::pin(async move { close_on_error(&appended.await) }));
+    }
+    Reply::exclusive(async move { answer_when_stored(names, appended.await, timeout, &call).await })
+}
+
+/// Appends the batches that [`append`] has left, because their engine is busy or their transaction is not confirmed.
+async fn append_rest(
+    mut entries: Vec<Entry>,
+    transaction: Option<Transaction>,
+    acks: Acks,
+    busy_until: Monotonic,
+    call: Call,
+) -> Vec<Entry> {
+    busy::append_rest(&call.broker, &mut entries, acks, busy_until).await;
+    match transaction {
+        Some(transaction) => transaction.append_waiting(entries, acks, &call).await,
+        None => entries,
     }
 }
 
@@ -342,7 +365,8 @@ fn refused(broker: &Broker, partition: &Partition, header: &Header, error: Parti
     error
 }
 
-/// Appends all checked batches that do not have to wait for their transaction, then writes them.
+/// Appends the checked batches that do not have to wait for their transaction, then writes them. If an engine is busy, its batch and
+/// the later ones stay ready.
 fn append(
     broker: &Broker,
     entries: Vec<Entry>,
@@ -351,28 +375,19 @@ fn append(
     acks: Acks,
     now: Now,
 ) -> Vec<Entry> {
-    let entries = match transaction {
+    let mut entries = match transaction {
         Some(transaction) => transaction.line_up(entries),
         None => entries,
     };
     let mut appended: Vec<(Arc<Partition>, usize)> = Vec::with_capacity(entries.len());
-    let entries = entries
-        .into_iter()
-        .map(|Entry { topic, index, slot }| {
-            let slot = match slot {
-                Slot::Ready(partition, batch) => {
-                    let bytes = batch.header().size_bytes();
-                    let stored = append_one(broker, &partition, measured, batch, acks.into(), now);
-                    if stored.is_ok() {
-                        appended.push((partition, bytes));
-                    }
-                    Slot::Done(stored)
-                }
-                other => other,
-            };
-            Entry { topic, index, slot }
-        })
-        .collect();
+    for entry in &mut entries {
+        let Slot::Ready(partition, batch) = &entry.slot else { continue };
+        let Some(stored) = try_append(broker, partition, measured, batch, acks.into(), now) else { break };
+        if stored.is_ok() {
+            appended.push((partition.clone(), batch.header().size_bytes()));
+        }
+        entry.slot = Slot::Done(stored);
+    }
     for (partition, bytes) in appended {
         // Without followers to wait for, the write may complete the request, and the response needs no future.
         if acks == Acks::All && partition.with_leader(|leader| leader.replicas().in_sync().len() > 1) == Some(true) {
@@ -384,32 +399,28 @@ fn append(
     entries
 }
 
-fn append_one(
+/// `None` if the engine is busy.
+fn try_append(
     broker: &Broker,
     partition: &Arc<Partition>,
     measured: &AckSampleSlot,
-    batch: CheckedBatch,
+    batch: &CheckedBatch,
     options: AppendOptions,
     now: Now,
-) -> Result<Stored, PartitionError> {
-    first_batches::check(broker, partition, batch.header(), now.monotonic)?;
+) -> Option<Result<Stored, PartitionError>> {
     let header = batch.header();
+    if let Err(error) = first_batches::check(broker, partition, header, now.monotonic) {
+        return Some(Err(error.into()));
+    }
     if broker.partitions.totals().producers.is_full()
         && header.is_idempotent()
         && !partition.knows_producer(header.producer_id)
     {
         // All clients retry this error. librdkafka gives up after THROTTLING_QUOTA_EXCEEDED.
         let words = "the broker has no memory for a further producer: retry, or raise limits.producers_memory_bytes";
-        return Err(refused(broker, partition, header, PartitionError::new(ErrorCode::REQUEST_TIMED_OUT, words)));
+        return Some(Err(refused(broker, partition, header, PartitionError::new(ErrorCode::REQUEST_TIMED_OUT, words))));
     }
-    let appended = match partition.append_measured(measured, batch.clone(), options, now) {
-        Err(AppendError::Log(Refused::Busy)) => {
-            // Too many bytes are queued: write them and retry once.
-            partition.write();
-            partition.append_measured(measured, batch.clone(), options, now)
-        }
-        other => other,
-    };
+    let appended = partition.append_measured(measured, batch.clone(), options, now);
     if let Err(AppendError::Log(Refused::Full)) = &appended {
         tracing::error!(
             topic = partition.topic(),
@@ -417,154 +428,9 @@ fn append_one(
             "the disk is full: records are refused until there is room; make some, shorten a topic's retention, or delete one"
         );
     }
-    let (placed, ack) = appended.map_err(|error| refused(broker, partition, batch.header(), error.into()))?;
-    Ok(Stored::new(partition, batch.header(), placed, ack))
-}
-
-/// A request with acks=0 has no response. The client learns of an error by a closed connection.
-fn close_on_error(entries: &[Entry]) -> Result<(), Close> {
-    let failed = entries.iter().find_map(|entry| match &entry.slot {
-        Slot::Done(Err(refusal)) => Some((entry, refusal)),
-        _ => None,
-    });
-    match failed {
-        Some((entry, refusal)) => Err(Close(format!(
-            "produce with acks=0 to partition {} failed: {} {}",
-            entry.index,
-            refusal.code,
-            refusal.words.as_deref().unwrap_or_default()
-        ))),
-        None => Ok(()),
+    match appended {
+        Ok((placed, ack)) => Some(Ok(Stored::new(partition, header, placed, ack))),
+        Err(AppendError::Log(Refused::Busy)) => None,
+        Err(error) => Some(Err(refused(broker, partition, header, error.into()))),
     }
-}
-
-/// Collects the completed acknowledgements. Returns true if none is pending.
-fn take_acks(entries: &mut [Entry]) -> bool {
-    let mut all = true;
-    for entry in entries {
-        let Slot::Done(outcome) = &mut entry.slot else { continue };
-        let Ok(Stored { ack: Some(ack), .. }) = outcome else { continue };
-        match ack.try_recv() {
-            Ok(Ok(())) => {
-                if let Ok(stored) = outcome {
-                    stored.ack = None;
-                }
-            }
-            Ok(Err(why)) => *outcome = Err(why.into()),
-            Err(TryRecvError::Empty) => all = false,
-            Err(TryRecvError::Closed) => *outcome = Err(Abandoned::LogFailed.into()),
-        }
-    }
-    all
-}
-
-impl From<Abandoned> for PartitionError {
-    fn from(why: Abandoned) -> Self {
-        PartitionError::new(why.code(), why.to_string())
-    }
-}
-
-async fn answer_when_stored(names: Names, mut entries: Vec<Entry>, timeout: Duration, call: &Call) -> ProduceResponse {
-    let all = async {
-        for entry in &mut entries {
-            let Slot::Done(outcome) = &mut entry.slot else { continue };
-            let Ok(Stored { ack: Some(ack), .. }) = outcome else { continue };
-            match ack.await.unwrap_or(Err(Abandoned::LogFailed)) {
-                Err(why) => *outcome = Err(why.into()),
-                Ok(()) => {
-                    if let Ok(stored) = outcome {
-                        stored.ack = None;
-                    }
-                }
-            }
-        }
-    };
-    if call.broker.runtime.timeout(timeout, all).await.is_err() {
-        for entry in &mut entries {
-            if let Slot::Done(outcome @ Ok(Stored { ack: Some(_), .. })) = &mut entry.slot {
-                let words = "the records are appended but were not committed in the time that the request allows";
-                *outcome = Err(PartitionError::new(ErrorCode::REQUEST_TIMED_OUT, words));
-            }
-        }
-    }
-    respond(names, entries, call)
-}
-
-fn respond(names: Names, entries: Vec<Entry>, call: &Call) -> ProduceResponse {
-    let mut responses: Vec<TopicProduceResponse> = names
-        .0
-        .into_iter()
-        .map(|(name, topic_id)| TopicProduceResponse { name, topic_id, partition_responses: Vec::new() })
-        .collect();
-    let mut node_endpoints = Vec::new();
-    for Entry { topic, index, slot } in entries {
-        let mut response = PartitionProduceResponse { index, base_offset: -1, ..Default::default() };
-        match slot {
-            Slot::Done(Ok(stored)) => {
-                if !stored.has_offset {
-                    // Clients treat this as success with an unknown offset.
-                    response.error_code = ErrorCode::DUPLICATE_SEQUENCE_NUMBER.0;
-                }
-                response.base_offset = stored.base_offset;
-                response.log_append_time_ms = stored.log_append_time_ms;
-                response.log_start_offset = stored.log_start;
-            }
-            Slot::Done(Err(mut refusal)) => {
-                let wanted = topic_ref(call, &responses[topic].name, responses[topic].topic_id);
-                if refusal.code == ErrorCode::NOT_LEADER_OR_FOLLOWER {
-                    refusal.code = not_leader_error(call, &wanted, index);
-                }
-                call.broker.metrics.api(0).error(refusal.code.0);
-                response.error_code = refusal.code.0;
-                if call.version() >= NEW_LEADERS_SINCE
-                    && let Some(new) = nodes::new_leader(call, &wanted, index, refusal.code)
-                {
-                    response.current_leader =
-                        LeaderIdAndEpoch { leader_id: new.leader_id, leader_epoch: new.leader_epoch };
-                    node_endpoints.extend(new.endpoint.map(endpoint));
-                }
-                response.error_message = refusal.words.map(Into::into);
-                response.record_errors = refusal.records.into_iter().map(record_error).collect();
-            }
-            // All slots are done before the response is built.
-            Slot::Ready(..) | Slot::Recode(..) | Slot::Unvalidated(_) | Slot::Waiting(_) => {
-                response.error_code = ErrorCode::UNKNOWN_SERVER_ERROR.0
-            }
-        }
-        responses[topic].partition_responses.push(response);
-    }
-    let node_endpoints = resolve::without_duplicates(node_endpoints, |node: &NodeEndpoint| node.node_id);
-    ProduceResponse { responses, node_endpoints, ..Default::default() }
-}
-
-fn endpoint(node: nodes::Address) -> NodeEndpoint {
-    NodeEndpoint { node_id: node.id.0, host: node.host, port: node.port, rack: node.rack }
-}
-
-/// The error for a partition that this broker does not lead. The topic may have been deleted.
-fn not_leader_error(call: &Call, topic: &TopicRef, index: i32) -> ErrorCode {
-    let known = resolve::partition(&call.broker.metadata.image(), topic, index).map(|_| ());
-    known.err().unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
-}
-
-fn record_error((batch_index, words): (i32, String)) -> BatchIndexAndErrorMessage {
-    BatchIndexAndErrorMessage { batch_index, batch_index_error_message: Some(words.into()) }
-}
-
-fn refuse_all(request: &ProduceRequest, code: ErrorCode) -> ProduceResponse {
-    let topic = |data: &TopicProduceData| TopicProduceResponse {
-        name: data.name.clone(),
-        topic_id: data.topic_id,
-        partition_responses: data
-            .partition_data
-            .iter()
-            .map(|partition| PartitionProduceResponse {
-                index: partition.index,
-                error_code: code.0,
-                base_offset: -1,
-                ..Default::default()
-            })
-            .collect(),
-    };
-    ProduceResponse { responses: request.topic_data.iter().map(topic).collect(), ..Default::default() }
 }

@@ -4,10 +4,9 @@
 //! partition belongs to the transaction, or has added it (KIP-890). Batches of the same producer that arrive meanwhile are
 //! appended after it. All others are appended immediately. The coordinator is asked once for the partitions of a request.
 
-use super::{Entry, PartitionError, Slot, append_one, refused};
+use super::{Entry, PartitionError, Slot, busy, refused};
 use crate::kafka::handler::Call;
 use crate::partitions::Partition;
-use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::AppendOptions;
 use crate::partitions::partition::turns::{Turn, TurnError};
 use crate::transactions::adding::PartitionsOfTransaction;
@@ -15,11 +14,13 @@ use chronik_core::batch::CheckedBatch;
 use chronik_core::partition::leader::Acks;
 use chronik_core::partition::verification::{Unverified, VerificationToken};
 use chronik_core::security::{Operation, Resource};
+use chronik_core::time::Monotonic;
 use chronik_core::txn::Identity;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{ErrorCode, Str};
 use futures_util::future::{join, join_all};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The first version whose clients leave it to the partitions' leaders to add them to transactions.
 const ENLISTS_SINCE: i16 = 12;
@@ -45,11 +46,18 @@ impl Waiting {
 pub struct Transaction {
     id: Str,
     version: i16,
+    /// How long confirmed batches wait for a busy engine.
+    busy_wait: Duration,
 }
 
 impl Transaction {
     /// `None` if the request has no transactional batches.
-    pub fn of(request: &ProduceRequest, entries: &[Entry], call: &Call) -> Result<Option<Self>, ErrorCode> {
+    pub fn of(
+        request: &ProduceRequest,
+        entries: &[Entry],
+        call: &Call,
+        busy_wait: Duration,
+    ) -> Result<Option<Self>, ErrorCode> {
         let is_transactional = |entry: &Entry| match &entry.slot {
             Slot::Ready(_, batch) => batch.header().attributes.is_transactional(),
             Slot::Recode(_, recode) => recode.header().attributes.is_transactional(),
@@ -62,7 +70,7 @@ impl Transaction {
         let may_write = |id: &&Str| call.allows(Operation::Write, Resource::TransactionalId(id));
         let id = request.transactional_id.as_ref().filter(may_write);
         let id = id.ok_or(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?.clone();
-        Ok(Some(Self { id, version: call.version() }))
+        Ok(Some(Self { id, version: call.version(), busy_wait }))
     }
 
     fn enlists(&self) -> bool {
@@ -114,19 +122,21 @@ impl Transaction {
     /// Appends batches of one producer that are the first in their partitions, and stores the results in their slots.
     async fn append_together(&self, batches: Vec<(&mut Slot, Waiting)>, acks: Acks, call: &Call) {
         let mut unconfirmed = Vec::with_capacity(batches.len());
+        let until = self.busy_until(call);
         for (slot, mut waiting) in batches {
             match waiting.turn.begin() {
                 Ok(true) => unconfirmed.push((slot, waiting)),
-                other => *slot = self.append(waiting, other.map(|_| None), acks, call),
+                other => *slot = self.append(waiting, other.map(|_| None), acks, until, call).await,
             }
         }
         let Some((_, first)) = unconfirmed.first() else { return };
         let partitions = unconfirmed.iter().map(|(_, waiting)| waiting.partition.clone()).collect();
         let asked = self.asked(first.producer(), partitions);
         let outcomes = call.broker.transactions.adder().confirm(&asked).await;
+        let until = self.busy_until(call);
         for ((slot, mut waiting), outcome) in unconfirmed.into_iter().zip(outcomes) {
             let verified = waiting.turn.conclude(outcome);
-            *slot = self.append(waiting, verified, acks, call);
+            *slot = self.append(waiting, verified, acks, until, call).await;
         }
     }
 
@@ -134,7 +144,11 @@ impl Transaction {
         let (producer, partition) = (waiting.producer(), &waiting.partition);
         let confirm = || call.broker.transactions.adder().confirm_one(self.asked(producer, vec![partition.clone()]));
         let verified = waiting.turn.ready(confirm).await;
-        *slot = self.append(waiting, verified, acks, call);
+        *slot = self.append(waiting, verified, acks, self.busy_until(call), call).await;
+    }
+
+    fn busy_until(&self, call: &Call) -> Monotonic {
+        call.broker.runtime.monotonic() + self.busy_wait
     }
 
     fn asked(&self, producer: Identity, partitions: Vec<Arc<Partition>>) -> PartitionsOfTransaction {
@@ -142,11 +156,12 @@ impl Transaction {
         PartitionsOfTransaction { id: self.id.clone(), producer, partitions, enlists, knows_abortable }
     }
 
-    fn append(
+    async fn append(
         &self,
         waiting: Waiting,
         verified: Result<Option<VerificationToken>, TurnError>,
         acks: Acks,
+        busy_until: Monotonic,
         call: &Call,
     ) -> Slot {
         let Waiting { partition, batch, turn } = waiting;
@@ -157,9 +172,7 @@ impl Transaction {
             Err(TurnError::NotVerified(code)) => return refuse(self.refusal(code)),
         };
         let options = AppendOptions { verified, ..acks.into() };
-        let now = call.broker.runtime.now();
-        let stored = append_one(&call.broker, &partition, &AckSampleSlot::default(), batch, options, now);
-        partition.write();
+        let stored = busy::append_and_write(&call.broker, &partition, &batch, options, busy_until).await;
         // The producer's next batch can be appended now.
         drop(turn);
         Slot::Done(stored)

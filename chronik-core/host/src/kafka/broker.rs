@@ -54,6 +54,9 @@ pub struct Broker {
     pub first_batches: FirstBatches,
     /// From when topics that only count invalid records ask the registry's leader again.
     pub counting_asks: NotBefore,
+    /// From when batches wait for a busy engine again.
+    #[doc(hidden)]
+    pub busy_waits: NotBefore,
     pub creation: TopicCreator,
     pub groups: Arc<Groups>,
     pub transactions: Arc<Transactions>,

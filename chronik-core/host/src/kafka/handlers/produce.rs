@@ -17,6 +17,7 @@ mod validated;
 
 pub use chronik_proto_kafka::api::produce::ProduceRequest;
 
+use self::busy::Wait;
 use self::response::{answer_when_stored, close_on_error, refuse_all, respond, take_acks};
 use self::transactional::{Transaction, Waiting};
 use self::validated::{Checking, Unvalidated};
@@ -35,7 +36,7 @@ use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::metadata::{Topic, TopicConfig};
 use chronik_core::partition::leader::Acks;
 use chronik_core::security::Operation;
-use chronik_core::time::{Monotonic, Now, Timestamp};
+use chronik_core::time::{Now, Timestamp};
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::produce::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
@@ -166,8 +167,7 @@ impl Handler for ProduceRequest {
             // After an error, the client would ask this broker for the leader again.
             return Reply::Close(Close(RELEASED.to_owned()));
         }
-        let busy_wait = timeout.min(busy::WAIT_MAX);
-        let transaction = match Transaction::of(&self, &entries, &call, busy_wait) {
+        let transaction = match Transaction::of(&self, &entries, &call, timeout) {
             Ok(transaction) => transaction,
             Err(code) if acks == Acks::None => {
                 return Reply::Close(Close(format!("produce with acks=0 in a transaction failed: {code}")));
@@ -188,13 +188,13 @@ impl Handler for ProduceRequest {
                 }
                 let now = broker.runtime.now();
                 let entries = append(broker, entries, transaction.as_ref(), &AckSampleSlot::default(), acks, now);
-                append_rest(entries, transaction, acks, now.monotonic + busy_wait, appending).await
+                append_rest(entries, transaction, acks, Wait::new(now.monotonic, timeout), appending).await
             });
         }
         let mut entries =
             append(&call.broker, entries, transaction.as_ref(), &call.context.connection.ack_sample, acks, now);
         if busy::has_batches(&entries) {
-            let appended = append_rest(entries, transaction, acks, now.monotonic + busy_wait, call.clone());
+            let appended = append_rest(entries, transaction, acks, Wait::new(now.monotonic, timeout), call.clone());
             return exclusively(names, acks, timeout, call, appended);
         }
         if let Some(transaction) = transaction
@@ -215,7 +215,7 @@ impl Handler for ProduceRequest {
     }
 }
 
-/// Answers a request whose batches are appended by `appended`. The connection's next request waits for it.
+/// Answers a request whose batches are appended by `appended`. The connection's next request waits for the response.
 fn exclusively(
     names: Names,
     acks: Acks,
@@ -234,10 +234,10 @@ async fn append_rest(
     mut entries: Vec<Entry>,
     transaction: Option<Transaction>,
     acks: Acks,
-    busy_until: Monotonic,
+    wait: Wait,
     call: Call,
 ) -> Vec<Entry> {
-    busy::append_rest(&call.broker, &mut entries, acks, busy_until).await;
+    busy::append_rest(&call.broker, &mut entries, acks, wait).await;
     match transaction {
         Some(transaction) => transaction.append_waiting(entries, acks, &call).await,
         None => entries,

@@ -1,25 +1,69 @@
 //! Batches whose engine is busy: too many bytes wait to be written.
 //!
-//! Such a batch waits, and so does the next request of its connection. A refusal would make the producer send the bytes again,
-//! and would lose records with acks=0. A log does not report when it has room again, so the append is repeated.
+//! Such a batch waits, and later batches of its connection or its transaction wait behind it. A refusal would make the producer send
+//! the bytes again, and would lose records with acks=0. A log does not report when it has room again, so the append is repeated.
 
 use super::{Entry, PartitionError, Slot, Stored, refused, try_append};
 use crate::kafka::broker::Broker;
+use crate::kafka::validation::NotBefore;
 use crate::partitions::Partition;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::AppendOptions;
+use crate::runtime::Runtime;
 use chronik_core::batch::CheckedBatch;
 use chronik_core::driver::AppendError;
 use chronik_core::partition::leader::Acks;
-use chronik_core::time::{Backoff, Monotonic};
+use chronik_core::time::{Backoff, Monotonic, Now};
 use chronik_core::wal::Refused;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest wait of a request. If one engine hangs, the connection's later requests for other engines are delayed so long.
-pub const WAIT_MAX: Duration = Duration::from_secs(5);
+/// An engine that is busy for so long may hang.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// No batch of the node waits for this time afterwards. Otherwise each request for that engine would delay those for other engines.
+const NO_WAITS_FOR: Duration = Duration::from_secs(30);
 /// A healthy disk takes a large write within the first pauses.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(16));
+
+/// The time for which the batches of a request may wait together.
+#[derive(Clone, Copy)]
+pub struct Wait {
+    began: Monotonic,
+    /// That of the request.
+    timeout: Duration,
+}
+
+impl Wait {
+    pub fn new(began: Monotonic, timeout: Duration) -> Self {
+        Self { began, timeout }
+    }
+
+    /// Calls `attempt` until it has a result. The second call has no pause, because the first one may have made room.
+    async fn repeat<T>(
+        self,
+        runtime: &Runtime,
+        waits: &NotBefore,
+        mut attempt: impl FnMut(Now) -> Option<T>,
+    ) -> Option<T> {
+        if let Some(result) = attempt(runtime.now()) {
+            return Some(result);
+        }
+        let mut pauses = PAUSES;
+        loop {
+            let now = runtime.now();
+            if let Some(result) = attempt(now) {
+                return Some(result);
+            }
+            if now.monotonic >= self.began + WAIT_MAX {
+                waits.set(now.monotonic + NO_WAITS_FOR);
+            }
+            if now.monotonic >= self.began + self.timeout || !waits.has_come(now.monotonic) {
+                return None;
+            }
+            runtime.sleep(pauses.pause()).await;
+        }
+    }
+}
 
 /// Whether [`super::append`] has left batches.
 pub fn has_batches(entries: &[Entry]) -> bool {
@@ -27,33 +71,56 @@ pub fn has_batches(entries: &[Entry]) -> bool {
 }
 
 /// Appends and writes the batches that [`super::append`] has left, in their order.
-pub async fn append_rest(broker: &Broker, entries: &mut [Entry], acks: Acks, until: Monotonic) {
+pub async fn append_rest(broker: &Broker, entries: &mut [Entry], acks: Acks, wait: Wait) {
     for entry in entries {
         if let Slot::Ready(partition, batch) = &entry.slot {
-            entry.slot = Slot::Done(append_and_write(broker, partition, batch, acks.into(), until).await);
+            entry.slot = Slot::Done(append_and_write(broker, partition, batch, acks.into(), wait).await);
         }
     }
 }
 
-/// Makes at least one attempt. The batch is refused if its engine is still busy at `until`.
+/// The batch is refused if its engine is still busy at the end of the wait.
 pub async fn append_and_write(
     broker: &Broker,
     partition: &Arc<Partition>,
     batch: &CheckedBatch,
     options: AppendOptions,
-    until: Monotonic,
+    wait: Wait,
 ) -> Result<Stored, PartitionError> {
-    let mut pauses = PAUSES;
-    loop {
-        let now = broker.runtime.now();
+    let attempt = |now| {
         let outcome = try_append(broker, partition, &AckSampleSlot::default(), batch, options, now);
         partition.write();
-        if let Some(outcome) = outcome {
-            return outcome;
-        }
-        if now.monotonic >= until {
-            return Err(refused(broker, partition, batch.header(), AppendError::Log(Refused::Busy).into()));
-        }
-        broker.runtime.sleep(pauses.pause()).await;
+        outcome
+    };
+    match wait.repeat(&broker.runtime, &broker.busy_waits, attempt).await {
+        Some(outcome) => outcome,
+        None => Err(refused(broker, partition, batch.header(), AppendError::Log(Refused::Busy).into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock::Clock;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_waits_within_its_time_out_and_not_soon_after_an_engine_has_hung() {
+        let runtime = Runtime::tokio_without_writes(Clock::start());
+        let waits = NotBefore::default();
+        // Returns whether the batch is appended, and the whole seconds of its wait.
+        let append = async |busy_seconds: u64, timeout_seconds: u64| {
+            let began = runtime.monotonic();
+            let attempt = |now: Now| (now.monotonic >= began + Duration::from_secs(busy_seconds)).then_some(());
+            let wait = Wait::new(began, Duration::from_secs(timeout_seconds));
+            let is_appended = wait.repeat(&runtime, &waits, attempt).await.is_some();
+            (is_appended, (runtime.monotonic().0 - began.0).as_secs())
+        };
+        assert_eq!(append(4, 2).await, (false, 2));
+        assert_eq!(append(4, 30).await, (true, 4));
+        assert_eq!(append(60, 30).await, (false, 5));
+        assert_eq!(append(1, 30).await, (false, 0));
+        assert_eq!(append(0, 30).await, (true, 0));
+        runtime.sleep(NO_WAITS_FOR).await;
+        assert_eq!(append(1, 30).await, (true, 1));
     }
 }

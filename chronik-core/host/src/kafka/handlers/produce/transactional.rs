@@ -4,7 +4,8 @@
 //! partition belongs to the transaction, or has added it (KIP-890). Batches of the same producer that arrive meanwhile are
 //! appended after it. All others are appended immediately. The coordinator is asked once for the partitions of a request.
 
-use super::{Entry, PartitionError, Slot, busy, refused};
+use super::busy::{self, Wait};
+use super::{Entry, PartitionError, Slot, refused};
 use crate::kafka::handler::Call;
 use crate::partitions::Partition;
 use crate::partitions::partition::AppendOptions;
@@ -14,7 +15,6 @@ use chronik_core::batch::CheckedBatch;
 use chronik_core::partition::leader::Acks;
 use chronik_core::partition::verification::{Unverified, VerificationToken};
 use chronik_core::security::{Operation, Resource};
-use chronik_core::time::Monotonic;
 use chronik_core::txn::Identity;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -46,8 +46,7 @@ impl Waiting {
 pub struct Transaction {
     id: Str,
     version: i16,
-    /// How long confirmed batches wait for a busy engine.
-    busy_wait: Duration,
+    timeout: Duration,
 }
 
 impl Transaction {
@@ -56,7 +55,7 @@ impl Transaction {
         request: &ProduceRequest,
         entries: &[Entry],
         call: &Call,
-        busy_wait: Duration,
+        timeout: Duration,
     ) -> Result<Option<Self>, ErrorCode> {
         let is_transactional = |entry: &Entry| match &entry.slot {
             Slot::Ready(_, batch) => batch.header().attributes.is_transactional(),
@@ -70,7 +69,7 @@ impl Transaction {
         let may_write = |id: &&Str| call.allows(Operation::Write, Resource::TransactionalId(id));
         let id = request.transactional_id.as_ref().filter(may_write);
         let id = id.ok_or(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?.clone();
-        Ok(Some(Self { id, version: call.version(), busy_wait }))
+        Ok(Some(Self { id, version: call.version(), timeout }))
     }
 
     fn enlists(&self) -> bool {
@@ -122,21 +121,21 @@ impl Transaction {
     /// Appends batches of one producer that are the first in their partitions, and stores the results in their slots.
     async fn append_together(&self, batches: Vec<(&mut Slot, Waiting)>, acks: Acks, call: &Call) {
         let mut unconfirmed = Vec::with_capacity(batches.len());
-        let until = self.busy_until(call);
+        let wait = self.busy_wait(call);
         for (slot, mut waiting) in batches {
             match waiting.turn.begin() {
                 Ok(true) => unconfirmed.push((slot, waiting)),
-                other => *slot = self.append(waiting, other.map(|_| None), acks, until, call).await,
+                other => *slot = self.append(waiting, other.map(|_| None), acks, wait, call).await,
             }
         }
         let Some((_, first)) = unconfirmed.first() else { return };
         let partitions = unconfirmed.iter().map(|(_, waiting)| waiting.partition.clone()).collect();
         let asked = self.asked(first.producer(), partitions);
         let outcomes = call.broker.transactions.adder().confirm(&asked).await;
-        let until = self.busy_until(call);
+        let wait = self.busy_wait(call);
         for ((slot, mut waiting), outcome) in unconfirmed.into_iter().zip(outcomes) {
             let verified = waiting.turn.conclude(outcome);
-            *slot = self.append(waiting, verified, acks, until, call).await;
+            *slot = self.append(waiting, verified, acks, wait, call).await;
         }
     }
 
@@ -144,11 +143,11 @@ impl Transaction {
         let (producer, partition) = (waiting.producer(), &waiting.partition);
         let confirm = || call.broker.transactions.adder().confirm_one(self.asked(producer, vec![partition.clone()]));
         let verified = waiting.turn.ready(confirm).await;
-        *slot = self.append(waiting, verified, acks, self.busy_until(call), call).await;
+        *slot = self.append(waiting, verified, acks, self.busy_wait(call), call).await;
     }
 
-    fn busy_until(&self, call: &Call) -> Monotonic {
-        call.broker.runtime.monotonic() + self.busy_wait
+    fn busy_wait(&self, call: &Call) -> Wait {
+        Wait::new(call.broker.runtime.monotonic(), self.timeout)
     }
 
     fn asked(&self, producer: Identity, partitions: Vec<Arc<Partition>>) -> PartitionsOfTransaction {
@@ -161,7 +160,7 @@ impl Transaction {
         waiting: Waiting,
         verified: Result<Option<VerificationToken>, TurnError>,
         acks: Acks,
-        busy_until: Monotonic,
+        wait: Wait,
         call: &Call,
     ) -> Slot {
         let Waiting { partition, batch, turn } = waiting;
@@ -172,7 +171,7 @@ impl Transaction {
             Err(TurnError::NotVerified(code)) => return refuse(self.refusal(code)),
         };
         let options = AppendOptions { verified, ..acks.into() };
-        let stored = busy::append_and_write(&call.broker, &partition, &batch, options, busy_until).await;
+        let stored = busy::append_and_write(&call.broker, &partition, &batch, options, wait).await;
         // The producer's next batch can be appended now.
         drop(turn);
         Slot::Done(stored)

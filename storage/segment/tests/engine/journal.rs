@@ -376,6 +376,29 @@ fn the_journal_is_created_after_many_concurrent_small_syncs_if_there_is_space() 
 }
 
 #[test]
+fn the_journal_is_synced_in_steps_while_it_is_created() {
+    let syncs_with_files_of = |mib: u64| {
+        let disk = SimDisk::with_holes();
+        let threads = SimThreads::new(1);
+        let mut options = options();
+        options.sync.journal_bytes = mib << 20;
+        let engine = SegmentEngine::over(Arc::new(disk.clone()), Arc::new(threads.clone()), options);
+        let mut sim = Simulation::of(engine.expect("the disk works"), threads, LOGS, 1);
+        for _ in 0..1_000 {
+            (0..4).for_each(|log| sim.append(log).expect("there is space"));
+            let before = disk.count(Kind::SyncData);
+            sim.sync(&[0, 1, 2, 3]).expect("the disk works");
+            sim.threads.settle();
+            if disk.file(Path::new(JOURNAL[0])).is_some() {
+                return disk.count(Kind::SyncData) - before;
+            }
+        }
+        panic!("no journal was created");
+    };
+    assert_eq!(syncs_with_files_of(4) - syncs_with_files_of(1), 2 * 3, "one sync for each MiB of both files");
+}
+
+#[test]
 fn bytes_of_a_pending_truncation_are_not_added_after_the_void_entry() {
     let disk = disk_with_journal();
     let mut sim = Simulation::new(&disk, 2);

@@ -150,7 +150,10 @@ impl Measured {
             .figure(LAG, late.micros(0.99));
         let shown = match &self.used {
             Some(used) => used.busy(shown.figure(CLIENT, used.own_busy)),
-            None => Observation { missing: Some("the costs were read too late: give more --seconds".into()), ..shown },
+            None => {
+                let remedy = if self.caught_up.is_some() { "a larger --topic-mib" } else { "more --seconds" };
+                Observation { missing: Some(format!("the costs were read too late: give {remedy}")), ..shown }
+            }
         };
         let matters = self.rate > 0 && late.micros(0.99) > LATE_SHARE_MAX * acknowledged.micros(0.99);
         Observation {

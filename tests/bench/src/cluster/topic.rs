@@ -4,6 +4,7 @@ use super::clients::Clients;
 use super::records::VALUE_BYTES;
 use crate::requests::topics::{Cluster, Topic, stored_offsets};
 use std::io;
+use std::ops::Range;
 
 /// Kafka allows no smaller segments, and the largest batch fits. The upper limit is the default of Kafka.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
@@ -41,18 +42,22 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// The size of the values in one replica.
-    pub fn bytes(&self) -> io::Result<u64> {
-        let mut records = 0;
+    /// The size of the values in one replica. `records` counts those of a partition, from its stored offsets.
+    fn bytes(&self, records: impl Fn(&Range<i64>) -> u64) -> io::Result<u64> {
+        let mut total = 0;
         for leader in &self.topic.leaders {
-            records +=
-                stored_offsets(leader, &self.topic.name)?.values().map(|it| it.end.abs_diff(it.start)).sum::<u64>();
+            total += stored_offsets(leader, &self.topic.name)?.values().map(&records).sum::<u64>();
         }
-        Ok(records * VALUE_BYTES as u64)
+        Ok(total * VALUE_BYTES as u64)
+    }
+
+    /// Includes the values that retention has deleted.
+    pub fn written_bytes(&self) -> io::Result<u64> {
+        self.bytes(|stored| stored.end.unsigned_abs())
     }
 
     pub fn is_too_large(&self, topic_bytes: u64) -> io::Result<bool> {
-        Ok(self.bytes()? > EXCESS_MAX * topic_bytes)
+        Ok(self.bytes(|stored| stored.end.abs_diff(stored.start))? > EXCESS_MAX * topic_bytes)
     }
 
     pub fn delete(&mut self, cluster: Cluster<'_>) -> io::Result<()> {

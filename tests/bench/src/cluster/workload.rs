@@ -133,13 +133,14 @@ impl<'a> Workload<'a> {
         Ok(())
     }
 
-    /// Writes as much as retention keeps. A side with a new topic would otherwise delete no segments, unlike one that keeps its topic.
+    /// Writes until retention deletes a segment. A side with a new topic would otherwise delete no segments, unlike one that keeps its topic.
     fn fill(&mut self) -> Result<(), BenchError> {
-        let wanted = self.args.retention(self.partitions).retention_bytes * u64::from(self.partitions);
+        let retention = self.args.retention(self.partitions);
+        let wanted = (retention.retention_bytes + retention.segment_bytes) * u64::from(self.partitions);
         let began = Instant::now();
         while began.elapsed() < BACKLOG_WITHIN && !stop::is_asked() {
             let Some(kept) = self.kept.as_ref().filter(|kept| kept.clients.is_some()) else { break };
-            if kept.bytes().map_err(|why| self.failed(why))? >= wanted {
+            if kept.written_bytes().map_err(|why| self.failed(why))? >= wanted {
                 break;
             }
             self.step(Load::of_batches(self.args.batches(FILLING_KIB), FILLING_SECONDS), None)?;

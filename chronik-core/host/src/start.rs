@@ -310,7 +310,7 @@ impl Begun {
                 producer_ids,
                 first_batches: Default::default(),
                 counting_asks: Default::default(),
-                busy_waits: Default::default(),
+                hung_engines: Default::default(),
                 creation,
                 cluster,
                 balancing: balancing.clone(),

@@ -18,6 +18,8 @@
 mod absent;
 pub(crate) mod checkpoints;
 mod created;
+#[doc(hidden)]
+pub mod hung;
 mod later;
 mod logs;
 mod lost_ends;

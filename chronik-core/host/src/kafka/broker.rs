@@ -7,6 +7,7 @@ use crate::cluster::forward::Peers;
 use crate::cluster::node::QuorumStatus;
 use crate::cluster::obstacles::OwnObstacles;
 use crate::cluster::{ProducerIds, TopicCreator};
+use crate::engines::hung::HungEngines;
 use crate::groups::Groups;
 use crate::kafka::authorizer::Authorizer;
 use crate::kafka::commit_hold::CommitHold;
@@ -54,9 +55,9 @@ pub struct Broker {
     pub first_batches: FirstBatches,
     /// From when topics that only count invalid records ask the registry's leader again.
     pub counting_asks: NotBefore,
-    /// From when batches wait for a busy engine again.
+    /// Batches do not wait for these engines.
     #[doc(hidden)]
-    pub busy_waits: NotBefore,
+    pub hung_engines: HungEngines,
     pub creation: TopicCreator,
     pub groups: Arc<Groups>,
     pub transactions: Arc<Transactions>,

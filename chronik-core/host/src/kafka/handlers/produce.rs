@@ -237,7 +237,7 @@ async fn append_rest(
     wait: Wait,
     call: Call,
 ) -> Vec<Entry> {
-    busy::append_rest(&call.broker, &mut entries, acks, wait).await;
+    busy::append_when_room(&call.broker, &mut entries, acks, wait).await;
     match transaction {
         Some(transaction) => transaction.append_waiting(entries, acks, &call).await,
         None => entries,

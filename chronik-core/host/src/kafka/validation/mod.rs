@@ -52,11 +52,11 @@ fn millis(time: Monotonic) -> u64 {
 }
 
 impl NotBefore {
-    pub(super) fn has_come(&self, now: Monotonic) -> bool {
+    fn has_come(&self, now: Monotonic) -> bool {
         self.0.load(Ordering::Relaxed) <= millis(now)
     }
 
-    pub(super) fn set(&self, time: Monotonic) {
+    fn set(&self, time: Monotonic) {
         self.0.fetch_max(millis(time), Ordering::Relaxed);
     }
 }

@@ -4,8 +4,8 @@
 //! the bytes again, and would lose records with acks=0. A log does not report when it has room again, so the append is repeated.
 
 use super::{Entry, PartitionError, Slot, Stored, refused, try_append};
+use crate::engines::hung::HungEngines;
 use crate::kafka::broker::Broker;
-use crate::kafka::validation::NotBefore;
 use crate::partitions::Partition;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::AppendOptions;
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// An engine that is busy for so long may hang.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// No batch of the node waits for this time afterwards. Otherwise each request for that engine would delay those for other engines.
+/// No batch waits for that engine for this time afterwards. Otherwise each request for that engine would delay those for other engines.
 const NO_WAITS_FOR: Duration = Duration::from_secs(30);
 /// A healthy disk takes a large write within the first pauses.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(16));
@@ -39,25 +39,30 @@ impl Wait {
     }
 
     /// Calls `attempt` until it has a result. The second call has no pause, because the first one may have made room.
+    /// `engine` returns the name of the batch's engine.
     async fn repeat<T>(
         self,
         runtime: &Runtime,
-        waits: &NotBefore,
+        hung: &HungEngines,
+        engine: impl FnOnce() -> String,
         mut attempt: impl FnMut(Now) -> Option<T>,
     ) -> Option<T> {
         if let Some(result) = attempt(runtime.now()) {
             return Some(result);
         }
+        let engine = engine();
+        let busy_since = runtime.monotonic();
         let mut pauses = PAUSES;
         loop {
             let now = runtime.now();
             if let Some(result) = attempt(now) {
                 return Some(result);
             }
-            if now.monotonic >= self.began + WAIT_MAX {
-                waits.set(now.monotonic + NO_WAITS_FOR);
+            // An earlier batch of the request may have waited for another engine, so each batch has its own time.
+            if now.monotonic >= busy_since + WAIT_MAX {
+                hung.add(&engine, now.monotonic + NO_WAITS_FOR);
             }
-            if now.monotonic >= self.began + self.timeout || !waits.has_come(now.monotonic) {
+            if now.monotonic >= self.began + self.timeout || hung.contains(&engine, now.monotonic) {
                 return None;
             }
             runtime.sleep(pauses.pause()).await;
@@ -71,7 +76,7 @@ pub fn has_batches(entries: &[Entry]) -> bool {
 }
 
 /// Appends and writes the batches that [`super::append`] has left, in their order.
-pub async fn append_rest(broker: &Broker, entries: &mut [Entry], acks: Acks, wait: Wait) {
+pub async fn append_when_room(broker: &Broker, entries: &mut [Entry], acks: Acks, wait: Wait) {
     for entry in entries {
         if let Slot::Ready(partition, batch) = &entry.slot {
             entry.slot = Slot::Done(append_and_write(broker, partition, batch, acks.into(), wait).await);
@@ -92,7 +97,11 @@ pub async fn append_and_write(
         partition.write();
         outcome
     };
-    match wait.repeat(&broker.runtime, &broker.busy_waits, attempt).await {
+    let engine = || {
+        let log = broker.partitions.engines().paired_log(partition.id());
+        log.map(|log| log.serving().engine).unwrap_or_default()
+    };
+    match wait.repeat(&broker.runtime, &broker.hung_engines, engine, attempt).await {
         Some(outcome) => outcome,
         None => Err(refused(broker, partition, batch.header(), AppendError::Log(Refused::Busy).into())),
     }
@@ -106,21 +115,33 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_batch_waits_within_its_time_out_and_not_soon_after_an_engine_has_hung() {
         let runtime = Runtime::tokio_without_writes(Clock::start());
-        let waits = NotBefore::default();
+        let hung = HungEngines::default();
         // Returns whether the batch is appended, and the whole seconds of its wait.
-        let append = async |busy_seconds: u64, timeout_seconds: u64| {
+        let append = async |engine: &str, busy_seconds: u64, timeout_seconds: u64| {
             let began = runtime.monotonic();
             let attempt = |now: Now| (now.monotonic >= began + Duration::from_secs(busy_seconds)).then_some(());
             let wait = Wait::new(began, Duration::from_secs(timeout_seconds));
-            let is_appended = wait.repeat(&runtime, &waits, attempt).await.is_some();
+            let is_appended = wait.repeat(&runtime, &hung, || engine.to_owned(), attempt).await.is_some();
             (is_appended, (runtime.monotonic().0 - began.0).as_secs())
         };
-        assert_eq!(append(4, 2).await, (false, 2));
-        assert_eq!(append(4, 30).await, (true, 4));
-        assert_eq!(append(60, 30).await, (false, 5));
-        assert_eq!(append(1, 30).await, (false, 0));
-        assert_eq!(append(0, 30).await, (true, 0));
+        assert_eq!(append("a", 4, 2).await, (false, 2));
+        assert_eq!(append("a", 4, 30).await, (true, 4));
+        assert_eq!(append("a", 60, 30).await, (false, 5));
+        assert_eq!(append("a", 1, 30).await, (false, 0));
+        assert_eq!(append("a", 0, 30).await, (true, 0));
+        assert_eq!(append("b", 1, 30).await, (true, 1));
         runtime.sleep(NO_WAITS_FOR).await;
-        assert_eq!(append(1, 30).await, (true, 1));
+        assert_eq!(append("a", 1, 30).await, (true, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_a_hung_engine_does_not_count_against_the_next_one() {
+        let runtime = Runtime::tokio_without_writes(Clock::start());
+        let hung = HungEngines::default();
+        let wait = Wait::new(runtime.monotonic(), Duration::from_secs(30));
+        assert_eq!(wait.repeat(&runtime, &hung, || "a".to_owned(), |_| None::<()>).await, None);
+        let has_room_at = runtime.monotonic() + Duration::from_secs(1);
+        let attempt = |now: Now| (now.monotonic >= has_room_at).then_some(());
+        assert_eq!(wait.repeat(&runtime, &hung, || "b".to_owned(), attempt).await, Some(()));
     }
 }

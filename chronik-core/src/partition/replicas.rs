@@ -445,8 +445,14 @@ impl Replicas {
                 replica.stream.is_some() && is_complete && !is_hindered && may_join(*node)
             }
         };
-        let mut wanted: BTreeSet<NodeId> =
-            self.followers.iter().filter(|(node, replica)| belongs(node, replica)).map(|(node, _)| *node).collect();
+        let followers = self.followers.iter().filter(|(node, replica)| belongs(node, replica)).map(|(node, _)| *node);
+        // The set rarely changes, and this comparison allocates nothing.
+        if self.in_sync.contains(&self.me)
+            && followers.clone().eq(self.in_sync.iter().copied().filter(|node| *node != self.me))
+        {
+            return None;
+        }
+        let mut wanted: BTreeSet<NodeId> = followers.collect();
         wanted.insert(self.me);
         (wanted != self.in_sync).then_some(wanted)
     }

@@ -12,11 +12,13 @@
 mod backlog;
 pub mod kept;
 pub mod marking;
+mod open_replicas;
 mod opening;
 mod refused;
 pub mod reopening;
 pub(crate) mod waits;
 
+use self::open_replicas::OpenReplicas;
 use super::Partition;
 use super::partition::PartitionContext;
 use super::second_logs::SecondLogs;
@@ -114,7 +116,7 @@ pub struct PartitionTable {
     pub second_logs: Arc<SecondLogs>,
     pub kept: Kept,
     context: PartitionContext,
-    replicas: RwLock<BTreeMap<LogId, Arc<Partition>>>,
+    replicas: RwLock<OpenReplicas>,
     /// Logs that were opened without records that had been committed.
     damaged: Mutex<Vec<LogId>>,
     /// Assigned logs that are missing and were not to be created.

@@ -34,6 +34,10 @@ const GATHERED_MAX: usize = 256;
 /// producers each wait for their answers, and a delay does not help them.
 const WAIT_FROM_LOGS: usize = 3;
 
+/// Size of one sync of the journal from which the next sync is not delayed. Its bytes cost more than the sync itself, so a
+/// larger one saves little.
+const WAIT_BELOW_BYTES: u64 = 128 << 10;
+
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Arc<SegmentLog>>,
@@ -164,7 +168,11 @@ impl Syncer {
             if durable.len() > 1 || batches > 1 {
                 durable.iter_mut().for_each(|gathered| gathered.round.share());
             }
-            many = batches == 1 && durable.len() >= WAIT_FROM_LOGS && !self.gather_wait.is_zero();
+            let bytes: u64 = durable.iter().map(|gathered| gathered.round.bytes()).sum();
+            many = batches == 1
+                && durable.len() >= WAIT_FROM_LOGS
+                && bytes < WAIT_BELOW_BYTES
+                && !self.gather_wait.is_zero();
             Self::end_rounds(shared, durable, Ok(()));
             in_place.extend(left);
             small = next_batch;

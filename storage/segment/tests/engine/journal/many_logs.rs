@@ -336,3 +336,24 @@ fn a_round_does_not_cover_a_segment_that_began_while_it_waited() {
     sim.threads.settle();
     assert_segments_are_durable(&disk, 3);
 }
+
+#[test]
+fn the_sync_after_a_large_one_is_not_delayed() {
+    for (run_kib, is_delayed) in [(30, true), (34, false)] {
+        let mut sim = simulation(&disk_with_journal_of(FILE_BYTES), 0, FILE_BYTES, 2000);
+        for partition in 0..4 {
+            let how = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 1 << 20 };
+            let wal = sim.threads.drive(sim.engine.open(id(partition), how)).expect("a new log");
+            sim.logs.push(Known { wal, runs: Vec::new(), durable_end: Offset::ZERO, before: None });
+        }
+        sim.round().expect("the disk works");
+        (0..4).try_for_each(|log| sim.append_run(log, 1, run_kib << 10)).expect("the disk works");
+        sim.sync(&[0, 1, 2, 3]).expect("the disk works");
+
+        sim.append(0).expect("the disk works");
+        let wal = sim.logs[0].wal.clone();
+        let _sync = Pending::start(|done| wal.sync(wal.state().end, done));
+        sim.threads.settle();
+        assert_eq!(wal.state().durable_end < wal.state().end, is_delayed, "four runs of {run_kib} KiB");
+    }
+}

@@ -36,6 +36,8 @@ const WRITTEN: Figure = Figure::lower("bytes written", "per byte appended");
 const KEPT: Figure = Figure::lower("bytes kept", "per byte appended");
 
 const WARM_UP_SECONDS: f64 = 0.2;
+/// With many callers that sync, `segment` first creates its journal of 128 MiB.
+const SHARED_SYNCS_WARM_UP_SECONDS: f64 = 1.0;
 /// Time limit for a work of a fixed size, also on a slow disk.
 const FIXED_WORK_WITHIN: Duration = Duration::from_secs(600);
 const VOLATILE: &str = "it keeps no records on a disk";
@@ -130,13 +132,11 @@ fn turn(engine: &Engine, directory: &Path, work: Work, seconds: f64) -> Result<O
     if matches!(engine, Engine::Floor(_)) && work.synced_appends().is_none() {
         return Ok(Observation::missing(ONLY_SYNCED_APPENDS));
     }
-    let order = Order {
-        engine: engine.clone(),
-        directory: directory.to_owned(),
-        work,
-        warm_up_seconds: WARM_UP_SECONDS,
-        seconds,
+    let warm_up_seconds = match work {
+        Work::Callers { syncs: true, .. } => SHARED_SYNCS_WARM_UP_SECONDS,
+        _ => WARM_UP_SECONDS,
     };
+    let order = Order { engine: engine.clone(), directory: directory.to_owned(), work, warm_up_seconds, seconds };
     match work {
         Work::Fill { logs, batches } => recovery(&order, logs, batches as u64),
         Work::Store { .. } => space(&order),

@@ -4,7 +4,7 @@ use super::ClientArgs;
 use super::announce::DryRun;
 use super::output::{self, Failure, Table};
 use super::values;
-use chronik_client::check;
+use chronik_client::{Role, check};
 use chronik_config::ByteSize;
 use chronik_core::metadata::client_quotas::{ADDRESS, CLIENT_ID, QuotaKey, USER};
 use chronik_proto_kafka::api::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
@@ -131,8 +131,7 @@ fn alter(
     if let Some(removal) = removal {
         removal.announce(&mut client, &format!("remove all quotas of {name}"))?;
     }
-    let controller = client.controller()?;
-    let answer = client.ask(controller, &request)?;
+    let answer = client.call(Role::Controller, &request, Ok)?;
     for entry in &answer.entries {
         check(entry.error_code, entry.error_message.as_ref(), || format!("changing the quotas of {name}"))?;
     }

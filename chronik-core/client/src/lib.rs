@@ -62,6 +62,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// The pauses before retries. The longest is short, since a new leader is elected within a fraction of a second.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(250));
 
+/// How long a controller may be silent before the client asks whether it has a successor. An election takes about as long.
+const CONTROLLER_SILENCE_MIN: Duration = Duration::from_secs(1);
+
 /// Special timestamps of ListOffsets for the ends of a log.
 pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
@@ -237,6 +240,19 @@ impl Client {
     /// Sends a request in the latest common version, and waits for its response.
     pub fn ask<R: Request>(&mut self, to: To, request: &R) -> Result<R::Response, ClientError> {
         self.ask_waiting(to, request, i16::MAX, Duration::ZERO)
+    }
+
+    /// Like [`Client::ask`], with another time-out for the response.
+    #[doc(hidden)]
+    pub fn ask_within<R: Request>(
+        &mut self,
+        to: To,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, ClientError> {
+        let connection = self.connection(to)?;
+        let pending = connection.send(request, connection.version::<R>(i16::MAX)?, timeout)?;
+        self.receive(pending)
     }
 
     /// Like [`Client::ask`], with the arguments of [`Client::send`].
@@ -415,10 +431,30 @@ impl Client {
     }
 
     /// The controller, or any broker if it is unknown, since brokers forward these requests.
+    ///
+    /// A controller that was just paused is still named, and a request to it would use up the time-out. So the client first
+    /// gives it a short time to answer. That time doubles, because the controller may only be slow.
     pub fn controller(&mut self) -> Result<To, ClientError> {
-        let answer = self.metadata(Some(&[]), false)?;
-        let known = self.nodes.contains_key(&answer.controller_id);
-        Ok(if known { To::Node(answer.controller_id) } else { To::Any })
+        let mut silence = CONTROLLER_SILENCE_MIN;
+        loop {
+            let node = self.metadata(Some(&[]), false)?.controller_id;
+            let Some(address) = self.nodes.get(&node) else { return Ok(To::Any) };
+            let may_be_replaced = self.nodes.len() > 1 && !self.is_of_one_broker && silence <= self.timeout / 2;
+            if !may_be_replaced || self.connections.contains_key(address) || !self.is_silent(address, silence) {
+                return Ok(To::Node(node));
+            }
+            silence *= 2;
+        }
+    }
+
+    /// Whether a broker neither answers nor refuses a connection within this time. It needs no login.
+    fn is_silent(&self, address: &str, time: Duration) -> bool {
+        let security = Security { login: None, ..self.security.clone() };
+        match Connection::open(address, || self.connector.connect(address, time), time, &security) {
+            Err(ClientError::TimedOut { .. } | ClientError::Tls { why: TlsFault::TimedOut, .. }) => true,
+            Err(ClientError::Unreachable { why, .. }) => why.kind() == io::ErrorKind::TimedOut,
+            _ => false,
+        }
     }
 
     /// The node that has the role now.

@@ -325,3 +325,17 @@ fn a_handshake_without_an_answer_is_transient_once_the_cluster_has_answered() {
     let why = connect(false).expect("it listens").ask(To::Node(1), &MetadataRequest::default()).expect_err("it fails");
     assert!(why.is_transient() && why.to_string().contains("during the TLS handshake"), "{why}");
 }
+
+#[test]
+fn the_successor_of_a_paused_controller_is_found() {
+    // The kernel accepts its connections, but nothing answers.
+    let paused = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let brokers =
+        vec![node(1, paused.local_addr().expect("bound")), node(2, with_metadata(|_, _, _| Default::default()))];
+    let address = with_metadata(move |asked, _, _| MetadataResponse {
+        brokers: brokers.clone(),
+        controller_id: if asked == 0 { 1 } else { 2 },
+        ..Default::default()
+    });
+    assert_eq!(client(address).controller().expect("answered"), To::Node(2));
+}

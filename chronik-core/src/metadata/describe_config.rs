@@ -203,6 +203,24 @@ pub fn all_brokers_entries(image: &Image) -> Vec<ConfigEntry> {
     entries
 }
 
+/// For people: removes the value of `min.insync.replicas` for all brokers if nobody has set it. Other clients get it, as from
+/// Kafka.
+#[doc(hidden)]
+pub fn with_real_sources(image: &Image, mut entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
+    if image.overrides(&ConfigResource::AllBrokers).contains_key(MIN_INSYNC_REPLICAS) {
+        return entries;
+    }
+    entries.retain_mut(|entry| {
+        if entry.name != MIN_INSYNC_REPLICAS {
+            return true;
+        }
+        entry.synonyms.retain(|synonym| synonym.source != ConfigSource::DynamicDefaultBroker);
+        entry.source = entry.synonyms.first().map_or(entry.source, |first| first.source);
+        !entry.synonyms.is_empty()
+    });
+    entries
+}
+
 /// Without synonyms, the value is the default, which Kafka does not list in this case.
 fn entry(
     name: impl Into<Cow<'static, str>>,

@@ -63,6 +63,9 @@ fn describe(
     let image = call.broker.metadata.image();
     let results = resources.iter().map(|resource| {
         let (entries, error_code, error_message) = match entries(&image, resource) {
+            Ok(entries) if call.context.connection.is_own_command() => {
+                (describe_config::with_real_sources(&image, entries), ErrorCode::NONE, None)
+            }
             Ok(entries) => (entries, ErrorCode::NONE, None),
             Err((code, words)) => (Vec::new(), code, Some(words.into())),
         };

@@ -19,6 +19,8 @@ pub mod follow;
 pub mod group;
 pub mod hints;
 pub mod http;
+#[doc(hidden)]
+pub mod java_types;
 pub mod mirror;
 pub mod moves;
 mod offsets;
@@ -33,6 +35,7 @@ pub mod security;
 pub mod signals;
 pub mod tls;
 pub mod topic;
+mod topic_patterns;
 pub mod transaction;
 pub mod user;
 pub mod values;

@@ -1,42 +1,51 @@
-//! `chronik topic create|list|describe|compact|delete`. [`change`]: `configure|add-partitions|delete-records`.
+//! `chronik topic delete`, and the arguments of the other commands. [`create`], [`compact`]: one command each. [`show`]:
+//! `list|describe`. [`change`]: `configure|add-partitions|delete-records`.
 //! [`engines`]: `shadow|move-storage`. [`replicas`]: `replicas`. [`undo`]: `restore|erase`.
 
 mod change;
+mod compact;
+mod create;
 mod engines;
 mod guards;
 mod reduce;
 mod replicas;
+mod show;
 mod undo;
 
 use super::announce::{DryRun, amount_of_topic};
-use super::configs::{self, ChangeArgs, Owner, shown};
-use super::earlier;
-use super::output::{self, Failure, Table};
-use super::{ClientArgs, acl, values};
+use super::configs::{self, ChangeArgs, Owner};
+use super::output::{self, Failure};
+use super::{ClientArgs, values};
 use crate::hints::explained;
-use chronik_client::operations::CompactTopic;
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, Retries, Role, To, Topic, check};
+use chronik_client::{Client, Retries, Role, check};
 use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest};
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use chronik_proto_kafka::{ErrorCode, Str};
 use clap::Subcommand;
+use create::NewTopic;
 use serde_json::json;
+use show::Selection;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
-    /// Create a topic
+    /// Create topics
     Create {
         name: String,
+        /// Further topics, with the same options
+        #[doc(hidden)]
+        #[arg(value_name = "NAME")]
+        more_names: Vec<String>,
         /// Partitions; the broker's default if not given
         #[arg(long, short, default_value_t = -1, hide_default_value = true)]
         partitions: i32,
         /// Replicas of each; the broker's default if not given
-        #[arg(long, default_value_t = -1, hide_default_value = true)]
+        #[arg(long, short, alias = "replicas", default_value_t = -1, hide_default_value = true)]
         replication_factor: i16,
         /// A configuration of the topic, like --config retention.ms=7d; repeatable
-        #[arg(long, value_name = "NAME=VALUE", value_parser = values::config)]
+        #[arg(long, short, alias = "topic-config", value_name = "NAME=VALUE", value_parser = values::config)]
         config: Vec<(String, String)>,
         /// Succeed if it exists already, whatever its partitions and configs
         #[arg(long)]
@@ -46,6 +55,14 @@ pub enum TopicCommand {
     },
     /// List topics
     List {
+        /// Only these topics
+        #[doc(hidden)]
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        /// The names are regular expressions for whole names, like 'orders.*'
+        #[doc(hidden)]
+        #[arg(long, short, requires = "names")]
+        regex: bool,
         /// Also those that the broker keeps for itself
         #[arg(long)]
         internal: bool,
@@ -55,11 +72,19 @@ pub enum TopicCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show a topic's partitions, and the configurations that hold for it with their sources
+    /// Show the partitions of topics, and the configurations that hold for them with their sources
     ///
     /// Of the defaults, it shows those for retention, compaction, replicas in sync and the size of batches. JSON has all.
     Describe {
         name: String,
+        /// Further topics
+        #[doc(hidden)]
+        #[arg(value_name = "NAME")]
+        more_names: Vec<String>,
+        /// The names are regular expressions for whole names, like 'orders.*'
+        #[doc(hidden)]
+        #[arg(long, short)]
+        regex: bool,
         /// Show all defaults
         #[arg(long)]
         all: bool,
@@ -98,6 +123,11 @@ pub enum TopicCommand {
     /// Compact a topic now, on all its replicas, instead of when min.cleanable.dirty.ratio is reached
     Compact {
         name: String,
+        /// Wait until all replicas are done: for an hour at most, or for a time like --wait=5m
+        #[doc(hidden)]
+        #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h")]
+        #[arg(value_parser = values::timeout)]
+        wait: Option<Duration>,
         #[command(flatten)]
         dry_run: DryRun,
         #[command(flatten)]
@@ -142,19 +172,26 @@ pub enum TopicCommand {
 
 pub fn run(command: TopicCommand) -> Result<(), Failure> {
     match command {
-        TopicCommand::Create { name, partitions, replication_factor, config, if_not_exists, client } => {
-            create(&name, (partitions, replication_factor), config, if_not_exists, &client)
+        TopicCommand::Create { name, more_names, partitions, replication_factor, config, if_not_exists, client } => {
+            let new = NewTopic { partitions, replication_factor, configs: config, if_not_exists };
+            create::run(&[vec![name], more_names].concat(), &new, &client)
         }
-        TopicCommand::List { deleted: true, client, .. } => undo::list(&client),
-        TopicCommand::List { internal, client, .. } => list(internal, &client),
-        TopicCommand::Describe { name, all, client } => describe(&name, all, &client),
+        TopicCommand::List { names, regex, deleted: true, client, .. } => {
+            undo::list(&Selection::new(names, regex)?, &client)
+        }
+        TopicCommand::List { names, regex, internal, client, .. } => {
+            show::list(&Selection::new(names, regex)?, internal, &client)
+        }
+        TopicCommand::Describe { name, more_names, regex, all, client } => {
+            show::describe(&Selection::new([vec![name], more_names].concat(), regex)?, all, &client)
+        }
         TopicCommand::Configure { name, changes, client } => configs::configure(Owner::Topic(&name), &changes, &client),
         TopicCommand::AddPartitions { name, total, dry_run, client } => {
             change::add_partitions(&name, total, dry_run, &client)
         }
         TopicCommand::Replicas(args) => replicas::run(&args),
         TopicCommand::DeleteRecords(args) => change::delete_records(&args),
-        TopicCommand::Compact { name, dry_run, client } => compact(&name, dry_run, &client),
+        TopicCommand::Compact { name, wait, dry_run, client } => compact::run(&name, wait, dry_run, &client),
         TopicCommand::Shadow(args) => engines::shadow(&args),
         TopicCommand::MoveStorage(args) => engines::move_storage(&args),
         TopicCommand::Delete { names, if_exists, now, dry_run, client } => {
@@ -165,130 +202,10 @@ pub fn run(command: TopicCommand) -> Result<(), Failure> {
     }
 }
 
-fn create(
-    name: &str,
-    counts: (i32, i16),
-    configs: Vec<(String, String)>,
-    if_not_exists: bool,
-    args: &ClientArgs,
-) -> Result<(), Failure> {
-    let mut client = args.connect()?;
-    let made = client.create_topic(Role::Controller, name, counts, configs);
-    let exists = |why: &ClientError| why.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS);
-    let existed = if_not_exists && made.as_ref().is_err_and(exists);
-    if !existed {
-        made?;
-    }
-    // Wait until all partitions have leaders, so that scripts can use the topic immediately.
-    let described = client.retry(|client| client.topic(name, false))?;
-    let (partitions, what) = (described.leaders.len(), if existed { "exists already" } else { "created" });
-    let json = json!({ "topic": name, "id": described.id.to_string(), "partitions": partitions, "created": !existed });
-    args.say(json, &format!("topic {name} {what}, partitions: {partitions}"))
-}
-
-fn list(internal: bool, args: &ClientArgs) -> Result<(), Failure> {
-    let mut client = args.connect()?;
-    let mut topics = client.metadata(None, false)?.topics;
-    topics.retain(|topic| internal || !topic.is_internal);
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
-    if topics.is_empty() && !args.json {
-        return acl::say_none(&mut client, "topics", "`chronik topic create NAME` makes one.");
-    }
-    let rows = topics.iter().map(|topic| {
-        json!({
-            "topic": topic.name.as_deref().unwrap_or_default(),
-            "id": topic.topic_id.to_string(),
-            "partitions": topic.partitions.len(),
-            "replicas": topic.partitions.first().map_or(0, |partition| partition.replica_nodes.len()),
-            "internal": topic.is_internal,
-        })
-    });
-    let rows: Vec<_> = rows.collect();
-    let columns = [("TOPIC", "topic"), ("#PARTITIONS", "partitions"), ("#REPLICAS", "replicas"), ("ID", "id")];
-    args.show(json!(rows), &Table::of(&rows, &columns))
-}
-
-fn describe(name: &str, all: bool, args: &ClientArgs) -> Result<(), Failure> {
-    /// The topic's storage engine, and what its records survive.
-    const STORAGE: [&str; 2] = ["chronik.storage", "chronik.storage.survives"];
-    const MAIN: [&str; 5] =
-        ["cleanup.policy", "max.message.bytes", "min.insync.replicas", "retention.bytes", "retention.ms"];
-    let mut client = args.connect()?;
-    let mut described = client.describe_topic(name, false)?;
-    described.partitions.sort_by_key(|partition| partition.partition_index);
-    let topic = Topic::new(name, &described);
-    let doing = format!("asking for the configs of {name}");
-    let mut configs = configs::describe(&mut client, To::Any, Owner::Topic(name), &[], &doing)?;
-    configs.sort_by(|a, b| a.name.cmp(&b.name));
-    // Partitions without a leader, or whose leader does not answer, have unknown offsets.
-    let [starts, ends] = [EARLIEST, LATEST].map(|end| client.known_offsets(&topic, end));
-    let mut table = Table::new(&["#PARTITION", "#LEADER", "REPLICAS", "IN SYNC", "#START", "#END", "#OFFSETS"]);
-    let mut partitions = Vec::new();
-    for at in &described.partitions {
-        let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&at.partition_index).copied());
-        let records = start.zip(end).map(|(start, end)| end.saturating_sub(start).max(0));
-        partitions.push(json!({
-            "partition": at.partition_index,
-            "leader": at.leader_id,
-            "leader_epoch": at.leader_epoch,
-            "replicas": at.replica_nodes,
-            "in_sync": at.isr_nodes,
-            "log_start_offset": start,
-            "high_watermark": end,
-            "offsets": records,
-        }));
-        let leader = Some(i64::from(at.leader_id)).filter(|leader| *leader >= 0);
-        let [leader, start, end, records] = [leader, start, end, records].map(output::or_dash);
-        let [replicas, in_sync] = [&at.replica_nodes, &at.isr_nodes].map(|nodes| output::cell(&json!(nodes)));
-        table.row([&at.partition_index, &leader, &replicas, &in_sync, &start, &end, &records]);
-    }
-    let (id, internal) = (described.topic_id.to_string(), described.is_internal);
-    if args.json {
-        let effective = configs::by_name(&configs, configs::with_source);
-        configs.retain(|config| config.config_source == configs::OF_TOPIC || STORAGE.contains(&&*config.name));
-        return output::json(json!({
-            "topic": name,
-            "id": id,
-            "internal": internal,
-            "partitions": partitions,
-            "configs": configs::by_name(&configs, |config| json!(config.value.as_deref())),
-            "effective_configs": effective,
-        }));
-    }
-    output::line(&format!("topic {name}, id {id}{}", if internal { ", internal" } else { "" }))?;
-    let is_main = |name: &str| MAIN.contains(&name) || STORAGE.contains(&name);
-    for config in configs.iter().filter(|it| all || it.config_source != configs::DEFAULT || is_main(&it.name)) {
-        let (value, source) = (shown(config), configs::source(config.config_source));
-        let with_unit = values::with_unit(&config.name, &value).map(|text| text + ", ").unwrap_or_default();
-        output::line(&format!("  {} = {value} ({with_unit}{source})", config.name))?;
-    }
-    output::line("")?;
-    table.show()
-}
-
-fn compact(name: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
-    let mut client = args.connect()?;
-    let doing = format!("asking for the configs of {name}");
-    let policy = configs::value(&mut client, To::Any, Owner::Topic(name), "cleanup.policy", &doing)?;
-    if !policy.split(',').any(|word| word.trim() == "compact") {
-        return Err(Failure::failed(format!(
-            "topic {name} is not compacted: its cleanup.policy is {}. Set it to compact first, for example with \
-             `chronik topic configure {name} cleanup.policy=compact`",
-            if policy.is_empty() { "empty" } else { &policy }
-        )));
-    }
-    let amount = amount_of_topic(&mut client, name)?;
-    dry_run.announce(&mut client, &format!("compact topic {name} with {amount}"))?;
-    if dry_run.is_on {
-        return dry_run.print(args, json!({ "topic": name, "requested": false }));
-    }
-    let doing = format!("asking to compact topic {name}");
-    earlier::operate(&mut client, &CompactTopic { topic: name.to_owned() }, &doing)?;
-    let line = format!(
-        "topic {name} is compacted as soon as its brokers have time. The metric \
-         chronik_compaction_last_run_timestamp_seconds shows when a partition is done"
-    );
-    args.say(json!({ "topic": name, "requested": true }), &line)
+/// The names in their order, each once.
+fn without_repeats(names: &[String]) -> Vec<&String> {
+    let mut seen = BTreeSet::new();
+    names.iter().filter(|name| seen.insert(*name)).collect()
 }
 
 fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
@@ -334,8 +251,7 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
         topic_names: names.iter().map(|name| name.as_str().into()).collect(),
         timeout_ms: args.timeout_ms(),
     };
-    let to = client.controller()?;
-    let answer = client.ask(to, &request)?;
+    let answer = client.call(Role::Controller, &request, Ok)?;
     let (mut shown, mut failed) = (Vec::new(), Vec::new());
     for result in &answer.responses {
         let name = result.name.as_ref().map(Str::to_string).unwrap_or_default();

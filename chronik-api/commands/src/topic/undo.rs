@@ -1,5 +1,6 @@
 //! `chronik topic list --deleted`, `chronik topic restore|erase`, and the erasing of `chronik topic delete --now`.
 
+use super::show::Selection;
 use crate::announce::DryRun;
 use crate::earlier;
 use crate::output::{self, Failure, Table, counted, date, printable};
@@ -79,9 +80,15 @@ fn send(client: &mut Client, name: &str, command: Command, dry_run: bool, doing:
     earlier::operate(client, &Undo { commands: vec![(name.to_owned(), Text(command))], dry_run }, doing)
 }
 
-pub(super) fn list(args: &ClientArgs) -> Result<(), Failure> {
+pub(super) fn list(selection: &Selection, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let all = all_kept(&mut client)?;
+    let mut all = all_kept(&mut client)?;
+    let has_any = !all.is_empty();
+    all.retain(|kept| selection.has(&kept.topic, false));
+    if all.is_empty() && has_any && !args.json {
+        output::note("Nothing of these topics can be restored. `chronik topic list --deleted` shows what can.");
+        return Ok(());
+    }
     if all.is_empty() && !args.json {
         let seen = if acl::may_hide(&mut client) { " of the topics that this user may describe" } else { "" };
         output::note(&format!(

@@ -49,6 +49,9 @@ macro_rules! operations {
 operations! {
     /// Makes each replica of a topic compact its committed records once.
     CompactTopic { topic: String } => (), Controller, [Topic(AlterConfigs, topic)];
+    /// Lists this node's replicas of a topic that have not carried out the last [`CompactTopic`].
+    #[doc(hidden)]
+    DescribeCompaction { topic: String } => Compaction, Node, [Topic(DescribeConfigs, topic)];
     /// Closes the engine of a topic's shadow, or kills its process. It is then started again and checked.
     RestartShadow { topic: String, kills: bool } => (), Controller, [Topic(AlterConfigs, topic)];
     /// Describes this node's part of a topic's shadow or move.
@@ -81,9 +84,15 @@ operations! {
     ClusterHealth { can_stop: Option<i32> } => crate::health::Health, Any, [Cluster(Describe)], takes 6;
     /// Describes this node for [`ClusterHealth`].
     DescribeHealth {} => crate::health::NodeHealth, Node, [Cluster(ClusterAction)];
-    /// Connects to the advertised addresses of another node, and names the listeners that it reaches.
+    /// Connects to the advertised addresses of another node, and names the listeners that it reaches. Only 0.3.0 asks for it.
     #[doc(hidden)]
     TestListeners { node: i32 } => Vec<String>, Node, [Cluster(ClusterAction)];
+    /// Tests who answers at the advertised addresses of another node. A listener without a clear result is left out.
+    #[doc(hidden)]
+    ProbeListeners { node: i32 } => Vec<(String, Reach)>, Node, [Cluster(ClusterAction)];
+    /// Returns the token that this node's listeners send back for the next seconds.
+    #[doc(hidden)]
+    ExpectProbe {} => String, Node, [Cluster(ClusterAction)];
     /// Lists the problems that only this node can find.
     #[doc(hidden)]
     DescribeFindings {} => repair::NodeFindings, Node, [Cluster(ClusterAction)];

@@ -18,6 +18,17 @@ macro_rules! reports {
     )*};
 }
 
+/// What a node has found at an advertised address of another one.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reach {
+    /// The expected node has answered.
+    Node,
+    /// Something else has taken the connection.
+    Other,
+    NoConnection,
+}
+
 /// A value that is sent as its text.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Text<T>(pub T);
@@ -234,6 +245,23 @@ reports! {
         /// For how long an upload has been due.
         #[serde(rename = "lag_seconds", with = "seconds")]
         pub lag: Duration,
+    }
+
+    /// How far a node has compacted its replicas of a topic.
+    #[doc(hidden)]
+    pub struct Compaction {
+        /// The value of `chronik.compact.request` that the node knows.
+        pub request: i64,
+        pub unfinished: Vec<UncompactedLog>,
+    }
+
+    #[doc(hidden)]
+    pub struct UncompactedLog {
+        pub partition: i32,
+        /// Why it does not advance, if that is known.
+        pub cause: Option<String>,
+        /// The cause does not end by itself.
+        pub is_blocked: bool,
     }
 
     /// `lost_until` is the end of the records that are lost with a missing or damaged object; `None` if the store itself fails.

@@ -30,6 +30,7 @@ impl Default for Operations {
     fn default() -> Self {
         let all = Self(Default::default());
         all.serve(compact);
+        all.serve(super::compaction::describe);
         all.serve(restart_shadow);
         all.serve(second_logs);
         all.serve(undo::list_kept);
@@ -65,7 +66,7 @@ impl Default for Operations {
 }
 
 /// Reads from the topic with this name.
-fn of_topic<T>(call: &Call, name: &str, read: impl FnOnce(&Topic) -> T) -> Outcome<T> {
+pub(super) fn of_topic<T>(call: &Call, name: &str, read: impl FnOnce(&Topic) -> T) -> Outcome<T> {
     let unknown =
         || with_message(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("The topic '{name:.250}' does not exist."));
     call.broker.metadata.image().topic(name).map(|topic| read(topic)).ok_or_else(unknown)

@@ -6,6 +6,7 @@
 //! Nodes send each other this API only when the feature `chronik.operations` is finalized, or if the receiver has registered
 //! with it.
 
+mod compaction;
 pub(super) mod earlier;
 mod handlers;
 mod mirrors;

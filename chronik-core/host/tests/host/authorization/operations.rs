@@ -33,6 +33,7 @@ pub fn rows() -> Vec<Row> {
     let replace = Restore { replaces: true, allows_loss: false };
     vec![
         needing(&[(AlterConfigs, T)], CompactTopic { topic: topic() }, invalid),
+        needing(&[(DescribeConfigs, T)], DescribeCompaction { topic: topic() }, invalid),
         needing(&[(AlterConfigs, T)], RestartShadow { topic: topic(), kills: true }, invalid),
         needing(&[(DescribeConfigs, T)], DescribeSecondLogs { topic: topic() }, done),
         needing(&[], ListKept {}, done),

@@ -1,0 +1,73 @@
+//! `chronik topic create`.
+
+use crate::ClientArgs;
+use crate::hints::explained;
+use crate::output::{self, Failure};
+use chronik_client::{Client, ClientError, Role};
+use chronik_core::metadata::names::check_topic_name;
+use chronik_proto_kafka::ErrorCode;
+use serde_json::{Value, json};
+
+/// What all topics of one command get.
+pub(super) struct NewTopic {
+    pub partitions: i32,
+    pub replication_factor: i16,
+    pub configs: Vec<(String, String)>,
+    pub if_not_exists: bool,
+}
+
+/// The JSON is an object for one name, and a list for several.
+pub(super) fn run(names: &[String], new: &NewTopic, args: &ClientArgs) -> Result<(), Failure> {
+    if let [name] = names {
+        let (json, line) = create(&mut args.connect()?, name, new)?;
+        return args.say(json, &line);
+    }
+    // A configuration without --config must not leave a topic that lacks it.
+    for name in names {
+        check_topic_name(name).map_err(|why| {
+            let hint = if name.contains('=') { "\n  Write --config before each configuration." } else { "" };
+            Failure::usage(format!("no topic was created, because of the name {name}: {why}{hint}"))
+        })?;
+    }
+    let mut client = args.connect()?;
+    let mut results = Vec::new();
+    let mut failed = Vec::new();
+    let mut left = super::without_repeats(names).into_iter();
+    for name in left.by_ref() {
+        match create(&mut client, name, new) {
+            Ok((json, _)) if args.json => results.push(json),
+            // A closed output must not keep the other topics from being created.
+            Ok((_, line)) => _ = output::line(&line),
+            Err(why) => {
+                results.push(json!({ "topic": name, "created": false, "error": explained(&why) }));
+                failed.push(explained(&why));
+                // Each further topic would wait for the time-out, too.
+                if why.is_transient() {
+                    break;
+                }
+            }
+        }
+    }
+    for name in left {
+        results.push(json!({ "topic": name, "created": false, "error": "not attempted" }));
+        failed.push(format!("topic {name} was not attempted"));
+    }
+    let printed = if args.json { output::json(results) } else { Ok(()) };
+    Failure::all(failed).and(printed)
+}
+
+/// Returns the result as JSON and as a line.
+fn create(client: &mut Client, name: &str, new: &NewTopic) -> Result<(Value, String), ClientError> {
+    let counts = (new.partitions, new.replication_factor);
+    let existed = match client.create_topic(Role::Controller, name, counts, new.configs.clone()) {
+        Ok(()) => false,
+        Err(why) if new.if_not_exists && why.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => true,
+        Err(why) => return Err(why),
+    };
+    // Wait until all partitions have leaders, so that scripts can use the topic immediately.
+    let described = client.retry(|client| client.topic(name, false))?;
+    let partitions = described.leaders.len();
+    let what = if existed { "exists already" } else { "created" };
+    let json = json!({ "topic": name, "id": described.id.to_string(), "partitions": partitions, "created": !existed });
+    Ok((json, format!("topic {name} {what}, partitions: {partitions}")))
+}

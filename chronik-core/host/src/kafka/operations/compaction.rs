@@ -1,0 +1,53 @@
+//! Reports how far this node has carried out a request to compact a topic.
+
+use super::handlers::of_topic;
+use super::{Outcome, invalid};
+use crate::kafka::handler::Call;
+use crate::metrics::CompactionObstacle;
+use chronik_client::operations::DescribeCompaction;
+use chronik_client::operations::reports::{Compaction, UncompactedLog};
+use chronik_core::ids::LogId;
+
+pub(super) async fn describe(
+    call: Call,
+    DescribeCompaction { topic: name }: DescribeCompaction,
+) -> Outcome<Compaction> {
+    let broker = &call.broker;
+    let (rules, logs) = of_topic(&call, &name, |topic| {
+        let own = (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&broker.node));
+        let logs: Vec<LogId> = own.map(|(partition, _)| LogId { topic: topic.id, partition }).collect();
+        (broker.compaction_rules(topic.id), logs)
+    })?;
+    let rules =
+        rules.ok_or_else(|| invalid(format!("topic {name} is not compacted: set cleanup.policy=compact first")))?;
+    let mut unfinished = Vec::new();
+    for log in logs {
+        let mut note = |cause: Option<&str>, is_blocked| {
+            unfinished.push(UncompactedLog { partition: log.partition, cause: cause.map(str::to_owned), is_blocked });
+        };
+        let Some(partition) = broker.partitions.get(log.topic, log.partition).filter(|it| !it.has_failed()) else {
+            note(Some("the log is not open. `chronik cluster status` shows whether it has failed"), false);
+            continue;
+        };
+        if !rules.is_supported {
+            note(Some("its storage engine cannot compact"), true);
+            continue;
+        }
+        let progress = partition.compacted(partition.truncations()).await.ok().flatten();
+        if progress.is_some_and(|progress| progress.request == rules.request) {
+            continue;
+        }
+        let status = partition.status();
+        match broker.compactions.sample(log, broker.runtime.monotonic()).and_then(|sample| sample.obstacle) {
+            Some(CompactionObstacle::UnreadableBatch) => {
+                note(Some("a batch cannot be read. The node's log names it"), true);
+            }
+            Some(CompactionObstacle::Storage) => {
+                note(Some("the disk is full or fails. It is retried each minute"), false)
+            }
+            _ if status.last_stable_offset < status.high_watermark => note(Some("a transaction is open"), false),
+            _ => note(None, false),
+        }
+    }
+    Ok(Compaction { request: rules.request, unfinished })
+}

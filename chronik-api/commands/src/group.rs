@@ -1,8 +1,10 @@
 //! `chronik group list|describe|configure|delete`: groups of all types, their members and their lag. [`reset`]: `reset-offsets`.
-//! [`delete_offsets`]: `delete-offsets`. `waits`: `pause` and `resume`.
+//! [`delete_offsets`]: `delete-offsets`. `export`: `export-offsets`. `waits`: `pause` and `resume`.
 
 pub(crate) mod delete_offsets;
+mod export;
 pub(crate) mod losses;
+mod offsets_file;
 mod reset;
 pub(crate) mod waits;
 
@@ -66,6 +68,10 @@ pub enum GroupCommand {
     ///
     /// Try it with --dry-run first. Offsets outside the log are replaced by its start or end.
     ResetOffsets(reset::ResetArgs),
+    /// Save a group's offsets, so that `reset-offsets --to-file` can set them again
+    ///
+    /// Prints a line TOPIC,PARTITION,OFFSET for each partition. Kafka's tools read this format, too.
+    ExportOffsets(export::ExportArgs),
     /// Delete a group's offsets of a topic that it no longer reads
     ///
     /// Its consumers of other topics may continue. A share group must have no members.
@@ -92,6 +98,7 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
         GroupCommand::Pause { name, client } => waits::set_paused(&name, true, &client),
         GroupCommand::Resume { name, client } => waits::set_paused(&name, false, &client),
         GroupCommand::ResetOffsets(args) => reset::run(&args),
+        GroupCommand::ExportOffsets(args) => export::run(&args),
         GroupCommand::DeleteOffsets(args) => delete_offsets::run(&args),
         GroupCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
     }

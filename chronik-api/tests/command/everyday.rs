@@ -136,3 +136,85 @@ fn help_is_a_command() {
     assert_eq!(help("help topic describe"), help("topic describe --help"));
     assert!(help("help").contains("profile"));
 }
+
+/// The names in a JSON list of topics.
+fn names(topics: &Value) -> Vec<&str> {
+    topics.as_array().expect("a list").iter().map(|it| it["topic"].as_str().expect("a name")).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn several_topics_are_created_listed_and_described() {
+    let broker = any_broker::start().await;
+    command(&broker, "topic create a retention.ms=1").fails_with("Write --config");
+    assert_eq!(json(&broker, "topic list"), json!([]));
+    let created = json(&broker, "topic create orders-us orders-eu orders-us -p 2 -r 1 -c retention.ms=1h");
+    assert_eq!((names(&created), &created[1]["partitions"]), (vec!["orders-us", "orders-eu"], &json!(2)));
+    let partly = command(&broker, "topic create orders-eu old-orders").fails_with("TOPIC_ALREADY_EXISTS");
+    assert_eq!(partly.out, "topic old-orders created, partitions: 1\n");
+    assert_eq!(json(&broker, "topic create old-orders --if-not-exists")["created"], false);
+
+    assert_eq!(names(&json(&broker, "topic list --regex orders.*")), ["orders-eu", "orders-us"]);
+    assert_eq!(names(&json(&broker, "topic list -r .*us old.*")), ["old-orders", "orders-us"]);
+    assert_eq!(json(&broker, "topic list -r orders"), json!([]));
+    assert!(command(&broker, "topic list old-orders none").fails_with("topic none").out.contains("old-orders"));
+    command(&broker, "topic list orders*").fails_with("--regex");
+    command(&broker, "topic list -r *orders").fails_with("is not valid");
+
+    let one = json(&broker, "topic describe orders-eu");
+    assert_eq!(one["configs"]["retention.ms"], "3600000");
+    assert_eq!(json(&broker, "topic describe -r .*eu"), json!([one]));
+    assert_eq!(names(&json(&broker, "topic describe orders-us old-orders")), ["orders-us", "old-orders"]);
+    assert!(command(&broker, "topic describe none orders-us").fails_with("topic none").out.contains("topic orders-us"));
+    command(&broker, "topic describe -r orders").fails_with("must match the whole name");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_are_saved_and_set_from_a_file_or_another_group() {
+    let broker = any_broker::start().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("offsets.csv").display().to_string();
+    let offsets = |group: &str| command(&broker, &format!("group export-offsets {group}")).ok().out;
+    let from_input = |text: &str| chronik(&broker, &["group", "reset-offsets", "g", "--to-file", "-"], text.as_bytes());
+    command(&broker, "topic create a b -p 2").ok();
+    for (topic, partition) in [("a", "0"), ("a", "1"), ("b", "0")] {
+        assert_eq!(chronik(&broker, &["produce", topic, "--partition", partition], b"0\n1\n2\n").0, Some(0));
+    }
+    assert_eq!(from_input("a 0 1\na 1 2\nb 0 3\nb 1 0\n").0, Some(0));
+    let saved = "a,0,1\na,1,2\nb,0,3\nb,1,0\n";
+    command(&broker, &format!("group export-offsets g --file {file}")).ok();
+    assert_eq!(std::fs::read_to_string(&file).expect("written"), saved);
+    assert_eq!(offsets("g -t b"), "b,0,3\nb,1,0\n");
+
+    command(&broker, "group reset-offsets g --to-start").ok();
+    command(&broker, &format!("group reset-offsets g --to-file {file} --dry-run")).ok();
+    command(&broker, &format!("group reset-offsets g --from-file {file} -t a -p 1")).ok();
+    assert_eq!(offsets("g"), "a,0,0\na,1,2\nb,0,0\nb,1,0\n");
+    command(&broker, &format!("group reset-offsets g --to-file {file}")).ok();
+    assert_eq!(offsets("g"), saved);
+
+    command(&broker, "group reset-offsets copy --to-group g -t a").ok();
+    assert_eq!(offsets("copy"), "a,0,1\na,1,2\n");
+    command(&broker, "group reset-offsets copy --to-group none").fails_with("GROUP_ID_NOT_FOUND");
+    command(&broker, "group reset-offsets g --to-group copy -t b").fails_with("group copy has no offsets of topic b");
+    for printed in ["group describe g", "group describe g --json", "group export-offsets g --json"] {
+        let text = command(&broker, printed).ok().out;
+        command(&broker, "group reset-offsets g --to-start").ok();
+        assert_eq!((from_input(&text).0, &*offsets("g")), (Some(0), saved), "{text}");
+    }
+
+    for (text, said) in
+        [("a,0,0\nc,0,0", "topic c, which"), ("a,0,0\nb,2,0", "no partition 2"), ("a,0,0\nb,0,x", "line 2")]
+    {
+        let refused = from_input(text);
+        assert!(refused.0 != Some(0) && refused.2.contains(said), "{text}: {}", refused.2);
+    }
+    assert_eq!(offsets("g"), saved, "a refused file changes nothing");
+    let warnings = from_input("a,0,9").2;
+    assert!(
+        warnings.contains("offset 9 is after the end") && warnings.contains("no offset for 1 partition"),
+        "{warnings}"
+    );
+    assert_eq!(offsets("g"), "a,0,3\na,1,2\nb,0,3\nb,1,0\n");
+    broker.stop().await;
+}

@@ -86,6 +86,8 @@ async fn share_groups_are_configured_reset_shown_and_deleted() {
     // It is printed as text if the random id of the topic happens to be UTF-8.
     assert!(records.contains("key 0x0000000177") || records.contains(r#"key "\0\0\0\u{1}w"#), "{records}");
 
+    assert_eq!(printed(&broker, "export-offsets w"), "jobs,0,1");
+    assert_has(&printed(&broker, "reset-offsets w2 --to-group w"), "START LAG jobs 0 - 1 4");
     assert_has(&printed(&broker, "reset-offsets w --to-end --json"), r#""start": 5, "start_before": 1"#);
     assert_eq!(printed(&broker, "delete w"), "group w deleted");
     assert_has(&group(&broker, "describe w").2, "GROUP_ID_NOT_FOUND");

@@ -1,5 +1,6 @@
 //! `chronik group reset-offsets`: changes where a group continues to read.
 
+use super::offsets_file::{self, ByPartition};
 use crate::announce::DryRun;
 use crate::offsets::{Found, Place};
 use crate::output::{Failure, Table, counted, note};
@@ -11,12 +12,13 @@ use clap::Args;
 use serde_json::json;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct ResetArgs {
     /// The group. All its consumers must be stopped
     name: String,
-    /// Only this topic; repeatable. Without it, all topics of which the group has offsets
+    /// Only this topic; repeatable. Without it, all topics of which the group has offsets, or all of --to-file or --to-group
     #[arg(long, short, value_name = "TOPIC")]
     topic: Vec<String>,
     /// Only this partition; repeatable
@@ -53,6 +55,13 @@ struct Target {
     /// Back by this number of offsets
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
     back: Option<i64>,
+    /// To the offsets in this file, or in standard input with -. It has lines like orders,0,1200, as `export-offsets` writes
+    /// them. The formats of Kafka's tools and of rpk work, too
+    #[arg(long, visible_alias = "from-file", value_name = "FILE")]
+    to_file: Option<PathBuf>,
+    /// To the offsets of this other group, whose consumers may run
+    #[arg(long, value_name = "GROUP")]
+    to_group: Option<String>,
 }
 
 impl Target {
@@ -72,17 +81,43 @@ struct Reset {
     topic: String,
     partition: i32,
     before: Option<i64>,
+    /// The offset that the user has named. The log may lack it.
+    wanted: Option<i64>,
     to: i64,
     end: i64,
 }
 
+/// The offsets of a file or of another group.
+struct Given {
+    /// Where they come from, for messages.
+    source: String,
+    offsets: ByPartition,
+    /// They are those of a share group. A file does not say that.
+    is_of_share_group: bool,
+}
+
 pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     let place = args.to.place()?;
+    if args.to.to_group.as_ref() == Some(&args.name) {
+        return Err(Failure::usage(format!("--to-group needs another group than {}", args.name)));
+    }
+    let mut given = None;
+    if let Some(path) = &args.to.to_file {
+        let offsets = offsets_file::read(path, &args.name)?;
+        given = Some(Given { source: offsets_file::name(path), offsets, is_of_share_group: false });
+    }
     let mut client = args.client.connect()?;
+    if let Some(other) = &args.to.to_group {
+        given = Some(offsets_of_other_group(&mut client, other)?);
+    }
     let existing = offsets_of_empty_group(&mut client, args)?;
-    let offsets = existing.unwrap_or(if args.share { Offsets::Start } else { Offsets::Committed });
-    let resets = plan(&mut client, args, offsets, place)?;
-    if args.topic.is_empty() {
+    let creates_share_group = args.share || given.as_ref().is_some_and(|given| given.is_of_share_group);
+    let offsets = existing.unwrap_or(if creates_share_group { Offsets::Start } else { Offsets::Committed });
+    let resets = match &given {
+        Some(given) => plan_given(&mut client, args, offsets, given)?,
+        None => plan(&mut client, args, offsets, place)?,
+    };
+    if args.topic.is_empty() && args.to.to_file.is_none() {
         acl::note_hidden_topics(&mut client);
     }
     let what = format!("set the offsets of group {} in {}", args.name, counted(resets.len(), "partition"));
@@ -93,9 +128,7 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
             "chronik: warning: group {group} does not exist, so this {creates} it. `chronik group list` shows all groups."
         ));
     }
-    if let Some(wanted) = args.to.to_offset {
-        warn_of_missing_offset(wanted, &resets);
-    }
+    warn_of_missing_offsets(&resets);
     if !args.dry_run.is_on {
         offsets.set(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
     }
@@ -113,18 +146,23 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
 }
 
 /// Such an offset is no error, since the partitions of a topic have different ends.
-fn warn_of_missing_offset(wanted: i64, resets: &[Reset]) {
+fn warn_of_missing_offsets(resets: &[Reset]) {
     for (side, place, effect) in [
         (Ordering::Greater, "after the end", "the end, which skips all present records"),
         (Ordering::Less, "before the start", "the oldest record"),
     ] {
-        let mut outside = resets.iter().filter(|at| wanted.cmp(&at.to) == side);
-        let Some(Reset { topic, partition, to, .. }) = outside.next() else { continue };
-        let partitions = counted(1 + outside.count(), "partition");
-        note(&format!(
-            "chronik: warning: offset {wanted} is {place} of {partitions} ({to} in partition {partition} of {topic}). \
-             It is replaced by {effect}."
-        ));
+        let mut outside = resets.iter().filter(|at| at.wanted.is_some_and(|wanted| wanted.cmp(&at.to) == side));
+        let Some(&Reset { ref topic, partition, wanted: Some(wanted), to, .. }) = outside.next() else { continue };
+        let others: Vec<&Reset> = outside.collect();
+        let partitions = counted(1 + others.len(), "partition");
+        let warning = if others.iter().all(|at| at.wanted == Some(wanted)) {
+            format!("offset {wanted} is {place} of {partitions} ({to} in partition {partition} of {topic}). It is")
+        } else {
+            format!(
+                "the offsets of {partitions} are {place}, such as {wanted} in partition {partition} of {topic}. Each is"
+            )
+        };
+        note(&format!("chronik: warning: {warning} replaced by {effect}."));
     }
 }
 
@@ -175,11 +213,80 @@ fn plan(client: &mut Client, args: &ResetArgs, offsets: Offsets, place: Place) -
                 // The group has read nothing here.
                 (Some(_), None) => continue,
             };
-            resets.push(Reset { topic: name.clone(), partition, before, to, end: found.end });
+            resets.push(Reset {
+                topic: name.clone(),
+                partition,
+                before,
+                wanted: args.to.to_offset,
+                to,
+                end: found.end,
+            });
         }
     }
     if resets.is_empty() {
         return Err(Failure::failed(format!("group {} has no {kind} offsets in these partitions", args.name)));
+    }
+    Ok(resets)
+}
+
+fn offsets_of_other_group(client: &mut Client, group: &str) -> Result<Given, Failure> {
+    let kind = Offsets::of(groups::find(client, group)?.kind);
+    let all = kind.read(client, group)?;
+    let offsets = all.into_iter().map(|(partition, progress)| (partition, progress.offset)).collect();
+    Ok(Given { source: format!("group {group}"), offsets, is_of_share_group: kind == Offsets::Start })
+}
+
+/// Like [`plan`], for the offsets of a file or of another group. The partitions that they lack keep their offsets.
+fn plan_given(client: &mut Client, args: &ResetArgs, offsets: Offsets, given: &Given) -> Result<Vec<Reset>, Failure> {
+    let source = &given.source;
+    let present = offsets.read(client, &args.name)?;
+    let is_chosen = |topic: &String, partition: &i32| {
+        (args.topic.is_empty() || args.topic.contains(topic))
+            && (args.partition.is_empty() || args.partition.contains(partition))
+    };
+    let chosen: Vec<_> = given.offsets.keys().filter(|(topic, partition)| is_chosen(topic, partition)).collect();
+    if let Some(missing) = args.topic.iter().find(|name| !chosen.iter().any(|(topic, _)| topic == *name)) {
+        let these = if args.partition.is_empty() { "" } else { "these partitions of " };
+        return Err(Failure::failed(format!("{source} has no offsets of {these}topic {missing}")));
+    }
+    let mut resets = Vec::new();
+    for of_topic in chosen.chunk_by(|one, other| one.0 == other.0) {
+        let name = &of_topic[0].0;
+        let mut topic = match client.topic(name, false) {
+            Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                // A group's offsets of a deleted topic expire.
+                if args.to.to_group.is_some() && args.topic.is_empty() {
+                    continue;
+                }
+                return Err(Failure::failed(format!(
+                    "{source} has offsets of topic {name}, which does not exist. Nothing was changed. Create the topic, or \
+                     choose the others with --topic"
+                )));
+            }
+            topic => topic?,
+        };
+        let lacking =
+            topic.leaders.keys().filter(|partition| is_chosen(name, partition)).count().saturating_sub(of_topic.len());
+        let partitions: Vec<i32> = of_topic.iter().map(|(_, partition)| *partition).collect();
+        topic.keep(&partitions).map_err(|why| {
+            Failure::failed(format!("{source} does not fit this cluster: {why}. Nothing was changed"))
+        })?;
+        if lacking > 0 {
+            let lacking = counted(lacking, "partition");
+            note(&format!("chronik: warning: {source} has no offset for {lacking} of {name}. Nothing changes there."));
+        }
+        for (partition, found) in Place::Latest.find(client, &topic)? {
+            let key = (name.clone(), partition);
+            let Some(&wanted) = given.offsets.get(&key) else { continue };
+            let before = present.get(&key).map(|progress| progress.offset);
+            let to = Found { offset: wanted, ..found }.inside();
+            resets.push(Reset { topic: name.clone(), partition, before, wanted: Some(wanted), to, end: found.end });
+        }
+    }
+    if resets.is_empty() {
+        return Err(Failure::failed(format!(
+            "{source} has no offsets. `chronik group describe` shows those of a group"
+        )));
     }
     Ok(resets)
 }

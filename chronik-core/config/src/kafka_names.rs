@@ -231,7 +231,7 @@ const BUILT_IN: &[(&str, &str)] = &[
 ];
 
 /// Whether this value of `authorizer.class.name` is a class that applies Kafka's ACLs.
-pub(crate) fn applies_acls(class: &str) -> bool {
+pub fn applies_acls(class: &str) -> bool {
     let known = ["StandardAuthorizer", "AclAuthorizer", "SimpleAclAuthorizer", "ConfluentServerAuthorizer"];
     class.rsplit('.').next().is_some_and(|name| known.contains(&name))
 }

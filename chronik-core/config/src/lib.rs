@@ -19,6 +19,7 @@ mod kafka_names;
 pub mod kafka_variables;
 mod later;
 mod listeners;
+mod local_address;
 mod memory;
 pub mod memory_limit;
 mod platform;
@@ -50,6 +51,8 @@ pub use cluster::*;
 pub use consumer_groups::*;
 pub use delegation_tokens::*;
 pub use group_times::{Bounded, GroupTimes};
+#[doc(hidden)]
+pub use kafka_names::applies_acls;
 pub use memory::warning as memory_warning;
 pub use platform::host_name;
 pub use principal_rules::PrincipalRules;

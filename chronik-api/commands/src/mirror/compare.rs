@@ -3,6 +3,7 @@
 //! Both clusters compact on their own. So in a compacted topic a record may be missing on one side, if it is a tombstone, or if
 //! either side has a later record with its key.
 
+use super::named_schemas::NamedSchemas;
 use super::source::{Sides, at_source};
 use crate::output::Failure;
 use chronik_client::compression::records::StampedRecord;
@@ -57,6 +58,8 @@ pub(super) struct Tally {
     pub different: u64,
     /// The lowest offset with a difference, and what differs.
     pub first: Option<(i64, &'static str)>,
+    /// The schemas that the records here name.
+    pub schemas: NamedSchemas,
     /// The records of a compacted topic that one side lacks, by key, until a later one is found.
     waiting: HashMap<u64, (i64, bool)>,
 }
@@ -119,6 +122,7 @@ struct Log {
     /// The offsets below it were deleted before they were read.
     start: i64,
     records: VecDeque<Digest>,
+    schemas: NamedSchemas,
 }
 
 impl Log {
@@ -128,6 +132,7 @@ impl Log {
             unread: Unread::new(range.start, range.end),
             start: range.start,
             records: VecDeque::new(),
+            schemas: NamedSchemas::default(),
         }
     }
 
@@ -167,6 +172,7 @@ impl Log {
         check(data.error_code, None, || format!("reading offset {offset} of {led}"))?;
         let keep = |record: &StampedRecord<'_>| {
             self.records.push_back(Digest::of(record));
+            self.schemas.add_record(&record.record);
             true
         };
         let aborted = data.aborted_transactions.as_deref();
@@ -228,6 +234,7 @@ impl Pair<'_> {
             }
             tick(offset);
         }
+        tally.schemas = here.schemas;
         Ok(tally.finish())
     }
 }

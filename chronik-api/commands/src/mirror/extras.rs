@@ -9,7 +9,7 @@ use super::source::{Link, Sides, api_versions, at_source};
 use super::topics::{self, Chosen};
 use super::{security, settings};
 use crate::ClientArgs;
-use crate::output::Failure;
+use crate::output::{self, Failure};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::mirror::State;
 use chronik_proto_kafka::Request;
@@ -64,8 +64,6 @@ pub struct Extras {
     rest_at: Option<Instant>,
     /// The lines of the last pass, and those of the last copy of ACLs, quotas and schemas. They are not repeated.
     said: [BTreeSet<String>; 2],
-    /// The lines of [`Extras::start`].
-    first_lines: Vec<String>,
     failure: Option<String>,
 }
 
@@ -82,14 +80,21 @@ impl Extras {
             moved: BTreeSet::new(),
             rest_at: Some(Instant::now()),
             said: Default::default(),
-            first_lines: Vec::new(),
             failure: None,
         })
     }
 
     /// Creates the chosen topics. Fails if the command should not run, and then creates none if that can be known before.
+    /// It prints its lines at once, since the command may fail before the first pass.
     pub fn start(&mut self, sides: &mut Sides) -> Result<(), Failure> {
-        let (choice, lines) = (&self.args.choice, &mut self.first_lines);
+        let mut lines = Vec::new();
+        let started = self.create_topics(sides, &mut lines);
+        lines.iter().filter(|line| self.said[0].insert((*line).clone())).for_each(|line| output::note(line));
+        started
+    }
+
+    fn create_topics(&mut self, sides: &mut Sides, lines: &mut Vec<String>) -> Result<(), Failure> {
+        let choice = &self.args.choice;
         let mut chosen = Chosen::find(sides, choice, &self.moved)?;
         chosen.check(choice)?;
         chosen.create(&mut sides.target, self.args.replicas, lines)?;
@@ -103,7 +108,8 @@ impl Extras {
     /// Copies everything once. Returns the lines for people that the pass before did not have.
     pub fn pass(&mut self, sides: &mut Sides) -> Vec<String> {
         self.failure = None;
-        let (mut lines, mut rest) = (std::mem::take(&mut self.first_lines), None);
+        let mut lines = Vec::new();
+        let mut rest = None;
         match Chosen::find(sides, &self.args.choice, &self.moved) {
             Ok(mut chosen) => {
                 self.copy_topics(sides, &mut chosen, &mut lines);

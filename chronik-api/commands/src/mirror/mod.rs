@@ -19,6 +19,7 @@ mod ends;
 mod extras;
 mod groups;
 mod lock;
+mod named_schemas;
 mod plan;
 mod release;
 mod resume;

@@ -1,6 +1,7 @@
 //! The registries of both clusters: the options that name them, and what each command copies or compares.
 
 use super::comparison::Findings;
+use super::named_schemas::{self, NamedSchemas};
 use super::plan::Plan;
 use super::source::{Link, Sides, at_source};
 use super::states::listed;
@@ -13,7 +14,7 @@ use crate::schema::registry::Registry;
 use chronik_client::Client;
 use chronik_client::schemas::{Answer, Error, Request, Source, code};
 use clap::Args;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A running copier may end the mode IMPORT of a subject that a switch writes. So a switch tries this often, with this pause.
@@ -114,8 +115,9 @@ impl Schemas {
         }
     }
 
-    /// Prints what it finds to standard error. Returns false if this cluster is known to lack schemas of the source.
-    pub fn verify(&mut self) -> Result<bool, Failure> {
+    /// Prints what it finds to standard error. Returns false if this cluster is known to lack schemas of the source, or if
+    /// the source hides some that the records of a topic name.
+    pub(super) fn verify(&mut self, named: &BTreeMap<String, NamedSchemas>) -> Result<bool, Failure> {
         let Some((source, here)) = &mut self.0 else {
             output::note(NOT_EXAMINED);
             return Ok(true);
@@ -124,7 +126,15 @@ impl Schemas {
         let remedy = "`chronik mirror run --once` with the same registry copies them.";
         let lacking = lacks("This cluster", &missing).map(|it| format!("{it} {remedy}"));
         lacking.iter().chain(&problems).chain(&deleted_here(&deleted)).for_each(|line| output::note(line));
-        Ok(lacking.is_none() && problems.is_none())
+        let hidden = named_schemas::hidden(source, named)?;
+        if !hidden.is_empty() {
+            output::note(&format!(
+                "Records name schemas that this login may not read at the source, so they are neither copied nor compared: {}. \
+                 Use a login that may describe all subjects.",
+                listed(&hidden)
+            ));
+        }
+        Ok(lacking.is_none() && problems.is_none() && hidden.is_empty())
     }
 }
 

@@ -29,6 +29,9 @@ const GROUP_CONFIGS_SINCE: i16 = 13;
 const KEEP_RECORDS: [&str; 5] =
     ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
+/// The configuration of a share group that names its dead-letter topic.
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
 /// Kafka 3 applies the first where the others have no limit.
 const TIME_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIME_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
@@ -282,6 +285,14 @@ pub fn copy_of_groups(
             if let Some(kept) = here.get(name).filter(|kept| *kept != value) {
                 notes.push(format!("{owner} keeps {name}={kept}, not {value}. `chronik group configure` changes it"));
             }
+        }
+        let letters = here.get(DEAD_LETTER_TOPIC).or(there.get(DEAD_LETTER_TOPIC)).map_or("", |topic| topic.trim());
+        let is_unknown = |why: ClientError| why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        if !letters.is_empty() && target.describe_topic(letters, false).is_err_and(is_unknown) {
+            notes.push(format!(
+                "the dead-letter topic {letters} of {owner} does not exist where the group is copied to, so its letters can \
+                 be lost there. Mirror the topic, too, or create it with errors.deadletterqueue.group.enable=true"
+            ));
         }
         let missing = there.into_iter().filter(|(name, _)| !here.contains_key(name));
         set(target, *owner, &Vec::from_iter(missing), false, notes)?;

@@ -60,18 +60,23 @@ pub(super) struct Survey {
     mirrors: Vec<Mirrored>,
 }
 
+/// Whether this authorizer also grants rights through roles, which its ACLs do not show.
+pub fn has_roles(class: &str) -> bool {
+    class.rsplit('.').next() == Some("ConfluentServerAuthorizer")
+}
+
 /// What a broker's configuration reveals of [`ALLOW_EVERYONE`], for a topic without rules that the user may describe.
 ///
 /// Kafka lists the names of the authorizer's settings that are set, but not their values. With its own authorizers, a user who
 /// is no super user can only describe such a topic if everyone can. `is_limited` says that the user lacks some right.
 fn allows_everyone(shown: &[configs::Described], is_limited: bool) -> Option<bool> {
     let find = |name: &str| shown.iter().find(|config| config.name == name);
-    let class = find("authorizer.class.name")?.value.as_deref()?.rsplit('.').next()?;
-    let is_kafka = ["StandardAuthorizer", "AclAuthorizer"].contains(&class)
-        && !shown.iter().any(|config| config.name.starts_with("chronik."));
+    let class = find("authorizer.class.name")?.value.as_deref()?;
+    let is_kafka =
+        chronik_config::applies_acls(class) && !shown.iter().any(|config| config.name.starts_with("chronik."));
     match find(ALLOW_EVERYONE).map(|config| config.value.as_deref()) {
         Some(Some(value)) => Some(value.trim().eq_ignore_ascii_case("true")),
-        Some(None) if is_kafka && (is_limited || find(SUPER_USERS).is_none()) => Some(true),
+        Some(None) if is_kafka && !has_roles(class) && (is_limited || find(SUPER_USERS).is_none()) => Some(true),
         None if is_kafka => Some(false),
         _ => None,
     }
@@ -216,6 +221,9 @@ mod tests {
         assert_eq!(of(&[kafka, hidden, users], true), Some(true));
         assert_eq!(of(&[kafka, hidden, users], false), None);
         assert_eq!(of(&[class("a.RangerAuthorizer"), hidden], true), None, "it may have other sources of rights");
+        assert_eq!(of(&[class("a.SimpleAclAuthorizer"), hidden], true), Some(true));
+        assert_eq!(of(&[class("a.ConfluentServerAuthorizer")], true), Some(false));
+        assert_eq!(of(&[class("a.ConfluentServerAuthorizer"), hidden], true), None, "a role may give the right");
         assert_eq!(of(&[], true), None);
         assert_eq!(of(&[kafka, ("chronik.storage.engine", Some("segment"))], false), None, "an earlier release");
         assert_eq!(of(&[kafka, (ALLOW_EVERYONE, Some("false"))], true), Some(false));

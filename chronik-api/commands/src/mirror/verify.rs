@@ -2,6 +2,7 @@
 
 use super::compare::{Pair, Tally};
 use super::comparison::{Comparison, Part, Verdict};
+use super::named_schemas::NamedSchemas;
 use super::schemas::SchemaArgs;
 use super::source::{Sides, SourceArgs};
 use super::{choice, states};
@@ -11,6 +12,7 @@ use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::comparison::Difference;
 use clap::Args;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const PRINT_EVERY: Duration = Duration::from_secs(5);
@@ -52,6 +54,7 @@ fn verify(
     sides: &mut Sides,
     topic: &Mirrored,
     comparison: &Comparison<'_>,
+    named: &mut NamedSchemas,
 ) -> Result<Result<Vec<Value>, &'static str>, Failure> {
     let mirror = &topic.mirror;
     let (here, there) =
@@ -96,6 +99,7 @@ fn verify(
             };
             let pair = Pair { source: led, here: own, is_compacted };
             tally = pair.compare(sides, range.clone(), true, &mut tick)?;
+            named.add_all(std::mem::take(&mut tally.schemas));
         }
         differences.iter().filter(|it| it.0 == partition).for_each(|(_, offset, what)| tally.differs(*offset, what));
         let compared = range.end - range.start;
@@ -126,8 +130,10 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let mut schemas = args.schemas.open(&args.client, &sides.link)?;
     let (mut results, mut findings) = (Vec::new(), Vec::new());
     let comparison = Comparison::of(&mut sides, &topics).with(&[Part::Logs, Part::Limits])?;
+    let mut named = BTreeMap::new();
     for topic in &topics {
-        let (name, verified) = (&topic.name, verify(&mut sides, topic, &comparison)?);
+        let name = &topic.name;
+        let verified = verify(&mut sides, topic, &comparison, named.entry(name.clone()).or_default())?;
         let (problem, partitions) = (verified.as_ref().err().copied(), verified.unwrap_or_default());
         let found = findings.len();
         findings.extend(problem.map(|problem| format!("{name}: {problem}")));
@@ -177,5 +183,5 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
         output::note(&format!("Not mirrored, and so not compared: {} of the source.", states::named("topic", &left)));
     }
     comparison.findings(|_| Verdict::Warn).warnings.iter().for_each(|line| output::note(line));
-    if schemas.verify()? && findings.is_empty() { Ok(()) } else { Err(Failure::No) }
+    if schemas.verify(&named)? && findings.is_empty() { Ok(()) } else { Err(Failure::No) }
 }

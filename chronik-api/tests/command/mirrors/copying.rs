@@ -328,3 +328,32 @@ fn the_rate_is_limited() {
     assert!(began.elapsed() >= Duration::from_millis(1_400), "{:?}", began.elapsed());
     pair.has_equal("t", 1);
 }
+
+#[test]
+fn a_single_run_copies_the_policy_again_that_it_waits_for() {
+    let pair = Pair::with(&WITH_ACLS, &[]);
+    pair.source
+        .run("topic create t --partitions 1 --config cleanup.policy=compact --config delete.retention.ms=0")
+        .ok();
+    pair.source.produce("t -k :", "a:1\n").ok();
+    pair.copy("t");
+    let rule = "--principal * -o read --topic t --deny";
+    pair.source.run_all(&["acl add --principal * -o all --topic t", &format!("acl add {rule}")]);
+    pair.source.run("topic configure t cleanup.policy=delete").ok();
+    pair.source.produce("t -k :", "a:2\na:3\n").ok();
+    let run = pair.follow("t --once --timeout 60");
+    run.prints("copying from cluster");
+
+    pair.source.run(&format!("acl remove {rule}")).ok();
+    assert!(until("the command ends", || run.process.status()).success());
+    run.prints("the source no longer compacts topic t");
+    assert_eq!(pair.target.ends("t"), [3]);
+}
+
+#[test]
+fn a_single_run_that_fails_names_the_topics_that_it_has_created() {
+    let pair = Pair::with(&WITH_ACLS, &[]);
+    pair.source.produce("t", "a\n").ok();
+    pair.source.run_all(&["acl add --principal * -o all --topic t", "acl add --principal * -o read --topic t --deny"]);
+    pair.mirror("run t --once").ends(1, "TOPIC_AUTHORIZATION_FAILED").ends(1, "created topic t with 1 partition");
+}

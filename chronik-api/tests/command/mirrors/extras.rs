@@ -370,3 +370,12 @@ fn a_group_without_offsets_gets_its_configuration() {
     pair.source.run("group configure later chronik.delivery.paused=false").ok();
     pair.mirror("run t --once").ends(0, "is paused here, but not at the source");
 }
+
+#[test]
+fn a_dead_letter_topic_that_is_not_mirrored_is_named() {
+    let pair = with_topic(&[], &[]);
+    pair.source.run("topic create dlq.w -c errors.deadletterqueue.group.enable=true").ok();
+    pair.source.run("group configure w errors.deadletterqueue.topic.name=dlq.w").ok();
+    pair.copy("t").ends(0, "the dead-letter topic dlq.w of group w does not exist");
+    assert!(!pair.copy("t dlq.w").errors.contains("dead-letter"));
+}

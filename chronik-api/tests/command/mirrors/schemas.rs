@@ -75,3 +75,21 @@ fn an_export_goes_on_past_a_locked_subject() {
     export.ends(1, "refuses version 1 of h-value").ends(1, "copied 1 version");
     assert_eq!(source.run("schema get v-value --json").ok().json()["id"], 2);
 }
+
+#[test]
+fn verify_fails_if_records_name_a_schema_that_the_source_hides() {
+    let [source, target] = [(); 2]
+        .map(|()| format!("registry.listen=127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port")));
+    let pair = with_topic(&[&WITH_ACLS[..], &[source.as_str()]].concat(), &[&target]);
+    assert_eq!(new_id(&pair.source, "com.example.Order", "int"), 1);
+    // The second record only looks as if it named a schema.
+    pair.source.produce("t", "\0\0\0\0\u{1}\u{2}\n\0\0\0\0\u{7}x\n").ok();
+    let rule = "--principal bob -o describe --topic com.example.Order";
+    pair.source.run(&format!("acl add {rule}")).ok();
+    pair.copy("t --schemas");
+    pair.mirror("verify t --schemas").ends(3, "neither copied nor compared: 1 in topic t. ");
+
+    pair.source.run(&format!("acl remove {rule}")).ok();
+    pair.copy("t --schemas");
+    pair.mirror("verify t --schemas").ok();
+}

@@ -38,9 +38,9 @@ const RELEASES: [(i16, &str); 12] = [
 const EPOCHS_SINCE: i16 = 7;
 const TOPIC_IDS_SINCE: i16 = 10;
 
-/// The configurations that name Java classes, each with the classes that chronik has itself.
-const CLASSES: [(&str, &[&str]); 5] = [
-    ("authorizer.class.name", &["StandardAuthorizer", "AclAuthorizer"]),
+/// The configurations that name Java classes, each with the classes that chronik has itself. The authorizer has rules of
+/// its own.
+const CLASSES: [(&str, &[&str]); 4] = [
     ("principal.builder.class", &["DefaultKafkaPrincipalBuilder"]),
     ("client.quota.callback.class", &[]),
     ("create.topic.policy.class.name", &[]),
@@ -102,12 +102,22 @@ fn notes_on(configs: &[Described]) -> Vec<String> {
     let value = |name: &str| configs.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref());
     let list = |name: &str| value(name).map(split_list);
     let mut notes = settings::wider_limits(configs, &[]);
+    let foreign = |name: &str, class: &str| {
+        format!("{name} is {class}. chronik loads no Java classes, so what this one decides does not move")
+    };
+    match value("authorizer.class.name").unwrap_or_default() {
+        class if crate::mirror::survey::has_roles(class) => {
+            notes.push(format!(
+                "authorizer.class.name is {class}. Its ACLs are copied, but not the rights of its roles"
+            ));
+        }
+        class if class.is_empty() || chronik_config::applies_acls(class) => {}
+        class => notes.push(foreign("authorizer.class.name", class)),
+    }
     for (name, known) in CLASSES {
         let is_foreign =
             |class: &&str| !class.is_empty() && !known.contains(&class.rsplit('.').next().unwrap_or_default());
-        let note =
-            |class| format!("{name} is {class}. chronik loads no Java classes, so what this one decides does not move");
-        notes.extend(value(name).filter(is_foreign).map(note));
+        notes.extend(value(name).filter(is_foreign).map(|class| foreign(name, class)));
     }
     // The default of the mechanisms is GSSAPI, also without a listener that uses SASL.
     let (protocols, mut mechanisms) = (list("listener.security.protocol.map").unwrap_or_default(), BTreeSet::new());
@@ -228,6 +238,9 @@ mod tests {
     fn only_foreign_classes_are_named() {
         let standard = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
         assert_eq!(notes(&[standard, ("create.topic.policy.class.name", "")]), [""; 0]);
+        assert_eq!(notes(&[("authorizer.class.name", "kafka.security.auth.SimpleAclAuthorizer")]), [""; 0]);
+        let found = notes(&[("authorizer.class.name", "io.confluent.ConfluentServerAuthorizer")]);
+        assert!(matches!(&found[..], [note] if note.contains("Its ACLs are copied")), "{found:?}");
         let found = notes(&[("authorizer.class.name", "com.example.OpaAuthorizer")]);
         assert!(matches!(&found[..], [note] if note.contains("com.example.OpaAuthorizer")), "{found:?}");
     }

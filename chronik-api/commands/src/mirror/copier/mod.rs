@@ -13,9 +13,9 @@ pub use lane::{Lane, Progress, Round};
 pub use routes::{Route, Router};
 
 use super::source::{Sides, at_source};
-use super::states;
+use super::{settings, states};
 use crate::hints;
-use crate::output::Failure;
+use crate::output::{self, Failure};
 use chronik_client::fetcher::Fetcher;
 use chronik_client::{ClientError, Isolation};
 use chronik_core::ids::LogId;
@@ -24,7 +24,7 @@ use chronik_core::mirror::switching::Leaders;
 use chronik_core::throttle::Bucket;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -37,6 +37,8 @@ const FETCHES_PER_SECOND_MIN: u64 = 8;
 pub const IDLE_PAUSE: Duration = Duration::from_millis(10);
 /// How often [`catch_up`] looks for new leaders and states: while all topics have routes, and while one has none.
 const LOOK_EVERY: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(50)];
+/// How often it tries to copy a `cleanup.policy` that a topic waits for. An attempt may read the uncopied records.
+const POLICY_EVERY: Duration = Duration::from_secs(1);
 
 /// Why copying fails now. Unlike a [`Failure`], many partitions can have it.
 #[derive(Clone, Debug)]
@@ -46,15 +48,17 @@ pub struct Trouble {
     may_pass: bool,
     /// The source cannot read its records. A tiered one sends empty responses between such errors.
     is_of_storage: bool,
+    /// The topic waits for the source's `cleanup.policy`.
+    needs_policy: bool,
 }
 
 impl Trouble {
     fn passing(text: String) -> Self {
-        Self { text, may_pass: true, is_of_storage: false }
+        Self { text, may_pass: true, is_of_storage: false, needs_policy: false }
     }
 
     pub fn here(why: &ClientError) -> Self {
-        Self { text: hints::explained(why), may_pass: why.is_transient(), is_of_storage: false }
+        Self { text: hints::explained(why), may_pass: why.is_transient(), is_of_storage: false, needs_policy: false }
     }
 
     pub fn there(why: &ClientError) -> Self {
@@ -68,6 +72,7 @@ impl From<Failure> for Trouble {
             text: failure.text().to_owned(),
             may_pass: matches!(failure, Failure::Unavailable(_)),
             is_of_storage: false,
+            needs_policy: false,
         }
     }
 }
@@ -171,6 +176,9 @@ pub struct CatchUp {
     lanes: BTreeMap<LaneId, Lane>,
     /// A topic has no routes, for this reason.
     unrouted: Option<Trouble>,
+    policies_copied_at: Option<Instant>,
+    /// The lines of these copies. They are not repeated.
+    said: BTreeSet<String>,
 }
 
 impl CatchUp {
@@ -229,6 +237,17 @@ impl CatchUp {
         })
     }
 
+    /// No copier may be running that would do it. After a failure the topics go on waiting, which is reported.
+    fn copy_policies(&mut self, sides: &mut Sides, topics: &[&Mirrored]) {
+        if topics.is_empty() || self.policies_copied_at.is_some_and(|at| at.elapsed() < POLICY_EVERY) {
+            return;
+        }
+        let mut lines = Vec::new();
+        _ = settings::follow(&mut sides.source, &mut sides.target, topics, false, &mut lines);
+        lines.iter().filter(|line| self.said.insert((*line).clone())).for_each(|line| output::note(line));
+        self.policies_copied_at = Some(Instant::now());
+    }
+
     /// Gives the lanes the present routes.
     fn look(&mut self, sides: &mut Sides, topics: &[Mirrored]) -> Result<(), Failure> {
         let topics = states::again(&mut sides.target, topics)?;
@@ -247,6 +266,8 @@ impl CatchUp {
             }
         };
         self.unrouted = found.iter().find_map(|routes| routes.as_ref().err()).cloned();
+        let waiting = topics.iter().zip(&found).filter(|(_, routes)| routes.as_ref().is_err_and(|it| it.needs_policy));
+        self.copy_policies(sides, &Vec::from_iter(waiting.map(|(topic, _)| topic)));
         let routes = by_lane(found.into_iter().flatten().flatten(), 1);
         self.lanes.retain(|id, _| routes.contains_key(id));
         for (id, routes) in routes {

@@ -94,7 +94,7 @@ impl Router {
                         "topic {} is compacted only here, and waits until `chronik mirror run` copies its cleanup.policy",
                         copied[&id]
                     );
-                    unread.insert(id, Trouble::passing(why));
+                    unread.insert(id, Trouble { needs_policy: true, ..Trouble::passing(why) });
                 }
                 // Records are copied without the right to read configurations here.
                 (Ok(there), here) => {

@@ -25,6 +25,8 @@ use tokio::runtime::Runtime;
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The characters that are shown of an answer that is not from a registry.
 const EXCERPT_CHARS_MAX: usize = 200;
+/// The part of such an answer that is read. A page may have styles before its title.
+const TITLE_WITHIN_BYTES: usize = 64 << 10;
 /// The status for a missing route, and the code that Confluent sends with it.
 pub(super) const NO_ROUTE: u32 = 404;
 
@@ -216,8 +218,21 @@ impl Http {
     }
 }
 
+/// The beginning of an answer, for a message. Of a web page, only its title is shown.
 fn excerpt(body: &[u8]) -> String {
-    printable(&String::from_utf8_lossy(body).trim().chars().take(EXCERPT_CHARS_MAX).collect::<String>())
+    let shortened = |text: &str| {
+        let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        printable(&line.chars().take(EXCERPT_CHARS_MAX).collect::<String>())
+    };
+    let text = String::from_utf8_lossy(chronik_core::text::without_mark(&body[..body.len().min(TITLE_WITHIN_BYTES)]));
+    if !text.trim_start().starts_with('<') {
+        return shortened(&text);
+    }
+    let lower = text.to_ascii_lowercase();
+    let start = lower.find("<title").and_then(|tag| Some(tag + lower[tag..].find('>')? + 1));
+    let title = start.and_then(|start| text[start..].split('<').next()).map(shortened).unwrap_or_default();
+    let named = if title.is_empty() { String::new() } else { format!(" with the title \"{title}\"") };
+    format!("the answer is a web page{named}, perhaps from a proxy")
 }
 
 fn has_tls(url: &Uri) -> bool {
@@ -342,6 +357,15 @@ mod tests {
         let by_id = Request::ById { id: 7, subject: "a&b".into(), serialized: false, max_id: true };
         assert_eq!(path(by_id), "/schemas/ids/7?subject=a%26b&fetchMaxId=true");
         assert_eq!(path(Request::Config { subject: String::new(), default_to_global: false }), "/config");
+    }
+
+    #[test]
+    fn only_the_title_of_an_error_page_is_shown() {
+        let page =
+            b"\r\n<html>\r\n<head><TITLE lang=en>502\n  Bad Gateway</TITLE></head><body><h1>nginx</h1></body></html>";
+        assert_eq!(excerpt(page), "the answer is a web page with the title \"502 Bad Gateway\", perhaps from a proxy");
+        assert_eq!(excerpt(b"<html><body><h1>503</h1>"), "the answer is a web page, perhaps from a proxy");
+        assert_eq!(excerpt(b"no healthy\r\nupstream\x1b\n"), "no healthy upstream\\u{1b}");
     }
 
     #[test]

@@ -24,8 +24,8 @@ pub(super) fn run(args: BenchArgs) -> Result<(), Failure> {
     let why = Command::new(&program).args(args.arguments).exec();
     Err(match why.kind() {
         std::io::ErrorKind::NotFound => Failure::failed(format!(
-            "{PROGRAM} is neither beside this executable nor in PATH. To install it from chronik's repository at URL:\n  \
-             cargo install --locked --git URL {PROGRAM}"
+            "{PROGRAM} is neither beside this executable nor in PATH. The packages of chronik contain it. To build it, run \
+             this in a clone of chronik's repository:\n  cargo install --locked --path tests/bench"
         )),
         _ => Failure::failed(format!("cannot run {}: {why}", program.display())),
     })

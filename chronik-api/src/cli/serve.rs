@@ -15,6 +15,7 @@ use chronik_commands::user::verifier;
 use chronik_core::causes::with_causes;
 use chronik_core::wal::Cause;
 use chronik_host::engines::Orders;
+use chronik_host::runtime::tasks::Tasks;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
@@ -49,7 +50,9 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
         crate::server::threads(&config).map_err(|why| Failure::failed(format!("cannot start threads: {why}")))?;
     let must_start_again = Arc::default();
     let served = runtime.block_on(async {
-        tokio::spawn(limit.clone().run());
+        let tasks = Tasks::default();
+        let limiting = limit.clone();
+        tokio::spawn(tasks.restarting("limit of log lines", move || limiting.clone().run()));
         let cannot_listen = |why| Failure::failed(format!("cannot listen for signals: {why}"));
         let (asked, hang_ups) = (Asked::listen().map_err(cannot_listen)?, HangUps::listen().map_err(cannot_listen)?);
         let options = StartOptions {
@@ -63,13 +66,14 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
             development: args.development,
             manager: ServiceManager::of_process(),
             must_start_again: Arc::clone(&must_start_again),
+            tasks: tasks.clone(),
             ..StartOptions::default()
         };
         let announce = if args.config.kafka_variables { greeting::announce_as_kafka } else { greeting::announce };
         let reload = Reload::new(args.config, &loaded, options.clone());
         let (stop, stopped) = oneshot::channel();
         // In a separate task, since signals must also be handled during a long start.
-        tokio::spawn(handle_signals(asked, hang_ups, reload, options.manager.clone(), stop));
+        tokio::spawn(handle_signals(asked, hang_ups, reload, options.manager.clone(), tasks, stop));
         // The task sends before it ends, so there is no error.
         let stopped = async { drop(stopped.await) };
         crate::server::run(config, options, stopped, announce).await.map_err(|why| describe(&why))
@@ -136,7 +140,11 @@ fn raise_file_limit(config: &Config) {
         }
     };
     let got = getrlimit(Resource::Nofile).current;
-    if let Some(got) = got.filter(|got| *got < wanted) {
+    let Some(got) = got.filter(|got| *got < wanted) else { return };
+    // Few brokers come near the default limit of partitions, and the status reports it if descriptors run short.
+    if config.limits.partitions == 0 && got >= descriptors::besides_logs(config) {
+        tracing::debug!("this process may open {got} files; all connections and partitions together may need {wanted}");
+    } else {
         let failed = raised.err().map(|why| format!(" (raising the soft limit failed: {why})")).unwrap_or_default();
         tracing::warn!(
             "this process may open {got} files{failed}, but limits.connections = {connections} and limits.partitions = \
@@ -153,13 +161,17 @@ async fn handle_signals(
     mut hang_ups: HangUps,
     mut reload: Reload,
     manager: ServiceManager,
+    tasks: Tasks,
     stop: oneshot::Sender<()>,
 ) {
     let why = loop {
         tokio::select! {
             name = asked.once() => break format!("{name}: stopping; send it again to exit at once"),
             hang_up = hang_ups.next() => match hang_up {
-                HangUp::Reload => tokio::task::block_in_place(|| reload.run()),
+                HangUp::Reload => {
+                    let task = tasks.named("reload of the configuration").once();
+                    let _is_reported = task.call(|| tokio::task::block_in_place(|| reload.run()));
+                }
                 HangUp::Stop => break "SIGHUP: stopping, because the terminal is gone".to_owned(),
             },
         }

@@ -56,3 +56,22 @@ fn writes_succeed_with_more_partitions_than_descriptors() {
     }
     broker.serves();
 }
+
+#[test]
+fn the_start_warns_only_of_a_limit_that_the_settings_exceed() {
+    let warns = |settings: &str| {
+        let home = tempfile::tempdir().expect("a directory");
+        let log = home.path().join("log");
+        let script = format!(
+            "ulimit -n {DESCRIPTORS} && exec \"$0\" serve --set kafka.listen=127.0.0.1:0 --set admin.enabled=false {settings}"
+        );
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", &script, env!("CARGO_BIN_EXE_chronik")]).current_dir(home.path());
+        let _process = chronik_kit::broker::Process::spawn_with_log(&mut command, &log).expect("it starts");
+        let said = || Some(chronik_kit::broker::read_log(&log, 1 << 20)).filter(|text| text.contains(" is ready"));
+        chronik_kit::wait::Wait::at_most(TIMEOUT).until("it is ready", said).contains("may open 1024 files")
+    };
+    assert!(warns(""), "the default allows more connections");
+    assert!(!warns("--set limits.connections=20"), "few brokers reach the default limit of partitions");
+    assert!(warns("--set limits.connections=20 --set limits.partitions=5000"));
+}

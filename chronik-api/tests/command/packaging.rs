@@ -96,3 +96,31 @@ fn the_executable_and_the_chart_have_the_version_of_the_workspace() {
     let chart = include_str!("../../packaging/helm/Chart.yaml");
     assert!(chart.contains(&format!("\nversion: {version}\nappVersion: {version}\n")), "{chart}");
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn each_linked_crate_has_a_licence_text() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/licences");
+    let output = Command::new(&script).output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let texts = String::from_utf8_lossy(&output.stdout);
+    assert!(texts.lines().any(|line| line.starts_with("==== ") && line.split(' ').any(|name| name == "tonic-prost")));
+}
+
+#[test]
+fn the_service_continues_if_the_process_of_a_plug_in_is_killed_for_its_memory() {
+    assert!(packaging("chronik.service").lines().any(|line| line == "OOMPolicy=continue"));
+}
+
+#[test]
+fn a_missing_benchmark_program_is_installed_from_its_package() {
+    // The program may be beside the original. A link is on the same file system there.
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let alone = directory.path().join("chronik");
+    fs::hard_link(CHRONIK, &alone).expect("linked");
+    let output = Command::new(alone).arg("bench").env("PATH", directory.path()).output().expect("it runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    let (_, path) = said.trim_end().split_once("cargo install --locked --path ").expect("a command");
+    let manifest = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path).join("Cargo.toml"));
+    assert!(manifest.expect("a package").contains("name = \"chronik-bench\""));
+}

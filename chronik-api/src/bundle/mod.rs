@@ -110,8 +110,7 @@ impl Bundle {
 
     async fn own(self: Arc<Self>) -> Result<NodeFiles, String> {
         let _collecting = self.collecting.lock().await;
-        let (problems, groups) = self.sampler.findings().await;
-        let status = Status { problems: Some(problems), groups, ..self.sampler.observed.report().unwrap_or_default() };
+        let status = self.sampler.assess().await.add_to(self.sampler.observed.report().unwrap_or_default());
         let metrics = self.exposition.render(Format::Text, self.sampler.readiness.get().is_ok()).await;
         let (bundle, metrics) = (self.clone(), metrics.unwrap_or_default());
         let packed = tokio::task::spawn_blocking(move || bundle.pack(&status, metrics)).await;

@@ -29,7 +29,7 @@ use crate::config::{Config, Listener};
 use crate::http::{self, Answer, Error, Response, refuse};
 use crate::observed::Observed;
 use crate::readiness::Readiness;
-use crate::status::{CACHE_FOR, Sampler, cluster_snapshot};
+use crate::status::{Assessment, CACHE_FOR, Sampler, cluster_snapshot};
 use cache::ResponseCache;
 use chronik_client::{To, groups};
 use chronik_core::ids::NodeId;
@@ -189,8 +189,11 @@ impl Page {
 
     /// Adds the problems and the groups of the cluster to the content of `/cluster`.
     pub async fn add_to_status(self: &Arc<Self>, status: &mut Value) {
-        let (problems, groups) = self.sampler.findings().await;
+        let Assessment { problems, not_asked, groups } = self.sampler.assess().await;
         status["problems"] = json!(problems);
+        if !not_asked.is_empty() {
+            status["not_asked"] = json!(not_asked);
+        }
         if let Some(groups) = groups {
             status["groups"] = groups.into();
         }
@@ -205,8 +208,7 @@ impl Page {
 
     async fn group(&self, broker: &Arc<Broker>, name: &str) -> Answer {
         let now = self.sampler.samples(broker).await.now;
-        let shown = overview::group(&now.cluster, &lock(&self.sampler.history), name);
-        let Some((coordinator, mut group)) = shown else {
+        let Some(lag) = now.cluster.lags().find(|lag| lag.group.name == name) else {
             let missing = now.cluster.nodes.iter().filter(|(_, node)| node.data.is_err()).map(|(id, _)| id.to_string());
             let missing: Vec<String> = missing.collect();
             let why = match missing.is_empty() {
@@ -220,10 +222,15 @@ impl Page {
             };
             return refuse(StatusCode::NOT_FOUND, why);
         };
+        let coordinator = lag.coordinator;
         let address = self.address(broker, &now.cluster.image, coordinator).unwrap_or_default();
         let asked = name.to_owned();
         let describe = move |client: &mut chronik_client::Client| groups::describe(client, To::Any, &asked);
-        match self.sampler.brokers.ask(coordinator, &address, MEMBERS_TIMEOUT, describe).await {
+        let described = self.sampler.brokers.ask(coordinator, &address, MEMBERS_TIMEOUT, describe).await;
+        let members = described.iter().flat_map(|described| &described.members);
+        let assigned = members.flat_map(|member| &member.partitions).map(|(topic, _)| topic.as_str()).collect();
+        let mut group = overview::group(&now.cluster, &lock(&self.sampler.history), &lag, assigned);
+        match described {
             Ok(described) => {
                 let members = described.members.into_iter().map(|member| {
                     let partitions = member.partitions.iter().map(|(topic, partition)| format!("{topic}-{partition}"));

@@ -4,13 +4,15 @@ use super::{Page, moves};
 use crate::cluster::moves::Moves;
 use crate::cluster::status::{numbers, peer};
 use crate::status::Recent;
-use crate::status::cluster_snapshot::{BrokerData, ClusterSnapshot, Log};
+use crate::status::cluster_snapshot::{BrokerData, ClusterSnapshot, Lag, Log};
 use crate::status::history::{History, SAMPLE_EVERY};
+use crate::status::problems::not_asked;
 use crate::status::shares::{GROUPS_MAX, Shares, by_lag, group_summary};
+use crate::status::uncommitted;
 use chronik_client::offsets::Progress;
 use chronik_client::status::MirrorStatus;
 use chronik_core::ids::{LogId, NodeId};
-use chronik_core::metadata::describe_config::{ConfigSource, topic_entries};
+use chronik_core::metadata::describe_config::{topic_entries, with_real_sources};
 use chronik_core::metadata::{ConfigResource, Image, Topic};
 use chronik_core::problems::Quorum;
 use chronik_core::remote::Pointer;
@@ -19,7 +21,7 @@ use chronik_host::kafka::undo;
 use chronik_host::runtime::lock;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum number of topics in a response, in the order of their names. More would be megabytes every two seconds.
@@ -111,6 +113,8 @@ impl Page {
             let drawn =
                 if place < DRAWN_GROUPS_MAX { history.downsampled(&lag.group.name, DRAWN_POINTS) } else { Vec::new() };
             let mut shown = group_summary(lag, &shares);
+            let partitions = uncommitted::find(snapshot, lag.group, uncommitted::topics_of(lag.group));
+            uncommitted::add_to_summary(&mut shown, &partitions);
             shown["history"] = drawn.into();
             shown
         });
@@ -136,7 +140,8 @@ impl Page {
             "changes": self.allows_changes,
             "version": env!("CARGO_PKG_VERSION"),
             "cluster_id": image.cluster_id(),
-            "problems": self.sampler.problems(broker, image, snapshot, &history),
+            "problems": self.sampler.problems(broker, image, snapshot, &snapshot.answers, &history),
+            "not_asked": not_asked(broker.node, &snapshot.image, &snapshot.answers),
             "nodes": nodes.collect::<Vec<_>>(),
             "links": observed.links().map(|links| links.listed(image)),
             "peers": peers,
@@ -191,7 +196,7 @@ fn node(
         "rack": known.rack,
         "replicas": replicas,
         "leads": data.map(|data| data.logs.len()),
-        "scrub": snapshot.findings.get(&id).map(|findings| &findings.scrub),
+        "scrub": snapshot.answers.findings.get(&id).map(|findings| &findings.scrub),
         "device_bytes": data.and_then(|data| data.device).map(|(total, _)| total),
         "free_bytes": data.and_then(|data| data.device).map(|(_, free)| free),
     })
@@ -270,13 +275,15 @@ pub(super) fn topic(recent: &Recent, name: &str) -> Option<Value> {
         };
         let known: Vec<i64> = of_topic.iter().filter_map(behind).collect();
         (!of_topic.is_empty()).then(|| {
-            json!({
+            let mut shown = json!({
                 "group": lag.group.name,
                 "type": lag.group.kind,
                 "state": lag.group.state,
                 "lag": known.iter().sum::<i64>(),
                 "unknown": of_topic.len() - known.len(),
-            })
+            });
+            uncommitted::add_to_summary(&mut shown, &uncommitted::find(snapshot, lag.group, [name]));
+            shown
         })
     });
     Some(json!({
@@ -290,24 +297,21 @@ pub(super) fn topic(recent: &Recent, name: &str) -> Option<Value> {
 
 /// The effective configurations of a topic, with their sources.
 fn configs(image: &Image, topic: &str) -> Vec<Value> {
-    let mut entries = topic_entries(image, image.overrides(&ConfigResource::Topic(topic.to_owned())));
+    let entries = topic_entries(image, image.overrides(&ConfigResource::Topic(topic.to_owned())));
+    let mut entries = with_real_sources(image, entries);
     entries.sort_by(|one, other| one.name.cmp(&other.name));
-    let is_set_for_all = |name: &str| image.overrides(&ConfigResource::AllBrokers).contains_key(name);
     let shown = entries.iter().filter(|entry| entry.is_listed()).map(|entry| {
-        // As in Kafka, DescribeConfigs reports `min.insync.replicas` as a dynamic default, even without an override.
-        let set = entry
-            .synonyms
-            .iter()
-            .find(|it| it.source != ConfigSource::DynamicDefaultBroker || is_set_for_all(&it.name));
-        let source = chronik_commands::configs::source(set.map_or(entry.source, |it| it.source) as i8);
+        let source = chronik_commands::configs::source(entry.source as i8);
         json!({ "name": entry.name, "value": entry.value, "source": source })
     });
     shown.collect()
 }
 
-/// The details of a group without its members: its offsets and the history of its lag.
-pub(super) fn group(snapshot: &ClusterSnapshot, history: &History, name: &str) -> Option<(NodeId, Value)> {
-    let lag = snapshot.lags().find(|lag| lag.group.name == name)?;
+/// The details of a group without its members: its offsets and the history of its lag. `assigned` has the topics of its
+/// members.
+pub(super) fn group(snapshot: &ClusterSnapshot, history: &History, lag: &Lag<'_>, assigned: BTreeSet<&str>) -> Value {
+    let topics = &uncommitted::topics_of(lag.group) | &assigned;
+    let without_offset = uncommitted::find(snapshot, lag.group, topics);
     let partitions = lag.group.progress.iter().filter_map(|((topic, partition), progress)| {
         let end = snapshot.end(topic, *partition)?;
         Some(json!({
@@ -318,9 +322,12 @@ pub(super) fn group(snapshot: &ClusterSnapshot, history: &History, name: &str) -
             "lag": end.map(|end| progress.lag_to(end)),
         }))
     });
-    let mut shown = group_summary(&lag, &Shares::of(snapshot));
-    shown["partitions"] = partitions.collect();
-    shown["history"] = json!(history.of(name));
+    let mut rows: Vec<Value> = partitions.chain(without_offset.iter().map(|it| it.to_json())).collect();
+    rows.sort_by_cached_key(|row| (row["topic"].as_str().map(str::to_owned), row["partition"].as_i64()));
+    let mut shown = group_summary(lag, &Shares::of(snapshot));
+    uncommitted::add_to_summary(&mut shown, &without_offset);
+    shown["partitions"] = rows.into();
+    shown["history"] = json!(history.of(&lag.group.name));
     shown["sample_seconds"] = SAMPLE_EVERY.as_secs().into();
-    Some((lag.coordinator, shown))
+    shown
 }

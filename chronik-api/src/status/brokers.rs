@@ -1,5 +1,5 @@
-//! The connections of the page to the brokers of the cluster, as a Kafka client. If their listeners demand more than a
-//! connection, requests pass between the nodes instead, see [`crate::cluster::node_requests`].
+//! The connections of the page to the brokers of the cluster, as a Kafka client. Requests go to their listeners, or pass between the
+//! nodes, see [`crate::cluster::node_requests`].
 //!
 //! Each broker has one connection with one request at a time. The number of threads for all brokers is limited. After a
 //! failure, a broker gets no new request for a few seconds, so that each update of the page does not wait for its
@@ -10,6 +10,7 @@ use crate::config::Listener;
 use crate::observed::Observed;
 use chronik_client::{Client, ClientError};
 use chronik_core::ids::NodeId;
+use chronik_core::metadata::features::OPERATIONS;
 use chronik_host::runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -51,11 +52,23 @@ impl Slot {
     }
 }
 
-/// The connections by the address of the broker.
+/// Locked while a request is in progress.
+type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
+
+/// The way that requests take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Route {
+    Listeners,
+    /// Listeners only for nodes of the first release, of which only the controller serves requests of other nodes.
+    PreferablyNodes,
+    Nodes,
+}
+
+/// The connections by the id and the address of the broker.
 pub struct Brokers {
-    /// Set if requests pass between the nodes, and not through listeners.
-    between_nodes: Option<Arc<Observed>>,
-    slots: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Slot>>>>,
+    observed: Arc<Observed>,
+    route: Route,
+    slots: Mutex<BTreeMap<(NodeId, String), SharedSlot>>,
     threads: Arc<Semaphore>,
 }
 
@@ -63,13 +76,32 @@ impl Brokers {
     /// `listener` is the one that the page would use. With `avoids_listeners` it does not, whatever the listener demands.
     pub fn new(listener: Option<&Listener>, avoids_listeners: bool, observed: &Arc<Observed>) -> Self {
         let is_protected = avoids_listeners || listener.is_some_and(|listener| !listener.is_plain());
-        let between_nodes = is_protected.then(|| observed.clone());
-        Self { between_nodes, slots: Mutex::default(), threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+        let route = if is_protected { Route::Nodes } else { Route::Listeners };
+        let threads = Arc::new(Semaphore::new(THREADS_MAX));
+        Self { observed: observed.clone(), route, slots: Mutex::default(), threads }
+    }
+
+    /// Uses listeners only where there is no other way. An advertised address is meant for clients: from this node, it may be
+    /// unreachable or lead to another broker, as `localhost` does in a container.
+    pub fn preferring_nodes(self) -> Self {
+        let route = if self.route == Route::Listeners { Route::PreferablyNodes } else { self.route };
+        Self { route, ..self }
+    }
+
+    fn uses_listener_of(&self, node: NodeId) -> bool {
+        match self.route {
+            Route::Listeners => true,
+            Route::Nodes => false,
+            Route::PreferablyNodes => {
+                let image = self.observed.broker().map(|broker| broker.metadata.image());
+                image.is_some_and(|image| image.broker(node).is_some_and(|it| !it.features.contains_key(OPERATIONS)))
+            }
+        }
     }
 
     /// Closes all connections except those to `addresses`.
     pub fn retain(&self, addresses: &[String]) {
-        lock(&self.slots).retain(|address, _| addresses.contains(address));
+        lock(&self.slots).retain(|(_, address), _| addresses.contains(address));
     }
 
     /// Sends a request to this node, whose broker listens at this address. The error is a message for users.
@@ -80,7 +112,7 @@ impl Brokers {
         timeout: Duration,
         request: impl FnOnce(&mut Client) -> Result<T, ClientError> + Send + 'static,
     ) -> Result<T, String> {
-        let slot = lock(&self.slots).entry(address.to_owned()).or_default().clone();
+        let slot = lock(&self.slots).entry((node, address.to_owned())).or_default().clone();
         let response = async {
             let mut slot = slot.lock_owned().await;
             if let Some((when, why)) = &slot.failed
@@ -91,9 +123,10 @@ impl Brokers {
             let stopping = |_| "this broker is stopping".to_owned();
             let thread = self.threads.clone().acquire_owned().await.map_err(|closed| stopping(closed.to_string()))?;
             let address = address.to_owned();
-            let requests = match &self.between_nodes {
-                Some(observed) => Some(observed.node_requests().ok_or("this broker is starting")?.clone()),
-                None => None,
+            let requests = if self.uses_listener_of(node) {
+                None
+            } else {
+                Some(self.observed.node_requests().ok_or("this broker is starting")?.clone())
             };
             let connect = move || match requests {
                 Some(requests) => node_stream::client(requests, node, Handle::current(), CLIENT_TIMEOUT),

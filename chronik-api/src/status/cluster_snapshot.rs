@@ -1,14 +1,14 @@
 //! A snapshot of the cluster: the offsets and sizes of partitions, and the offsets of groups.
 //!
 //! The data of this broker is in memory. The data of the other brokers is requested from all of them at the same time,
-//! over the Kafka protocol. Only the values of share groups, which that protocol lacks, always pass between the nodes.
+//! with Kafka requests that pass between the nodes.
 
 use super::brokers::Brokers;
+use super::findings::Answers;
 use crate::cluster::moves::storage_moves;
 use crate::config::ListenAddress;
 use chronik_client::leaders::{Led, partitions_of};
 use chronik_client::offsets::{BY_NAME, Offsets, Progress, ProgressByPartition, offsets_in};
-use chronik_client::operations::repair::NodeFindings;
 use chronik_client::operations::{DescribeSecondLogs, reports::SecondLogs};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To, check};
 use chronik_core::ids::{LogId, NodeId, TopicId};
@@ -100,8 +100,8 @@ pub struct ClusterSnapshot {
     pub at: Instant,
     pub image: Arc<Image>,
     pub nodes: BTreeMap<NodeId, Node>,
-    #[doc(hidden)]
-    pub findings: BTreeMap<NodeId, NodeFindings>,
+    /// Only with [`Scope::All`].
+    pub answers: Answers,
 }
 
 /// The lag of a group.
@@ -139,7 +139,7 @@ impl ClusterSnapshot {
         });
         let nodes = BTreeMap::from_iter(join_all(requests).await);
         brokers.retain(&nodes.values().map(|node| node.address.clone()).collect::<Vec<_>>());
-        Self { at: Instant::now(), image, nodes, findings: BTreeMap::new() }
+        Self { at: Instant::now(), image, nodes, answers: Answers::default() }
     }
 
     /// Adds the offsets and the values of share groups. `brokers` has connections of its own: a coordinator asks other nodes for
@@ -221,7 +221,7 @@ impl ClusterSnapshot {
         let image = broker.metadata.image();
         let address = image.broker(broker.node).map_or_else(String::new, |known| address(known, listener));
         let nodes = [(broker.node, Node { address, data: Ok(data_of_this_broker(broker, Scope::All)) })].into();
-        Self { at: Instant::now(), image, nodes, findings: BTreeMap::new() }
+        Self { at: Instant::now(), image, nodes, answers: Answers::default() }
     }
 
     pub fn data_of(&self, node: NodeId) -> Option<&BrokerData> {

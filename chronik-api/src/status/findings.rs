@@ -6,25 +6,53 @@ use chronik_client::operations::repair::NodeFindings;
 use chronik_core::ids::NodeId;
 use chronik_host::kafka::broker::Broker;
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// The problems of this node that count for the health of the cluster. [`super::Sampler::own_findings`] adds the others.
 pub(super) fn own(broker: &Broker) -> NodeFindings {
     let failed_moves = broker.partitions.second_logs.problem(broker.node);
     let problems = broker.findings().problems(broker.node).into_iter().chain(failed_moves).map(report).collect();
-    NodeFindings { problems, scrub: broker.repairs.sample(broker.runtime.wall()) }
+    NodeFindings { problems, further_problems: None, scrub: broker.repairs.sample(broker.runtime.wall()) }
 }
 
-/// The other nodes that can report findings.
+/// The other active nodes that can report findings.
 pub(crate) fn others(broker: &Broker) -> Vec<NodeId> {
     let image = broker.metadata.image();
     let can_report = |node: &NodeId| *node != broker.node && image.is_active(*node) && image.compares_with_peers(*node);
     image.brokers().keys().copied().filter(can_report).collect()
 }
 
-/// Of this node, and of the others that answer in time.
+/// Of this node, and of the other active ones that answer in time.
 pub(crate) async fn all(broker: &Broker, within: Duration) -> BTreeMap<NodeId, NodeFindings> {
-    let (others, peers) = (others(broker), &broker.peers());
+    let mut all = ask(broker, others(broker), within).await;
+    all.insert(broker.node, own(broker));
+    all
+}
+
+async fn ask(broker: &Broker, nodes: Vec<NodeId>, within: Duration) -> BTreeMap<NodeId, NodeFindings> {
+    let peers = &broker.peers();
     let ask = |node| async move { Some((node, peers.operate(node, &DescribeFindings {}, within).await?)) };
-    join_all(others.into_iter().map(ask)).await.into_iter().flatten().chain([(broker.node, own(broker))]).collect()
+    join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect()
+}
+
+/// What the nodes have answered for a status.
+#[derive(Default)]
+pub struct Answers {
+    pub findings: BTreeMap<NodeId, NodeFindings>,
+    /// The nodes that were active when they were asked, and have not answered.
+    pub silent: BTreeSet<NodeId>,
+}
+
+impl Answers {
+    /// Also asks fenced nodes: one that runs may know why it is fenced.
+    pub(super) async fn collect(broker: &Broker, within: Duration) -> Self {
+        let image = broker.metadata.image();
+        let can_report = |node: &NodeId| *node != broker.node && image.compares_with_peers(*node);
+        let asked = Vec::from_iter(image.brokers().keys().copied().filter(can_report));
+        let mut findings = ask(broker, asked.clone(), within).await;
+        let silent = asked.into_iter().filter(|node| image.is_active(*node) && !findings.contains_key(node)).collect();
+        findings.insert(broker.node, own(broker));
+        Self { findings, silent }
+    }
 }

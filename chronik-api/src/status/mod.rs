@@ -14,6 +14,7 @@ pub mod history;
 mod operations;
 pub mod problems;
 pub mod shares;
+pub(crate) mod uncommitted;
 
 use crate::cluster::StartOptions;
 use crate::config::Config;
@@ -21,12 +22,13 @@ use crate::observed::Observed;
 use crate::readiness::Readiness;
 use acks::Stages;
 use brokers::Brokers;
-use chronik_client::status::Problem;
+use chronik_client::status::{NotAsked, Problem, Status};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::lock;
 use cluster_snapshot::{ClusterSnapshot, Lag, Scope};
 use drains::DrainStarts;
+use findings::Answers;
 use history::History;
 use serde_json::Value;
 use std::sync::{Arc, Mutex};
@@ -37,8 +39,24 @@ pub const CACHE_FOR: Duration = Duration::from_secs(1);
 /// The minimum time between the two snapshots that rates are computed from. Over shorter times, rates vary with each
 /// batch.
 const RATES_MIN_TIME: Duration = Duration::from_secs(5);
-/// How long `/cluster` waits for the other brokers. If one of them hangs, the problems are found from its last answer.
-const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the status waits for the other nodes, so that it is complete within two seconds. If a node hangs, the lag of groups
+/// is that of the last sample.
+const ANSWERS_TIMEOUT: Duration = Duration::from_millis(1_200);
+
+/// The part of the status for which all nodes are asked.
+#[derive(Default)]
+pub struct Assessment {
+    pub problems: Vec<Problem>,
+    pub not_asked: Vec<NotAsked>,
+    /// `None` until the broker has started.
+    pub groups: Option<Vec<Value>>,
+}
+
+impl Assessment {
+    pub fn add_to(self, status: Status) -> Status {
+        Status { problems: Some(self.problems), not_asked: self.not_asked, groups: self.groups, ..status }
+    }
+}
 
 /// The state of the cluster and the statistics of acknowledgements at one time.
 pub struct Sample {
@@ -95,7 +113,7 @@ impl Sampler {
         // The requests of the page must not use up the faults of a test.
         let avoids_listeners = config.authorization.enabled || options.faults.is_some();
         Arc::new(Self {
-            brokers: Brokers::new(listener.as_ref(), avoids_listeners, &observed),
+            brokers: Brokers::new(listener.as_ref(), avoids_listeners, &observed).preferring_nodes(),
             readers: Brokers::new(listener.as_ref(), avoids_listeners, &observed),
             coordinators: Brokers::new(None, true, &observed),
             observed,
@@ -128,12 +146,16 @@ impl Sampler {
         }
     }
 
-    /// The problems of the cluster, and its groups if the broker has started.
-    pub async fn findings(self: &Arc<Self>) -> (Vec<Problem>, Option<Vec<Value>>) {
-        let Some(broker) = self.observed.broker() else { return (Vec::from_iter(self.problem_at_start()), None) };
+    /// Finds the problems of the cluster. It takes at most [`ANSWERS_TIMEOUT`], and the time for computing.
+    pub async fn assess(self: &Arc<Self>) -> Assessment {
+        let Some(broker) = self.observed.broker() else {
+            return Assessment { problems: Vec::from_iter(self.problem_at_start()), ..Assessment::default() };
+        };
         let (sampler, asking) = (self.clone(), broker.clone());
         let sampling = tokio::spawn(async move { sampler.sample_of_lags(&asking).await });
-        let sample = match tokio::time::timeout(PROBLEMS_TIMEOUT, sampling).await {
+        let sampling = tokio::time::timeout(ANSWERS_TIMEOUT, sampling);
+        let (sample, answers) = tokio::join!(sampling, Answers::collect(broker, ANSWERS_TIMEOUT));
+        let sample = match sample {
             Ok(Ok(sample)) => Some(sample),
             _ => lock(&self.samples).of_lags.clone(),
         };
@@ -141,7 +163,12 @@ impl Sampler {
             Some(sample) => &sample.cluster,
             None => &ClusterSnapshot::of_this_broker(broker, &self.listener),
         };
-        (self.problems(broker, &broker.metadata.image(), cluster, &lock(&self.history)), Some(shares::groups(cluster)))
+        let image = broker.metadata.image();
+        Assessment {
+            problems: self.problems(broker, &image, cluster, &answers, &lock(&self.history)),
+            not_asked: problems::not_asked(broker.node, &image, &answers),
+            groups: Some(shares::groups(cluster)),
+        }
     }
 
     /// Lets the next request take a new sample.
@@ -152,8 +179,14 @@ impl Sampler {
 
     async fn take(&self, broker: &Arc<Broker>, scope: Scope) -> Arc<Sample> {
         let taking = ClusterSnapshot::take(broker, &self.brokers, &self.listener, scope);
-        let (mut cluster, findings) = tokio::join!(taking, findings::all(broker, PROBLEMS_TIMEOUT / 2));
-        cluster.findings = findings;
+        let asking = async {
+            match scope {
+                Scope::All => Answers::collect(broker, ANSWERS_TIMEOUT).await,
+                Scope::Lags => Answers::default(),
+            }
+        };
+        let (mut cluster, answers) = tokio::join!(taking, asking);
+        cluster.answers = answers;
         let has_started = self.observed.node_requests().is_some();
         if has_started {
             cluster.add_shares(broker, &self.coordinators).await;

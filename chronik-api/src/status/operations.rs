@@ -27,11 +27,14 @@ impl Sampler {
             async move {
                 let sampler = sampler.ok_or_else(stopping)?;
                 let status = sampler.observed.report().ok_or_else(stopping)?;
-                let (problems, groups) = sampler.findings().await;
-                Ok(as_shown(Status { problems: Some(problems), groups, ..status }, &call))
+                Ok(as_shown(sampler.assess().await.add_to(status), &call))
             }
         });
-        broker.operations.serve(|call, DescribeFindings {}| async move { Ok(super::findings::own(&call.broker)) });
+        let for_findings = Arc::downgrade(self);
+        broker.operations.serve(move |call, DescribeFindings {}| {
+            let sampler = for_findings.upgrade();
+            async move { Ok(sampler.ok_or_else(stopping)?.own_findings(&call.broker)) }
+        });
         broker.operations.serve(move |_, CheckLinks {}| {
             let sampler = for_links.upgrade();
             async move {

@@ -1,18 +1,22 @@
 //! Collects what the problems of the cluster are found from. [`chronik_core::problems`] decides.
 
 use super::Sampler;
-use super::cluster_snapshot::ClusterSnapshot;
+use super::cluster_snapshot::{ClusterSnapshot, address};
+use super::findings::{self, Answers};
 use super::history::History;
 use crate::certificates::Expiring;
 use crate::metrics::process::ProcessSample;
-use chronik_client::status;
+use chronik_client::operations::repair::NodeFindings;
+use chronik_client::status::{self, NotAsked};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::problems::{
-    CertificateFacts, CompactionFacts, Facts, GroupFacts, NodeFacts, Problem, find, not_ready,
+    CertificateFacts, CompactionFacts, Facts, GroupFacts, Kind, NodeFacts, Problem, not_ready, of_cluster, of_node,
 };
 use chronik_host::kafka::broker::Broker;
 use chronik_host::partitions::Partition;
+use chronik_host::runtime::lock;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +31,15 @@ impl Sampler {
         Some(report(not_ready(&why, self.observed.quorum().as_ref(), &self.status_command)))
     }
 
+    /// The answer to another node that collects the problems of all.
+    pub(super) fn own_findings(&self, broker: &Broker) -> NodeFindings {
+        let sample = lock(&self.samples).of_lags.clone();
+        let groups = sample.map_or_else(Vec::new, |sample| groups(&sample.cluster, &lock(&self.history)));
+        let image = broker.metadata.image();
+        let found = of_node(&self.facts(broker, &image, BTreeMap::new(), groups));
+        NodeFindings { further_problems: Some(found.into_iter().map(report).collect()), ..findings::own(broker) }
+    }
+
     /// All problems, from what this broker knows now and what the others have answered. `image` may be newer than the
     /// snapshot.
     pub fn problems(
@@ -34,14 +47,53 @@ impl Sampler {
         broker: &Broker,
         image: &Image,
         snapshot: &ClusterSnapshot,
+        answers: &Answers,
         history: &History,
     ) -> Vec<status::Problem> {
+        let facts = self.facts(broker, image, self.nodes(image, snapshot, answers), groups(snapshot, history));
+        let mut by_node = answers.findings.clone();
+        let own = of_node(&facts).into_iter().map(report).collect();
+        by_node.insert(broker.node, NodeFindings { further_problems: Some(own), ..findings::own(broker) });
+        let reporting = by_node.iter().filter(|(_, it)| it.further_problems.is_some()).map(|(node, _)| *node).collect();
+        let mut all = Vec::from_iter(of_cluster(&facts, &reporting).into_iter().map(report));
+        for findings in by_node.into_values() {
+            all.extend(findings.further_problems.into_iter().flatten());
+            all.extend(findings.problems);
+        }
+        in_order(all)
+    }
+
+    fn nodes(&self, image: &Image, snapshot: &ClusterSnapshot, answers: &Answers) -> BTreeMap<NodeId, NodeFacts> {
+        let mut nodes = BTreeMap::new();
+        for (id, known) in image.brokers() {
+            let data = snapshot.nodes.get(id).map(|node| &node.data);
+            let silent = if image.compares_with_peers(*id) {
+                let is_silent = answers.silent.contains(id) && image.is_active(*id);
+                is_silent.then(|| "its report has not arrived in time".to_owned())
+            } else {
+                data.and_then(|data| data.as_ref().err().cloned())
+            };
+            let device = data.and_then(|data| data.as_ref().ok()?.device);
+            nodes.insert(*id, NodeFacts { address: address(known, &self.listener), silent, device });
+        }
+        nodes
+    }
+
+    fn facts<'a>(
+        &self,
+        broker: &Broker,
+        image: &'a Image,
+        mut nodes: BTreeMap<NodeId, NodeFacts>,
+        groups: Vec<GroupFacts>,
+    ) -> Facts<'a> {
+        let usage = broker.partitions.engines().usage();
+        nodes.entry(broker.node).or_default().device = usage.device_total_bytes.zip(usage.device_free_bytes);
         let now = broker.runtime.wall();
         let quorum = self.observed.quorum();
         let links = self.observed.links().zip(quorum.as_ref());
         let process = ProcessSample::now();
         let transactions = &broker.config.transactions;
-        let found = find(&Facts {
+        Facts {
             node: broker.node,
             now_ms: now.0,
             image,
@@ -51,9 +103,9 @@ impl Sampler {
             replication_transport: self.observed.links().map_or("tcp", |links| links.replication_transport(broker)),
             obstacles: broker.cluster.as_ref().map(|cluster| cluster.controller_client.obstacles()).unwrap_or_default(),
             quorum,
-            nodes: nodes(snapshot).filter(|(id, _)| image.broker(*id).is_some()).collect(),
+            nodes,
             logs: broker.partitions.facts(),
-            groups: groups(snapshot, history),
+            groups,
             compactions: compactions(broker),
             remote: broker.remote.sample().facts(),
             certificates: self.observed.certificates(now).into_iter().map(certificate).collect(),
@@ -64,24 +116,43 @@ impl Sampler {
             descriptors: process.open_fds.zip(process.max_fds),
             free_bytes_min: broker.config.storage.segment.free_bytes_min.as_u64(),
             status_command: self.status_command.clone(),
-        });
-        let others = snapshot.findings.iter().filter(|(node, _)| **node != broker.node);
-        let mut all = Vec::from_iter(found.into_iter().map(report).chain(super::findings::own(broker).problems));
-        all.extend(others.flat_map(|(_, findings)| findings.problems.clone()));
-        all.sort_by_key(|problem| !problem.urgent);
-        all
+        }
     }
+}
+
+/// Puts urgent problems first, and keeps the first of several reports of one problem.
+fn in_order(mut all: Vec<status::Problem>) -> Vec<status::Problem> {
+    let mut seen = BTreeSet::new();
+    all.retain(|it| seen.insert((it.problem.clone(), subject(it))));
+    // Kinds of a later release come last.
+    let place = |name: &str| Kind::ALL.iter().position(|kind| kind.name() == name).unwrap_or(usize::MAX);
+    all.sort_by_cached_key(|it| (!it.urgent, place(&it.problem)));
+    all
+}
+
+/// What distinguishes two problems of one kind. Each node measures lags and the age of an upgrade itself, so these texts differ.
+fn subject(problem: &status::Problem) -> String {
+    let is_measured = [Kind::GroupFallsBehind, Kind::NotFinalized].map(Kind::name).contains(&problem.problem.as_str());
+    if is_measured { problem.command.clone().unwrap_or_default() } else { format!("{} {}", problem.what, problem.todo) }
+}
+
+/// The nodes whose own problems are missing in the status of node `own`, wholly or in part.
+pub fn not_asked(own: NodeId, image: &Image, answers: &Answers) -> Vec<NotAsked> {
+    let mut missing = Vec::new();
+    for (id, known) in image.brokers().iter().filter(|(id, _)| **id != own) {
+        let why = match answers.findings.get(id) {
+            Some(findings) if findings.further_problems.is_some() => continue,
+            None if known.fenced => "it is down, starting, or not connected",
+            None if image.compares_with_peers(*id) => "it does not answer",
+            _ => "its release shows some problems only in its own status",
+        };
+        missing.push(NotAsked { node: id.0, why: why.into() });
+    }
+    missing
 }
 
 fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
-}
-
-fn nodes(snapshot: &ClusterSnapshot) -> impl Iterator<Item = (NodeId, NodeFacts)> {
-    snapshot.nodes.iter().map(|(id, node)| {
-        let device = node.data.as_ref().ok().and_then(|data| data.device);
-        (*id, NodeFacts { address: node.address.clone(), silent: node.data.as_ref().err().cloned(), device })
-    })
 }
 
 /// Groups whose lag is known completely.
@@ -115,5 +186,31 @@ fn certificate(Expiring { certificate, days_left, .. }: Expiring) -> Certificate
         for_clients: certificate.listener.is_some(),
         days_left,
         consequence: certificate.consequence,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problem(name: &str, urgent: bool, what: &str, command: &str) -> status::Problem {
+        let command = Some(command.into());
+        status::Problem { problem: name.into(), urgent, what: what.into(), command, ..Default::default() }
+    }
+
+    #[test]
+    fn reports_of_one_problem_are_merged_and_urgent_ones_come_first() {
+        let all = in_order(vec![
+            problem("of_a_later_release", false, "unknown", ""),
+            problem("group_falls_behind", false, "a has 10", "describe a"),
+            problem("no_voter_to_spare", false, "voter", "ask node 1"),
+            problem("group_falls_behind", false, "a has 11", "describe a"),
+            problem("group_falls_behind", false, "b has 11", "describe b"),
+            problem("no_voter_to_spare", false, "voter", "ask node 2"),
+            problem("remote_fails", true, "on node 2", ""),
+            problem("remote_fails", true, "on node 3", ""),
+        ]);
+        let texts = Vec::from_iter(all.iter().map(|it| it.what.as_str()));
+        assert_eq!(texts, ["on node 2", "on node 3", "voter", "a has 10", "b has 11", "unknown"]);
     }
 }

@@ -1,6 +1,7 @@
 //! The summaries of groups, with what share groups work on and what has failed. The leader of each partition knows the latter.
 
 use super::cluster_snapshot::{ClusterSnapshot, Lag};
+use super::uncommitted;
 use chronik_core::metadata::Image;
 use chronik_host::metrics::ShareSample;
 use serde_json::{Value, json};
@@ -48,7 +49,7 @@ impl<'a> Shares<'a> {
             "acquired": sum.acquired,
             "failing": failing.collect::<Vec<_>>(),
             "dead_letters_waiting": sum.archiving,
-            "records": BTreeMap::from(sum.counts.named().map(|(event, count)| (event, *count))),
+            "records": BTreeMap::from(sum.counts.all_named().map(|(event, count)| (event, *count))),
             "waits": {
                 "paused": self.image.share_group_config(group).limits.waits.is_paused,
                 "retries": sum.waiting.retries,
@@ -85,5 +86,11 @@ pub fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {
 /// The groups in `/cluster`.
 pub fn groups(snapshot: &ClusterSnapshot) -> Vec<Value> {
     let shares = Shares::of(snapshot);
-    by_lag(snapshot).iter().take(GROUPS_MAX).map(|lag| group_summary(lag, &shares)).collect()
+    let summary = |lag: &Lag<'_>| {
+        let mut summary = group_summary(lag, &shares);
+        let partitions = uncommitted::find(snapshot, lag.group, uncommitted::topics_of(lag.group));
+        uncommitted::add_to_summary(&mut summary, &partitions);
+        summary
+    };
+    by_lag(snapshot).iter().take(GROUPS_MAX).map(summary).collect()
 }

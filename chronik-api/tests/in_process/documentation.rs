@@ -157,6 +157,16 @@ fn the_rights_of_every_api_are_documented() {
     check("api-rights.md", &(table + "\n"));
 }
 
+#[test]
+fn every_kind_of_problem_is_documented() {
+    let mut table = "\n| Problem | Meaning | Remedy | Alert |\n|---|---|---|---|\n".to_owned();
+    for kind in Kind::ALL {
+        let alert = kind.alert().map_or("–".to_owned(), |alert| format!("`{alert}`"));
+        let _ = writeln!(table, "| `{}` | {} | {} | {alert} |", kind.name(), cell(kind.meaning()), cell(kind.remedy()));
+    }
+    check("problems.md", &(table + "\n"));
+}
+
 /// Each alert rule has a problem on the page and in `/cluster`, with the same limit.
 #[test]
 fn alert_rules_match_problems() {

@@ -20,6 +20,10 @@ reports! {
         pub upgrade: Option<Upgrade>,
         #[serde(skip_serializing_if = "Option::is_none")]
         pub problems: Option<Vec<Problem>>,
+        /// The nodes whose own problems are missing in `problems`.
+        #[doc(hidden)]
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub not_asked: Vec<NotAsked>,
         /// The groups with the greatest lag, as the page gets them.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub groups: Option<Vec<Value>>,
@@ -97,6 +101,12 @@ reports! {
         pub command: Option<String>,
     }
 
+    #[doc(hidden)]
+    pub struct NotAsked {
+        pub node: i32,
+        pub why: String,
+    }
+
     pub struct Node {
         pub node: i32,
         pub epoch: i64,
@@ -151,6 +161,9 @@ reports! {
         /// Why it cannot change.
         pub why: Option<String>,
         pub changing: bool,
+        /// Why the transport in the file of one of its nodes has no effect.
+        #[doc(hidden)]
+        pub ignored: Option<String>,
     }
 
     pub struct NotInSync {

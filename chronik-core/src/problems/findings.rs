@@ -1,5 +1,8 @@
 //! The problems that only the node itself can find. Each node asks the others for theirs.
 
+use super::coordinators::{HangingTransaction, MissingTopic};
+use super::queues::{DeletedJobs, MissingState};
+use super::tasks::FailingTask;
 use super::words::shell_quoted;
 use super::{Kind, Problem};
 use crate::ids::{LogId, NodeId, Offset};
@@ -214,6 +217,11 @@ pub struct Findings {
     pub damaged: Vec<DamagedLog>,
     pub files: Vec<DamagedFile>,
     pub queues: Vec<WaitingPartition>,
+    pub tasks: Vec<FailingTask>,
+    pub missing_topics: Vec<MissingTopic>,
+    pub hanging: Vec<HangingTransaction>,
+    pub missing_states: Vec<MissingState>,
+    pub deleted_jobs: Vec<DeletedJobs>,
 }
 
 /// `None` for a wrong clock, which is an obstacle.
@@ -258,7 +266,7 @@ impl Findings {
                      transaction with this command, and give its producer a new transactional.id.",
                 )
                 .with_command(format!("chronik transaction complete {}", shell_quoted(id))),
-                false => problem("Solve the other problems of that partition. The coordinator retries."),
+                false => problem(Kind::MarkerNotWritten.remedy()),
             });
         }
         for log in self.damaged.iter().take(NAMED_MAX) {
@@ -288,11 +296,14 @@ impl Findings {
                  {} wait for a retry.",
                 waiting.retries
             );
-            let todo = "Find out why its workers fail. The partition continues when records are finished. The limit is \
-                        share.partition.max.record.locks.";
             let command = format!("chronik group describe {}", shell_quoted(group));
-            found.push(Problem::new(Kind::QueueAtLimit, false, what, todo).with_command(command));
+            found.push(Problem::of(Kind::QueueAtLimit, false, what).with_command(command));
         }
+        found.extend(self.tasks.iter().take(NAMED_MAX).map(|task| task.problem(node)));
+        found.extend(self.missing_topics.iter().map(MissingTopic::problem));
+        found.extend(self.hanging.iter().take(NAMED_MAX).map(|transaction| transaction.problem(node)));
+        found.extend(self.missing_states.iter().take(NAMED_MAX).map(MissingState::problem));
+        found.extend(self.deleted_jobs.iter().take(NAMED_MAX).map(|jobs| jobs.problem(node)));
         found
     }
 }

@@ -1,171 +1,232 @@
-//! The kinds of problems, with their names and alert rules.
+//! The table of all kinds of problems. The manual's table is generated from it.
 
-/// What is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    NoController,
-    NotReady,
-    NoLeader,
-    TooFewInSync,
-    NotInSync,
-    NodeDown,
-    NodeSilent,
-    NotConnected,
-    OtherTransport,
-    ReplicationCut,
-    LogsFailed,
-    StrayLogs,
-    DiskFull,
-    DiskNearlyFull,
-    NoVoterToSpare,
-    NewDiskWithoutVote,
-    GroupFallsBehind,
-    TransactionStaysOpen,
-    CompactionBlocked,
-    CompactionLate,
-    RemoteFails,
-    UploadsLate,
-    FewDescriptorsLeft,
-    CertificateExpires,
-    CertificateForOtherHost,
-    LoginsWait,
-    NotFinalized,
-    MirrorStopped,
-    MirrorBehind,
-    CopierSilent,
-    MirrorWritesPaused,
-    SourceWrittenAfterSwitch,
-    GroupOnBothSides,
-    MaintenanceFails,
-    TooManyProducers,
-    #[doc(hidden)]
-    WrongClock,
-    #[doc(hidden)]
-    SlowStorage,
-    #[doc(hidden)]
-    LargePacketsLost,
-    #[doc(hidden)]
-    ClientPortUnreachable,
-    #[doc(hidden)]
-    ReadErrors,
-    #[doc(hidden)]
-    RecordsDamaged,
-    #[doc(hidden)]
-    MarkerNotWritten,
-    QueueAtLimit,
-    #[doc(hidden)]
-    FileDamaged,
-    #[doc(hidden)]
-    RecordsRemoved,
+/// A row has the variant, the name, the alert rule, the meaning and the remedy.
+macro_rules! kinds {
+    ($($(#[$attribute:meta])* $kind:ident: $name:literal, $alert:expr, $meaning:literal, $remedy:literal;)*) => {
+        /// What is wrong.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Kind {
+            $(#[doc = $meaning] $(#[$attribute])* $kind,)*
+        }
+
+        impl Kind {
+            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$kind),*];
+
+            /// The name in `/cluster`.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $name,)*
+                }
+            }
+
+            /// The alert rule that fires for the same problem. `None` if no metric shows it.
+            pub fn alert(self) -> Option<&'static str> {
+                match self {
+                    $(Self::$kind => $alert,)*
+                }
+            }
+
+            /// When the problem is reported.
+            #[doc(hidden)]
+            pub fn meaning(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $meaning,)*
+                }
+            }
+
+            /// What to do. A problem whose cause is known in more detail has a more exact text.
+            #[doc(hidden)]
+            pub fn remedy(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $remedy,)*
+                }
+            }
+        }
+    };
 }
 
-impl Kind {
-    pub const ALL: [Self; 45] = [
-        Self::NoController,
-        Self::NotReady,
-        Self::NoLeader,
-        Self::TooFewInSync,
-        Self::NotInSync,
-        Self::NodeDown,
-        Self::NodeSilent,
-        Self::NotConnected,
-        Self::OtherTransport,
-        Self::ReplicationCut,
-        Self::LogsFailed,
-        Self::StrayLogs,
-        Self::DiskFull,
-        Self::DiskNearlyFull,
-        Self::NoVoterToSpare,
-        Self::NewDiskWithoutVote,
-        Self::GroupFallsBehind,
-        Self::TransactionStaysOpen,
-        Self::CompactionBlocked,
-        Self::CompactionLate,
-        Self::RemoteFails,
-        Self::UploadsLate,
-        Self::FewDescriptorsLeft,
-        Self::CertificateExpires,
-        Self::CertificateForOtherHost,
-        Self::LoginsWait,
-        Self::NotFinalized,
-        Self::MirrorStopped,
-        Self::MirrorBehind,
-        Self::CopierSilent,
-        Self::MirrorWritesPaused,
-        Self::SourceWrittenAfterSwitch,
-        Self::GroupOnBothSides,
-        Self::MaintenanceFails,
-        Self::TooManyProducers,
-        Self::WrongClock,
-        Self::SlowStorage,
-        Self::LargePacketsLost,
-        Self::ClientPortUnreachable,
-        Self::ReadErrors,
-        Self::RecordsDamaged,
-        Self::MarkerNotWritten,
-        Self::QueueAtLimit,
-        Self::FileDamaged,
-        Self::RecordsRemoved,
-    ];
-
-    /// The name in `/cluster`, and the alert rule in `alerts.yml` that fires for the same problem.
-    fn names(self) -> (&'static str, Option<&'static str>) {
-        match self {
-            Self::NoController => ("no_controller", Some("ChronikNoController")),
-            Self::NotReady => ("not_ready", Some("ChronikNotReady")),
-            Self::NoLeader => ("no_leader", Some("ChronikPartitionsWithoutLeader")),
-            Self::TooFewInSync => ("too_few_in_sync", Some("ChronikPartitionsUnwritable")),
-            Self::NotInSync => ("not_in_sync", Some("ChronikReplicasBehind")),
-            Self::NodeDown => ("node_down", Some("ChronikBrokerFenced")),
-            Self::NodeSilent => ("node_silent", None),
-            Self::NotConnected => ("not_connected", Some("ChronikNodesNotConnected")),
-            Self::OtherTransport => ("other_transport", Some("ChronikLinkOnOtherTransport")),
-            Self::ReplicationCut => ("replication_cut", Some("ChronikReplicationCut")),
-            Self::LogsFailed => ("logs_failed", Some("ChronikLogsFailed")),
-            Self::StrayLogs => ("stray_logs", Some("ChronikStrayLogs")),
-            Self::DiskFull => ("disk_full", Some("ChronikDiskFull")),
-            Self::DiskNearlyFull => ("disk_nearly_full", Some("ChronikDiskNearlyFull")),
-            Self::NoVoterToSpare => ("no_voter_to_spare", Some("ChronikNoVoterToSpare")),
-            Self::NewDiskWithoutVote => ("new_disk_without_vote", None),
-            Self::GroupFallsBehind => ("group_falls_behind", None),
-            Self::TransactionStaysOpen => ("transaction_stays_open", Some("ChronikTransactionStaysOpen")),
-            Self::CompactionBlocked => ("compaction_blocked", Some("ChronikCompactionBlocked")),
-            Self::CompactionLate => ("compaction_late", Some("ChronikCompactionLate")),
-            Self::RemoteFails => ("remote_fails", Some("ChronikRemoteFails")),
-            Self::UploadsLate => ("uploads_late", Some("ChronikUploadsLate")),
-            Self::FewDescriptorsLeft => ("few_descriptors_left", Some("ChronikFewDescriptorsLeft")),
-            Self::CertificateExpires => ("certificate_expires", Some("ChronikCertificateExpires")),
-            Self::CertificateForOtherHost => ("certificate_for_other_host", Some("ChronikCertificateForOtherHost")),
-            Self::LoginsWait => ("logins_wait", None),
-            Self::NotFinalized => ("upgrade_not_finalized", Some("ChronikUpgradeNotFinalized")),
-            Self::MirrorStopped => ("mirror_stopped", Some("ChronikMirrorStopped")),
-            Self::MirrorBehind => ("mirror_behind", Some("ChronikMirrorBehind")),
-            Self::CopierSilent => ("copier_silent", Some("ChronikMirrorCopierSilent")),
-            Self::MirrorWritesPaused => ("mirror_writes_paused", Some("ChronikMirrorWritesPaused")),
-            Self::SourceWrittenAfterSwitch => ("source_written_after_switch", Some("ChronikMirrorSourceWritten")),
-            Self::GroupOnBothSides => ("group_on_both_sides", Some("ChronikMirrorGroupOnBothSides")),
-            Self::MaintenanceFails => ("maintenance_fails", Some("ChronikMaintenanceFails")),
-            Self::TooManyProducers => ("too_many_producers", Some("ChronikTooManyProducers")),
-            Self::WrongClock => ("wrong_clock", Some("ChronikWrongClock")),
-            Self::SlowStorage => ("slow_storage", Some("ChronikSlowStorage")),
-            Self::LargePacketsLost => ("large_packets_lost", Some("ChronikLargePacketsLost")),
-            Self::ClientPortUnreachable => ("client_port_unreachable", Some("ChronikClientPortUnreachable")),
-            Self::ReadErrors => ("read_errors", Some("ChronikReadErrors")),
-            Self::RecordsDamaged => ("records_damaged", Some("ChronikRecordsDamaged")),
-            Self::FileDamaged => ("file_damaged", Some("ChronikFileDamaged")),
-            Self::RecordsRemoved => ("records_removed", Some("ChronikRecordsRemoved")),
-            Self::MarkerNotWritten => ("marker_not_written", Some("ChronikMarkerNotWritten")),
-            Self::QueueAtLimit => ("queue_at_limit", Some("ChronikQueueStandsStill")),
-        }
-    }
-
-    /// The name in `/cluster`.
-    pub fn name(self) -> &'static str {
-        self.names().0
-    }
-
-    /// The alert rule that fires for the same problem. `None` if no metric shows it.
-    pub fn alert(self) -> Option<&'static str> {
-        self.names().1
-    }
+// The status lists problems of the same urgency in this order. New kinds are added at the end.
+kinds! {
+    NoController: "no_controller", Some("ChronikNoController"),
+        "A node hears no controller, so no topic, configuration or leader changes.",
+        "Start the voters that are not reachable, or repair the network to them.";
+    NotReady: "not_ready", Some("ChronikNotReady"),
+        "A node runs, and does not serve clients.",
+        "Wait if the broker is starting or stopping. Otherwise its log says more.";
+    NoLeader: "no_leader", Some("ChronikPartitionsWithoutLeader"),
+        "Partitions have no leader.",
+        "Start the node that has the newest records. If it runs, look at its disk and its log.";
+    TooFewInSync: "too_few_in_sync", Some("ChronikPartitionsUnwritable"),
+        "Partitions have fewer in-sync replicas than `min.insync.replicas`, and refuse `acks=all`.",
+        "Start the nodes of the missing replicas, or solve their other problems.";
+    NotInSync: "not_in_sync", Some("ChronikReplicasBehind"),
+        "Replicas are not in sync, and no other problem explains it.",
+        "Wait: the replicas are catching up. If the number does not fall, `not_following` in `chronik cluster status --json` of \
+         their node says why.";
+    NodeDown: "node_down", Some("ChronikBrokerFenced"),
+        "The controller receives no heartbeats of a node.",
+        "Start it. If it runs, its log contains the reason. If its disk is lost, start it with an empty data directory. If it \
+         will not return, `chronik cluster drain` replaces its replicas.";
+    NodeSilent: "node_silent", None,
+        "A node that counts as running does not answer the node that was asked.",
+        "Check that node, its load, and the network to it. Until it answers, its own problems and the data of its partitions \
+         are missing.";
+    NotConnected: "not_connected", Some("ChronikNodesNotConnected"),
+        "A node has no Raft or replication connection to another one.",
+        "Check the network and the firewalls between these nodes.";
+    OtherTransport: "other_transport", Some("ChronikLinkOnOtherTransport"),
+        "A link works, but not with the transport or the encryption that it should use.",
+        "Clients are not affected. The link changes by itself when the cause is removed. `chronik cluster check-links` tests all \
+         transports.";
+    ReplicationCut: "replication_cut", Some("ChronikReplicationCut"),
+        "Running nodes have no replication connection, so other replicas take over.",
+        "Open the port of `replication.listen` in the firewall: for UDP with QUIC, otherwise for TCP.";
+    LogsFailed: "logs_failed", Some("ChronikLogsFailed"),
+        "Logs of a node are offline: they have failed or are missing, or their storage plug-in is.",
+        "The node's log has the reason for each partition. See the manual's page on recovery.";
+    StrayLogs: "stray_logs", Some("ChronikStrayLogs"),
+        "A node keeps logs that the metadata does not name.",
+        "The node's log lists them. Check that the node has the right data directory. To delete a log that you do not need, \
+         start the node with --delete-log ID.";
+    DiskFull: "disk_full", Some("ChronikDiskFull"),
+        "A node refuses writes for lack of space.",
+        "Make room: lower retention.bytes of large topics, run `chronik topic delete-records`, delete topics, or enlarge the disk.";
+    DiskNearlyFull: "disk_nearly_full", Some("ChronikDiskNearlyFull"),
+        "Less than a tenth of a node's disk is free.",
+        "Make room, as for a full disk.";
+    NoVoterToSpare: "no_voter_to_spare", Some("ChronikNoVoterToSpare"),
+        "A voter is missing, and the cluster stops if one more fails.",
+        "Do not stop another node before the missing one is back.";
+    NewDiskWithoutVote: "new_disk_without_vote", None,
+        "A voter has a new data directory, which has not taken over the vote yet.",
+        "Wait until that node is a follower before you stop another node. If it does not join, its own status says why.";
+    GroupFallsBehind: "group_falls_behind", None,
+        "The lag of a group is at least 1,000, and has more than doubled over at least five minutes.",
+        "Look at what its consumers wait for, or start more of them. A consumer group uses up to one for each partition.";
+    TransactionStaysOpen: "transaction_stays_open", Some("ChronikTransactionStaysOpen"),
+        "A transaction has been open for longer than `transactions.max_timeout_ms`.",
+        "See which one it is, and abort it if its producer is gone.";
+    CompactionBlocked: "compaction_blocked", Some("ChronikCompactionBlocked"),
+        "A log cannot be compacted, and grows.",
+        "The node's log names the reason. For a batch that cannot be read, set cleanup.policy=compact,delete, and remove it and the \
+         records before it with `chronik topic delete-records`. See the manual's page on compaction.";
+    CompactionLate: "compaction_late", Some("ChronikCompactionLate"),
+        "A log has been due for compaction for more than an hour.",
+        "Raise limits.compaction_bytes_per_second and limits.compaction_memory_bytes, or look at the load of its disk.";
+    RemoteFails: "remote_fails", Some("ChronikRemoteFails"),
+        "Requests of a node to the object store have failed for more than a minute.",
+        "Check the object store, and [remote] in the node's configuration. Meanwhile consumers of uploaded records wait, and \
+         new records stay on the local disks.";
+    UploadsLate: "uploads_late", Some("ChronikUploadsLate"),
+        "Segments have waited for their upload for more than 15 minutes.",
+        "Raise remote.upload_bytes_per_second or remote.memory_bytes, or check the network to the object store.";
+    FewDescriptorsLeft: "few_descriptors_left", Some("ChronikFewDescriptorsLeft"),
+        "A node uses more than 80% of its file descriptors.",
+        "Raise the hard limit (LimitNOFILE in a systemd unit), and restart the node.";
+    CertificateExpires: "certificate_expires", Some("ChronikCertificateExpires"),
+        "A certificate of a node expires within 30 days, or has expired.",
+        "Install a new certificate. It is used without a restart.";
+    CertificateForOtherHost: "certificate_for_other_host", Some("ChronikCertificateForOtherHost"),
+        "The certificate of a listener is not valid for the host that it advertises.",
+        "Install a certificate for the advertised host, or correct kafka.advertise. A new certificate is used without a restart.";
+    LoginsWait: "logins_wait", None,
+        "A node delays logins from an address, because many passwords were wrong.",
+        "Find the clients at this address that use a wrong password. The node's log names them.";
+    NotFinalized: "upgrade_not_finalized", Some("ChronikUpgradeNotFinalized"),
+        "An upgrade has not been finalized for more than a week.",
+        "When no node will return to an earlier release, run `chronik cluster upgrade --finalize`.";
+    MirrorStopped: "mirror_stopped", Some("ChronikMirrorStopped"),
+        "A mirrored topic no longer follows its source.",
+        "Continue with `chronik mirror resume` when the cause is gone. To keep the records here and accept writes, run `chronik \
+         mirror failover`. To give them up and copy the topic again, delete it here.";
+    MirrorBehind: "mirror_behind", Some("ChronikMirrorBehind"),
+        "A mirrored topic is more than 15 minutes behind its source.",
+        "Wait if this is the first copy and the lag falls. Otherwise raise --rate of `chronik mirror run`, or check the network \
+         and the source's quotas.";
+    CopierSilent: "copier_silent", Some("ChronikMirrorCopierSilent"),
+        "No copier has reported on a mirrored topic for two minutes.",
+        "Start `chronik mirror run`. If it runs, read its output, and check the source.";
+    MirrorWritesPaused: "mirror_writes_paused", Some("ChronikMirrorWritesPaused"),
+        "A switch or a return has paused the writes on both sides for more than five minutes.",
+        "Repeat `chronik mirror switch` or `chronik mirror return`, or take it back with --cancel.";
+    SourceWrittenAfterSwitch: "source_written_after_switch", Some("ChronikMirrorSourceWritten"),
+        "The source of a switched topic has got records that are missing here.",
+        "Stop the producers that still write to the source; its lock does not hold for super users. Read their records there \
+         from the switch offset on, and write them here. A return is refused. `chronik mirror finish` ends the report.";
+    GroupOnBothSides: "group_on_both_sides", Some("ChronikMirrorGroupOnBothSides"),
+        "Groups of a mirrored topic have members here and at the source.",
+        "Stop their consumers on one side.";
+    MaintenanceFails: "maintenance_fails", Some("ChronikMaintenanceFails"),
+        "Replicas keep failing to delete old records, to save a checkpoint, or to move to their storage engine.",
+        "Remove the cause before the disk is full. The node retries, and its log has the reason for each partition.";
+    TooManyProducers: "too_many_producers", Some("ChronikTooManyProducers"),
+        "A node refuses new producers, because `limits.producers_memory_bytes` is used up.",
+        "Look for an application that creates a producer for each record. Lower producer.id.expiration.ms with `chronik broker \
+         configure`, or raise the limit and restart the node.";
+    #[doc(hidden)]
+    WrongClock: "wrong_clock", Some("ChronikWrongClock"),
+        "The clock of a node has jumped, or differs from those of other nodes.",
+        "Correct the clock of that machine, and check its time service. Until then the node uses the time of the voters.";
+    #[doc(hidden)]
+    SlowStorage: "slow_storage", Some("ChronikSlowStorage"),
+        "The storage of a node is much slower than that of its peers, or a write has waited for 20 s.",
+        "Check that disk or plug-in, and the kernel's log. The partitions return when it has recovered.";
+    #[doc(hidden)]
+    LargePacketsLost: "large_packets_lost", Some("ChronikLargePacketsLost"),
+        "Small packets of a node reach its peers, and large ones do not.",
+        "Check the MTU of that machine and of the path to it. `chronik cluster check-links` tests all links.";
+    #[doc(hidden)]
+    ClientPortUnreachable: "client_port_unreachable", Some("ChronikClientPortUnreachable"),
+        "A node has no clients, and its peers cannot reach it at an address that it advertises.",
+        "Check the firewall of that machine, and the address that the listener advertises.";
+    #[doc(hidden)]
+    ReadErrors: "read_errors", Some("ChronikReadErrors"),
+        "The storage of a node keeps returning errors for reads.",
+        "Check the kernel's log. If the disk is failing, replace it, and start the node with an empty data directory.";
+    #[doc(hidden)]
+    RecordsDamaged: "records_damaged", Some("ChronikRecordsDamaged"),
+        "Records of a replica are damaged or missing, and not repaired yet.",
+        "The repair is automatic if an intact copy is online. Otherwise `chronik cluster scrub` names the remedy.";
+    #[doc(hidden)]
+    MarkerNotWritten: "marker_not_written", Some("ChronikMarkerNotWritten"),
+        "A transaction cannot end, because its coordinator cannot write a marker.",
+        "Solve the other problems of that partition. The coordinator retries.";
+    QueueAtLimit: "queue_at_limit", Some("ChronikQueueStandsStill"),
+        "A share group gets no new records of a partition, because too many wait for a retry.",
+        "Find out why its workers fail. The partition continues when records are finished. The limit is \
+         share.partition.max.record.locks.";
+    #[doc(hidden)]
+    FileDamaged: "file_damaged", Some("ChronikFileDamaged"),
+        "A small file of a data directory was damaged or missing at the start.",
+        "Check the disk, and then all records with `chronik cluster scrub`, which ends the report.";
+    #[doc(hidden)]
+    RecordsRemoved: "records_removed", Some("ChronikRecordsRemoved"),
+        "A replica has removed records that may have been acknowledged, because its leader lacks them.",
+        "Read them with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
+    #[doc(hidden)]
+    TaskFails: "task_fails", Some("ChronikTaskFails"),
+        "A background task has panicked, which is a bug. If the node repeats its work, the report ends after 10 minutes without a \
+         panic.",
+        "Save the node's log, and report the bug with it and with `chronik cluster bundle`. If the problem stays, restart the \
+         node.";
+    #[doc(hidden)]
+    InternalTopicMissing: "internal_topic_missing", Some("ChronikInternalTopicMissing"),
+        "An internal topic was deleted or is needed for the first time, and cannot be created. Its groups or transactions have no coordinator.",
+        "Start the nodes that are missing, or make room below limits.partitions by deleting topics. The nodes then create the \
+         topic.";
+    #[doc(hidden)]
+    TransactionHangs: "transaction_hangs", Some("ChronikTransactionHangs"),
+        "A partition has a transaction that is open for longer than any time-out, as after a deletion of `__transaction_state`.",
+        "Solve all other problems first: a transaction that is being committed must not be aborted. If it stays, and `chronik \
+         transaction list` shows none that is so old, no coordinator will end it: abort it in this partition.";
+    #[doc(hidden)]
+    QueueStateMissing: "queue_state_missing", Some("ChronikQueueStateMissing"),
+        "Workers of a share group fetch a topic for which the group has no stored progress, and get no records.",
+        "Stop its workers, set its start offsets with `chronik group reset-offsets`, and start them again. `--to-start` also \
+         repeats finished jobs, and `--to-time` repeats fewer.";
+    #[doc(hidden)]
+    QueueJobsDeleted: "queue_jobs_deleted", Some("ChronikQueueJobsDeleted"),
+        "Records were deleted while they waited for a retry in a share group. The report ends after an hour without another one.",
+        "Raise the topic's retention above all back-offs together, or lower the group's chronik.retry.backoff.ms. Either ends \
+         the report. The node's log names the partitions. Produce again what is needed.";
 }

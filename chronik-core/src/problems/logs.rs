@@ -3,7 +3,6 @@
 use super::words::have;
 use super::{Facts, Kind, Problem};
 use crate::ids::NodeId;
-use crate::metadata::Broker;
 use crate::metadata::engines::BUILT_IN;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +38,10 @@ pub struct MissingPlugin {
 }
 
 /// The logs that a node has reported as offline.
-pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, broker: &Broker, found: &mut Vec<Problem>) {
+pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Problem>) {
+    let Some(broker) = facts.image.broker(node).filter(|broker| facts.has_controller() && !broker.fenced) else {
+        return;
+    };
     let mut counts = BTreeMap::<Option<&str>, usize>::new();
     for log in &broker.offline {
         let engine = facts.image.topic_by_id(log.topic).map(|topic| topic.config.storage.as_str());
@@ -69,16 +71,13 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let names: Vec<String> = unmaintained.iter().map(|(name, _)| name.clone()).collect();
         let what =
             format!("{} failed to delete old records or to save a checkpoint on node {node}: {why}.", have(&names));
-        let todo = "Remove the cause before the disk is full. The node retries, and its log has the reason for each partition.";
-        found.push(Problem::new(Kind::MaintenanceFails, false, what, todo));
+        found.push(Problem::of(Kind::MaintenanceFails, false, what));
     }
     if *refuses_producers {
         let what = format!(
             "Node {node} refuses new producers: those of the last 15 minutes use all of limits.producers_memory_bytes."
         );
-        let todo = "Look for an application that creates a producer for each record. Lower producer.id.expiration.ms with \
-                    `chronik broker configure`, or raise the limit and restart the node.";
-        found.push(Problem::new(Kind::TooManyProducers, true, what, todo));
+        found.push(Problem::of(Kind::TooManyProducers, true, what));
     }
     for MissingPlugin { name, why, is_restarting, partitions } in plugins {
         let (state, todo) = match is_restarting {
@@ -96,16 +95,13 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     if let Some((_, why)) = refused.first() {
         let names: Vec<String> = refused.iter().map(|(name, _)| name.clone()).collect();
         let what = format!("{} no usable log on node {node}: {why}.", have(&names));
-        let todo = "The node's log has the reason for each partition. See the manual's page on recovery.";
-        found.push(Problem::new(Kind::LogsFailed, true, what, todo));
+        found.push(Problem::of(Kind::LogsFailed, true, what));
     }
     if let Some((id, why)) = strays.first() {
         let what = match strays.len() {
             1 => format!("Node {node} keeps the log {id}, which the metadata does not name: {why}."),
             count => format!("Node {node} keeps {count} logs that the metadata does not name. One is {id}: {why}."),
         };
-        let todo = "The node's log lists them. Check that the node has the right data directory. To delete a log that you do not \
-                    need, start the node with --delete-log ID.";
-        found.push(Problem::new(Kind::StrayLogs, false, what, todo));
+        found.push(Problem::of(Kind::StrayLogs, false, what));
     }
 }

@@ -85,29 +85,24 @@ pub fn of_mirrors(all: &[MirrorFacts<'_>], now: Timestamp) -> Vec<Problem> {
     };
     if let Some((_, topics)) = having(&|it| it.written_at_source() > 0) {
         let what = format!("The source has got records after the switch, which are missing here: {topics}.");
-        let todo = "Stop the producers that still write to the source; its lock does not hold for super users. Read their records \
-                    there from the switch offset on, and write them here. A return is refused.";
-        add(Kind::SourceWrittenAfterSwitch, true, what, todo);
+        add(Kind::SourceWrittenAfterSwitch, true, what, Kind::SourceWrittenAfterSwitch.remedy());
     }
     if let Some((_, topics)) = having(&|it| it.paused_for(now) > WRITES_PAUSED_MAX) {
         let what = format!("A switch or a return is not complete, and no cluster accepts writes: {topics}.");
-        let todo = "Repeat `chronik mirror switch` or `chronik mirror return`, or take it back with --cancel.";
-        add(Kind::MirrorWritesPaused, true, what, todo);
+        add(Kind::MirrorWritesPaused, true, what, Kind::MirrorWritesPaused.remedy());
     }
     let groups: BTreeSet<&str> = all.iter().flat_map(|it| it.groups_on_both_sides(now)).map(String::as_str).collect();
     if !groups.is_empty() {
         let named = Vec::from_iter(groups.iter().copied().take(GROUPS_MAX)).join(", ");
         let more = if groups.len() > GROUPS_MAX { " and others" } else { "" };
         let what = format!("Groups have members here and at the source, and may process records twice: {named}{more}.");
-        add(Kind::GroupOnBothSides, true, what, "Stop their consumers on one side.");
+        add(Kind::GroupOnBothSides, true, what, Kind::GroupOnBothSides.remedy());
     }
     if let Some((first, topics)) = having(&|it| it.mirror.state == State::Stopped) {
         let is_alone = all.iter().filter(|it| it.mirror.state == State::Stopped).count() == 1;
         let which = if is_alone { String::new() } else { format!(". The reason for {}", first.name) };
         let what = format!("Copying has stopped for {topics}{which}: {}", first.mirror.reason);
-        let todo = "Continue with `chronik mirror resume` when the cause is gone. To keep the records here and accept writes, run \
-                    `chronik mirror failover`. To give them up and copy the topic again, delete it here.";
-        add(Kind::MirrorStopped, false, what, todo);
+        add(Kind::MirrorStopped, false, what, Kind::MirrorStopped.remedy());
     }
     if let Some((first, topics)) = having(&|it| it.silent_for(now) > COPIER_SILENT_MAX) {
         let (seconds, source) = (first.silent_for(now).as_secs(), &first.mirror.source.addresses);
@@ -120,12 +115,10 @@ pub fn of_mirrors(all: &[MirrorFacts<'_>], now: Timestamp) -> Vec<Problem> {
         let why = first.trouble(now).map_or(String::new(), |why| format!(" {}: {why}", first.name));
         let what =
             format!("The copy is {} minutes behind the source: {topics}.{why}", first.behind_for().as_secs() / 60);
-        let todo = "Wait if this is the first copy and the lag falls. Otherwise raise --rate of `chronik mirror run`, or check the \
-                    network and the source's quotas.";
         let todo = if why.contains(LACKS_OLD_RECORDS) {
             "Copy the topic again, or wait until the source has deleted these records."
         } else {
-            todo
+            Kind::MirrorBehind.remedy()
         };
         add(Kind::MirrorBehind, false, what, todo);
     }

@@ -1,5 +1,6 @@
 //! Problems of partitions and their replicas.
 
+use super::brokers::fault_of_tls;
 use super::words::{have, nodes};
 use super::{Facts, Kind, Problem, retained};
 use crate::ids::NodeId;
@@ -14,8 +15,27 @@ fn hindered(facts: &Facts<'_>) -> BTreeSet<NodeId> {
     full.map(|(node, _)| *node).chain(cut).collect()
 }
 
-/// `down`: the nodes that are down.
-pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<Problem>) {
+/// What to do about those of these nodes that cannot have replicas in sync. `None` if all of them can.
+fn remedy_for_absent(facts: &Facts<'_>, among: &BTreeSet<NodeId>, reason: &str) -> Option<String> {
+    let those = |is_so: &dyn Fn(NodeId) -> bool| -> Option<BTreeSet<NodeId>> {
+        Some(BTreeSet::from_iter(among.iter().copied().filter(|node| is_so(*node)))).filter(|it| !it.is_empty())
+    };
+    if let Some(stopped) = those(&|node| facts.is_down(node) && fault_of_tls(facts, node).is_none()) {
+        return Some(format!("Start {}{reason}.", nodes(&stopped)));
+    }
+    if let Some(refused) = those(&|node| facts.is_down(node)) {
+        return Some(format!("Solve the problem with TLS of {}{reason}.", nodes(&refused)));
+    }
+    let removed = those(&|node| facts.image.broker(node).is_none())?;
+    let first = removed.first()?;
+    Some(format!(
+        "Replicas are still assigned to {}, which was removed from the cluster. Start it to let it join again, or replace its \
+         replicas with `chronik cluster drain {first}`.",
+        nodes(&removed)
+    ))
+}
+
+pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     let (mut leaderless, mut unwritable, mut behind) = (Vec::new(), Vec::new(), Vec::new());
     let (mut could_lead, mut lacking) = (BTreeSet::new(), BTreeSet::new());
     let mut comparing = Vec::new();
@@ -54,11 +74,9 @@ pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<P
     if !leaderless.is_empty() {
         let them = if leaderless.len() == 1 { "it" } else { "them" };
         let what = format!("{} no leader: nobody can write to or read from {them}.", have(&leaderless));
-        let start: BTreeSet<NodeId> = could_lead.intersection(down).copied().collect();
-        let todo = match start.is_empty() {
-            false => format!("Start {}, which has the newest records.", nodes(&start)),
-            true => format!("Look at the disks and logs of {}, which has the newest records.", nodes(&could_lead)),
-        };
+        let reason = ", which has the newest records";
+        let todo = remedy_for_absent(facts, &could_lead, reason)
+            .unwrap_or_else(|| format!("Look at the disks and logs of {}{reason}.", nodes(&could_lead)));
         found.push(Problem::new(Kind::NoLeader, true, what, todo).with_command(status));
     }
     if !comparing.is_empty() {
@@ -71,20 +89,22 @@ pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<P
         let what = retained::what(&retaining, &holders);
         found.push(Problem::new(Kind::NotInSync, false, what, retained::REMEDY).with_command(status));
     }
-    let start: BTreeSet<NodeId> = lacking.intersection(down).copied().collect();
     let hindered = hindered(facts);
     let wait_for: BTreeSet<NodeId> = lacking.intersection(&hindered).copied().collect();
-    let (todo, command) = match start.is_empty() {
-        false => (format!("Start {}.", nodes(&start)), status.to_owned()),
-        true if !wait_for.is_empty() => {
+    let (todo, command) = match remedy_for_absent(facts, &lacking, "") {
+        Some(todo) => (todo, status.to_owned()),
+        None if !wait_for.is_empty() => {
             let todo =
                 format!("Solve the other problem of {}: its replicas cannot follow until then.", nodes(&wait_for));
             (todo, status.to_owned())
         }
-        true => {
-            let todo = "Wait: the replicas are catching up. If the number does not fall, `not_following` in the output of \
-                        this command says why.";
-            (todo.to_owned(), format!("{status} --json"))
+        None => {
+            let todo = format!(
+                "Wait: the replicas are catching up. If the number does not fall, ask {}: `not_following` in its output of this \
+                 command says why.",
+                nodes(&lacking)
+            );
+            (todo, format!("{status} --json"))
         }
     };
     if !unwritable.is_empty() {
@@ -95,7 +115,7 @@ pub(super) fn find(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<P
         found.push(Problem::new(Kind::TooFewInSync, true, what, &*todo).with_command(&*command));
     }
     // Nodes that are down, or whose replicas cannot follow, are reported separately.
-    if !behind.is_empty() && !lacking.iter().all(|node| down.contains(node) || hindered.contains(node)) {
+    if !behind.is_empty() && !lacking.iter().all(|node| facts.is_down(*node) || hindered.contains(node)) {
         let what = format!("{} replicas that are not in sync.", have(&behind));
         found.push(Problem::new(Kind::NotInSync, false, what, todo).with_command(command));
     }

@@ -23,14 +23,10 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     let (node, RemoteFacts { failure, upload_lag }) = (facts.node, &facts.remote);
     if let Some((lasts, why)) = failure.as_ref().filter(|(lasts, _)| *lasts > REMOTE_FAILING_MAX) {
         let what = format!("Tiered storage has failed on node {node} for {} s: {why}", lasts.as_secs());
-        let todo = "Check the object store, and [remote] in the node's configuration. Meanwhile consumers of uploaded records \
-                    wait, and new records stay on the local disks.";
-        found.push(Problem::new(Kind::RemoteFails, true, what, todo).with_command(STATUS));
+        found.push(Problem::of(Kind::RemoteFails, true, what).with_command(STATUS));
     } else if *upload_lag > UPLOAD_LAG_MAX {
         let what =
             format!("Segments on node {node} have waited {} minutes for their upload.", upload_lag.as_secs() / 60);
-        let todo =
-            "Raise remote.upload_bytes_per_second or remote.memory_bytes, or check the network to the object store.";
-        found.push(Problem::new(Kind::UploadsLate, false, what, todo).with_command(STATUS));
+        found.push(Problem::of(Kind::UploadsLate, false, what).with_command(STATUS));
     }
 }

@@ -1,7 +1,9 @@
 //! Problems of a small cluster.
 
+use super::own::falls_behind;
 use super::*;
 use crate::ids::{LeaderEpoch, Offset};
+use crate::metadata::obstacles::Obstacle;
 use crate::metadata::records::{
     ConfigRecord, FeatureLevelRecord, METADATA_VERSION, PartitionRecord, Record, RegisterBrokerRecord, TopicRecord,
 };
@@ -284,4 +286,35 @@ fn an_awaited_replica_is_started_before_a_diverged_one_is_emptied() {
         let found = findings::Findings { diverged: vec![replica], ..Default::default() }.problems(NodeId(3));
         assert!(found[0].todo.starts_with(first_step), "{}", found[0].todo);
     }
+}
+
+#[test]
+fn a_node_that_tls_keeps_out_need_not_be_started() {
+    let image = image(&[("lost", -1, &[3]), ("refuses", 1, &[1])], &[2, 3]);
+    let remedies = |why: &str| {
+        let peer = |node| Unconnected {
+            node: NodeId(node),
+            plane: "raft",
+            transport: "tcp",
+            address: String::new(),
+            why: Some(why.into()),
+        };
+        let found = find(&Facts { unconnected: vec![peer(2), peer(3)], ..healthy(&image) });
+        Vec::from_iter(found.into_iter().map(|problem| problem.todo))
+    };
+    let known = remedies("its certificate is not trusted");
+    assert!(known.len() == 4 && known.iter().all(|todo| todo.to_lowercase().contains("tls")), "{known:?}");
+    let guessed = remedies("no answer in time; does a firewall or proxy let tcp through, and is TLS the same on both?");
+    assert!(guessed.len() == 4 && guessed.iter().all(|todo| todo.starts_with("Start ")), "{guessed:?}");
+}
+
+#[test]
+fn a_node_that_reports_itself_is_not_judged_from_outside() {
+    let image = image(&[], &[]);
+    let mut facts = healthy(&image);
+    facts.nodes.get_mut(&NodeId(2)).expect("known").device = Some((100, 9));
+    assert_eq!(of_cluster(&facts, &[1, 2].map(NodeId).into()), []);
+    let from_outside = of_cluster(&facts, &[NodeId(1)].into());
+    assert_eq!(from_outside.len(), 1);
+    assert_eq!(of_node(&Facts { node: NodeId(2), ..facts }), from_outside);
 }

@@ -22,8 +22,6 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     {
         let what =
             format!("The {plane} link between nodes {one} and {other} uses {transport} instead of {wanted}: {why}.");
-        let todo = "Clients are not affected. The link changes by itself when the cause is removed. `chronik cluster check-links` \
-                    tests all transports.";
-        found.push(Problem::new(Kind::OtherTransport, false, what, todo));
+        found.push(Problem::of(Kind::OtherTransport, false, what));
     }
 }

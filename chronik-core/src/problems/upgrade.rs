@@ -23,7 +23,7 @@ pub fn upgrade_summary(left: &[Unfinalized], age: Duration) -> (String, Option<S
     let names: Vec<&str> = left.iter().map(|it| it.feature.name).collect();
     let what = format!("The upgrade began {age} ago and is not finalized: {}.", names.join(", "));
     let lacking: BTreeSet<_> = left.iter().flat_map(|it| &it.lacking).copied().collect();
-    let finalize = "When no node will return to an earlier release, run `chronik cluster upgrade --finalize`.";
+    let finalize = Kind::NotFinalized.remedy();
     let todo = match lacking.is_empty() {
         true => finalize.to_owned(),
         false => format!("Install this release on {}. {finalize}", nodes(&lacking)),

@@ -2,7 +2,7 @@
 
 use super::source::LookArgs;
 use crate::output::{Failure, Table, or_dash, print_json, printable};
-use chronik_client::status::{Cluster, Member, NotInSync, Peer, Problem, Status};
+use chronik_client::status::{Cluster, Member, NotAsked, NotInSync, Peer, Problem, Status};
 use std::io::{self, Write};
 
 /// The maximum number of partitions in the table. The JSON output contains all.
@@ -65,6 +65,9 @@ fn show(status: &Status, out: &mut dyn Write) -> io::Result<()> {
     }
     if !cluster.nodes.is_empty() {
         nodes.print(out)?;
+        if cluster.nodes.len() > 1 {
+            writeln!(out, "Transports and round trips are shown as raft / replication.")?;
+        }
         writeln!(out)?;
         match quorum.trouble {
             Some(_) => writeln!(out, "Which replicas are in sync is not known without a controller.")?,
@@ -75,6 +78,7 @@ fn show(status: &Status, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "\nNode {voter} votes alone: if it fails, the cluster stops. Three voters can lose one.")?;
     }
     show_unreplicated(cluster, out)?;
+    super::transport::show_choice_without_effect(cluster, out)?;
     let older = older_releases(status);
     if !older.is_empty() {
         writeln!(out, "\nOlder releases run on these nodes: {}.", joined(&older, ", "))?;
@@ -113,6 +117,12 @@ fn show_problems(status: &Status, out: &mut dyn Write) -> io::Result<()> {
         if let Some(command) = command.filter(|line| !line.contains("cluster status") || line.ends_with("--json")) {
             writeln!(out, "  {}", printable(&command))?;
         }
+    }
+    if !status.not_asked.is_empty() {
+        writeln!(out, "\nProblems that only these nodes know are missing:")?;
+    }
+    for NotAsked { node, why } in &status.not_asked {
+        writeln!(out, "- node {node}: {}", printable(why))?;
     }
     Ok(())
 }
@@ -216,6 +226,7 @@ mod tests {
             "this node",
             "fenced",
             "0.15 ms / down",
+            "shown as raft / replication",
             "connection failed",
             "1 of 12 partitions",
             "none",
@@ -279,6 +290,12 @@ mod tests {
         assert!(text.contains("61 of 80 partitions"), "{text}");
         assert!(text.contains("internal topic __consumer_offsets: 60 partitions, 3 without a leader"), "{text}");
         assert!(text.find("own") < text.find("__consumer_offsets") && text.lines().count() == 5, "{text}");
+    }
+
+    #[test]
+    fn nodes_that_were_not_asked_are_named() {
+        let text = shown(show_problems, json!({ "problems": [], "not_asked": [{ "node": 3, "why": "it is down" }] }));
+        assert_eq!(text, "\nProblems that only these nodes know are missing:\n- node 3: it is down\n");
     }
 
     #[test]

@@ -68,8 +68,8 @@ function ownLinks(state) {
   const others = state.nodes.filter(({ node }) => node !== state.node)
   return table(`From node ${state.node}; the other nodes show their own round trips`, [
     { name: 'To node', cell: row => String(row.node) },
-    ...planeColumns('Replication', 'replication', false),
     ...planeColumns('Raft', 'raft', true),
+    ...planeColumns('Replication', 'replication', false),
   ], others.map(({ node }) => ({ node, raft: to('raft', node), replication: to('replication', node) })), { key: row => row.node })
 }
 
@@ -82,7 +82,7 @@ const allLinks = state => state.links.length > 0 && el('details', null,
     { name: 'Nodes', cell: it => it.nodes.join(' and ') },
     { name: 'Plane', cell: it => it.plane },
     { name: 'Transport', cell: transport },
-    { name: 'Note', wide: true, cell: it => (it.why ? untrusted(it.why) : it.wanted === it.transport ? '' : `changes to ${it.wanted}`) },
+    { name: 'Note', wide: true, cell: it => (it.why ? untrusted(it.why) : it.wanted === it.transport ? untrusted(it.ignored ?? '') : `changes to ${it.wanted}`) },
   ], state.links, { key: it => `${it.plane} ${it.nodes}`, titled: true }))
 
 const release = node => (node.release ? untrusted(node.release) : node.protocol_revision === null ? 'not connected' : 'an earlier one')
@@ -119,6 +119,7 @@ function overview(state) {
   return [
     el('h1', { tabindex: -1 }, 'Overview'),
     problems(state),
+    ...state.not_asked.map(({ node, why }) => el('p', { class: 'note' }, `Problems that only node ${node} knows are missing: ${why}.`)),
     el('h2', null, 'Nodes'),
     nodes(state),
     behind(state),

@@ -73,7 +73,10 @@ reports! {
     }
 
     pub struct NodeFindings {
+        /// An urgent one makes the cluster unhealthy, also for a node of 0.3.0 that asks.
         pub problems: Vec<crate::status::Problem>,
+        /// Those that only the status shows. `None` from a node of 0.3.0, which shows them only in its own status.
+        pub further_problems: Option<Vec<crate::status::Problem>>,
         pub scrub: Totals,
     }
 }

@@ -91,7 +91,7 @@ impl Engines {
         }
     }
 
-    pub(super) fn was_created(&self, id: LogId) -> bool {
+    pub(crate) fn was_created(&self, id: LogId) -> bool {
         lock(&self.created.logs).contains_key(&id)
     }
 

@@ -294,7 +294,7 @@ impl PartitionTable {
                 Some(Ok((id, Err(missing @ OpenError::Missing { .. }))))
                     if self.get(id.topic, id.partition).is_none() && !lock(&self.retries).awaits_engine(id) =>
                 {
-                    tracing::warn!("{missing}");
+                    self.report_missing(id, &missing);
                     lock(&self.missing).insert(id);
                 }
                 Some(Ok((id, Err(failure)))) => {
@@ -304,6 +304,17 @@ impl PartitionTable {
                 // The task's own message has been printed.
                 Some(Err(_)) => panic!("a task that opens a log has panicked"),
             }
+        }
+    }
+
+    /// Logs a warning, unless the start finds a replica whose log this data directory has never had.
+    fn report_missing(&self, id: LogId, missing: &OpenError) {
+        let at_start = lock(&self.wanted).get(&id).filter(|wanted| !wanted.may_create).map(|it| it.topic.clone());
+        match at_start {
+            Some(topic) if !self.engines.was_created(id) => {
+                tracing::info!(topic, partition = id.partition, "this replica is new on this node, and gets a log");
+            }
+            _ => tracing::warn!("{missing}"),
         }
     }
 

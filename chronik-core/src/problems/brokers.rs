@@ -1,0 +1,55 @@
+//! Nodes that are down, silent or not connected.
+
+use super::{Facts, Kind, Problem, Unconnected};
+use crate::ids::NodeId;
+
+/// A transport appends this question to an error whose cause it does not know.
+const GUESS: &str = "; does a firewall";
+
+pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
+    for (id, broker) in facts.image.brokers() {
+        let known = facts.nodes.get(id);
+        let address = known.map_or(String::new(), |node| format!(" at {}", node.address));
+        if let Some(why) = fault_of_tls(facts, *id).filter(|_| broker.fenced) {
+            let what = format!("Node {id}{address} runs, but TLS between the nodes fails: {why}");
+            found.push(Problem::new(Kind::NodeDown, false, what, MEND_TLS));
+        } else if broker.fenced {
+            let what = format!("Node {id}{address} is down, or the controller does not receive its heartbeats.");
+            found.push(Problem::of(Kind::NodeDown, false, what));
+        } else if let Some(why) = known.and_then(|node| node.silent.as_ref()) {
+            let what = format!("Node {id}{address} does not answer: {why}.");
+            found.push(Problem::of(Kind::NodeSilent, false, what));
+        }
+    }
+}
+
+const MEND_TLS: &str = "Compare cluster.tls of the nodes. Each needs a valid certificate for its own id, from an authority that the \
+                        others trust. `chronik cluster certs` creates them.";
+
+/// The error of the connections to a node, if it shows that the node runs and that TLS fails.
+pub(super) fn fault_of_tls<'a>(facts: &'a Facts<'_>, node: NodeId) -> Option<&'a str> {
+    let errors = facts.unconnected.iter().filter(|peer| peer.node == node);
+    errors.filter_map(|peer| peer.why.as_deref()).find(|why| is_about_tls(why))
+}
+
+fn is_about_tls(error: &str) -> bool {
+    let known = error.split_once(GUESS).map_or(error, |(known, _)| known);
+    known.contains("certificate") || known.contains("TLS")
+}
+
+/// The connections that this node lacks. Those to nodes that are down are no further problem.
+pub(super) fn find_unconnected(facts: &Facts<'_>, found: &mut Vec<Problem>) {
+    if !facts.has_controller() {
+        return;
+    }
+    for Unconnected { node, plane, transport, address, why } in &facts.unconnected {
+        if facts.is_down(*node) {
+            continue;
+        }
+        let why = why.as_deref().unwrap_or("not connected yet");
+        let what =
+            format!("Node {} has no {plane} connection to node {node} at {address} ({transport}): {why}", facts.node);
+        let todo = if is_about_tls(why) { MEND_TLS } else { Kind::NotConnected.remedy() };
+        found.push(Problem::new(Kind::NotConnected, false, what, todo).with_command(&*facts.status_command));
+    }
+}

@@ -1,0 +1,102 @@
+//! Nodes that run but should not lead, and disks that fill.
+
+use super::words::nodes;
+use super::{FREE_SHARE_MIN, Facts, Kind, Problem};
+use crate::ids::NodeId;
+use crate::metadata::Image;
+use crate::metadata::obstacles::Obstacle;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What an operator can do about an obstacle.
+pub fn remedy(obstacle: Obstacle) -> &'static str {
+    kind_of(obstacle).remedy()
+}
+
+fn kind_of(obstacle: Obstacle) -> Kind {
+    match obstacle {
+        Obstacle::NoRoom => Kind::DiskFull,
+        Obstacle::Certificate => Kind::CertificateForOtherHost,
+        Obstacle::Clock => Kind::WrongClock,
+        Obstacle::SlowStorage => Kind::SlowStorage,
+        Obstacle::LargePackets => Kind::LargePacketsLost,
+        Obstacle::ClientPort => Kind::ClientPortUnreachable,
+        Obstacle::ReadErrors => Kind::ReadErrors,
+    }
+}
+
+/// Like [`remedy`], with regard to the topics of a cluster.
+pub fn remedy_in(image: &Image, obstacle: Obstacle) -> &'static str {
+    let has_tiers = || image.has_remote_topics() || image.topics().any(|topic| image.is_remote(topic));
+    let keeps_way_back = || image.mirrors().any(|(_, mirror)| mirror.state.keeps_way_back());
+    match obstacle {
+        Obstacle::NoRoom if keeps_way_back() => MAKE_ROOM_WITH_WAY_BACK,
+        Obstacle::NoRoom if has_tiers() => MAKE_ROOM_WITH_TIERS,
+        _ => remedy(obstacle),
+    }
+}
+
+/// Reports why brokers should not lead, although they run.
+pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
+    const EFFECT: &str = "In-sync replicas on other nodes lead its partitions.";
+    for (node, obstacles) in &facts.obstacles.brokers {
+        for (obstacle, text) in obstacles {
+            let todo = remedy_in(facts.image, *obstacle);
+            found.push(Problem::new(kind_of(*obstacle), true, format!("Node {node}: {text}. {EFFECT}"), todo));
+        }
+    }
+    let transport = facts.replication_transport;
+    let protocol = match transport {
+        "quic" => "UDP",
+        "mixed" => "TCP or UDP",
+        _ => "TCP",
+    };
+    // One message for each node that explains the most of the remaining links.
+    let mut links = facts.obstacles.cut_links.clone();
+    let is_lossy = |node: &NodeId| facts.obstacles.has(*node, |it| it == Obstacle::LargePackets);
+    links.retain(|(one, other)| !is_lossy(one) && !is_lossy(other));
+    while let Some(node) = most_cut(&links) {
+        let (of_node, others) = links.into_iter().partition(|(one, other)| [*one, *other].contains(&node));
+        links = others;
+        let of_node: BTreeSet<(NodeId, NodeId)> = of_node;
+        let peers = of_node.into_iter().map(|(one, other)| if one == node { other } else { one }).collect();
+        let what = format!("Node {node} has no replication connection to {}, although all run.", nodes(&peers));
+        let todo = format!(
+            "A firewall is a likely cause: the transport is {transport}, so open the port of replication.listen for \
+             {protocol}. In-sync replicas that the others can reach take over until then. \
+             `chronik cluster check-links` also finds paths that lose large packets."
+        );
+        found.push(Problem::new(Kind::ReplicationCut, true, what, todo).with_command(&*facts.status_command));
+    }
+}
+
+/// The node with the most cut links.
+fn most_cut(links: &BTreeSet<(NodeId, NodeId)>) -> Option<NodeId> {
+    let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for node in links.iter().flat_map(|(one, other)| [one, other]) {
+        *counts.entry(*node).or_default() += 1;
+    }
+    counts.into_iter().max_by_key(|(node, count)| (*count, std::cmp::Reverse(*node))).map(|(node, _)| node)
+}
+
+const MAKE_ROOM_WITH_WAY_BACK: &str = "Make room: enlarge the disk, or lower retention.bytes of large topics; with a remote tier, \
+    local.retention.bytes. Switched topics keep all records since their switch until `chronik mirror finish`: `chronik mirror \
+    status` shows how many.";
+const MAKE_ROOM_WITH_TIERS: &str = "Make room: enlarge the disk, or lower local.retention.bytes of topics with a remote tier. That \
+    loses nothing, and frees what is uploaded: see `chronik remote status`. For other topics, lower retention.bytes, run `chronik \
+    topic delete-records`, or delete them. With a remote tier, these also delete the records in the object store.";
+
+pub(super) fn find_lack_of_room(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Problem>) {
+    let Some((total, free)) = facts.nodes.get(&node).and_then(|known| known.device) else { return };
+    if facts.has_controller() && facts.obstacles.has(node, |obstacle| obstacle == Obstacle::NoRoom) {
+        // The obstacle says more.
+        return;
+    }
+    let todo = || remedy_in(facts.image, Obstacle::NoRoom);
+    if free < facts.free_bytes_min {
+        let what = format!("The disk of node {node} is full: writes are refused.");
+        found.push(Problem::new(Kind::DiskFull, true, what, todo()));
+    } else if (free as f64) < total as f64 * FREE_SHARE_MIN {
+        let what = format!("Less than a tenth of the disk of node {node} is free.");
+        found.push(Problem::new(Kind::DiskNearlyFull, false, what, todo()));
+    }
+}

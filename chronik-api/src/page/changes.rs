@@ -11,6 +11,7 @@ use crate::http::{self, Answer, Error, Response, refuse};
 use chronik_client::offsets::Offsets;
 use chronik_client::producer::{Acks, Origin, Producer};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, Role, To, check, groups};
+use chronik_commands::java_types::JavaType;
 use chronik_core::batch::{Compression, RecordOut};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
@@ -53,6 +54,8 @@ enum Change {
         partition: Option<i32>,
         key: Option<String>,
         value: String,
+        key_type: Option<JavaType>,
+        value_type: Option<JavaType>,
     },
     ResetGroup {
         group: String,
@@ -108,8 +111,9 @@ impl Change {
                 format!("Topic {topic} was created.")
             }
             Self::DeleteTopic { topic } => delete_topic(client, &topic)?,
-            Self::WriteRecord { topic, partition, key, value } => {
-                write(client, &topic, partition, key.as_deref(), &value)?
+            Self::WriteRecord { topic, partition, key, value, key_type, value_type } => {
+                let key = key.map(|key| encoded("key", key, key_type)).transpose()?;
+                write(client, &topic, partition, key.as_deref(), &encoded("value", value, value_type)?)?
             }
             Self::ResetGroup { group, to } => reset(client, &group, to)?,
         })
@@ -125,15 +129,24 @@ fn delete_topic(client: &mut Client, name: &str) -> Result<String, ClientError> 
     Ok(format!("Topic {name} was deleted."))
 }
 
+/// The bytes of a key or a value. `part` says which it is.
+fn encoded(part: &str, text: String, of_type: Option<JavaType>) -> Result<Vec<u8>, ClientError> {
+    let Some(of_type) = of_type else { return Ok(text.into_bytes()) };
+    let refused = |why| {
+        ClientError::refused("The record was not written", ErrorCode::INVALID_RECORD, format!("its {part} {why}"))
+    };
+    of_type.write(text.as_bytes()).map_err(refused)
+}
+
 fn write(
     client: &mut Client,
     name: &str,
     partition: Option<i32>,
-    key: Option<&str>,
-    value: &str,
+    key: Option<&[u8]>,
+    value: &[u8],
 ) -> Result<String, Arc<ClientError>> {
     let mut producer = Producer::new(client, name, false, Compression::None, Acks::All)?;
-    let record = RecordOut { key: key.map(str::as_bytes), value: Some(value.as_bytes()), ..RecordOut::default() };
+    let record = RecordOut { key, value: Some(value), ..RecordOut::default() };
     let pushed = producer.push(client, partition, &record, Origin::default());
     pushed.and_then(|()| producer.flush(client)).map_err(|unwritten| unwritten.why)?;
     let (index, offset) = producer.written().offsets.first_key_value().unwrap_or((&0, &-1));

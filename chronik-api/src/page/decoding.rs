@@ -35,18 +35,19 @@ pub(super) struct Decoding {
 impl Decoding {
     /// To be called in the thread that decodes.
     pub fn new(registry: Registry, topic: String) -> Self {
-        // Browsers round numbers beyond 53 bits.
-        let decoder = Decoder::new(Numbers::WideAsText).with_look_ups_max(LOOK_UPS_MAX);
+        // As for `chronik consume`. The browser gets the JSON as a text, and so rounds no number.
+        let decoder = Decoder::new(Numbers::Plain).with_look_ups_max(LOOK_UPS_MAX);
         let (source, deadline) = (Blocking(registry, Handle::current()), Instant::now() + DECODE_FOR);
         Self { source, decoder, topic, deadline, hindrance: None }
     }
 
-    pub fn decode(&mut self, record: &Record<'_>, part: Part) -> Decoded {
+    /// `paths` are those of the search.
+    pub fn decode(&mut self, record: &Record<'_>, part: Part, paths: &[String]) -> Decoded {
         if Instant::now() > self.deadline {
             self.hindrance.get_or_insert_with(|| "It took too long.".into());
             return Decoded::Plain;
         }
-        let decoded = self.decoder.decode(&mut self.source, &self.topic, part, record);
+        let decoded = self.decoder.decode_for_paths(&mut self.source, &self.topic, part, record, paths);
         if let Decoded::Failed { why, is_transient: true, .. } = &decoded {
             self.hindrance.get_or_insert_with(|| why.clone());
         }

@@ -7,9 +7,10 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 const HTML: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
 /// They are concatenated to one script, in this order.
-const SCRIPTS: [&str; 12] = [
+const SCRIPTS: [&str; 13] = [
     include_str!("web/text.js"),
     include_str!("web/elements.js"),
+    include_str!("web/marks.js"),
     include_str!("web/overview.js"),
     include_str!("web/moves.js"),
     include_str!("web/mirrors.js"),

@@ -10,14 +10,17 @@ use super::schemas::{self, Registry};
 use super::shown::Reading;
 use super::{Page, found, no_topic};
 use crate::http::{Answer, Error, refuse};
+use chronik_client::schemas::decoder::Part;
 use chronik_client::schemas::subject;
 use chronik_client::{Client, Topic};
-use chronik_commands::consume::filter::Filter;
+use chronik_commands::consume::filter::{self, Filter, Hint, Types};
+use chronik_commands::java_types::JavaType;
 use chronik_core::ids::NodeId;
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::Uuid;
 use futures_util::future::join_all;
 use hyper::StatusCode;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -38,6 +41,7 @@ struct Asked {
     conditions: Vec<String>,
     expression: Option<String>,
     text: String,
+    types: Types,
 }
 
 impl Asked {
@@ -62,6 +66,11 @@ impl Asked {
                 "where" => asked.conditions.push(value.to_string()),
                 "grep" => asked.expression = Some(value.to_string()),
                 "text" => asked.text = value.to_string(),
+                "key_type" | "value_type" => {
+                    let part = if name == "key_type" { Part::Key } else { Part::Value };
+                    let named = JavaType::named(&value).ok_or_else(|| wrong("long, integer, double or uuid"))?;
+                    asked.types[part as usize] = Some(named);
+                }
                 _ => {}
             }
         }
@@ -75,6 +84,25 @@ fn offsets(list: &str) -> Option<BTreeMap<i32, i64>> {
         Some((partition.parse::<i32>().ok()?, offset.parse::<i64>().ok()?))
     };
     list.split(',').map(parse).collect()
+}
+
+/// The field of the form in which the type of a part is chosen.
+fn type_field(part: Part) -> &'static str {
+    match part {
+        Part::Key => "\"Type of keys\"",
+        Part::Value => "\"Type of values\"",
+    }
+}
+
+/// Keeps the hint with the lowest rank for each condition.
+fn merge_hints(all: &mut Vec<Hint>, of_leader: Vec<Hint>) {
+    for (place, hint) in of_leader.into_iter().enumerate() {
+        match all.get_mut(place) {
+            Some(best) if hint.rank < best.rank => *best = hint,
+            Some(_) => {}
+            None => all.push(hint),
+        }
+    }
 }
 
 fn invalid(why: String) -> Error {
@@ -112,14 +140,14 @@ impl Page {
             let of_leader = Topic { name: name.to_owned(), id: Uuid(topic.id.0), leaders };
             let (asked, decoded) = (asked.clone(), decoded.clone());
             let read = move |client: &mut Client| {
-                let filter = match Filter::new(&asked.conditions, asked.expression.as_slice()) {
+                let filter = match Filter::new(&asked.conditions, asked.expression.as_slice(), asked.types) {
                     Ok(filter) => filter.containing(&asked.text),
                     Err(why) => return Ok(Err(why)),
                 };
                 let decoding = decoded.map(|(registry, topic)| Decoding::new(registry, topic));
-                let mut reading = Reading { filter, decoding };
+                let mut reading = Reading::new(filter, decoding);
                 let read = records::read(client, &of_leader, &asked.step, &mut reading)?;
-                Ok(Ok((read, reading.hindrance())))
+                Ok(Ok((read, reading.hindrance(), reading.filter.hints(type_field))))
             };
             readings.push(async move {
                 let read = self.sampler.readers.ask(leader, &address, RECORDS_TIMEOUT, read).await;
@@ -127,16 +155,21 @@ impl Page {
             });
         }
         let mut reads = Vec::new();
+        let mut hints = Vec::new();
         for read in join_all(readings).await {
             match read {
                 Ok(read) => {
-                    let (read, hindrance) = read.map_err(invalid)?;
+                    let (read, hindrance, of_leader) = read.map_err(invalid)?;
                     reads.extend(read);
                     missing.extend(hindrance);
+                    merge_hints(&mut hints, of_leader);
                 }
                 Err(why) => missing.push(why),
             }
         }
-        found(records::merge(reads, missing))
+        let mut step = records::merge(reads, missing);
+        step["hints"] = json!(hints);
+        step["doubts"] = asked.conditions.iter().filter_map(|condition| filter::doubt(condition)).collect();
+        found(step)
     }
 }

@@ -1,10 +1,13 @@
-//! Which records the page shows, and their JSON. Long keys, values and lists of headers are cut.
+//! Which records the page shows, and their JSON with the places of the matches. Long keys, values and lists of headers are cut.
 
 use super::decoding::Decoding;
-use chronik_client::schemas::decoder::{Decoded, Part};
+use chronik_client::schemas::decoder::{Decoded, Part, SchemaId};
 use chronik_commands::consume::filter::Filter;
+use chronik_commands::java_types::{JavaType, Typed};
 use chronik_core::batch::Record;
 use serde_json::{Value, json};
+use std::ops::Range;
+use std::time::{Duration, Instant};
 
 /// The number of bytes that are shown of a key, value or header that is text.
 const TEXT_BYTES_MAX: usize = 16 << 10;
@@ -12,26 +15,45 @@ const TEXT_BYTES_MAX: usize = 16 << 10;
 const BINARY_BYTES_MAX: usize = 512;
 /// The maximum number of headers that are shown of a record.
 const HEADERS_MAX: usize = 50;
+/// The time for finding the marks in the records of one broker. Some expressions take long for it.
+const MARK_FOR: Duration = Duration::from_secs(1);
 
 /// How the records of one broker are searched and shown.
 pub(super) struct Reading {
     pub filter: Filter,
-    pub decoding: Option<Decoding>,
+    decoding: Option<Decoding>,
+    /// Why the first key or value that does not fit its type was searched as bytes.
+    misfit: Option<String>,
+    /// The time that marks have taken.
+    marked_for: Duration,
 }
 
 impl Reading {
-    /// Why records with a schema may be shown and searched as bytes.
+    pub fn new(filter: Filter, decoding: Option<Decoding>) -> Self {
+        Self { filter, decoding, misfit: None, marked_for: Duration::ZERO }
+    }
+
+    /// Why records may be shown and searched as bytes.
     pub fn hindrance(&self) -> Option<String> {
-        Some(format!("Some records were not decoded. {}", self.decoding.as_ref()?.hindrance.as_ref()?))
+        let of_decoding = self.decoding.as_ref().and_then(|decoding| decoding.hindrance.as_ref());
+        Some(format!("Some records were not decoded. {}", of_decoding.or(self.misfit.as_ref())?))
     }
 
     pub fn matches(&mut self, record: &Record<'_>) -> bool {
-        self.filter.matches(record, |part| {
+        for part in [Part::Key, Part::Value] {
+            if self.misfit.is_none()
+                && self.filter.looks_at(part)
+                && let Some(Err(why)) = self.typed(record, part)
+            {
+                self.misfit = Some(format!("A {} was searched as bytes: {why}", part.name()));
+            }
+        }
+        self.filter.matches(record, &mut |part, paths| {
             let decoding = self.decoding.as_mut()?;
-            match decoding.decode(record, part) {
-                Decoded::Json { json, .. } => Some(json),
+            match decoding.decode(record, part, paths) {
+                Decoded::Json { json, origin, .. } => Some((json, origin.format)),
                 // The record may have the field, for example if the visitor may not read its schema.
-                Decoded::Failed { why, .. } if self.filter.has_field_of(part) => {
+                Decoded::Failed { why, .. } if !paths.is_empty() => {
                     decoding.hindrance.get_or_insert_with(|| format!("A {} was searched as bytes: {why}", part.name()));
                     None
                 }
@@ -43,19 +65,79 @@ impl Reading {
     pub fn show(&mut self, record: &Record<'_>) -> Value {
         let mut shown = record_json(record);
         for part in [Part::Key, Part::Value] {
-            match self.decoding.as_mut().map_or(Decoded::Plain, |it| it.decode(record, part)) {
-                Decoded::Plain => {}
-                Decoded::Json { id, json, origin } => {
-                    let (subject, version) = origin.version.as_ref().map(|it| (&it.subject, it.version)).unzip();
-                    let schema = json!({ "id": id.to_string(), "subject": subject, "version": version });
-                    let text = &json[..json.floor_char_boundary(TEXT_BYTES_MAX)];
-                    shown[part.name()] = json!({ "text": text, "bytes": json.len(), "schema": schema });
-                }
-                Decoded::Failed { why, .. } => shown[part.name()]["undecoded"] = why.into(),
-            }
+            self.show_part(record, part, &mut shown[part.name()]);
+        }
+        let headers = shown["headers"].as_array_mut().into_iter().flatten();
+        for (shown, header) in headers.zip(record.headers()) {
+            self.mark(&mut shown[0], Some(header.key), Filter::marks_in_header_name);
+            self.mark(&mut shown[1], header.value, |filter, text| filter.marks_in_header(header.key, text));
         }
         shown
     }
+
+    /// `None` if the part is null or has no type.
+    fn typed(&self, record: &Record<'_>, part: Part) -> Option<Result<Typed, String>> {
+        Some(self.filter.type_of(part)?.read(stored(record, part)?))
+    }
+
+    /// `shown` has the bytes of the part. They are replaced if the part has a type or a schema.
+    fn show_part(&mut self, record: &Record<'_>, part: Part, shown: &mut Value) {
+        let Some(stored) = stored(record, part) else { return };
+        let decoded = match (self.typed(record, part), &mut self.decoding) {
+            (Some(Ok(Typed { text, .. })), _) => {
+                *shown =
+                    json!({ "text": text, "bytes": text.len(), "type": self.filter.type_of(part).map(JavaType::name) });
+                return self.mark(shown, Some(text.as_bytes()), |filter, text| filter.marks(part, text, None));
+            }
+            (Some(Err(why)), _) => Decoded::Failed { id: None, why, is_transient: false },
+            (None, Some(decoding)) => decoding.decode(record, part, self.filter.paths(part)),
+            (None, None) => Decoded::Plain,
+        };
+        if let Decoded::Json { id, json, origin } = decoded {
+            let (subject, version) = origin.version.as_ref().map(|it| (&it.subject, it.version)).unzip();
+            let schema = json!({ "id": id.to_string(), "subject": subject, "version": version });
+            let text = &json[..json.floor_char_boundary(TEXT_BYTES_MAX)];
+            *shown = json!({ "text": text, "bytes": json.len(), "schema": schema });
+            return self
+                .mark(shown, Some(json.as_bytes()), |filter, text| filter.marks(part, text, Some(origin.format)));
+        }
+        let is_binary = shown.get("hex").is_some();
+        if is_binary
+            && let Some(likely) = JavaType::of_length(stored.len())
+            && let Ok(number) = likely.read(stored)
+        {
+            shown["may_be"] = json!({ "type": likely.name(), "text": number.text });
+        }
+        match decoded {
+            // Each `Long` below 2²⁴ looks like the id 0, which registries do not assign.
+            Decoded::Failed { id: Some(SchemaId::Number(0)), .. } if shown.get("may_be").is_some() => {}
+            Decoded::Failed { why, .. } => shown["undecoded"] = why.into(),
+            Decoded::Plain | Decoded::Json { .. } => {}
+        }
+        self.mark(shown, Some(stored), |filter, text| filter.marks(part, text, None));
+    }
+
+    /// Adds the places of the matches to a text that is shown. It is the beginning of `whole`.
+    fn mark(&mut self, shown: &mut Value, whole: Option<&[u8]>, find: impl FnOnce(&Filter, &str) -> Vec<Range<usize>>) {
+        if self.filter.is_empty() || self.marked_for >= MARK_FOR {
+            return;
+        }
+        let Some(text) = shown["text"].as_str() else { return };
+        let Some(Ok(whole)) = whole.map(str::from_utf8) else { return };
+        let began = Instant::now();
+        // JavaScript counts the units of UTF-16.
+        let units = |bytes: usize| text[..text.floor_char_boundary(bytes)].encode_utf16().count();
+        let places = find(&self.filter, whole).into_iter().filter(|place| place.start < text.len());
+        let marks: Vec<[usize; 2]> = places.map(|place| [units(place.start), units(place.end)]).collect();
+        self.marked_for += began.elapsed();
+        if !marks.is_empty() {
+            shown["marks"] = json!(marks);
+        }
+    }
+}
+
+fn stored<'r>(record: &Record<'r>, part: Part) -> Option<&'r [u8]> {
+    if part == Part::Key { record.key } else { record.value }
 }
 
 fn record_json(record: &Record<'_>) -> Value {

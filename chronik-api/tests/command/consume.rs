@@ -189,6 +189,7 @@ async fn a_filter_selects_records_within_the_bounds() {
         ("-o 2 --until-offset 11 --grep ^order-1", "10,"),
         ("--where key=order-1", "1,"),
         ("-o -3 --where key=order-1", ""),
+        ("--where value.customer.id>=1 --where header.trace!=t1 --where key<order-5", "2,4,10,"),
     ] {
         assert_eq!(ok(&broker, &format!("consume t -e -f %o, {options}"), ""), offsets, "{options}");
     }
@@ -198,6 +199,9 @@ async fn a_filter_selects_records_within_the_bounds() {
         ("--where id=1", "does not begin with key"),
         ("--grep (", "is not valid"),
         ("--where key=a --context x", "--decode"),
+        ("--key-type long", "add %k to --format"),
+        ("--value-type long --decode=values", "--decode has no effect"),
+        ("( --regex", "is not valid"),
     ] {
         let words: Vec<&str> = ["consume", "t"].into_iter().chain(options.split(' ')).collect();
         let Done(code, _, said) = chronik(&broker, &words, b"");
@@ -223,6 +227,72 @@ async fn a_filter_selects_records_within_the_bounds() {
     // This record names a schema, and the broker has no registry.
     ok(&broker, "produce t", "\0\0\0\0\x01a\n");
     Consumer::start(&broker, "t -o 0 -e --where value.id=1").fails_with("the search is incomplete").await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_path_that_no_record_has_gets_a_hint_and_no_failure() {
+    let broker = any_broker::start().await;
+    ok(&broker, "topic create t", "");
+    ok(&broker, "produce t", "{\"name\": \"Zo\\u00eb\"}\n");
+    let hint = "chronik: hint: no searched record has value.nmae. The nearest is value.name";
+    for (condition, expected) in [("value.nmae=Zoë", format!("{hint}\n")), ("value.name=Ann", String::new())] {
+        let Done(code, printed, said) = chronik(&broker, &["consume", "t", "-e", "--where", condition], b"");
+        assert_eq!((code, printed, said), (Some(0), String::new(), expected));
+    }
+    assert_eq!(ok(&broker, "consume t -e -f %o --grep Zoë --where value.name=\"Zoë\"", ""), "0");
+    let follower = Consumer::start(&broker, "t -o 0 --where value.nmae=Zoë");
+    follower.prints(hint).await;
+    assert_eq!(follower.stop(), format!("{hint}\n"), "it is printed once");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_types_of_java_are_written_printed_and_searched() {
+    let broker = any_broker::start().await;
+    ok(&broker, "topic create t", "");
+    ok(&broker, "topic create copy", "");
+    let types = "--key-type long --value-type double";
+    let lines = "17:0.5\n9007199254740993:NaN\n-1:-\n";
+    ok(&broker, &format!("produce t -k : --null-marker - {types}"), lines);
+    assert_eq!(ok(&broker, "consume t -o 0 -n 1 -f %k", ""), "\0\0\0\0\0\0\0\x11");
+    assert_eq!(ok(&broker, &format!(r"consume t -o 0 -e -f %k:%v\n --null-marker - {types}"), ""), lines);
+    assert_eq!(ok(&broker, "consume t -e -f %o --key-type long --where key>9007199254740992", ""), "1");
+    let json = ok(&broker, &format!("consume t -o 0 -e --json {types}"), "");
+    assert!(json.contains(r#""key_decoded":9007199254740993,"value_decoded":"NaN""#), "{json}");
+    ok(&broker, &format!("produce copy --input json {types}"), &json);
+    let copied = ok(&broker, &format!("consume copy -o 0 -e --json {types}"), "");
+    assert_eq!(copied.replace(r#""copy""#, r#""t""#), json);
+
+    for (line, input, code, part) in [
+        ("consume t -e --where key=17", "", 0, "choose its type with --key-type"),
+        ("consume t -e --where key=17 --key-type integer", "", 0, "its length is 8, and the type Integer has 4 bytes"),
+        ("produce t --value-type integer", "1\n2147483648\n", 1, "line 2 of standard input was not written"),
+        ("produce t --key-type long", "", 2, "--key-type needs keys"),
+    ] {
+        let Done(ended, _, said) = chronik(&broker, &line.split(' ').collect::<Vec<_>>(), input.as_bytes());
+        assert!(ended == Some(code) && said.contains(part), "{line}: {ended:?}: {said}");
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_are_named_by_an_option_or_by_expressions() {
+    let broker = any_broker::start().await;
+    for topic in ["eu-orders", "us-orders", "us-orders-old"] {
+        ok(&broker, &format!("topic create {topic}"), "");
+        ok(&broker, &format!("produce {topic}"), "a\n");
+    }
+    for names in ["--topic eu-orders", "eu-orders --topic eu-orders", "-r eu.* --group g"] {
+        assert_eq!(ok(&broker, &format!("consume {names} --from-beginning -e -f %t"), ""), "eu-orders", "{names}");
+    }
+    for names in ["us-orders --topic eu-orders", "--regex .*-orders eu.*"] {
+        let printed = ok(&broker, &format!(r"consume {names} --from-beginning -e -f %t\n"), "");
+        let mut topics: Vec<&str> = printed.lines().collect();
+        topics.sort_unstable();
+        assert_eq!(topics, ["eu-orders", "us-orders"], "{names}");
+    }
+    Consumer::start(&broker, "--regex orders").fails_with("no topic matches").await;
     broker.stop().await;
 }
 

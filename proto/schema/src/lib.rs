@@ -182,6 +182,16 @@ impl Schema {
         by_format!(self.decode(payload, numbers))
     }
 
+    /// Like [`decode`](Self::decode), for a search with paths such as `.lines.*.unit_price`. Protobuf fields on these paths
+    /// have the names that the paths use, and are also written if they have their default.
+    #[doc(hidden)]
+    pub fn decode_for_paths(&self, payload: &[u8], numbers: Numbers, paths: &[String]) -> Result<String, RecordError> {
+        match &self.0 {
+            Parsed::Protobuf(schema) => schema.decode_for_paths(payload, paths),
+            Parsed::Avro(_) | Parsed::Json(_) => self.decode(payload, numbers),
+        }
+    }
+
     /// Makes a payload from JSON as [`decode`](Self::decode) writes it. `message` selects a message of a Protobuf file.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, RecordError> {
         let json = text::without_byte_order_mark(json);

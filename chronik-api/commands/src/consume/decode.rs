@@ -8,17 +8,19 @@
 use super::ConsumeArgs;
 use super::filter::Filter;
 use super::format::{self, Format};
+use super::typed::stored;
+use crate::java_types::JavaType;
 use crate::output::{self, Failure, printable};
 use crate::schema::registry::Registry;
 use crate::schema::{contexts, in_context};
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::Led;
-use chronik_client::schemas::decoder::{Decoded, Decoder, Numbers, Part};
+use chronik_client::schemas::decoder::{self, Decoded, Decoder, Numbers, Part};
 use chronik_client::schemas::subject;
 use std::collections::BTreeMap;
 
 /// Further failures are only counted. All keys of a topic may be numbers that look like ids.
-const WARNINGS_MAX: usize = 10;
+pub(super) const WARNINGS_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Parts {
@@ -44,9 +46,21 @@ pub(super) struct Decoding {
 
 impl Decoding {
     /// `None` if nothing is to be decoded.
-    pub fn new(args: &ConsumeArgs, format: &Format, filter: &Filter) -> Result<Option<Self>, Failure> {
-        let [keys, values] = [Parts::Values, Parts::Keys].map(|other| args.decode.is_some_and(|parts| parts != other));
-        let fields = [Part::Key, Part::Value].map(|part| filter.has_field_of(part));
+    pub fn new(
+        args: &ConsumeArgs,
+        topics: &[String],
+        format: &Format,
+        filter: &Filter,
+    ) -> Result<Option<Self>, Failure> {
+        // A part with a type has no schema.
+        let keys = matches!(args.decode, Some(Parts::All | Parts::Keys)) && args.key_type.is_none();
+        let values = matches!(args.decode, Some(Parts::All | Parts::Values)) && args.value_type.is_none();
+        if args.decode.is_some() && !keys && !values {
+            return Err(Failure::usage(
+                "--decode has no effect on keys and values that have a type: leave out one option",
+            ));
+        }
+        let fields = [Part::Key, Part::Value].map(|part| !filter.paths(part).is_empty());
         let searched = [keys || fields[0], values || fields[1]];
         if !searched.contains(&true) {
             if args.context.is_some() {
@@ -60,10 +74,10 @@ impl Decoding {
         }
         let mut registry = Registry::beside(&args.registry.0, &args.client)?;
         let contexts = match &args.context {
-            Some(name) => vec![subject::split(&in_context(Some(name))).0.to_owned(); args.topics.len()],
-            None => contexts::of_topics(&mut registry, &args.client, &args.topics, "Name one with --context.")?,
+            Some(name) => vec![subject::split(&in_context(Some(name))).0.to_owned(); topics.len()],
+            None => contexts::of_topics(&mut registry, &args.client, topics, "Name one with --context.")?,
         };
-        let topics = args.topics.iter().zip(contexts);
+        let topics = topics.iter().zip(contexts);
         // Unless the default context is named, the registry also searches the others.
         let join = |context: &str, topic: &str| {
             if args.context.is_some() { format!(":.{context}:{topic}") } else { subject::join(context, topic) }
@@ -74,20 +88,29 @@ impl Decoding {
     }
 
     /// The JSON of a key or a value, for the filter. The first failure of each kind gets a warning.
-    pub fn for_search(&mut self, led: &Led, read: &StampedRecord<'_>, part: Part) -> Option<String> {
+    pub fn for_search(
+        &mut self,
+        led: &Led,
+        read: &StampedRecord<'_>,
+        part: Part,
+        paths: &[String],
+    ) -> Option<(String, decoder::Format)> {
         if !self.searched[part as usize] {
             return None;
         }
         let topic = self.qualified.get(&*led.topic).map_or(&*led.topic, String::as_str);
-        match self.decoder.decode(&mut self.registry, topic, part, &read.record) {
-            Decoded::Json { json, .. } => Some(json),
+        match self.decoder.decode_for_paths(&mut self.registry, topic, part, &read.record, paths) {
+            Decoded::Json { json, origin, .. } => Some((json, origin.format)),
             Decoded::Plain => None,
             Decoded::Failed { why, is_transient, .. } => {
                 let count = if is_transient { &mut self.unsearched } else { &mut self.invalid };
                 *count += 1;
                 if *count == 1 {
                     let what = format!("the {} at offset {} of {led}", part.name(), read.offset);
-                    output::note(&format!("chronik: warning: {what} is searched as bytes: {}", printable(&why)));
+                    output::note(&format!(
+                        "chronik: warning: {what} is searched as bytes: {}",
+                        explain(&why, read, part)
+                    ));
                 }
                 None
             }
@@ -116,11 +139,11 @@ impl Decoding {
             let Decoded::Failed { why, is_transient, .. } = &decoded else { return Ok(decoded) };
             let what = format!("the {} at offset {} of {led}", part.name(), read.offset);
             if *is_transient {
-                return Err(Failure::Unavailable(format!("{what} cannot be decoded: {why}")));
+                return Err(Failure::Unavailable(format!("{what} cannot be decoded: {why}{}", type_hint(read, part))));
             }
             self.failures += 1;
             if self.failures <= WARNINGS_MAX {
-                output::note(&format!("chronik: warning: {what} is printed as bytes: {}", printable(why)));
+                output::note(&format!("chronik: warning: {what} is printed as bytes: {}", explain(why, read, part)));
             }
             Ok(decoded)
         };
@@ -140,5 +163,17 @@ impl Decoding {
                 "chronik: warning: {more} more keys and values were printed as bytes. --json shows the reason for each."
             ));
         }
+    }
+}
+
+fn explain(why: &str, read: &StampedRecord<'_>, part: Part) -> String {
+    printable(why) + &type_hint(read, part)
+}
+
+/// A small `Long` begins with zeros, and so looks like the id of a schema.
+fn type_hint(read: &StampedRecord<'_>, part: Part) -> String {
+    match stored(read, part).map(|bytes| JavaType::Long.read(bytes)) {
+        Some(Ok(long)) => format!("\n  If it is the Long {} of Java, add {} long.", long.text, JavaType::option(part)),
+        _ => String::new(),
     }
 }

@@ -2,6 +2,7 @@
 
 use super::super::output::Failure;
 use super::super::unescaped;
+use crate::java_types::Typed;
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::Led;
 use chronik_client::schemas::decoder::{Decoded, SchemaId};
@@ -30,6 +31,25 @@ pub(super) enum Part {
     Key,
     Value,
     Headers,
+}
+
+/// What is printed for a key or a value, in place of its bytes or beside them.
+pub(super) enum Readable {
+    BySchema(Decoded),
+    Typed(Typed),
+}
+
+impl Readable {
+    /// For a key and a value that are not decoded.
+    pub const PLAIN: [Self; 2] = [Self::BySchema(Decoded::Plain), Self::BySchema(Decoded::Plain)];
+
+    fn text(&self) -> Option<&str> {
+        match self {
+            Self::BySchema(Decoded::Json { json, .. }) => Some(json),
+            Self::BySchema(Decoded::Plain | Decoded::Failed { .. }) => None,
+            Self::Typed(typed) => Some(&typed.text),
+        }
+    }
 }
 
 impl Format {
@@ -84,20 +104,19 @@ impl Format {
         }
     }
 
-    /// `decoded` has the key and the value.
+    /// `readable` has the key and the value.
     pub fn print(
         &self,
         out: &mut impl Write,
         led: &Led,
         read: &StampedRecord<'_>,
-        decoded: Option<&[Decoded; 2]>,
+        readable: &[Readable; 2],
     ) -> io::Result<()> {
-        match (self, decoded) {
-            (Self::Json, None) => writeln!(out, "{}", as_json(led, read)),
-            (Self::Json, Some(decoded)) => writeln!(out, "{}", with_decoded(as_json(led, read), decoded)),
-            (Self::Template { parts, null }, _) => parts.iter().try_for_each(|part| match (part, decoded) {
-                (Part::Key, Some([Decoded::Json { json, .. }, _])) => out.write_all(json.as_bytes()),
-                (Part::Value, Some([_, Decoded::Json { json, .. }])) => out.write_all(json.as_bytes()),
+        let [key, value] = readable.each_ref().map(Readable::text);
+        match self {
+            Self::Json => writeln!(out, "{}", with_decoded(as_json(led, read), readable)),
+            Self::Template { parts, null } => parts.iter().try_for_each(|part| match (part, key, value) {
+                (Part::Key, Some(text), _) | (Part::Value, _, Some(text)) => out.write_all(text.as_bytes()),
                 _ => part.print(out, led, read, null),
             }),
         }
@@ -158,14 +177,15 @@ fn as_json(led: &Led, read: &StampedRecord<'_>) -> Value {
     object
 }
 
-/// Adds the fields of `--decode`. Decoded JSON is added as text, which keeps its order and its long numbers.
-fn with_decoded(mut object: Value, decoded: &[Decoded; 2]) -> String {
+/// Adds the fields of `--decode` and of types. Decoded JSON is added as text, which keeps its order and its long numbers.
+fn with_decoded(mut object: Value, readable: &[Readable; 2]) -> String {
     let mut texts = String::new();
-    for (name, decoded) in ["key", "value"].into_iter().zip(decoded) {
-        match decoded {
-            Decoded::Plain => {}
-            Decoded::Failed { why, .. } => object[format!("{name}_error")] = why.as_str().into(),
-            Decoded::Json { id, json, origin } => {
+    for (name, readable) in ["key", "value"].into_iter().zip(readable) {
+        match readable {
+            Readable::Typed(typed) => texts.extend([",\"", name, "_decoded\":", &typed.json()]),
+            Readable::BySchema(Decoded::Plain) => {}
+            Readable::BySchema(Decoded::Failed { why, .. }) => object[format!("{name}_error")] = why.as_str().into(),
+            Readable::BySchema(Decoded::Json { id, json, origin }) => {
                 let mut schema = match id {
                     SchemaId::Number(number) => json!({ "id": number }),
                     SchemaId::Guid(guid) => json!({ "guid": guid.to_string() }),
@@ -202,7 +222,7 @@ mod tests {
         let mut out = Vec::new();
         let led = Led { id: LogId { partition: 2, ..LogId::default() }, topic: "t".into(), leader: 1, epoch: 0 };
         let read = StampedRecord { offset: 3, timestamp_ms: 7, record };
-        format.print(&mut out, &led, &read, None).expect("memory takes it");
+        format.print(&mut out, &led, &read, &Readable::PLAIN).expect("memory takes it");
         String::from_utf8(out).expect("text")
     }
 

@@ -1,25 +1,29 @@
 //! `chronik consume TOPIC…`: prints records, alone, as a member of a consumer group, or as a worker of a share group.
 //!
 //! [`mod@format`] is the output format, and [`span`] says where reading begins and ends. [`decode`] turns records with a
-//! schema into JSON. `filter` selects records, also by their [`fields`], and [`progress`] shows how far it is.
+//! schema into JSON, and [`typed`] reads the numbers of Java. `filter` selects records, [`search`] prints its hints, and
+//! [`progress`] shows how far it is.
 //!
 //! In a group, a record is committed or accepted only after it has been written to standard output. After a crash, records
 //! may be printed twice, but none is skipped.
 
 mod decode;
-mod fields;
 #[doc(hidden)]
 pub mod filter;
 mod format;
 mod progress;
+mod search;
 mod span;
+mod typed;
 
 use super::ClientArgs;
 use super::hints::explained;
+use super::java_types::JavaType;
 use super::offsets::Place;
 use super::output::Failure;
 use super::schema::address::{AddressArgs, REGISTRY};
 use super::signals::stop_when_asked;
+use super::topic_patterns::TopicPatterns;
 use super::values;
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::{Led, partitions_in};
@@ -30,18 +34,26 @@ use chronik_client::{Client, Isolation, Topic};
 use clap::Args;
 use decode::{Decoding, Parts};
 use filter::Filter;
-use format::Format;
+use format::{Format, Readable};
 use progress::Progress;
+use search::Search;
 use span::Span;
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use typed::Typing;
 
 #[derive(Args, Debug)]
 pub struct ConsumeArgs {
-    #[arg(required = true, value_name = "TOPIC")]
+    #[arg(required_unless_present = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
+    /// Another way to name a topic, as in Kafka's console consumer; repeatable
+    #[arg(long, value_name = "TOPIC")]
+    topic: Vec<String>,
+    /// The names are regular expressions, like 'orders.*': read the topics that match when the command starts
+    #[arg(long, short)]
+    regex: bool,
     /// Begin with the oldest record
     #[arg(long, conflicts_with_all = ["offset", "timestamp"])]
     from_beginning: bool,
@@ -70,8 +82,9 @@ pub struct ConsumeArgs {
         "from_beginning", "offset", "timestamp", "until_offset", "until_time", "partition", "group", "exit_at_end", "isolation_level",
     ])]
     share_group: Option<String>,
-    /// Only records with this key, header or field, like key=order-17, header.trace=abc or value.customer.id=42; repeatable
-    #[arg(long = "where", value_name = "NAME=TEXT")]
+    /// Only records with this key, header or field, like key=order-17, header.trace!=abc or 'value.items.*.price>=9.5'. It
+    /// compares with =, !=, <, <=, > or >=; repeatable
+    #[arg(long = "where", value_name = "CONDITION")]
     conditions: Vec<String>,
     /// Only records with a match of this regular expression in the key, the value or a header; repeatable
     #[arg(long, value_name = "REGEX")]
@@ -94,6 +107,12 @@ pub struct ConsumeArgs {
     /// Print keys and values that name a schema as JSON, or only one of the two, like --decode=values
     #[arg(long, value_name = "PARTS", value_enum, ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "all")]
     decode: Option<Parts>,
+    /// Print and search keys as this type of Java's serializers
+    #[arg(long, value_name = "TYPE", value_enum, ignore_case = true)]
+    key_type: Option<JavaType>,
+    /// The same for values
+    #[arg(long, value_name = "TYPE", value_enum, ignore_case = true)]
+    value_type: Option<JavaType>,
     /// Look for the ids in this context of the registry [default: that of the topic]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
@@ -115,7 +134,8 @@ enum Level {
 
 impl ConsumeArgs {
     fn filter(&self) -> Result<Filter, Failure> {
-        let filter = Filter::new(&self.conditions, &self.grep).map_err(Failure::usage)?;
+        let filter =
+            Filter::new(&self.conditions, &self.grep, [self.key_type, self.value_type]).map_err(Failure::usage)?;
         match self.group.as_ref().or(self.share_group.as_ref()) {
             Some(group) if !filter.is_empty() => Err(Failure::usage(format!(
                 "--where and --grep cannot be used with group {group}: it would commit records that were not printed. \
@@ -123,6 +143,13 @@ impl ConsumeArgs {
             ))),
             _ => Ok(filter),
         }
+    }
+
+    /// The sorted names of the topics to read.
+    fn topic_names(&self) -> Result<Vec<String>, Failure> {
+        let given: BTreeSet<&String> = self.topics.iter().chain(&self.topic).collect();
+        let given: Vec<String> = given.into_iter().cloned().collect();
+        if self.regex { TopicPatterns::new(&given)?.find(&mut self.client.connect()?) } else { Ok(given) }
     }
 
     /// What to read of a partition without a committed offset.
@@ -158,11 +185,14 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let format = if args.client.json { Format::Json } else { Format::template(&args.format, null)? };
     let span = args.span(values::now_ms())?;
     let filter = args.filter()?;
-    say(args.conditions.iter().map(String::as_str).filter_map(filter::doubt).collect());
-    let decoding = Decoding::new(&args, &format, &filter)?;
+    let doubts = args.conditions.iter().map(String::as_str).filter_map(filter::doubt);
+    say(doubts.map(|doubt| format!("warning: {doubt}")).collect());
+    let typing = Typing::new(&format, &filter)?;
+    let names = args.topic_names()?;
+    let decoding = Decoding::new(&args, &names, &format, &filter)?;
     let stop = stop_when_asked()?;
     let mut client = args.client.connect()?;
-    let topics = Vec::from_iter(args.topics.iter().map(String::as_str).collect::<BTreeSet<_>>());
+    let topics = Vec::from_iter(names.iter().map(String::as_str));
     let mut partitions = Vec::new();
     for name in &topics {
         let described = client.describe_topic(name, false)?;
@@ -171,10 +201,12 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     }
     partitions.retain(|led| args.partition.is_none_or(|only| only == led.id.partition));
     let out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    let filter = (!filter.is_empty()).then_some(filter);
+    let greps_without_decode = !args.grep.is_empty() && args.decode.is_none();
+    let search = (!filter.is_empty()).then(|| Search::new(filter, greps_without_decode));
     // The progress would overwrite an unfinished line.
-    let progress = Progress::new(filter.is_some() && (format.ends_lines() || !io::stdout().is_terminal()));
-    let mut out = Output { out, format, filter, progress, decoding, left: args.max_messages, failure: None, stop };
+    let progress = Progress::new(search.is_some() && (format.ends_lines() || !io::stdout().is_terminal()));
+    let mut out =
+        Output { out, format, search, progress, decoding, typing, left: args.max_messages, failure: None, stop };
     // Workers and members also leave after a failure, so that the others do not wait for their session timeout.
     let (done, left) = if let Some(group) = &args.share_group {
         crate::group::waits::note_pause(&mut client, group);
@@ -190,11 +222,15 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
             reader.assign(topics.iter().map(|topic| ((topic.to_string(), only), None)).collect());
         }
         let mut member = args.group.as_ref().map(|group| Member::new(group, &topics));
-        let done = read(&mut client, reader, member.as_mut(), &mut out);
+        let done = read(&mut client, reader, member.as_mut(), &mut out, is_finite);
         (done, member.map_or(Ok(()), |mut member| member.leave(&mut client)))
     };
     out.progress.finish();
     out.decoding.iter().for_each(Decoding::report);
+    out.typing.report();
+    if let Some(search) = &out.search {
+        search.print_hints();
+    }
     // A search that has found enough is complete.
     let searched = out.decoding.as_ref().filter(|_| out.left != Some(0)).map_or(Ok(()), Decoding::check_search);
     done.and(left.map_err(Failure::from)).and(searched)
@@ -222,6 +258,7 @@ fn read(
     mut reader: Reader,
     mut member: Option<&mut Member>,
     out: &mut Output,
+    is_finite: bool,
 ) -> Result<(), Failure> {
     while !out.is_over() {
         if let Some(member) = &mut member
@@ -232,6 +269,7 @@ fn read(
         if reader.is_done() {
             break;
         }
+        let searched_before = out.progress.read;
         let notices = reader.poll(client, |led, record| out.take(led, record));
         out.flush()?;
         let notices = notices?;
@@ -239,6 +277,10 @@ fn read(
             out.progress.clear();
         }
         say(notices);
+        let is_waiting = !is_finite && searched_before > 0 && out.progress.read == searched_before;
+        if is_waiting && let Some(search) = &mut out.search {
+            search.hint_while_waiting(|| out.progress.clear());
+        }
         out.progress.show(|| reader.percent());
         if let Some(member) = &mut member {
             member.stay(client, &reader.take_moved())?;
@@ -256,9 +298,10 @@ fn say(notices: Vec<String>) {
 struct Output {
     out: BufWriter<io::StdoutLock<'static>>,
     format: Format,
-    filter: Option<Filter>,
+    search: Option<Search>,
     progress: Progress,
     decoding: Option<Decoding>,
+    typing: Typing,
     /// Records until the limit; `None` without a limit.
     left: Option<u64>,
     /// Why a record could not be written.
@@ -276,19 +319,27 @@ impl Output {
         if self.left == Some(0) || self.failure.is_some() {
             return false;
         }
-        if let Some(filter) = &self.filter {
+        self.typing.check(led, record);
+        if let Some(search) = &mut self.search {
             self.progress.read += 1;
-            if !filter.matches(&record.record, |part| self.decoding.as_mut()?.for_search(led, record, part)) {
+            if !search.matches(led, record, self.decoding.as_mut()) {
                 return true;
             }
             self.progress.found += 1;
             self.progress.clear();
         }
-        let decoded = self.decoding.as_mut().map(|decoding| decoding.decode(led, record)).transpose();
-        let printed = decoded.and_then(|it| Ok(self.format.print(&mut self.out, led, record, it.as_ref())?));
-        self.failure = printed.err();
+        self.failure = self.print(led, record).err();
         self.left = self.left.map(|left| left - 1);
         self.failure.is_none()
+    }
+
+    fn print(&mut self, led: &Led, record: &StampedRecord<'_>) -> Result<(), Failure> {
+        let mut readable = match &mut self.decoding {
+            Some(decoding) => decoding.decode(led, record)?.map(Readable::BySchema),
+            None => Readable::PLAIN,
+        };
+        self.typing.apply(record, &mut readable);
+        Ok(self.format.print(&mut self.out, led, record, &readable)?)
     }
 
     /// Succeeds if all records that were taken are written.

@@ -1,6 +1,8 @@
-//! `chronik produce --schema`: turns JSON into keys and values of a registered schema, with its id.
+//! `chronik produce --schema`: turns JSON into keys and values of a registered schema, with its id. `--key-type` and
+//! `--value-type`: turn text into what the serializers of Java write.
 
 use crate::ClientArgs;
+use crate::java_types::JavaType;
 use crate::output::{Failure, printable};
 use crate::schema::address::{AddressArgs, REGISTRY};
 use crate::schema::registry::{Registry, failure};
@@ -14,7 +16,7 @@ use std::borrow::Cow;
 use std::path::Path;
 
 #[derive(Args, Debug)]
-#[command(next_help_heading = "Schemas")]
+#[command(next_help_heading = "Schemas and types")]
 pub(super) struct SchemaArgs {
     /// Values are JSON: encode them with the schema of this subject [default: TOPIC-value]
     #[arg(long, value_name = "SUBJECT")]
@@ -37,6 +39,12 @@ pub(super) struct SchemaArgs {
     /// Name the schema in a header, by its guid, instead of before the key or value
     #[arg(long)]
     id_in_header: bool,
+    /// Write keys as this type of Java's serializers
+    #[arg(long, value_name = "TYPE", value_enum, ignore_case = true, conflicts_with = "key_schema")]
+    key_type: Option<JavaType>,
+    /// The same for values
+    #[arg(long, value_name = "TYPE", value_enum, ignore_case = true, conflicts_with = "schema")]
+    value_type: Option<JavaType>,
     #[command(flatten)]
     registry: AddressArgs<REGISTRY>,
 }
@@ -46,8 +54,18 @@ impl SchemaArgs {
         self.key_schema.is_some()
     }
 
-    /// Loads the schemas of the key and of the value.
+    pub fn has_key_type(&self) -> bool {
+        self.key_type.is_some()
+    }
+
+    /// The encoders of the key and of the value.
     pub fn encoders(&self, topic: &str, client: &ClientArgs) -> Result<[Option<Encoder>; 2], Failure> {
+        let [key_schema, value_schema] = self.schemas(topic, client)?.map(|it| it.map(Box::new).map(Encoder::Schema));
+        Ok([key_schema.or(self.key_type.map(Encoder::Type)), value_schema.or(self.value_type.map(Encoder::Type))])
+    }
+
+    /// Loads the schemas of the key and of the value.
+    fn schemas(&self, topic: &str, client: &ClientArgs) -> Result<[Option<SchemaEncoder>; 2], Failure> {
         if self.schema.is_none() && self.key_schema.is_none() {
             if self.id_in_header {
                 return Err(Failure::usage("--id-in-header needs --schema or --key-schema"));
@@ -72,7 +90,7 @@ impl SchemaArgs {
                 return Err(Failure::usage(format!("{name} is {}, and only Protobuf has messages", schema.format())));
             }
             let (message, is_in_header) = (message.clone(), self.id_in_header);
-            Ok(Some(Encoder { part, name, prefix: id.prefix(), is_in_header, schema, message }))
+            Ok(Some(SchemaEncoder { part, name, prefix: id.prefix(), is_in_header, schema, message }))
         };
         Ok([
             load(Part::Key, &self.key_schema, self.key_schema_version, &self.key_message)?,
@@ -104,7 +122,12 @@ impl SchemaArgs {
     }
 }
 
-pub(super) struct Encoder {
+pub(super) enum Encoder {
+    Schema(Box<SchemaEncoder>),
+    Type(JavaType),
+}
+
+pub(super) struct SchemaEncoder {
     part: Part,
     /// Of the version, for errors.
     name: String,
@@ -115,7 +138,7 @@ pub(super) struct Encoder {
     message: Option<String>,
 }
 
-impl Encoder {
+impl SchemaEncoder {
     /// Returns the key or value, and the value of its header.
     fn encode(&self, json: &[u8]) -> Result<(Vec<u8>, Option<Vec<u8>>), String> {
         let part = self.part.name();
@@ -145,7 +168,7 @@ fn split_path(payload: &[u8]) -> (&[u8], &[u8]) {
 /// Bytes of the line, encoded ones, or null.
 type Field<'r> = Option<Cow<'r, [u8]>>;
 
-/// The parts of a record that schemas change.
+/// The parts of a record that encoders change.
 pub(super) struct Encoded<'r> {
     parts: [Field<'r>; 2],
     headers: Vec<(&'r [u8], Field<'r>)>,
@@ -166,14 +189,17 @@ impl Encoded<'_> {
 pub(super) fn record<'r>(encoders: &[Option<Encoder>; 2], record: &RecordOut<'r>) -> Result<Encoded<'r>, String> {
     let mut parts = [record.key, record.value].map(|part| part.map(Cow::Borrowed));
     let mut headers: Vec<_> = record.headers.iter().map(|(name, value)| (*name, value.map(Cow::Borrowed))).collect();
-    for (encoder, part) in encoders.iter().zip(&mut parts) {
-        let Some(encoder) = encoder else { continue };
+    for part in [Part::Key, Part::Value] {
+        let Some(encoder) = &encoders[part as usize] else { continue };
         // The header of a record that was read before would win over the new id.
-        let name = encoder.part.header().as_bytes();
+        let name = part.header().as_bytes();
         headers.retain(|(other, _)| *other != name);
-        let Some(json) = part else { continue };
-        let (bytes, header) = encoder.encode(json)?;
-        *part = Some(bytes.into());
+        let Some(text) = &parts[part as usize] else { continue };
+        let (bytes, header) = match encoder {
+            Encoder::Schema(encoder) => encoder.encode(text)?,
+            Encoder::Type(of_type) => (of_type.write(text).map_err(|why| format!("its {} {why}", part.name()))?, None),
+        };
+        parts[part as usize] = Some(bytes.into());
         headers.extend(header.map(|value| (name, Some(value.into()))));
     }
     Ok(Encoded { parts, headers })

@@ -133,13 +133,16 @@ impl<'l> Record<'l> {
         })
     }
 
-    /// Replaces the key and the value by the JSON text of their decoded forms. Without a schema, these would be ignored.
+    /// Replaces the key and the value by the JSON text of their decoded forms. Without an encoder, these would be ignored.
     pub fn with_decoded(mut self, line: &[u8], has_schemas: [bool; 2]) -> Result<Self, String> {
         if self.has_decoded == [false; 2] {
             return Ok(self);
         }
         let object = exact(line)?;
-        let parts = [(&mut self.key, "key_decoded", "--key-schema"), (&mut self.value, "value_decoded", "--schema")];
+        let parts = [
+            (&mut self.key, "key_decoded", "--key-schema or --key-type"),
+            (&mut self.value, "value_decoded", "--schema or --value-type"),
+        ];
         for ((part, name, option), has_schema) in parts.into_iter().zip(has_schemas) {
             let Some(decoded) = object.get(name) else { continue };
             if !has_schema {

@@ -8,7 +8,8 @@
 //!
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
 //!
-//! - [`mod@json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema.
+//! - [`mod@json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema,
+//!   and text into the types of Java.
 //! - [`source`]: the input and its pauses. [`stop`]: signals.
 
 mod encode;
@@ -117,6 +118,12 @@ impl ProduceArgs {
             Input::Whole if self.null_marker.is_some() => "--null-marker is for lines. Leave out --input whole",
             Input::Whole if self.schemas.has_key() && self.record_key.is_none() => {
                 "--key-schema needs a key: add --record-key"
+            }
+            Input::Whole if self.schemas.has_key_type() && self.record_key.is_none() => {
+                "--key-type needs a key: add --record-key"
+            }
+            Input::Text if self.schemas.has_key_type() && self.key_separator.is_none() && self.record_key.is_none() => {
+                "--key-type needs keys: add --key-separator, --record-key or --input json"
             }
             Input::Text | Input::Whole if self.keep_partitions => {
                 "--keep-partitions needs --input json: text names no partitions"
@@ -256,7 +263,7 @@ impl Lines<'_> {
             if self.args.input == Input::Json {
                 self.json_record(number, text)?;
             } else if text.trim_ascii().is_empty() && self.encoders[1].is_some() {
-                // Empty text is no JSON.
+                // Empty text is neither JSON nor a number.
             } else if text.is_empty() && self.args.key_separator.is_some() {
                 empty += 1;
             } else {

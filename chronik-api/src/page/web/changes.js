@@ -32,11 +32,14 @@ const createTopic = state => changes(state, 'New topic', changeForm('Create the 
 
 const changeTopic = (state, { summary: { topic, internal }, partitions }) => !internal && changes(state, 'Change it',
   changeForm('Write the record',
-    ({ key, value, partition }) => change({
+    ({ key, value, partition, keyType, valueType }) => change({
       change: 'write_record', topic, key: key.value || null, value: value.value, partition: partition.value ? Number(partition.value) : null,
+      key_type: keyType.value || null, value_type: valueType.value || null,
     }),
     el('label', null, 'Key', el('input', { name: 'key', autocomplete: 'off' })),
     el('label', null, 'Value', el('input', { name: 'value', autocomplete: 'off' })),
+    typeField('Write the key as', 'keyType', 'text'),
+    typeField('Write the value as', 'valueType', 'text'),
     el('label', null, 'To partition', el('select', { name: 'partition' },
       el('option', { value: '' }, 'by key'), partitions.map(at => el('option', { value: at.partition }, String(at.partition)))))),
   changeForm('Delete the topic',

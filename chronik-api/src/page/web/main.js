@@ -60,7 +60,8 @@ async function ask(what, sent) {
 }
 
 function place() {
-  const [view, name, version] = location.hash.replace(/^#\/?/, '').split('/')
+  const [, path, query] = /^#?\/?([^?]*)\??(.*)$/s.exec(location.hash)
+  const [view, name, version] = path.split('/')
   let decoded = ''
   try {
     decoded = decodeURIComponent(name ?? '')
@@ -68,7 +69,7 @@ function place() {
     // The name of an invalid link is used as it is. It does not exist, and the view says so.
     decoded = name
   }
-  return Object.hasOwn(VIEWS, view) ? { view, name: decoded, version } : { view: 'overview', name: '' }
+  return Object.hasOwn(VIEWS, view) ? { view, name: decoded, version, query } : { view: 'overview', name: '' }
 }
 
 // Other fragments, such as that of the link "Skip to the content", do not change the view.
@@ -121,7 +122,7 @@ redraw = () => {
 
 async function refresh() {
   const thisRefresh = ++lastRefresh
-  const { view, name, version } = current
+  const { view, name, version, query } = current
   const wanted = VIEWS[view]
   const news = await ask('state')
   if (thisRefresh !== lastRefresh) return
@@ -140,7 +141,7 @@ async function refresh() {
       if (!detail) endVisit()
     }
   }
-  if (detail && wanted.onDetail) wanted.onDetail(detail, version)
+  if (detail && wanted.onDetail) wanted.onDetail(detail, version, query)
   redraw()
 }
 

@@ -12,6 +12,8 @@ const FOUND_MAX = 500
 const NOTES_MAX = 20
 // The last part of the address of a record.
 const LINKED_RECORD = /^(\d{1,9})-(\d{1,15})$/
+// The types of Java's serializers, by their names in requests.
+const JAVA_TYPES = { long: 'Long', integer: 'Integer', double: 'Double', uuid: 'UUID' }
 
 // What lasts while a topic is shown, and its present search.
 let visit = null
@@ -28,6 +30,32 @@ function endVisit() {
   visit = search = null
 }
 
+// The query of the address that stands for a search. The time is in UTC, so that a link means the same in every time zone.
+function queryOf(asked) {
+  const fields = { ...asked, until: asked.until && new Date(asked.until).toJSON() }
+  const pairs = Object.entries(fields).flatMap(([name, values]) => [values].flat().map(value => [name, value]))
+  const query = String(new URLSearchParams(pairs.filter(([, value]) => value)))
+  return query && `?${query}`
+}
+
+// The reverse of `queryOf`. It leaves out what the form would refuse.
+function askedIn(query) {
+  const fields = new URLSearchParams(query)
+  const checked = (name, isValid) => (isValid(fields.get(name) ?? '') ? fields.get(name) : '')
+  const isType = name => Object.hasOwn(JAVA_TYPES, name)
+  const until = Date.parse(fields.get('until'))
+  return {
+    text: fields.get('text') ?? '',
+    grep: fields.get('grep') ?? '',
+    where: fields.getAll('where').filter(Boolean),
+    partition: checked('partition', text => /^(0|[1-9]\d{0,8})$/.test(text)),
+    offset: checked('offset', text => /^\d{1,15}$/.test(text)),
+    until: until >= 0 ? dateAndTime(until).replace(' ', 'T').slice(0, 19) : '',
+    key_type: checked('key_type', isType),
+    value_type: checked('value_type', isType),
+  }
+}
+
 // With `isQuiet`, the former records stay until the new ones have arrived.
 async function beginSearch(detail, asked, isQuiet = false) {
   const isFiltered = !!(asked.text || asked.grep || asked.where?.length)
@@ -41,6 +69,8 @@ async function beginSearch(detail, asked, isQuiet = false) {
   const spans = chosen.map(({ partition, start, end }) => ({ partition, start: start ?? 0, end: end ?? 0, low: end ?? 0, high: end ?? 0, isNew: true }))
   const own = search = {
     asked, isFiltered, spans, notes,
+    // For each condition, why it cannot match.
+    hints: [],
     found: isQuiet && spans.length ? search.found : [],
     isOutdated: isQuiet,
     isAtEnd: !asked.offset && !asked.until,
@@ -98,6 +128,7 @@ async function runSearch(run) {
     const first = asked.offset ? Number(asked.offset) + 1 : Number.MAX_SAFE_INTEGER
     const { data, error } = await ask(`records?${new URLSearchParams([
       ['name', visit.topic], ['text', asked.text ?? ''], ['grep', asked.grep ?? ''], ...(asked.where ?? []).map(text => ['where', text]),
+      ['key_type', asked.key_type], ['value_type', asked.value_type],
       ['until', asked.until && step.some(span => span.isNew) ? new Date(asked.until).getTime() : ''],
       [isForwards ? 'from' : 'before', step.map(span => `${span.partition}:${isForwards ? span.high : span.isNew ? first : span.low}`).join()],
     ])}`)
@@ -111,7 +142,10 @@ async function runSearch(run) {
     }
     // Partitions take turns.
     search.spans = [...search.spans.filter(span => !step.includes(span)), ...step]
-    const notes = data.unreadable.map(why => `A batch cannot be shown: ${why}`)
+    for (const [place, hint] of data.hints.entries()) {
+      if (hint.rank < (search.hints[place]?.rank ?? Infinity)) search.hints[place] = hint
+    }
+    const notes = [...data.doubts.map(sentence), ...data.unreadable.map(why => `A batch cannot be shown: ${why}`)]
     if (step.some(span => failed.has(span))) failures.push(...data.missing)
     else notes.push(...data.missing)
     search.notes = new Set([...search.notes, ...notes].slice(0, NOTES_MAX))
@@ -158,12 +192,15 @@ function keepFound(added, most, keepsNewest) {
   Object.assign(search, { found: all, isOutdated: false })
 }
 
-// Called with each update of the topic. `linked` is the rest of the address.
-function followRecords(detail, linked) {
+// Called with each update of the topic. `linked` and `query` are the rest of the address.
+function followRecords(detail, linked, query) {
   if (!visit) {
-    visit = { topic: detail.summary.topic, isLive: true, conditions: 1, opened: new Set() }
     const [, partition, offset] = LINKED_RECORD.exec(linked ?? '') ?? []
-    beginSearch(detail, { partition, offset })
+    const first = { ...askedIn(query), ...(offset && { partition, offset }) }
+    const conditions = Math.min(CONDITIONS_MAX, first.where.length + 1)
+    // The form begins with `first`, and then keeps what the user enters.
+    visit = { topic: detail.summary.topic, isLive: true, first, conditions, opened: new Set() }
+    beginSearch(detail, first)
     return
   }
   const { asked, spans, isFiltered } = search

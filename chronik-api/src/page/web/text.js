@@ -40,33 +40,39 @@ function dateAndTime(time) {
 
 const dateAndMinute = time => dateAndTime(time).replace(/:\d\d\.\d+$/, '')
 
+// A message of the broker that begins in lower case and has no full stop.
+const sentence = text => `${text[0].toUpperCase()}${text.slice(1)}${text.endsWith('.') ? '' : '.'}`
+
 const shortened = (text, length = 200) => (text.length > length ? `${text.slice(0, length)}…` : text)
 
-// Indents JSON. Tokens stay unchanged, since parsing would round large numbers.
-function indented(text) {
+// Indents JSON, and returns the pieces of the result. Each token has its place in the text. Tokens stay unchanged, since
+// parsing would round large numbers.
+function indentedPieces(text) {
+  const unchanged = [{ text, at: 0 }]
   const start = text.trimStart()[0]
-  if (start !== '{' && start !== '[') return text
+  if (start !== '{' && start !== '[') return unchanged
   try {
     JSON.parse(text)
   } catch {
-    return text
+    return unchanged
   }
+  const pieces = []
   let depth = 0
-  const line = () => `\n${'  '.repeat(depth)}`
-  return text.replace(/"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, part => {
-    if (/^\s/.test(part)) return ''
-    if (part === '{' || part === '[') {
-      depth += 1
-      return part + line()
-    }
-    if (part === '}' || part === ']') {
+  const newLine = () => pieces.push({ text: `\n${'  '.repeat(depth)}` })
+  for (const { 0: token, index: at } of text.matchAll(/"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|[^\s"{}[\],:]+/g)) {
+    if (token === '}' || token === ']') {
       depth -= 1
-      return line() + part
+      newLine()
     }
-    if (part === ',') return part + line()
-    return part === ':' ? ': ' : part
-  })
+    pieces.push({ text: token, at })
+    if (token === '{' || token === '[') depth += 1
+    if (token === '{' || token === '[' || token === ',') newLine()
+    if (token === ':') pieces.push({ text: ' ' })
+  }
+  return pieces
 }
+
+const indented = text => indentedPieces(text).map(piece => piece.text).join('')
 
 // Formats bytes like `hexdump -C`.
 function dump(hex) {

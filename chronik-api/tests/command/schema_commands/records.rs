@@ -55,6 +55,20 @@ fn a_filter_finds_fields_by_their_schema() {
 }
 
 #[test]
+fn a_filter_finds_protobuf_fields_as_they_are_declared() {
+    let site = Site::start();
+    site.register("t-value", "syntax = \"proto3\"; message Pay { string user_name = 1; bool done = 2; }");
+    let lines = "17|{\"user_name\":\"ann\"}\n18|{\"user_name\":\"bob\",\"done\":true}\n";
+    site.pipe("produce t --schema --key-type long -k |", lines).ok();
+    for condition in ["value.done=false", "value.user_name=ann", "value.userName!=bob", "key=17"] {
+        let found = site.run(&format!("consume t -e --decode --key-type long -f %k|%v --where {condition}"));
+        assert_eq!((found.ok().as_str(), found.errors.as_str()), ("17|{\"userName\":\"ann\"}", ""), "{condition}");
+    }
+    site.run("consume t -o 0 -e --decode -f %k").ends(0, "If it is the Long 17 of Java, add --key-type long");
+    site.run("consume t -e --grep userName").ends(0, "only with --decode");
+}
+
+#[test]
 fn json_keeps_its_fields_and_can_be_written_with_another_schema() {
     let site = Site::start();
     site.register(":.x:t-key", "\"string\"");

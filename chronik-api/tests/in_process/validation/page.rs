@@ -46,7 +46,7 @@ async fn records_are_decoded_and_searched_and_failures_keep_their_bytes() {
 
     let shown = data(&broker, "records?name=t").await;
     let value = |offset: usize| &shown["records"][values.len() - 1 - offset]["value"];
-    assert_eq!(value(0)["text"], r#"{"cents":"9223372036854775807"}"#);
+    assert_eq!(value(0)["text"], r#"{"cents":9223372036854775807}"#);
     assert_eq!(value(0)["schema"], json!({ "id": "1", "subject": "t-value", "version": 1 }));
     assert_eq!(value(1)["schema"], json!({ "id": new.to_string(), "subject": "t-value", "version": 2 }));
     assert!(value(2)["undecoded"].as_str().is_some_and(|why| why.contains("field state")), "{}", value(2));
@@ -57,7 +57,11 @@ async fn records_are_decoded_and_searched_and_failures_keep_their_bytes() {
     let found = data(&broker, "records?name=t&text=refunded").await;
     assert_eq!((found["records"].as_array().map(Vec::len), &found["records"][0]["offset"]), (Some(1), &json!(1)));
     let by_field = data(&broker, "records?name=t&where=value.state%3DREFUNDED").await;
-    assert_eq!(by_field["records"], found["records"]);
+    assert_eq!(found["records"][0]["value"]["marks"], json!([[20, 28]]));
+    // The mark of a field includes its quotes.
+    let mut expected = found["records"].clone();
+    expected[0]["value"]["marks"] = json!([[19, 29]]);
+    assert_eq!(by_field["records"], expected);
     assert!(by_field["missing"].to_string().contains("A value was searched as bytes"), "{by_field}");
 
     assert_eq!(data(&broker, "topic?name=t").await["validation"], Value::Null);
@@ -68,6 +72,24 @@ async fn records_are_decoded_and_searched_and_failures_keep_their_bytes() {
     let expected =
         json!({ "key": null, "value": value, "only_counts": true, "valid": 0, "invalid": 1, "unchecked": 0 });
     assert_eq!(data(&broker, "topic?name=checked").await["validation"], expected);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn decimals_are_compared_as_numbers() {
+    let broker = start(with_registry).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    let decimal = r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;
+    let id = register(&broker, "t-value", "AVRO", decimal).await;
+    // 9.50 and 10.00.
+    let values = [framed(id, &950_i16.to_be_bytes()), framed(id, &1_000_i16.to_be_bytes())];
+    assert_stored(&client.produce("t", -1, sealed(of_values(&values))).await, 0);
+    for (condition, text) in [("value.%3D9.5", "9.50"), ("value.%3D10", "10.00"), ("value.%3E9.5", "10.00")] {
+        let found = data(&broker, &format!("records?name=t&where={condition}")).await;
+        let texts = found["records"].as_array().into_iter().flatten().map(|record| &record["value"]["text"]);
+        assert_eq!(texts.collect::<Vec<_>>(), [text], "{condition}");
+    }
     broker.stop().await;
 }
 

@@ -116,6 +116,19 @@ impl Decoder {
 
     /// `topic` may begin with a context, as a subject does.
     pub fn decode(&mut self, source: &mut dyn Source, topic: &str, part: Part, record: &Record<'_>) -> Decoded {
+        self.decode_for_paths(source, topic, part, record, &[])
+    }
+
+    /// For a search: see `Schema::decode_for_paths`.
+    #[doc(hidden)]
+    pub fn decode_for_paths(
+        &mut self,
+        source: &mut dyn Source,
+        topic: &str,
+        part: Part,
+        record: &Record<'_>,
+        paths: &[String],
+    ) -> Decoded {
         let Some(bytes) = (if part == Part::Key { record.key } else { record.value }) else { return Decoded::Plain };
         let header = record.headers().filter(|header| header.key == part.header().as_bytes()).last();
         let framed = match Framed::new(header.and_then(|header| header.value), bytes) {
@@ -128,7 +141,7 @@ impl Decoder {
         let (id, numbers) = (framed.id, self.numbers);
         let failed = |why, is_transient| Decoded::Failed { id: Some(id), why, is_transient };
         match self.find(source, part.subject(topic), id).map(|cached| &cached.found) {
-            Ok(Ok((schema, origin))) => match schema.decode(&framed.payload(), numbers) {
+            Ok(Ok((schema, origin))) => match schema.decode_for_paths(&framed.payload(), numbers, paths) {
                 Ok(json) => Decoded::Json { id, json, origin: origin.clone() },
                 Err(why) => failed(format!("it does not match schema {id}: {why}"), false),
             },

@@ -2,6 +2,9 @@
 //!
 //! Every record that passes the check can be decoded, within the limits. So a time, a duration or a field mask that has no
 //! text in the mapping is written as an object with its fields, and an `Any` of an unknown type with its bytes.
+//!
+//! A search passes the paths of its conditions, such as `.lines.*.unit_price`. A field on a path gets the name that the path
+//! uses, is also written if it has its default, and is a number if it has 64 bits. All other fields follow the mapping.
 
 use std::fmt::Write;
 
@@ -9,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::check::{check, fits};
-use super::types::{FieldType, Kind, Scalar, Types, WellKnown};
+use super::types::{FieldType, Kind, MessageType, Scalar, Types, WellKnown};
 use super::values::{self, Present, Values};
 use super::well_known::{self, ANY_BYTES, ANY_TYPE};
 use super::wire::Raw;
@@ -19,10 +22,14 @@ use crate::limits::DECODED_BYTES_MAX;
 
 type Result<T> = std::result::Result<T, RecordError>;
 
-pub fn decode(types: &Types, id: u32, bytes: &[u8]) -> Result<String> {
+/// The fields of a larger message are not listed for a suggestion. The work grows with the square of their number.
+const LISTED_FIELDS_MAX: usize = 200;
+
+pub fn decode(types: &Types, id: u32, bytes: &[u8], paths: &[String]) -> Result<String> {
     // The check also bounds the depth of the recursion here.
     check(types, id, bytes)?;
-    let mut decoder = Decoder { types, values: Values::default(), out: String::new() };
+    let paths = paths.iter().map(String::as_str).collect();
+    let mut decoder = Decoder { types, values: Values::default(), out: String::new(), paths, has_listed_fields: false };
     decoder.message(id, &[Raw::Bytes(bytes)], 1)?;
     decoder.make_room(0)?;
     Ok(decoder.out)
@@ -32,6 +39,16 @@ struct Decoder<'a> {
     types: &'a Types,
     values: Values,
     out: String,
+    /// The rest of each path that leads to the current value. It is empty or begins with a dot.
+    paths: Vec<&'a str>,
+    /// Whether all fields of a message were written, because a path names none of them.
+    has_listed_fields: bool,
+}
+
+/// The first name of a path, and the rest.
+fn split_path(path: &str) -> Option<(&str, &str)> {
+    let names = path.strip_prefix('.')?;
+    Some(names.split_at(names.find('.').unwrap_or(names.len())))
 }
 
 impl<'a> Decoder<'a> {
@@ -53,6 +70,21 @@ impl<'a> Decoder<'a> {
         self.separate();
         write_string(&mut self.out, key);
         self.out.push(':');
+    }
+
+    /// Writes a key, and its value with the paths that continue there. A key may contain dots.
+    fn member(&mut self, key: &str, write_value: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        self.key(key);
+        let rests = self.paths.iter().filter_map(|&path| path.strip_prefix('.')?.strip_prefix(key));
+        let paths = rests.filter(|rest| rest.is_empty() || rest.starts_with('.')).collect();
+        self.with_paths(paths, write_value)
+    }
+
+    fn with_paths(&mut self, paths: Vec<&'a str>, write: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let outer = std::mem::replace(&mut self.paths, paths);
+        let written = write(self);
+        self.paths = outer;
+        written
     }
 
     fn message(&mut self, id: u32, parts: &[Raw<'a>], depth: usize) -> Result<()> {
@@ -82,17 +114,54 @@ impl<'a> Decoder<'a> {
             return Ok(());
         }
         self.out.push('{');
-        self.members(&fields, depth)
+        self.members(message, &fields, depth)
     }
 
     /// Writes the fields, and the end of the object.
-    fn members(&mut self, fields: &[Present<'a>], depth: usize) -> Result<()> {
+    fn members(&mut self, message: &'a MessageType, fields: &[Present<'a>], depth: usize) -> Result<()> {
+        let named = self.named_fields(message);
         for Present { field, values } in fields {
-            self.key(&field.json_name);
-            self.field(field, values, depth).map_err(|error| error.in_field(&field.name))?;
+            let mut names = named.iter().filter(|(_, other)| other.number == field.number).peekable();
+            if names.peek().is_none() {
+                self.named_field(&field.json_name, field, values, depth)?;
+            }
+            for (name, _) in names {
+                self.named_field(name, field, values, depth)?;
+            }
+        }
+        for (name, field) in named {
+            // A field with presence that is not set has no value.
+            if !field.has_presence && values::of(fields, field.number).is_empty() {
+                self.named_field(name, field, &[], depth)?;
+            }
         }
         self.out.push('}');
         Ok(())
+    }
+
+    /// The fields that the paths name, each with that name. If a path names none, these are all fields, so that the search can
+    /// suggest one. That happens once for a record, since a message can have thousands.
+    fn named_fields(&mut self, message: &'a MessageType) -> Vec<(&'a str, &'a FieldType)> {
+        let mut named = Vec::new();
+        for (name, _) in self.paths.iter().copied().filter_map(split_path) {
+            if let Some(field) = message.field_in_json(name) {
+                named.push((name, field));
+            } else if !self.has_listed_fields && message.fields.len() <= LISTED_FIELDS_MAX {
+                self.has_listed_fields = true;
+                let is_as_declared = name.contains('_');
+                for field in &message.fields {
+                    let spelling = if is_as_declared { &field.name } else { &field.json_name };
+                    named.push((spelling.as_str(), field));
+                }
+            }
+        }
+        named.sort_by_key(|(name, field)| (field.number, *name));
+        named.dedup_by_key(|(name, field)| (field.number, *name));
+        named
+    }
+
+    fn named_field(&mut self, name: &str, field: &'a FieldType, values: &[Raw<'a>], depth: usize) -> Result<()> {
+        self.member(name, |decoder| decoder.field(field, values, depth)).map_err(|error| error.in_field(&field.name))
     }
 
     fn any(&mut self, url: Raw<'a>, bytes: Raw<'a>, depth: usize) -> Result<()> {
@@ -102,13 +171,11 @@ impl<'a> Decoder<'a> {
         let id = str::from_utf8(url.bytes()).ok().and_then(|url| self.types.find(url.rsplit('/').next()?));
         match id.filter(|id| fits(self.types, *id, bytes.bytes(), depth + 1)) {
             Some(id) if self.types.message(id).well_known.is_none() => {
-                let fields = self.values.read(self.types.message(id), &[bytes])?;
-                return self.members(&fields, depth + 1);
+                let message = self.types.message(id);
+                let fields = self.values.read(message, &[bytes])?;
+                return self.members(message, &fields, depth + 1);
             }
-            Some(id) => {
-                self.key("value");
-                self.message(id, &[bytes], depth + 1)?;
-            }
+            Some(id) => self.member("value", |decoder| decoder.message(id, &[bytes], depth + 1))?,
             None => {
                 self.key(ANY_BYTES);
                 self.scalar(Scalar::Bytes, bytes)?;
@@ -129,17 +196,21 @@ impl<'a> Decoder<'a> {
                     Kind::Scalar(scalar) if key.kind.is_number() => scalar.integer(found.bits()).to_string(),
                     _ => String::from_utf8_lossy(found.bytes()).into_owned(),
                 };
-                self.key(&key);
                 let fields = self.values.read(self.types.message(entry), &[bytes])?;
-                self.value(value.kind, values::of(&fields, 2), depth + 1).map_err(|error| error.in_field(&key))?;
+                self.member(&key, |decoder| decoder.value(value.kind, values::of(&fields, 2), depth + 1))
+                    .map_err(|error| error.in_field(&key))?;
             }
             self.out.push('}');
         } else if field.is_repeated() {
             self.out.push('[');
-            for (index, item) in values.iter().enumerate() {
-                self.separate();
-                self.value(field.kind, &[*item], depth).map_err(|error| error.in_item(index))?;
-            }
+            let paths = self.paths.iter().copied().filter_map(split_path).map(|(_index, rest)| rest).collect();
+            self.with_paths(paths, |decoder| {
+                for (index, item) in values.iter().enumerate() {
+                    decoder.separate();
+                    decoder.value(field.kind, &[*item], depth).map_err(|error| error.in_item(index))?;
+                }
+                Ok(())
+            })?;
             self.out.push(']');
         } else {
             self.value(field.kind, values, depth)?;
@@ -187,7 +258,9 @@ impl<'a> Decoder<'a> {
                     _ => scalar.write_float(bits, out),
                 }
             }
-            Scalar::Int64 | Scalar::Uint64 | Scalar::Sint64 | Scalar::Fixed64 | Scalar::Sfixed64 => {
+            Scalar::Int64 | Scalar::Uint64 | Scalar::Sint64 | Scalar::Fixed64 | Scalar::Sfixed64
+                if self.paths.is_empty() =>
+            {
                 _ = write!(out, "\"{}\"", scalar.integer(bits));
             }
             _ => _ = write!(out, "{}", scalar.integer(bits)),

@@ -105,8 +105,12 @@ impl Schema {
 
     /// The JSON mapping always has 64-bit integers as strings.
     pub fn decode(&self, payload: &[u8], _: Numbers) -> Result<String, RecordError> {
+        self.decode_for_paths(payload, &[])
+    }
+
+    pub fn decode_for_paths(&self, payload: &[u8], paths: &[String]) -> Result<String, RecordError> {
         let (id, bytes) = path::split(&self.types, payload)?;
-        decode::decode(&self.types, id, bytes)
+        decode::decode(&self.types, id, bytes, paths)
     }
 
     /// `message` is a name with or without the package. The default is the first message.

@@ -46,6 +46,26 @@ fn records_have_the_json_mapping() {
 }
 
 #[test]
+fn fields_on_the_paths_of_a_search_have_their_defaults_and_declared_names() {
+    let order = order();
+    for (payload, paths, json) in [
+        ("00 0807", ".name", r#"{"orderId":"7","name":""}"#),
+        ("00 0807", ".order_id .orderId", r#"{"orderId":7,"order_id":7}"#),
+        ("00", ".state .state .steps.0 .notes", r#"{"notes":{},"steps":[],"state":"NEW"}"#),
+        ("00", ".count .card .first.sku", "{}"),
+        ("00 1a00 1a03 0a0161 5a00", ".lines.*.sku", r#"{"lines":[{"sku":""},{"sku":"a"}],"first":{}}"#),
+        ("00 1a00 1a00", ".lines.0.other", r#"{"lines":[{"sku":"","price":0.0},{}]}"#),
+        ("00 0807 5a00", ".first", r#"{"orderId":"7","first":{}}"#),
+    ] {
+        let paths: Vec<String> = paths.split(' ').map(String::from).collect();
+        assert_eq!(order.decode_for_paths(&hex(payload), Numbers::Plain, &paths).unwrap(), json, "{paths:?}");
+    }
+    let map = parse(&proto3("message M { map<string, M> by_name = 1; bool is_set = 2; }"));
+    let decoded = map.decode_for_paths(&hex("00 0a05 0a03612e62"), Numbers::Plain, &[".by_name.a.b.is_set".into()]);
+    assert_eq!(decoded.unwrap(), r#"{"by_name":{"a.b":{"is_set":false}}}"#);
+}
+
+#[test]
 fn decoding_sees_what_other_readers_see() {
     let order = order();
     assert_eq!(decode(&order, "00 0801 0802 1200 3000"), r#"{"orderId":"2"}"#);

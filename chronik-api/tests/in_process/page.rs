@@ -210,7 +210,7 @@ async fn records_are_shown_unchanged_and_found_by_text() {
     let conditions = "where=key%3DBestellung&grep=4.";
     assert_eq!(search(&broker, conditions, "before", "offset").await, [json!(1)]);
     assert!(search(&broker, &format!("where=value%3Dx&{conditions}"), "before", "offset").await.is_empty());
-    for wrong in ["where=id", "grep=(", "before=0", "until=noon"] {
+    for wrong in ["where=id", "grep=(", "before=0", "until=noon", "key_type=short"] {
         let (head, body) = get(&broker, &format!("/page/records?name=t&{wrong}"), &[&key(&broker)]).await;
         assert!(head.starts_with("HTTP/1.1 400") && body.contains("not possible"), "{wrong}: {head}\n{body}");
     }
@@ -332,6 +332,33 @@ async fn a_group_with_special_characters_in_its_name_is_shown_with_its_lag() {
     assert_eq!(group["partitions"][0], json!({ "topic": "t", "partition": 0, "committed": 1, "end": 3, "lag": 2 }));
     let path = format!("/page/group?name={encoded}");
     wait_for_data(&broker, &path, |group| group["history"].as_array().is_some_and(|points| !points.is_empty())).await;
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn partitions_without_a_commit_make_the_lag_a_lower_bound() {
+    let broker = start(with_admin).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 3, &[]).await;
+    assert_eq!(client.produce("t", -1, sealed(batch(&["a", "b"]))).await.error_code, 0);
+    let mut request = produce_to("t", -1, sealed(batch(&["a", "b", "c"])));
+    request.topic_data[0].partition_data[0].index = 1;
+    assert_eq!(client.ask_in(NAMED_PRODUCE, request).await.responses[0].partition_responses[0].error_code, 0);
+    commit(&[&broker], "g", "t", 1).await;
+    let counts = |group: &Value| json!([group["lag"], group["unknown"], group["uncommitted"]]);
+    for path in ["/page/state", "/page/topic?name=t"] {
+        wait_for_data(&broker, path, |shown| counts(&shown["groups"][0]) == json!([1, 1, 1])).await;
+    }
+    // The status does not ask whether these partitions have records.
+    wait_for_data(&broker, "/cluster", |status| counts(&status["groups"][0]) == json!([1, 2, 2])).await;
+    let group = data(&broker, "/page/group?name=g").await;
+    assert_eq!(counts(&group), json!([1, 1, 1]));
+    let expected = json!([
+        { "topic": "t", "partition": 0, "committed": 1, "end": 2, "lag": 1 },
+        { "topic": "t", "partition": 1, "committed": null, "end": 3, "lag": null, "lag_max": 3 },
+        { "topic": "t", "partition": 2, "committed": null, "end": 0, "lag": 0, "lag_max": 0 },
+    ]);
+    assert_eq!(group["partitions"], expected);
     broker.stop().await;
 }
 

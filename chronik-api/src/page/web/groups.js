@@ -10,10 +10,12 @@ const GROUP_STATES = {
   Reconciling: ['warn', 'moving partitions'],
 }
 const groupState = group => (group.share?.waits.paused ? mark('warn', 'paused') : mark(...(GROUP_STATES[group.state] ?? ['none', group.state])))
-const lagOf = group => (group.unknown ? `≥ ${number(group.lag)}` : number(group.lag))
+const lagOf = group => (group.unknown && group.lag !== null ? `≥ ${number(group.lag)}` : number(group.lag))
+// Charts show the lag in the partitions with an offset. They have a gap while the end of one of these is unknown.
+const drawnLag = group => (group.unknown > group.uncommitted ? null : group.lag)
 
 function spark(state, group) {
-  const values = [...(group.history ?? []), group.unknown ? null : group.lag]
+  const values = [...(group.history ?? []), drawnLag(group)]
   const known = values.filter(value => value !== null)
   if (known.length < 2) return ''
   const label = `Lag since ${timeOfDay(state.history_since ?? state.now)}: at first ${number(known[0])}, at most ${number(Math.max(...known))}, now ${number(known.at(-1))}`
@@ -52,6 +54,8 @@ const SHARE_EVENTS = {
   exhausted: 'Given up: too many deliveries',
   dead_letter_written: 'Dead letters written',
   dead_letter_lost: 'Dead letters lost or incomplete',
+  deleted_before_retry: 'Deleted while waiting for a retry',
+  deleted_unread: 'Offsets deleted before a delivery',
 }
 
 function queue(detail) {
@@ -62,6 +66,7 @@ function queue(detail) {
     el('h2', null, 'Records'),
     share.missing_nodes.length > 0 && el('p', { class: 'problem warn' }, `The numbers of node ${share.missing_nodes.join(', ')} are missing, because it does not answer.`),
     share.records.dead_letter_lost > 0 && el('p', { class: 'problem warn' }, 'Failed records have no complete dead letter. The logs of the brokers name them and the reason.'),
+    share.records.deleted_before_retry > 0 && el('p', { class: 'problem warn' }, 'Records were deleted while they waited for a retry. The retention of their topic must be longer than all waits together.'),
     waits.paused && el('p', { class: 'problem warn' }, withCode('The group is paused. Its workers get no records until `chronik group resume`.')),
     waits.partitions_at_limit > 0 && el('p', { class: 'problem warn' }, `The group gets no new records of ${several(waits.partitions_at_limit, 'partition')}, because too many wait for a retry.`),
     facts([
@@ -98,7 +103,7 @@ function groups(state) {
 }
 
 function history(detail, now) {
-  const points = [...detail.history, [now, detail.unknown ? null : detail.lag]]
+  const points = [...detail.history, [now, drawnLag(detail)]]
   const known = points.map(([, lag]) => lag).filter(lag => lag !== null)
   if (points.length < 3 || !known.length) {
     return el('p', { class: 'quiet' }, `The lag is recorded every ${detail.sample_seconds} seconds. There is not enough data for a chart yet.`)
@@ -122,11 +127,14 @@ function group(state, detail) {
     el('h2', null, 'Lag over time'),
     history(detail, state.now),
     el('h2', null, 'Partitions'),
+    detail.uncommitted > 0 && el('p', { class: 'problem warn' }, withCode(
+      `The group has no offset in ${several(detail.uncommitted, 'partition')} that may have records, so its lag may be greater. ` +
+      `\`${detail.share ? 'share.auto.offset.reset` of the group' : 'auto.offset.reset` of its consumers'} decides where it begins there.`)),
     table(detail.share ? 'Start offsets: all records before them are finished' : 'Committed offsets', [
       { name: 'Partition', value: at => `${at.topic}-${String(at.partition).padStart(6, '0')}`, cell: at => link(`${at.topic}-${at.partition}`, 'topic', at.topic) },
-      { name: detail.share ? 'Start' : 'Committed', number: true, wide: true, cell: at => number(at.committed) },
+      { name: detail.share ? 'Start' : 'Committed', number: true, wide: true, cell: at => (at.committed === null ? 'none' : number(at.committed)) },
       { name: 'End', number: true, wide: true, cell: at => number(at.end) },
-      { name: 'Lag', number: true, value: at => at.lag, cell: at => number(at.lag) },
+      { name: 'Lag', number: true, value: at => at.lag ?? at.lag_max, cell: at => (at.lag_max ? `up to ${number(at.lag_max)}` : number(at.lag)) },
       { name: 'Read by', cell: at => readBy(readers(at)) },
     ], detail.partitions, { key: at => `${at.topic}-${at.partition}`, none: detail.share ? 'No start offsets are known.' : 'The group has committed nothing.' }),
     resetGroup(state, detail),

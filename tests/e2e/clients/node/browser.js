@@ -206,7 +206,7 @@ const SCENARIOS = {
     await shows('69:60', 50)
     await press('Show newer records')
     await shows('69:110', 100)
-    await page.getByRole('combobox').selectOption('69')
+    await page.getByRole('combobox', { name: 'Partition' }).selectOption('69')
     await find({ Before: '', 'Up to offset': '9' })
     await shows('69:9', 10)
 
@@ -233,6 +233,85 @@ const SCENARIOS = {
     await check('phone-refused')
     await page.getByRole('link', { name: 'Overview' }).click()
     await page.getByRole('link', { name: /^\d+ lowered retentions? can be undone/ }).waitFor()
+  },
+
+  // The topic `pay` has two records in Protobuf, with keys of the type Long. `people` has JSON with escapes and markup.
+  async matches(browser) {
+    for (const [name, options] of Object.entries({ desktop: DESKTOP, dark: { ...DESKTOP, colorScheme: 'dark' }, phone: PHONE })) {
+      const page = await open(browser, { ...options, timezoneId: 'Asia/Tokyo' })
+      const field = label => page.getByLabel(label, { exact: true }).first()
+      const go = path => page.goto(url.replace(/#.*/, `#/topic/${path}`))
+      const find = async fields => {
+        for (const [label, text] of Object.entries(fields)) await field(label).fill(text)
+        await page.getByRole('button', { name: 'Search', exact: true }).click()
+      }
+      // Waits until the element has exactly these marks.
+      const marks = (selector, texts) => page.waitForFunction(([selector, wanted]) =>
+        JSON.stringify([...document.querySelectorAll(`${selector} mark`)].map(mark => mark.textContent)) === wanted, [selector, JSON.stringify(texts)])
+      const check = async view => {
+        await checkPage(page, `${name}: ${view}`)
+        await picture(page, `${name}-${view}`)
+      }
+      await page.goto(url)
+      await page.getByRole('link', { name: 'people' }).click()
+      await find({ 'Key, value or header contains': 'zoë', Where: 'value.tags.*>9', 'Regular expression': '<img.*?>' })
+      const inJson = JSON.stringify(HOSTILE).slice(1, -1)
+      const found = ['Zo\\u00eb', '10', inJson]
+      await marks('.records summary', found)
+      await page.locator('.records summary').click()
+      await marks('.record pre', found)
+      await marks('.record > div', [HOSTILE])
+      assert.deepEqual(JSON.parse(await page.locator('.record pre').last().textContent()), { text: '😀'.repeat(30), name: 'Zoë', tags: [9, 10], note: HOSTILE })
+      await check('marks')
+
+      // The address has the search, also for a reload and for the Back button.
+      await find({ 'Key, value or header contains': '', Where: `value.nmae=${HOSTILE}`, 'Regular expression': '', Before: '2100-01-01T09:00' })
+      assert.match(page.url(), /#\/topic\/people\?where=value.nmae.*&until=2100-01-01T00%3A00%3A00.000Z$/)
+      await page.reload()
+      await page.locator('.hint', { hasText: 'No searched record has value.nmae. The nearest is value.name.' }).waitFor()
+      assert.deepEqual([await field('Where').inputValue(), await field('Before').inputValue()], [`value.nmae=${HOSTILE}`, '2100-01-01T09:00'])
+      await find({ Where: 'value.note>5' })
+      await page.locator('.hint', { hasText: HOSTILE }).waitFor()
+      await check('hint')
+      await page.goBack()
+      await page.locator('.hint', { hasText: 'value.nmae' }).waitFor()
+      await page.goBack()
+      await marks('.records summary', found)
+      assert.equal(await field('Key, value or header contains').inputValue(), 'zoë')
+
+      await go('pay?partition=x&until=never&key_type=other')
+      await see(page, '9007199254740993 as Long')
+      await page.locator('.records summary', { hasText: '17 as Long' }).click()
+      await see(page, 'It may be the Long 17 of Java')
+      assert.equal(await page.getByText('names schema').count(), 0)
+      await find({ Where: 'key=17' })
+      await page.locator('.hint', { hasText: 'choose its type with "Type of keys"' }).waitFor()
+      await page.getByRole('combobox', { name: 'Type of keys' }).selectOption('long')
+      await find({ Where: 'key<18', 'And where': 'value.is_done=false' })
+      await marks('.records summary', ['17', 'false'])
+      assert.equal(await page.locator('.hint').count(), 0)
+      await check('protobuf')
+      await go('pay/0-1?key_type=long')
+      await page.locator('.record', { hasText: 'Long of Java9007199254740993' }).waitFor()
+      assert.equal(await page.getByRole('link', { name: 'Link to this record' }).evaluate(link => link.href), page.url())
+      await page.context().close()
+    }
+  },
+
+  // The group `half` has a lag of 1 in partition 0 of `orders`. It has no offset in partition 1, with 3 records, and in the empty
+  // partition 2.
+  async uncommitted(browser) {
+    for (const [name, options] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
+      const page = await open(browser, options)
+      await page.goto(url)
+      await page.getByRole('row', { name: /^half .*≥ 1/ }).getByRole('link').click()
+      await page.getByRole('row', { name: /^orders-1 .*up to 3/ }).waitFor()
+      await page.getByRole('row', { name: /^orders-2 / }).waitFor()
+      await see(page, 'The group has no offset in 1 partition')
+      await checkPage(page, name)
+      await picture(page, name)
+      await page.context().close()
+    }
   },
 
   // The topic of `records`, with the keyboard only.
@@ -288,6 +367,14 @@ const SCENARIOS = {
       await press('Write the record')
       await see(page, 'offset 0 in partition 1')
       await page.locator('.records', { hasText: HOSTILE }).waitFor()
+      await page.getByLabel('Write the value as').selectOption('long')
+      await press('Write the record')
+      await see(page, 'is no Long')
+      // The browser logs the status of the refusal.
+      page.wrong = page.wrong.filter(text => !text.includes('status of 409'))
+      await page.getByLabel('Value', { exact: true }).fill('-17')
+      await press('Write the record')
+      await page.locator('.records', { hasText: '-17 as Long' }).waitFor()
       await checkPage(page, `${name}: topic`)
       await picture(page, `${name}-topic`)
       page.once('dialog', dialog => dialog.accept())

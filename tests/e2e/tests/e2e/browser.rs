@@ -134,6 +134,44 @@ fn records_are_searched_followed_and_linked() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn a_search_is_in_the_address_and_marks_its_matches_as_text() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = Broker::with(&["storage.engine=memory", WITH_REGISTRY]);
+    let schema = r#"syntax = "proto3"; message Pay { string user_name = 1; bool is_done = 2; }"#.into();
+    register(&broker, "pay-value", Schema { schema_type: Some("PROTOBUF".into()), schema, ..Schema::default() });
+    let lines = "17|{\"user_name\":\"ann\"}\n9007199254740993|{\"user_name\":\"bob\",\"is_done\":true}\n";
+    chronik(&broker.bootstrap(), &["produce", "pay", "--schema", "--key-type", "long", "-k", "|"], lines);
+    let person = format!(
+        r#"{{"text": "{}", "name": "Zo\u00eb", "tags": [9, 10], "note": {}}}"#,
+        "😀".repeat(30),
+        json!(HOSTILE)
+    );
+    write(&broker.bootstrap(), "people", "key", &[person.as_bytes(), br#"{"name": "Zoe"}"#]);
+    run_scenario("matches", || broker.log(), &broker.bootstrap());
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn partitions_without_a_commit_are_shown_with_the_lag() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = healthy_broker();
+    let command = |words: &str, input: &str| chronik(&broker.bootstrap(), &words.split(' ').collect::<Vec<_>>(), input);
+    command("topic create orders --partitions 3", "");
+    command("produce orders --partition 0", "a\nb\n");
+    command("produce orders --partition 1", "a\nb\nc\n");
+    let reader: BaseConsumer = config(&broker.bootstrap()).set("group.id", "half").create().expect("a consumer");
+    let mut offsets = TopicPartitionList::new();
+    offsets.add_partition_offset("orders", 0, Offset::Offset(1)).expect("valid");
+    reader.commit(&offsets, CommitMode::Sync).expect("committed");
+    run_scenario("uncommitted", || broker.log(), &broker.bootstrap());
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn the_page_can_be_used_with_the_keyboard() {
     if is_missing("browser") {
         return;

@@ -151,8 +151,10 @@ impl Certificates {
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
             let all = self.clone();
-            if tokio::task::spawn_blocking(move || all.check()).await.unwrap_or(false) {
-                warned = None;
+            match tokio::task::spawn_blocking(move || all.check()).await {
+                Ok(true) => warned = None,
+                Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+                Ok(false) | Err(_) => {}
             }
         }
     }

@@ -188,5 +188,5 @@ pub fn awaited_after_start(observed: &Observed) -> Option<String> {
 pub fn follow_start(broker: &Broker, observed: &Arc<Observed>) {
     let (mut images, observed) = (broker.metadata.subscribe(), Arc::downgrade(observed));
     let waits = move || observed.upgrade().is_some_and(|observed| awaited_after_start(&observed).is_some());
-    tokio::spawn(async move { while waits() && images.changed().await.is_ok() {} });
+    broker.runtime.spawn(async move { while waits() && images.changed().await.is_ok() {} });
 }

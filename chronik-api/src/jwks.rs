@@ -7,6 +7,7 @@ use crate::config::OAuthBearer;
 use crate::tls::client;
 use chronik_commands::http::{Get, HttpError};
 use chronik_core::time::Backoff;
+use chronik_host::runtime::tasks::Tasks;
 use chronik_host::sasl::KeysWanted;
 use chronik_host::sasl::bearer::keys::{BadKeySet, KeySet};
 use chronik_http::Proxy;
@@ -43,13 +44,20 @@ pub enum KeysError {
 }
 
 /// Provides a listener with keys, forever.
-pub async fn provide(wanted: KeysWanted) {
-    let KeysWanted { listener, settings, mut owner } = wanted;
+pub async fn provide(mut wanted: KeysWanted, tasks: Tasks) {
+    while let Err(panicked) = tasks.named("keys for OAUTHBEARER").attempt(keep_current(&mut wanted)).await {
+        panicked.wait().await;
+    }
+}
+
+async fn keep_current(wanted: &mut KeysWanted) {
+    let KeysWanted { listener, settings, owner } = wanted;
+    let listener = listener.as_str();
     let source = settings.jwks.clone().unwrap_or_default();
     let shown = without_secrets(&source);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
-        let read = read(&source, &settings).await;
+        let read = read(&source, settings).await;
         let read_at = Instant::now();
         let wait = match read {
             Ok(keys) => {

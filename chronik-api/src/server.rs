@@ -6,7 +6,7 @@
 //! 3. [`serve`]: the [`users`] and [`topics`] of the configuration, and then clients.
 //!
 //! At shutdown, other brokers of a cluster take over the leadership first. Then the broker stops reading requests, answers the
-//! pending ones, and syncs and closes everything.
+//! pending ones, and syncs and closes everything. The panic of a task that cannot restart has the same effect, and ends in an error.
 
 mod bind;
 mod client_port;
@@ -31,13 +31,18 @@ use crate::faults::{self, Control};
 use chronik_host::cluster::heartbeat::RegistrationError;
 use chronik_host::metadata;
 use chronik_host::metadata::super_users::NoSuperUser;
+use chronik_host::runtime::tasks::Panicked;
 use chronik_host::start::StartError;
 use chronik_link::tls::TlsError;
 use futures_util::future::{BoxFuture, join};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
+
+/// How long the logs may take to close after a fatal panic. Closing may wait for the task that has ended.
+const CLOSE_AFTER_PANIC_WITHIN: Duration = Duration::from_secs(30);
 
 /// Why a broker did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +87,9 @@ pub enum ServeError {
     Thread(#[source] std::io::Error),
     #[error("the logs were not closed cleanly")]
     Close(#[from] chronik_core::wal::EngineError),
+    #[doc(hidden)]
+    #[error("the broker stops and must be started again, because one of its tasks cannot restart safely")]
+    Task(#[source] Panicked),
 }
 
 /// The running parts, for the message at startup.
@@ -144,22 +152,48 @@ fn boxed_phases(
     ready: oneshot::Sender<Up>,
 ) -> BoxFuture<'_, Result<(), ServeError>> {
     Box::pin(async move {
-        let mut shutdown = pin!(async { drop(stopped.await) });
-        if options.faults.is_some() {
-            faults::guard::check(config)?;
-        }
-        let mut bound = bind::bind(config, options).await?;
-        let Some(mut opened) = open::open(config, &bound, shutdown.as_mut()).await? else { return Ok(()) };
-        let mut serving = serve::serve(config, &mut bound, &opened, shutdown.as_mut(), ready).await;
-        let failure = serving.until_stopped(&mut opened, shutdown).await;
-        let is_clean = failure.is_none();
-        if is_clean {
-            opened.hand_over().await;
-        }
-        opened.running.broker.partitions.end_fetch_waits();
-        serving.close(config, &mut bound).await;
-        opened.close(is_clean).await?;
-        bound.close().await;
-        failure.map_or(Ok(()), Err)
+        let tasks = options.tasks.clone();
+        let shutdown = async {
+            tokio::select! {
+                _ = stopped => {}
+                () = tasks.until_fatal() => {}
+            }
+        };
+        let overdue = async {
+            tasks.until_fatal().await;
+            // The hand-over and the pending requests each have this limit.
+            tokio::time::sleep(2 * config.limits.shutdown_ms.duration() + CLOSE_AFTER_PANIC_WITHIN).await;
+        };
+        let ended = tokio::select! {
+            ended = Box::pin(phases(config, options, shutdown, ready)) => ended,
+            () = overdue => Ok(()),
+        };
+        // Other errors may be consequences of the panic.
+        tasks.fatal().map(ServeError::Task).map_or(ended, Err)
     })
+}
+
+async fn phases(
+    config: &Config,
+    options: StartOptions,
+    shutdown: impl Future<Output = ()>,
+    ready: oneshot::Sender<Up>,
+) -> Result<(), ServeError> {
+    let mut shutdown = pin!(shutdown);
+    if options.faults.is_some() {
+        faults::guard::check(config)?;
+    }
+    let mut bound = bind::bind(config, options).await?;
+    let Some(mut opened) = open::open(config, &bound, shutdown.as_mut()).await? else { return Ok(()) };
+    let mut serving = serve::serve(config, &mut bound, &opened, shutdown.as_mut(), ready).await;
+    let failure = serving.until_stopped(&mut opened, shutdown).await;
+    if failure.is_none() {
+        opened.hand_over().await;
+    }
+    let is_clean = failure.is_none() && bound.runtime.tasks().fatal().is_none();
+    opened.running.broker.partitions.end_fetch_waits();
+    serving.close(config, &mut bound).await;
+    opened.close(is_clean).await?;
+    bound.close().await;
+    failure.map_or(Ok(()), Err)
 }

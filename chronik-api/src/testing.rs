@@ -119,7 +119,12 @@ impl Broker {
                 };
                 runtime.block_on(server::run(config, options, async { drop(stopped.await) }, announce))
             });
-            let _ = served.map_err(|why| started.send(Err(with_causes(&why))));
+            if let Err(why) = served.map_err(|why| with_causes(&why))
+                && started.send(Err(why.clone())).is_err()
+            {
+                // The start has returned, so only the test's output can show it.
+                eprintln!("chronik has stopped: {why}");
+            }
         };
         let thread = std::thread::Builder::new().name("chronik".into()).spawn(serve).map_err(|why| why.to_string())?;
         let (up, registry, runtime) = result.recv().map_err(|_| "its thread has ended")??;

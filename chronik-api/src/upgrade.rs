@@ -14,7 +14,7 @@ use chronik_core::problems::upgrade_summary;
 use chronik_core::time::Timestamp;
 use chronik_host::engines::notes::UNFINALIZED as FILE;
 use chronik_host::kafka::broker::Broker;
-use chronik_host::runtime::{Runtime, lock};
+use chronik_host::runtime::{Runtime, lock, watch};
 use chronik_link::handshake::{PROTOCOL_REVISION, RELEASE};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -75,12 +75,20 @@ impl Upgrade {
         let mut images = broker.metadata.subscribe();
         let image = images.borrow_and_update().clone();
         self.update(&runtime, image, file.clone()).await;
-        tokio::spawn(async move {
-            while images.changed().await.is_ok() {
-                let image = images.borrow_and_update().clone();
-                self.update(&runtime, image, file.clone()).await;
-            }
-        });
+        let follow = move || self.clone().follow_changes(runtime.clone(), images.clone(), file.clone());
+        broker.runtime.spawn_restarting("age of the upgrade", follow);
+    }
+
+    async fn follow_changes(
+        self: Arc<Self>,
+        runtime: Runtime,
+        mut images: watch::Receiver<Arc<Image>>,
+        file: Option<PathBuf>,
+    ) {
+        while images.changed().await.is_ok() {
+            let image = images.borrow_and_update().clone();
+            self.update(&runtime, image, file.clone()).await;
+        }
     }
 
     async fn update(&self, runtime: &Runtime, image: Arc<Image>, file: Option<PathBuf>) {

@@ -17,10 +17,12 @@ use crate::page::Page;
 use crate::readiness::Readiness;
 use crate::tls::credentials::ServerCredentials;
 use access::Access;
+use chronik_host::runtime::tasks::Tasks;
 use chronik_link::tls::TlsError;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 /// The data of the endpoints.
 pub struct AdminState {
@@ -121,10 +123,34 @@ impl Admin {
     pub async fn serve(self, state: Arc<AdminState>, shutdown: impl Future<Output = ()>) {
         let mut lag_recorder = tokio::task::JoinSet::new();
         lag_recorder.extend(state.page.clone().map(Page::record_lag));
+        self.accept(state, shutdown).await;
+    }
+
+    /// Like [`Admin::serve`], and begins again after a panic.
+    pub(crate) async fn keep_serving(self, state: Arc<AdminState>, tasks: Tasks, stopping: watch::Receiver<bool>) {
+        let mut lag_recorder = tokio::task::JoinSet::new();
+        if let Some(page) = state.page.clone() {
+            lag_recorder.spawn(tasks.restarting("history of the lag", move || page.clone().record_lag()));
+        }
+        let accept = || {
+            let mut stopping = stopping.clone();
+            self.accept(state.clone(), async move { drop(stopping.wait_for(|stops| *stops).await) })
+        };
+        tasks.named("admin endpoint").keep_running(accept).await;
+    }
+
+    async fn accept(&self, state: Arc<AdminState>, shutdown: impl Future<Output = ()>) {
         let routes = routes::all(state.page.as_ref().is_some_and(|page| page.allows_changes));
         let router = Arc::new(Router { service: state, routes });
-        server::accept("the admin endpoint", self.listener, self.connections_max, self.credentials, router, shutdown)
-            .await;
+        server::accept(
+            "the admin endpoint",
+            &self.listener,
+            self.connections_max,
+            self.credentials.clone(),
+            router,
+            shutdown,
+        )
+        .await;
     }
 }
 

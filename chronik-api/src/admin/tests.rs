@@ -195,7 +195,7 @@ async fn a_route_gets_the_identity_and_a_checked_body_and_may_stream() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let (address, router) =
         (listener.local_addr().expect("bound"), Arc::new(Router { service: Arc::new(Echo), routes }));
-    tokio::spawn(server::accept("a test", listener, 64, None, router, std::future::pending()));
+    tokio::spawn(async move { server::accept("a test", &listener, 64, None, router, std::future::pending()).await });
     for (line, kind, body, status, part) in [
         ("PUT /echo", "C/D; charset=utf-8", "abc", 200, "\r\nUser:alice\r\n3\r\nabc\r\n"),
         ("PUT /echo", "a/b", "abcd", 400, "at most 3 bytes"),

@@ -8,6 +8,7 @@ use chronik_core::causes::with_causes;
 use chronik_core::wal::WalEngine;
 use chronik_host::engines::Engines;
 use chronik_host::runtime::lock;
+use chronik_host::runtime::tasks::Tasks;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -39,13 +40,26 @@ pub struct Plugins {
     isolated: Mutex<BTreeMap<String, (Weak<IsolatedEngine>, FileIdentity)>>,
     /// The broker's engines and the id of its cluster.
     serving: OnceLock<(Weak<Engines>, String)>,
+    tasks: Tasks,
 }
 
 impl Plugins {
     pub fn new(config: &Config, program: Option<PathBuf>) -> Self {
         let named = |plugin: ConfiguredPlugin| (plugin.engine.word().to_owned(), plugin);
         let configured = Mutex::new(config.storage.configured_plugins().into_iter().map(named).collect());
-        Self { program, config: config.clone(), configured, isolated: Mutex::default(), serving: OnceLock::new() }
+        Self {
+            program,
+            config: config.clone(),
+            configured,
+            isolated: Mutex::default(),
+            serving: OnceLock::new(),
+            tasks: Tasks::default(),
+        }
+    }
+
+    /// Reports the panics of the supervising tasks with those of the broker.
+    pub(crate) fn watched_by(self, tasks: &Tasks) -> Self {
+        Self { tasks: tasks.clone(), ..self }
     }
 
     /// The settings of the plug-in with this name.
@@ -68,7 +82,9 @@ impl Plugins {
         let program = self.program.clone().ok_or_else(|| PluginStartError::Configuration(no_program.into()))?;
         let (setup, file) = (Setup::of_plugin(&self.config, plugin), identity(plugin));
         let launch = Launch { program, setup, verify: Some(plugin::verifier()), processes: engines.processes.clone() };
-        let engine = Arc::new(IsolatedEngine::start(launch).await.map_err(PluginStartError::Process)?);
+        let engine = Arc::new(
+            IsolatedEngine::start_watched(launch, self.tasks.clone()).await.map_err(PluginStartError::Process)?,
+        );
         lock(&self.isolated).insert(plugin.engine.word().to_owned(), (Arc::downgrade(&engine), file));
         Ok(Started { label: engine.label(), engine })
     }

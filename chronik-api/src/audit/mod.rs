@@ -19,6 +19,7 @@ use chronik_host::audit::{AuditEvent, AuditLog, Kind, NoAudit, Outcome};
 use chronik_host::identity::AuthenticationMethod;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::clock::Clock;
+use chronik_host::runtime::tasks::Tasks;
 use file::RotatingFile;
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -87,6 +88,17 @@ pub struct Audit {
 impl Audit {
     /// Opens the configured audit log.
     pub fn open(config: &config::Audit, node: i32, clock: Clock, metrics: Arc<Metrics>) -> Result<Self, AuditError> {
+        Self::open_watched(config, node, clock, metrics, Tasks::default())
+    }
+
+    /// Like [`Audit::open`]. `tasks` receives the panics of the thread that writes.
+    pub(crate) fn open_watched(
+        config: &config::Audit,
+        node: i32,
+        clock: Clock,
+        metrics: Arc<Metrics>,
+        tasks: Tasks,
+    ) -> Result<Self, AuditError> {
         let mut serving = None;
         let (target, path) = match (&config.file, &config.topic) {
             (Some(path), _) => {
@@ -107,7 +119,8 @@ impl Audit {
         let without_nodes = matches!(target, Target::Topic(_));
         let (sender, waiting) = sync_channel(QUEUE_MAX);
         let writer = Writer { node, target, waiting, reported: metrics.audit_dropped.get(), metrics: metrics.clone() };
-        let thread = std::thread::Builder::new().name("chronik-audit".into()).spawn(move || writer.run());
+        let thread =
+            std::thread::Builder::new().name("chronik-audit".into()).spawn(move || writer.keep_running(&tasks));
         let writer = Some((sender.clone(), thread.map_err(cannot)?));
         let (events, except_users) = (config.events, config.except_users.0.clone());
         let queue = Queue { events, clock, sender, metrics, except_users, without_nodes };
@@ -198,7 +211,13 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(mut self) {
+    fn keep_running(mut self, tasks: &Tasks) {
+        while let Err(panicked) = tasks.named("audit log").call(|| self.run()) {
+            std::thread::sleep(panicked.pause);
+        }
+    }
+
+    fn run(&mut self) {
         let mut reported_at: Option<Instant> = None;
         let mut next = self.waiting.recv().ok();
         while let Some(Message::Event(first, _)) = next {

@@ -46,6 +46,7 @@ use chronik_host::metadata::MetadataLog;
 use chronik_host::metadata::writer::Command;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::clock::Clock;
+use chronik_host::runtime::tasks::Tasks;
 use chronik_host::runtime::{Runtime, watch};
 use chronik_link::LinkError;
 use chronik_link::handshake::{Identity, Plane};
@@ -97,6 +98,9 @@ pub struct StartOptions {
     pub node_certificates: NodeCertificates,
     /// Set when the broker ends because its data directory is an older copy. The caller must start it again.
     pub must_start_again: Arc<AtomicBool>,
+    /// Receives the panics of the broker's tasks. The caller may run its own tasks with it.
+    #[doc(hidden)]
+    pub tasks: Tasks,
 }
 
 /// Why a node cannot start in its cluster.
@@ -215,10 +219,12 @@ pub async fn start(
     let (send_started, started) = oneshot::channel();
     let must_start_again = options.must_start_again.clone();
     let config = config.clone();
+    let serving = context.serving.clone();
+    let tasks = serving.tasks().clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // Not joined: the thread holds no resources, and the process exits.
     std::thread::Builder::new().name("chronik-raft".into()).spawn(move || {
-        let ended = runtime.block_on(async {
+        let ended = runtime.block_on(tasks.named("Raft").once().attempt(async {
             match set_up(config, defaults, growth, context, options, quorum_monitor, failures).await {
                 Err(why) => {
                     let _ = send_started.send(Err(why.advised()));
@@ -229,18 +235,24 @@ pub async fn start(
                     node.run().await
                 }
             }
-        });
-        if let Err(why) = ended {
-            must_start_again.store(matches!(why, NodeError::OlderCopy { .. }), Ordering::Release);
-            let words = with_causes(&why);
-            tracing::error!("{words}");
-            fail.send_replace(Some(words));
+        }));
+        match ended {
+            Ok(Ok(())) => {}
+            Ok(Err(why)) => {
+                must_start_again.store(matches!(why, NodeError::OlderCopy { .. }), Ordering::Release);
+                let words = with_causes(&why);
+                tracing::error!("{words}");
+                fail.send_replace(Some(words));
+            }
+            // Without Raft, the node cannot ask for a hand-over. The controller fences it when its session ends.
+            Err(panicked) => drop(fail.send_replace(Some(format!("{panicked}. Start the broker again")))),
         }
         // Drops connections without waiting for their peers.
         runtime.shutdown_background();
     })?;
     let (cluster, publisher_task) = started.await.map_err(|_| ClusterError::Ended)??;
-    tokio::spawn(publisher_task.run());
+    // Its listeners have applied only a part of a change after a panic.
+    serving.spawn_essential("metadata changes", publisher_task.run());
     Ok(cluster)
 }
 
@@ -256,7 +268,7 @@ async fn set_up(
 ) -> Result<(Node, Cluster, PublisherTask), ClusterError> {
     let (channels, handle) = opening::channels();
     // The Raft thread has a runtime of its own, and passes all writes to other threads.
-    let runtime = Runtime::tokio_without_writes(clock);
+    let runtime = Runtime::tokio_without_writes(clock).with_tasks(serving.tasks().clone());
     let node = NodeId(config.node.id);
     let (Configured { link, incoming }, listeners) =
         listeners::bind(&config, Plane::Raft, &options.node_certificates).await?;
@@ -275,7 +287,10 @@ async fn set_up(
     let identity = Identity::new(node, start.directory_id, Plane::Raft, cluster_id, None).at(own.address().to_owned());
     let (directory_id, incarnation, clean) = (start.directory_id, start.starts.incarnation(), start.clean);
     let (sender, events) = mpsc::channel(EVENTS_MAX);
-    let transport = RaftLanes::start(link, incoming, identity, chronik_link::raft::settings(), sender);
+    let mut settings = chronik_link::raft::settings();
+    settings.falls_back = config.raft.fallback;
+    let transport = RaftLanes::start(link, incoming, identity, settings, sender);
+    links::report_panics(transport.hub(), runtime.tasks().clone());
     listeners.serve(transport.hub());
     quorum_monitor.set_sources(transport.clone(), handle.status.clone());
     let opening = Opening {

@@ -152,7 +152,15 @@ impl Copies {
         config.limits.shutdown_ms = Millis(0);
         let idle = wanted.idle_ms.map_or(IDLE, Duration::from_millis);
         let (started, result) = oneshot::channel();
-        tokio::spawn(self.clone().run(Start { id, config, ports, registry_ports, idle, started, _place: place }));
+        self.original.runtime.spawn(self.clone().run(Start {
+            id,
+            config,
+            ports,
+            registry_ports,
+            idle,
+            started,
+            _place: place,
+        }));
         let copy = result.await.map_err(|_| Refusal::Impossible("the broker is stopping".into()))??;
         remove_members(copy.control.broker()).await;
         Ok(copy)

@@ -45,7 +45,7 @@ const USE_HTTPS: &[u8] =
 /// Serves until `shutdown`, then waits for responses in progress. `name` is for the log.
 pub async fn accept(
     name: &'static str,
-    listener: TcpListener,
+    listener: &TcpListener,
     connections_max: usize,
     credentials: Option<ServerCredentials>,
     router: Arc<Router<impl Service>>,

@@ -11,11 +11,13 @@ use chronik_host::kafka::connection::{self, Ended, Limits};
 use chronik_host::kafka::stream::ClientStream;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::memory_budget::MemoryBudget;
+use chronik_host::runtime::tasks::Tasks;
 use chronik_host::sasl::user_connections::TooManyOfUser;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -57,10 +59,31 @@ pub async fn run<D: Dispatch>(
     shared: Shared,
     dispatcher: impl Fn(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
 ) {
+    accept(&listener, shared, dispatcher).await;
+}
+
+/// Like [`run`], and begins again after a panic.
+pub(crate) async fn keep_running<D: Dispatch>(
+    tasks: Tasks,
+    listener: Listener,
+    shared: Shared,
+    dispatcher: impl Fn(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
+) {
+    let task = tasks.named("client listener").pausing_at_most(ACCEPT_PAUSE);
+    let listener = &listener;
+    task.keep_running(move || accept(listener, shared.clone(), dispatcher.clone())).await;
+}
+
+async fn accept<D: Dispatch>(
+    listener: &Listener,
+    shared: Shared,
+    dispatcher: impl Fn(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
+) {
     let Listener { name, socket, tls, admission, http } = listener;
-    let name: Arc<str> = name.into();
+    let name: Arc<str> = name.as_str().into();
     let mut shutdown = shared.shutdown.clone();
     let held = Arc::new(Semaphore::new(HELD_MAX));
+    let count_hindered = || _ = shared.admission.hindered.fetch_add(1, Ordering::Relaxed);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -69,11 +92,12 @@ pub async fn run<D: Dispatch>(
         };
         // A socket on `[::]` reports a client of IPv4 as `::ffff:a.b.c.d`.
         match accepted.map(|(stream, peer)| (stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()))) {
-            Ok(_) if *shared.admission.turns_away.borrow() => {}
+            Ok(_) if *shared.admission.turns_away.borrow() => count_hindered(),
             Ok((stream, peer)) => match admission.admit(peer.ip()) {
                 Ok((place, wait)) => {
                     shared.metrics.connections_accepted.one();
                     if !wait.is_zero() {
+                        count_hindered();
                         shared.metrics.throttled.connection.add(wait);
                         tokio::select! {
                             biased;
@@ -85,6 +109,7 @@ pub async fn run<D: Dispatch>(
                     tokio::spawn(serve(stream, client, tls.clone(), dispatcher.clone(), shared.clone()));
                 }
                 Err(reason) => {
+                    count_hindered();
                     match reason {
                         TooMany::InAll(_) => shared.metrics.connections_refused_total_limit.one(),
                         TooMany::FromAddress(_) => shared.metrics.connections_refused_address_limit.one(),
@@ -126,7 +151,7 @@ struct Client {
 }
 
 fn serve<D: Dispatch>(
-    socket: TcpStream,
+    mut socket: TcpStream,
     client: Client,
     tls: Option<Acceptor>,
     dispatcher: impl FnOnce(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Send,
@@ -136,6 +161,9 @@ fn serve<D: Dispatch>(
     async move {
         if let Err(failure) = socket.set_nodelay(true) {
             tracing::debug!(%peer, error = &failure as &dyn std::error::Error, "the connection broke at once");
+            return;
+        }
+        if Box::pin(shared.admission.probes.answer(&mut socket)).await {
             return;
         }
         if let Some(http) = http {

@@ -19,6 +19,7 @@ use chronik_client::schemas::{self, code};
 use chronik_host::identity::Identity;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::runtime::memory_budget::MemoryBudget;
+use chronik_host::runtime::tasks::Tasks;
 use chronik_host::schemas::Caller;
 use hyper::header::ACCEPT;
 use hyper::{StatusCode, Uri};
@@ -68,7 +69,8 @@ impl Bound {
         listener: Listener,
         (address, socket): (SocketAddr, TcpListener),
         credentials: Option<ServerCredentials>,
-        mut stopping: watch::Receiver<bool>,
+        tasks: Tasks,
+        stopping: watch::Receiver<bool>,
     ) -> Self {
         let own_credentials = credentials.clone().filter(|_| config.registry.tls.cert.is_some());
         let (broker, started) = oneshot::channel();
@@ -87,8 +89,20 @@ impl Bound {
             let Ok(broker) = started else { return };
             let router =
                 Arc::new(Router { service: Arc::new(Registry::new(broker, &listener)), routes: routes::all() });
-            let (connections_max, stop) = (listener.connections as usize, stopped(&mut stopping));
-            server::accept("the schema registry", socket, connections_max, credentials, router, stop).await;
+            let connections_max = listener.connections as usize;
+            let accept = || {
+                let mut stopping = stopping.clone();
+                let stop = async move { stopped(&mut stopping).await };
+                server::accept(
+                    "the schema registry",
+                    &socket,
+                    connections_max,
+                    credentials.clone(),
+                    router.clone(),
+                    stop,
+                )
+            };
+            tasks.named("schema registry listener").keep_running(accept).await;
         });
         Self { address, own_credentials, broker, task }
     }

@@ -41,14 +41,18 @@ pub async fn bind(config: &Config, options: StartOptions) -> Result<Bound, Serve
             (clock, Runtime::tokio(clock).map_err(ServeError::Thread)?, Arc::new(memory))
         }
     };
+    // A copy shares the threads of its original, but not the panics.
+    let runtime = runtime.with_tasks(options.tasks.clone());
     let (stop, stopping) = watch::channel(false);
     let listeners = clients::bind(config).await?;
-    let registry = clients::bind_registry(config, &listeners, stopping.clone()).await?;
+    let registry = clients::bind_registry(config, &listeners, runtime.tasks(), stopping.clone()).await?;
     let metrics = Arc::new(Metrics::default());
-    let audit = Audit::open(&config.audit, config.node.id, clock, metrics.clone())?;
+    let audit = Audit::open_watched(&config.audit, config.node.id, clock, metrics.clone(), options.tasks.clone())?;
     let parts = (metrics.clone(), audit.log.clone());
     let monitoring = Monitoring::start(config, &options, clock, &listeners, parts, stopping).await?;
-    tokio::spawn(options.manager.clone().follow(monitoring.readiness.clone()));
+    let manager = options.manager.clone();
+    let readiness = monitoring.readiness.clone();
+    runtime.spawn_restarting("service manager", move || manager.clone().follow(readiness.clone()));
     Ok(Bound { clock, runtime, memory, options, listeners, registry, metrics, audit, monitoring, stop })
 }
 

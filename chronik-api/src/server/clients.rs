@@ -20,6 +20,7 @@ use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::connection::Limits;
 use chronik_host::kafka::context::{ConnectionContext, ListenerContext};
 use chronik_host::kafka::dispatch::Dispatcher;
+use chronik_host::runtime::tasks::Tasks;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -88,13 +89,14 @@ pub fn registry_credentials(config: &Config) -> Result<Option<ServerCredentials>
 pub async fn bind_registry(
     config: &Config,
     listeners: &[BoundListener],
+    tasks: &Tasks,
     stopping: watch::Receiver<bool>,
 ) -> Result<Option<registry::Bound>, ServeError> {
     let Some(own) = config.registry_listener() else { return Ok(None) };
     let shared = || listeners.iter().find(|listener| listener.config.name == own.name)?.credentials.clone();
     let credentials = registry_credentials(config)?.or_else(shared);
     let socket = listen("the schema registry (registry.listen)".into(), &own.listen).await?;
-    Ok(Some(registry::Bound::new(config, own, socket, credentials, stopping)))
+    Ok(Some(registry::Bound::new(config, own, socket, credentials, tasks.clone(), stopping)))
 }
 
 impl BoundListener {
@@ -133,6 +135,7 @@ pub fn accept(
         let context = contexts[&listener.config.name].clone();
         let with_http = control.filter(|_| listener.config.is_plain());
         let http = with_http.map(|control| routes::of_listener(control.clone(), context.clone()));
+        let tasks = broker.runtime.tasks().clone();
         let (broker, connections) = (broker.clone(), connections.clone());
         let dispatcher = move |peer: SocketAddr, identity: Arc<Identity>| {
             let number = connections.fetch_add(1, Ordering::Relaxed);
@@ -155,10 +158,10 @@ pub fn accept(
         let admission = ListenerAdmission::new(shared.admission.clone(), limits);
         let listener = listener::Listener { name: listener.config.name, socket: listener.socket, tls, admission, http };
         let Some(control) = control.cloned() else {
-            return tokio::spawn(listener::run(listener, shared.clone(), dispatcher));
+            return tokio::spawn(listener::keep_running(tasks, listener, shared.clone(), dispatcher));
         };
         let with_faults = move |peer, identity| Ok(WithFaults::new(dispatcher(peer, identity)?, control.clone()));
-        tokio::spawn(listener::run(listener, shared.clone(), with_faults))
+        tokio::spawn(listener::keep_running(tasks, listener, shared.clone(), with_faults))
     };
     listeners.into_iter().map(accept).collect()
 }
@@ -204,6 +207,8 @@ pub fn tls_hosts(listeners: &[BoundListener]) -> Vec<(ServerCredentials, String)
 
 /// Reports while clients do not accept a certificate at the advertised host, so that other brokers lead.
 pub async fn watch_hosts(listeners: Vec<(ServerCredentials, String)>, obstacles: Arc<OwnObstacles>) {
+    // A run that has panicked may have left it.
+    obstacles.set(Obstacle::Certificate, None);
     let mut before = None;
     while !listeners.is_empty() {
         let found = listeners.iter().find_map(|(credentials, host)| credentials.check_host(host).err());

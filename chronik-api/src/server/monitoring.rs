@@ -9,7 +9,6 @@ use crate::bundle::Bundle;
 use crate::cluster::StartOptions;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::config::Config;
-use crate::kafka::listener::stopped;
 use crate::metrics::exposition::{Exposition, Names};
 use crate::observed::Observed;
 use crate::page::Page;
@@ -50,7 +49,7 @@ impl Monitoring {
         clock: Clock,
         listeners: &[BoundListener],
         (metrics, audit): (Arc<Metrics>, Arc<dyn AuditLog>),
-        mut stopping: watch::Receiver<bool>,
+        stopping: watch::Receiver<bool>,
     ) -> Result<Self, ServeError> {
         let access = Access::new(&config.admin, audit)?;
         let section = "admin.tls".to_owned();
@@ -92,9 +91,7 @@ impl Monitoring {
                     let observed = observed.clone();
                     move || observed.status()
                 });
-            tokio::spawn(
-                admin.serve(Arc::new(state.with_page(page.clone())), async move { stopped(&mut stopping).await }),
-            )
+            tokio::spawn(admin.keep_serving(Arc::new(state.with_page(page.clone())), options.tasks.clone(), stopping))
         });
         Ok(Self { observed, readiness, credentials, quorum_monitor, address, sampler, bundle, page, task })
     }

@@ -24,10 +24,10 @@ use chronik_host::kafka::authorizer;
 use chronik_host::kafka::broker::ClusterHandles;
 use chronik_host::metadata::{self, MetadataLog, OpenError, super_users};
 use chronik_host::partitions::{NoPeers, PartitionTable};
+use chronik_host::runtime::TaskHandle;
 use chronik_host::start::{self, ClusterParts, Running, StartError};
 use std::pin::Pin;
 use std::sync::Arc;
-use tokio::task::JoinHandle;
 
 /// A running broker that serves no clients yet.
 pub struct Opened {
@@ -42,7 +42,7 @@ pub struct Membership {
     pub cluster: Cluster,
     pub links: ClusterLinks,
     /// Watches the quorum.
-    watching: JoinHandle<()>,
+    watching: TaskHandle,
 }
 
 /// A node of a cluster that does not replicate yet.
@@ -50,7 +50,7 @@ struct Joined {
     cluster: Cluster,
     replication: replication::Bound,
     quorum_monitor: Arc<QuorumMonitor>,
-    watching: JoinHandle<()>,
+    watching: TaskHandle,
 }
 
 /// Opens everything. `None` if `shutdown` came first.
@@ -59,7 +59,7 @@ pub async fn open(
     bound: &Bound,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
-    let plugins = Arc::new(Plugins::new(config, bound.options.program.clone()));
+    let plugins = Arc::new(Plugins::new(config, bound.options.program.clone()).watched_by(bound.runtime.tasks()));
     let (engines, defaults, growth) = open_engines(&plugins, bound).await?;
     let remote_store = crate::assemble::remote::store(config, Purpose::Serve)?;
     bound.options.node_certificates.load(config)?;
@@ -185,7 +185,8 @@ fn watch_certificates(config: &Config, bound: &Bound) {
     let certificates = Certificates::new(for_nodes.into_iter().chain(for_clients).collect());
     let _ = bound.options.certificates.set(certificates.clone());
     bound.monitoring.observed.set_certificates(certificates.clone());
-    tokio::spawn(certificates.watch(bound.clock));
+    let clock = bound.clock;
+    bound.runtime.spawn_restarting("certificates", move || certificates.clone().watch(clock));
 }
 
 /// Starts the node of a cluster. Returns when its metadata is up to date.
@@ -203,7 +204,8 @@ async fn join(
         options.has_logs = engines.has_found_logs() || built_in.iter().any(|log| log.topic != TopicId::METADATA);
     }
     let replication = replication::bind(config, &options.node_certificates).await?;
-    let watching = tokio::spawn(quorum_monitor.clone().watch());
+    let monitor = quorum_monitor.clone();
+    let watching = bound.runtime.spawn_restarting("quorum monitor", move || monitor.clone().watch());
     let context = ProcessContext { clock: bound.clock, serving: bound.runtime.clone(), metrics: bound.metrics.clone() };
     let cluster = cluster::start(config, defaults, growth, context, options, quorum_monitor.clone()).await?;
     Ok(Joined { cluster, replication, quorum_monitor: quorum_monitor.clone(), watching })

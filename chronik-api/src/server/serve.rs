@@ -13,9 +13,13 @@ use crate::jwks;
 use crate::kafka::admission::Admission;
 use crate::kafka::listener::Shared;
 use crate::readiness::Readiness;
+use crate::tls::credentials::ServerCredentials;
+use chronik_core::metadata::obstacles::Obstacle;
+use chronik_host::cluster::obstacles::OwnObstacles;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::forwarded::Serve;
 use chronik_host::runtime::memory_budget::MemoryBudget;
+use chronik_host::runtime::watch;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -51,7 +55,7 @@ pub async fn serve(
     let broker = &opened.running.broker;
     let mut providers = JoinSet::new();
     for wanted in broker.authentication.take_keys_wanted() {
-        providers.spawn(jwks::provide(wanted));
+        providers.spawn(jwks::provide(wanted, broker.runtime.tasks().clone()));
     }
     let membership = opened.membership.as_ref();
     let (monitoring, readiness) = (&bound.monitoring, bound.monitoring.readiness.clone());
@@ -60,7 +64,7 @@ pub async fn serve(
     monitoring.sampler.serve_operations(broker);
     health::serve_operations(broker, &monitoring.sampler);
     monitoring.bundle.serve_operation(broker);
-    client_port::serve_operation(broker);
+    client_port::serve_operations(broker, opened.admission.clone());
 
     let contexts = clients::contexts(&bound.listeners);
     let mut stops_early = false;
@@ -118,14 +122,8 @@ pub async fn serve(
         control,
     };
     if let Some(cluster) = &broker.cluster {
-        tokio::spawn(clients::watch_hosts(clients::tls_hosts(&listeners), cluster.obstacles.clone()));
-        let (mut turns_away, admission) = (broker.turns_away.clone(), opened.admission.clone());
-        serving.tasks.spawn(async move {
-            while turns_away.changed().await.is_ok() {
-                admission.turns_away.send_replace(*turns_away.borrow());
-            }
-        });
-        serving.tasks.spawn(client_port::watch(broker.clone(), cluster.obstacles.clone()));
+        let hosts = clients::tls_hosts(&listeners);
+        serving.watch_listeners(broker, hosts, &cluster.obstacles);
     }
     serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
     serving.accepting.extend(bound.registry.take().map(|registry| registry.serve(broker.clone())));
@@ -139,10 +137,10 @@ pub async fn serve(
                 "this node is drained and gets no replicas: `chronik cluster drain {node} --cancel` ends that"
             );
         }
-        tokio::spawn(notice_removal(broker.clone(), serving.readiness.clone()));
+        broker.runtime.spawn(notice_removal(broker.clone(), serving.readiness.clone()));
     }
     match faults {
-        None => drop(tokio::spawn(warn_about_addresses(up.listeners.clone()))),
+        None => broker.runtime.spawn(warn_about_addresses(up.listeners.clone())),
         // Tests advertise ports that only their own machine reaches, so warnings about the addresses would be wrong.
         Some(faults::Options { shared: None, .. }) => tracing::warn!(
             "this broker is for tests (--faults): everyone who can connect to it can make it refuse, delay and lose requests"
@@ -169,6 +167,35 @@ fn copies(bound: &Bound, faults: &faults::Options, broker: &Arc<Broker>) -> Resu
 }
 
 impl Serving {
+    /// Starts the tasks by which a node of a cluster notices that it cannot serve clients.
+    fn watch_listeners(
+        &mut self,
+        broker: &Arc<Broker>,
+        hosts: Vec<(ServerCredentials, String)>,
+        obstacles: &Arc<OwnObstacles>,
+    ) {
+        let tasks = broker.runtime.tasks();
+        self.tasks.spawn(tasks.restarting("host names of certificates", {
+            let obstacles = obstacles.clone();
+            move || clients::watch_hosts(hosts.clone(), obstacles.clone())
+        }));
+        self.tasks.spawn(tasks.restarting("turning clients away", {
+            let turns_away = broker.turns_away.clone();
+            let admission = self.admission.clone();
+            move || turn_away(turns_away.clone(), admission.clone())
+        }));
+        self.tasks.spawn(tasks.restarting("test of the client port", {
+            let broker = broker.clone();
+            let obstacles = obstacles.clone();
+            let admission = self.admission.clone();
+            move || {
+                // A run that has panicked may have left it.
+                obstacles.set(Obstacle::ClientPort, None);
+                client_port::watch(broker.clone(), obstacles.clone(), admission.clone())
+            }
+        }));
+    }
+
     /// Returns when the broker has to stop: after `shutdown`, or with the reason if it cannot continue.
     pub async fn until_stopped(
         &mut self,
@@ -199,6 +226,12 @@ impl Serving {
             tokio::time::sleep(CONNECTIONS_CHECK_INTERVAL).await;
         }
         bound.audit.end_topic().await;
+    }
+}
+
+async fn turn_away(mut wanted: watch::Receiver<bool>, admission: Arc<Admission>) {
+    while wanted.changed().await.is_ok() {
+        admission.turns_away.send_replace(*wanted.borrow());
     }
 }
 

@@ -14,6 +14,7 @@ use chronik_core::time::Backoff;
 use chronik_core::wal::{Capabilities, EngineError, OpenOptions, Survives, Usage, Wal, WalEngine};
 use chronik_host::engines::Processes;
 use chronik_host::runtime::lock;
+use chronik_host::runtime::tasks::Tasks;
 use chronik_plugin_host::Verify;
 use chronik_plugin_isolation::{Description, Failure, Process};
 use std::path::PathBuf;
@@ -64,11 +65,17 @@ pub struct IsolatedEngine {
 impl IsolatedEngine {
     /// Starts the first process, and a task on the current runtime that supervises it.
     pub async fn start(launch: Launch) -> Result<Self, String> {
+        Self::start_watched(launch, Tasks::default()).await
+    }
+
+    /// Like [`IsolatedEngine::start`]. `tasks` receives the panics of the task.
+    pub(crate) async fn start_watched(launch: Launch, tasks: Tasks) -> Result<Self, String> {
         let process = Process::start(&launch.program, launch.setup.sent.clone(), launch.verify.clone()).await?;
         let description = process.description.clone();
         let current = Arc::new(Mutex::new(Current { process: Ok(process), description, is_closed: false }));
         let (upgrades, wanted) = mpsc::channel(1);
-        let task = tokio::spawn(Supervisor { launch, current: current.clone() }.run(wanted)).abort_handle();
+        let task =
+            tokio::spawn(Supervisor { launch, current: current.clone() }.keep_running(tasks, wanted)).abort_handle();
         Ok(Self { current, upgrades, task })
     }
 
@@ -110,7 +117,13 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    async fn run(mut self, mut upgrades: mpsc::Receiver<Upgrade>) {
+    async fn keep_running(mut self, tasks: Tasks, mut upgrades: mpsc::Receiver<Upgrade>) {
+        while let Err(panicked) = tasks.named("plug-in supervisor").attempt(self.run(&mut upgrades)).await {
+            panicked.wait().await;
+        }
+    }
+
+    async fn run(&mut self, upgrades: &mut mpsc::Receiver<Upgrade>) {
         let mut backoff = BACKOFF;
         loop {
             let upgrade = tokio::select! {

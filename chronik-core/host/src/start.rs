@@ -3,6 +3,7 @@
 //! [`begin`] opens the logs and registers this process. Then the caller connects the broker to other nodes, and
 //! [`Begun::finish`] starts everything else. Only then may clients be served.
 
+mod background;
 mod lost_schemas;
 mod vitals;
 
@@ -10,36 +11,32 @@ use crate::audit::AuditLog;
 use crate::broker::ReplicaManager;
 use crate::cluster::balancing::Balancing;
 use crate::cluster::heartbeat::{self, HeartbeatTask, RegistrationError};
-use crate::cluster::obstacles::watch_room;
-use crate::cluster::{ProducerIds, TopicCreator, alter_partition, log_ends};
+use crate::cluster::{ProducerIds, TopicCreator};
 use crate::coordinators::lookup::LookupContext;
 use crate::engines::Engines;
 use crate::groups::Groups;
-use crate::kafka::authentication::expiry;
 use crate::kafka::authorizer::Authorizer;
 use crate::kafka::broker::{Broker, ClusterHandles};
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::quotas::Quotas;
 use crate::kafka::shares::Shares;
-use crate::kafka::undo;
 use crate::metadata::MetadataLog;
 use crate::metrics::Metrics;
 use crate::observer::Observer;
 use crate::partitions::ack_latency::Sampling;
 use crate::partitions::partition::PartitionContext;
-use crate::partitions::table::{kept, marking, reopening};
 use crate::partitions::throttle::Throttling;
 use crate::partitions::totals::Totals;
-use crate::partitions::{PartitionTable, compaction, maintenance, removed, watermarks};
+use crate::partitions::{PartitionTable, compaction};
 use crate::remote::Remote;
-use crate::repair::{self, Repairs};
+use crate::repair::Repairs;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, TaskHandle, watch};
 use crate::sasl::Authentication;
 use crate::schemas::Registry;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
-use chronik_config::{Config, Engine};
+use chronik_config::Config;
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Listener;
@@ -47,7 +44,6 @@ use chronik_core::metadata::controller::Registration;
 use chronik_core::metadata::starts::next_incarnation;
 use chronik_core::remote::store::RemoteStore;
 use chronik_core::replication::ReplicationChannel;
-use chronik_core::room::Room;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -336,95 +332,29 @@ impl Begun {
                 computations: Arc::new(Semaphore::new(processors)),
                 config,
             });
-            let config = &broker.config;
             let mut tasks = vitals::spawn(&broker, turn_away);
-            tasks.push(runtime.spawn_abortable({
-                let (broker, partitions) = (broker.clone(), partitions.clone());
-                let retention_every = config.topics.retention_check_interval_ms.duration();
-                async move {
-                    let rules = |log| broker.remote.local_rules(log);
-                    maintenance::run(partitions, retention_every, || broker.maintenance_settings(), rules).await;
-                }
-            }));
-            tasks.push(runtime.spawn_abortable({
-                let (broker, partitions) = (broker.clone(), partitions.clone());
-                async move {
-                    let (settings, rules) = (|| broker.compaction_settings(), |topic| broker.compaction_rules(topic));
-                    broker.compactions.run(partitions, compaction, settings, rules).await;
-                }
-            }));
-            let alone = broker_epoch.is_none().then(|| metadata.clone());
-            tasks.push(runtime.spawn_abortable(reopening::run(partitions.clone(), alone)));
-            tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
-            tasks.push(runtime.spawn_abortable(removed::run(partitions.clone())));
-            tasks.push(runtime.spawn_abortable(marking::run(partitions.clone())));
-            tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
-            tasks.push(runtime.spawn_abortable(repair::run(broker.repairs.clone())));
-            tasks.push(runtime.spawn_abortable(repair::handing_over::run(broker.repairs.clone())));
-            tasks.push(runtime.spawn_abortable(repair::removals::run(broker.repairs.clone())));
-            tasks.push(runtime.spawn_abortable(repair::scrub::run(
-                broker.repairs.clone(),
-                config.storage.scrub_bytes_per_second.as_u64(),
-                config.storage.scrub_interval_ms.duration(),
-            )));
-            tasks.push(runtime.spawn_abortable(remote.run(groups.clone())));
-            let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();
-            tasks.push(runtime.spawn_abortable(groups.run_expiry(expiry_every, metrics.clone())));
-            tasks.push(runtime.spawn_abortable(transactions.run_expiry()));
-            tasks.push(runtime.spawn_abortable(share_states.run_cleanup(expiry_every)));
-            tasks.push(runtime.spawn_abortable(expiry::run(broker.clone())));
-            if let Some(balancing) = balancing {
-                balancing.source.get_or_init(|| Arc::<Broker>::downgrade(&broker));
-                tasks.push(runtime.spawn_abortable(balancing.clone().measure_rooms()));
-                tasks.push(runtime.spawn_abortable(balancing.run()));
-            }
+            tasks.extend(background::of_every_node(&broker, compaction));
             let (wants_shutdown, wanted) = watch::channel(false);
             let (allow, may_stop) = watch::channel(false);
             let mut replaced = None;
             if let Some((controller_client, broker_epoch)) = controller_client.zip(broker_epoch) {
-                let task = HeartbeatTask {
-                    controller_client: controller_client.clone(),
-                    metadata: metadata.clone(),
-                    partitions: partitions.clone(),
+                let heartbeats = HeartbeatTask {
+                    controller_client,
+                    metadata,
+                    partitions,
                     node,
                     broker_epoch,
-                    every: config.cluster.heartbeat_ms.duration(),
+                    every: broker.config.cluster.heartbeat_ms.duration(),
                     wants_shutdown: wanted,
                     obstacles: obstacles.subscribe(),
                     may_stop: allow,
                 };
-                tasks.push(runtime.spawn_abortable(watermarks::run(partitions.clone())));
-                let (room, place) = room(config);
-                let engines = partitions.engines().clone();
-                tasks.push(runtime.spawn_abortable(watch_room(
-                    runtime.clone(),
-                    no_room,
-                    engines,
-                    room,
-                    place,
-                    obstacles.clone(),
-                )));
-                replaced = Some(runtime.spawn_with_result(task.run()));
-                let reporting =
-                    log_ends::run(node, broker_epoch, controller_client.clone(), metadata.clone(), partitions.clone());
-                tasks.push(runtime.spawn_abortable(reporting));
-                let altering =
-                    alter_partition::run(node, broker_epoch, controller_client, metadata, partitions, metrics);
-                tasks.push(runtime.spawn_abortable(altering));
+                let (report, reported) = oneshot::channel();
+                tasks.extend(background::of_cluster_node(&broker, heartbeats, report, obstacles, no_room));
+                replaced = Some(reported);
             }
             Running { broker, tasks, replaced, wants_shutdown, may_stop }
         })
-    }
-}
-
-/// The room for records according to the configuration, and a description for when there is none.
-fn room(config: &Config) -> (Room, String) {
-    let place = config.node.data_dir.display();
-    match &config.storage.engine {
-        Engine::Segment => {
-            (Room::new(config.storage.segment.free_bytes_min.as_u64()), format!("the disk with {place} is full"))
-        }
-        other => (Room::new(0), format!("the storage engine {} has no room", other)),
     }
 }
 
@@ -444,7 +374,7 @@ impl Running {
         match &mut self.replaced {
             Some(replaced) => match replaced.await {
                 Ok(why) => why,
-                // The runtime is stopping.
+                // The runtime is stopping. The task does not end with a panic.
                 Err(_) => std::future::pending().await,
             },
             None => std::future::pending().await,

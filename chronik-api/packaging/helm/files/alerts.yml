@@ -268,6 +268,41 @@ groups:
         annotations:
           summary: "failed records of {{ $labels.topic }} in share group {{ $labels.group }} have no dead letter, or one without their value"
           action: "the log of {{ $labels.instance }} names the offsets and the reason; see the manual's page on queues"
+      - alert: ChronikQueueJobsDeleted
+        expr: >
+          increase(chronik_share_records_total{event="deleted_before_retry"}[10m]) > 0
+          or (chronik_share_records_total{event="deleted_before_retry"} > 0 unless chronik_share_records_total offset 10m)
+        labels: { severity: critical }
+        annotations:
+          summary: "records of {{ $labels.topic }} were deleted while they waited for a retry in share group {{ $labels.group }}"
+          action: "raise the topic's retention above all back-offs together, or lower the group's chronik.retry.backoff.ms"
+      - alert: ChronikQueueStateMissing
+        expr: chronik_share_states_missing > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "a share group gets no records from {{ $labels.instance }}, because its progress is not stored"
+          action: "chronik cluster status names the group; stop its workers and run chronik group reset-offsets"
+      - alert: ChronikInternalTopicMissing
+        expr: chronik_internal_topics_missing > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "an internal topic is missing, and {{ $labels.instance }} cannot create it"
+          action: "chronik cluster status names the topic and the reason"
+      - alert: ChronikTransactionHangs
+        expr: chronik_transactions_hanging > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "a partition on {{ $labels.instance }} has a transaction that is open for longer than any time-out"
+          action: "chronik cluster status names the partition, and the command that aborts the transaction"
+      - alert: ChronikTaskFails
+        expr: chronik_tasks_failing > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "a background task of {{ $labels.instance }} has panicked"
+          action: "chronik cluster status names it; report the bug with the node's log, and restart the node if the problem stays"
       - alert: ChronikDeadLettersWait
         expr: >
           chronik_share_dead_letters_waiting > 0

@@ -22,6 +22,22 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
             findings.removed.len(),
         ),
         ("chronik_clock_in_doubt", "1 if the clock has jumped, or differs from others", findings.clock.iter().len()),
+        ("chronik_tasks_failing", "Background tasks that have panicked", findings.tasks.len()),
+        (
+            "chronik_internal_topics_missing",
+            "Internal topics that are needed and cannot be created",
+            findings.missing_topics.len(),
+        ),
+        (
+            "chronik_transactions_hanging",
+            "Partitions with a transaction that no coordinator ends",
+            findings.hanging.len(),
+        ),
+        (
+            "chronik_share_states_missing",
+            "Topics that a share group fetches without stored progress",
+            findings.missing_states.len(),
+        ),
     ] {
         out.gauge(name, help, value as u64)?;
     }

@@ -101,6 +101,11 @@ pub struct HeartbeatTask {
 impl HeartbeatTask {
     /// Runs until another process has registered as this node.
     pub async fn run(self) -> RegistrationError {
+        self.send_heartbeats().await
+    }
+
+    /// Like [`Self::run`]. It may be called again after a panic.
+    pub(crate) async fn send_heartbeats(&self) -> RegistrationError {
         let mut images = self.metadata.subscribe();
         let mut shutdown_requests = self.wants_shutdown.clone();
         let mut obstacles = self.obstacles.clone();

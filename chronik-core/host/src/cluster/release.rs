@@ -26,8 +26,10 @@ pub(crate) struct ReleaseTask {
 
 impl ReleaseTask {
     /// Runs forever. It looks at the replicas only while there is a doubt.
-    pub async fn run(self) {
-        let (runtime, mut release, mut had_doubt, mut count) = (self.table.runtime(), Release::default(), false, 0);
+    pub async fn run(self: Arc<Self>) {
+        let (runtime, mut release, mut count) = (self.table.runtime(), Release::default(), 0);
+        // A run that has panicked may have left partitions released.
+        let mut had_doubt = true;
         loop {
             runtime.sleep(LOOK_EVERY).await;
             let (doubt, now) = (self.doubt(), runtime.monotonic());

@@ -3,13 +3,16 @@
 //!
 //! - [`shard`]: runs one coordinator: appends its records, sends replies when they are committed, and handles its
 //!   timeouts.
-//! - [`loading`]: reads the records from the log.
+//! - [`loading`]: reads the records from the log. `topic`: creates the internal topic.
 //! - [`lookup`]: finds the coordinator of a group or transactional id in the cluster. [`peers`]: requests to other brokers.
 
 pub mod loading;
 pub mod lookup;
 pub use crate::cluster::forward as peers;
 pub mod shard;
+#[cfg(test)]
+mod tests;
+mod topic;
 
 use crate::metadata::MetadataLog;
 use crate::partitions::PartitionTable;
@@ -143,8 +146,16 @@ impl<K: Kind> Coordinators<K> {
                     let _end = end;
                     loop {
                         let running = lock(&current).clone();
-                        let successor = running.run().await;
-                        *lock(&current) = successor;
+                        let partition = running.partition().clone();
+                        let task = partition.runtime().tasks().named("coordinator").on(K::TOPIC, index);
+                        match task.attempt(running.run()).await {
+                            Ok(successor) => *lock(&current) = successor,
+                            Err(panicked) => {
+                                let failed = lock(&current).clone();
+                                *lock(&current) = failed.abandon();
+                                panicked.wait().await;
+                            }
+                        }
                     }
                 });
                 RunningShard { topic: topic.id, epoch, shard, task }

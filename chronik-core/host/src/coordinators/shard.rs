@@ -382,6 +382,12 @@ impl<K: Kind> Shard<K> {
         }
     }
 
+    /// Refuses all further writes, since the state may be wrong after a panic. Returns a shard that is not loaded yet.
+    pub(super) fn abandon(self: Arc<Self>) -> Arc<Self> {
+        self.lock().is_outdated = true;
+        Self::new(self.partition.clone(), self.epoch, self.kind.clone())
+    }
+
     fn tick(&self) {
         let due = self.read(StateMachine::deadline).is_some_and(|at| at <= self.partition.runtime().monotonic());
         if due {

@@ -33,6 +33,8 @@ use crate::transactions::Transactions;
 use chronik_config::Config;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::names::TRANSACTION_STATE;
+use chronik_core::problems::coordinators::HangingTransaction;
 use chronik_core::problems::findings::Findings;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,6 +181,8 @@ impl Broker {
     pub fn findings(&self) -> Findings {
         let wait = lock(&self.partitions.totals().longest_wait).clone();
         let image = self.metadata.image();
+        let missing =
+            [self.groups.lookup.missing(), self.transactions.lookup.missing(), self.share_states.lookup.missing()];
         Findings {
             clock: self.runtime.clocks().trouble,
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
@@ -188,7 +192,32 @@ impl Broker {
             damaged: self.repairs.damaged_logs(),
             files: self.partitions.engines().damaged_notes(),
             queues: self.shares.waiting(None),
+            tasks: self.runtime.tasks().failing(),
+            missing_topics: missing.into_iter().flatten().collect(),
+            hanging: self.hanging_transactions(&image),
+            missing_states: self.shares.missing_states(),
+            deleted_jobs: self.shares.deleted_jobs(self.runtime.monotonic()),
         }
+    }
+
+    /// In the partitions that this node leads. Those of a mirror end when their markers are copied.
+    fn hanging_transactions(&self, image: &Image) -> Vec<HangingTransaction> {
+        // A coordinator that is offline may have decided to commit. The remedy would then abort committed records.
+        if image.topic(TRANSACTION_STATE).is_some_and(|topic| topic.partitions.iter().any(|it| it.leader.is_none())) {
+            return Vec::new();
+        }
+        let timeout_max = self.config.transactions.max_timeout_ms.duration();
+        let horizon = HangingTransaction::horizon(self.runtime.expiry_time(), timeout_max);
+        let mut hanging = Vec::new();
+        for partition in self.partitions.all() {
+            if let Some(first) = partition.with_leader(|leader| leader.producers().idle_transaction(horizon)).flatten()
+                && !partition.mirrored().is_some_and(|log| log.is_copy())
+            {
+                let topic = partition.topic().to_owned();
+                hanging.push(HangingTransaction { topic, partition: partition.index(), first });
+            }
+        }
+        hanging
     }
 
     /// Collects the values of partitions, groups, transactions and storage.

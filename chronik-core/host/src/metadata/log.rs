@@ -234,7 +234,7 @@ impl MetadataLog {
                 options.snapshot_after_facts,
                 replayed.facts,
             );
-            runtime.spawn(writer.run());
+            runtime.spawn_essential("metadata log", writer.run());
             let log = MetadataLog { runtime, node: options.node, directory_id, commands, images, failures };
             let first = FirstStart { cluster_id: log.runtime.identity() };
             // Drawn only if it is needed.

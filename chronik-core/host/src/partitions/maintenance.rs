@@ -13,6 +13,7 @@
 mod schedule;
 mod visit;
 
+pub(crate) use schedule::TASK;
 pub use schedule::run;
 pub(crate) use visit::Failures;
 

@@ -488,7 +488,7 @@ impl Partition {
                 partition.context.runtime.sleep_until(at).await;
                 partition.timer.fired(at);
                 if !partition.is_closed() {
-                    partition.change(|driver, now| driver.tick(now));
+                    let _is_reported = partition.task().call(|| partition.change(|driver, now| driver.tick(now)));
                 }
             };
             self.context.runtime.spawn_abortable(wait)

@@ -9,6 +9,7 @@
 //! batch, which may exceed its permit. Streams that wait are served by their [`Urgency`], and then in turn. While none waits, a permit
 //! takes no lock.
 
+use crate::runtime::tasks::Tasks;
 use crate::runtime::{Runtime, lock, yield_now};
 use chronik_core::driver::budget::{SendBudget, Urgency};
 use chronik_core::ids::NodeId;
@@ -137,15 +138,17 @@ impl Pool {
         queues.by_node.entry(to).or_default().insert(place, waiting);
         let has_task = std::mem::replace(&mut queues.has_task, true);
         drop(queues);
-        if has_task { self.changed.notify_one() } else { runtime.spawn(self.clone().serve()) }
+        if has_task { self.changed.notify_one() } else { runtime.spawn(self.clone().serve(runtime.tasks().clone())) }
     }
 
     /// Runs while streams wait.
-    async fn serve(self: Arc<Self>) {
+    async fn serve(self: Arc<Self>, tasks: Tasks) {
         loop {
             while let Some((to, urgency, Waiting { partition, share, bytes })) = self.next() {
                 if let Some(partition) = partition.upgrade() {
-                    partition.resume(to, urgency, share.permit(urgency, bytes));
+                    // A panic must not stop the other streams.
+                    let resume = || partition.resume(to, urgency, share.permit(urgency, bytes));
+                    let _is_reported = tasks.named("replication streams").once().call(resume);
                 }
                 // Without a session, permits return at once.
                 yield_now().await;

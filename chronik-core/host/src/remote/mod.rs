@@ -182,7 +182,13 @@ impl Remote {
             tasks.retain(|(log, epoch), _| led.get(log) == Some(epoch));
             self.health.keep(&led);
             for (log, epoch) in led {
-                let start = || Owned(self.runtime.spawn_abortable(Leading::new(self.clone(), log, epoch).run()));
+                let start = || {
+                    let remote = self.clone();
+                    Owned(
+                        self.runtime
+                            .spawn_restarting("uploads", move || Leading::new(remote.clone(), log, epoch).run()),
+                    )
+                };
                 tasks.entry((log, epoch)).or_insert_with(start);
             }
             self.runtime.sleep(CHANGES_EVERY).await;

@@ -42,7 +42,9 @@ pub(super) async fn run(repairs: &Repairs, id: LogId, known: Entry) {
     let Some((stored, topic)) = Stored::of(repairs, id).zip(topic) else { return list.forget(id) };
     let partition = repairs.partitions.get(id.topic, id.partition);
     let attempt = Attempt { repairs, stored: &stored, topic: &topic, partition: partition.clone(), known: &known };
-    let state = match attempt.run().await {
+    let task = repairs.runtime.tasks().named(super::TASK).on(&topic, id.partition);
+    let outcome = task.attempt(attempt.run()).await.unwrap_or_else(|panicked| Err(WalError::Io(Cause::new(panicked))));
+    let state = match outcome {
         Ok(state) => state,
         Err(WalError::Failed(_)) => match attempt.after_failure().await {
             // The replica is offline, and is named as such. Its log is checked when it is opened again.

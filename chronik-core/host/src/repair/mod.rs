@@ -33,6 +33,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
+/// The name of this task in the status.
+pub(crate) const TASK: &str = "repair";
 /// Replicas that are repaired at a time. Each needs a few MiB, and room for one segment. For a plug-in, see [`rewriting::patches`].
 const ATTEMPTS_MAX: usize = 2;
 /// How often waiting repairs are looked at.
@@ -129,6 +131,11 @@ impl Repairs {
 pub(crate) async fn run(repairs: Arc<Repairs>) {
     let (list, mut read_errors) = (repairs.list(), Episode::new(Duration::ZERO));
     let mut attempts = FuturesUnordered::new();
+    // A run that has panicked has left both.
+    lock(&list.entries).values_mut().for_each(|entry| entry.is_running = false);
+    if let Some(client) = &repairs.peers.controller_client {
+        client.own_obstacles.set(Obstacle::ReadErrors, None);
+    }
     loop {
         let now = repairs.runtime.monotonic();
         let (is_idle, has_read_errors) = {

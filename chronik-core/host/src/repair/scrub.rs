@@ -18,6 +18,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The name of this task in the status.
+pub(crate) const TASK: &str = "scrub";
 /// The length of a step for a command.
 const STEP: Duration = Duration::from_secs(1);
 /// The length of a step in the background, after which the position is saved. A node that has just started waits as long.
@@ -106,7 +108,9 @@ impl Check<'_> {
             replicas.iter().filter_map(|it| Stored::of(self.repairs, it.id)).map(|it| it.log.state().bytes).sum();
         for replica in replicas.iter().filter(|it| from.as_ref().is_none_or(|from| from.log() <= it.id)) {
             let at = from.clone().filter(|from| from.log() == replica.id);
-            match self.check(replica.id, &replica.topic, at, &mut step).await {
+            let task = self.repairs.runtime.tasks().named(TASK).on(&replica.topic, replica.id.partition);
+            let outcome = task.attempt(self.check(replica.id, &replica.topic, at, &mut step)).await;
+            match outcome.unwrap_or_else(|panicked| Err(WalError::Io(Cause::new(panicked)))) {
                 Ok(()) if step.next.is_some() => return step,
                 Err(why) if table.is_assigned(replica.id) => {
                     step.unchecked.push(format!("{}-{}: {}", replica.topic, replica.id.partition, with_causes(&why)));

@@ -4,10 +4,10 @@ use super::{Runtime, lock};
 use chronik_core::ids::NodeId;
 use chronik_core::problems::findings::of_clock;
 use chronik_core::time::{Now, Timestamp};
-use chronik_core::vitals::clock::{self, Clocks, Reading};
+use chronik_core::vitals::clock::{self, Clocks, Leeway, Reading};
 use std::mem::discriminant;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 const NO_ESTIMATE: i64 = i64::MIN;
@@ -18,11 +18,13 @@ pub(super) struct AgreedTime {
     reading: Mutex<Reading>,
     /// A copy that requests read without a lock.
     estimate: AtomicI64,
+    /// The own clock has differed from the majority for longer than it takes to set all clocks.
+    is_known_wrong: AtomicBool,
 }
 
 impl Default for AgreedTime {
     fn default() -> Self {
-        Self { reading: Mutex::new(Reading::OWN), estimate: NO_ESTIMATE.into() }
+        Self { reading: Mutex::new(Reading::OWN), estimate: NO_ESTIMATE.into(), is_known_wrong: false.into() }
     }
 }
 
@@ -40,6 +42,26 @@ impl Runtime {
     /// The clocks of this machine.
     pub(crate) fn own_now(&self) -> Now {
         self.0.platform.now()
+    }
+
+    /// See [`super::Platform::slept`]. Read it before the clocks, so that a sleep in between is excused at the next comparison.
+    pub(crate) fn slept(&self) -> Duration {
+        self.0.platform.slept()
+    }
+
+    /// Like [`Runtime::now`], for checking the timestamps of records.
+    #[inline]
+    pub(crate) fn now_with_leeway(&self) -> (Now, Leeway) {
+        let own = self.own_now();
+        let now = self.0.time.correct(own);
+        if now.wall == own.wall || self.0.time.is_known_wrong.load(Ordering::Relaxed) {
+            return (now, Leeway::default());
+        }
+        (now, Leeway::between(own.wall, now.wall))
+    }
+
+    pub(crate) fn set_clock_known_wrong(&self, is_known_wrong: bool) {
+        self.0.time.is_known_wrong.store(is_known_wrong, Ordering::Relaxed);
     }
 
     /// The time for each expiry that cannot be undone. Zero until the clocks have been compared.
@@ -78,7 +100,11 @@ impl Runtime {
     pub(crate) async fn watch_own_clock(self, own: NodeId, hold: Duration) {
         let mut clocks = Clocks::new(own, hold);
         loop {
-            self.set_clocks(own, clocks.compare(self.own_now(), &[own]));
+            // A restart of the task would forget a jump, and expiry would follow it.
+            let _is_repeated = self.tasks().named("clock").call(|| {
+                clocks.excuse_sleep(self.slept());
+                self.set_clocks(own, clocks.compare(self.own_now(), &[own]));
+            });
             self.sleep(LOOK_EVERY).await;
         }
     }

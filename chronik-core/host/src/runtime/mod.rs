@@ -4,10 +4,10 @@
 //! one thread. So that the same seed gives the same run there, the host uses nothing else of this kind: no other clock or
 //! random source, no `tokio::time` or `tokio::spawn`, no `select!` without `biased`, no `tokio::sync::watch`
 //! (see [`watch`]), and no iteration over a `HashMap`. The exceptions are [`crate::kafka::connection`] and
-//! [`crate::kafka::send`], which need real sockets, and measurements that nothing depends on.
+//! [`crate::kafka::send`], which need real sockets, the pauses after a panic, and measurements that nothing depends on.
 //!
 //! - [`clock`], [`random`]: the real clocks and random numbers. [`background`], [`stall`]: threads for long work and slow writes.
-//! - [`agreed_time`]: corrects the wall clock by those of the voters.
+//! - [`agreed_time`]: corrects the wall clock by those of the voters. `tasks`: restarts and reports tasks that panic.
 //! - [`watch`]: channels that keep the last value. [`memory_budget`]: bounds the memory of requests and responses.
 
 mod agreed_time;
@@ -17,6 +17,8 @@ pub mod memory_budget;
 pub(crate) mod platform;
 pub mod random;
 mod stall;
+#[doc(hidden)]
+pub mod tasks;
 pub mod watch;
 
 pub use platform::lower_priority;
@@ -28,10 +30,12 @@ use chronik_core::time::{Monotonic, Now, Timestamp};
 use clock::Clock;
 use stall::StallWatch;
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
+use tasks::Tasks;
 use tokio::sync::oneshot;
 
 /// A task.
@@ -41,6 +45,11 @@ pub type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub trait Platform: Send + Sync + 'static {
     /// Both clocks.
     fn now(&self) -> Now;
+    /// For how long the machine has been suspended since the monotonic clock began. That clock does not count this time.
+    #[doc(hidden)]
+    fn slept(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Completes at this time of the monotonic clock.
     fn sleep_until(&self, at: Monotonic) -> Work;
     fn spawn(&self, task: Work);
@@ -88,24 +97,36 @@ pub struct Runtime(Arc<Shared>);
 struct Shared {
     platform: Arc<dyn Platform>,
     time: agreed_time::AgreedTime,
+    tasks: Tasks,
 }
 
 impl Runtime {
+    /// Panics of tasks reach the platform.
     pub fn new(platform: Arc<dyn Platform>) -> Self {
-        Self(Arc::new(Shared { platform, time: Default::default() }))
+        Self::of(platform, Tasks::UNWATCHED)
+    }
+
+    fn of(platform: Arc<dyn Platform>, tasks: Tasks) -> Self {
+        Self(Arc::new(Shared { platform, time: Default::default(), tasks }))
+    }
+
+    /// A new runtime on the same threads, whose panics are reported to `tasks`.
+    #[doc(hidden)]
+    pub fn with_tasks(&self, tasks: Tasks) -> Self {
+        Self::of(self.0.platform.clone(), tasks)
     }
 
     /// The current tokio runtime. Fails if no thread can be started to watch slow writes.
     pub fn tokio(clock: Clock) -> std::io::Result<Self> {
         let handle = tokio::runtime::Handle::current();
         let stalls = Some(StallWatch::start(handle.clone())?);
-        Ok(Self::new(Arc::new(Tokio { clock, handle, stalls, background: Background::default() })))
+        Ok(Self::of(Arc::new(Tokio { clock, handle, stalls, background: Background::default() }), Tasks::default()))
     }
 
     /// The current tokio runtime, for tasks that do not write.
     pub fn tokio_without_writes(clock: Clock) -> Self {
         let (handle, background) = (tokio::runtime::Handle::current(), Background::default());
-        Self::new(Arc::new(Tokio { clock, handle, stalls: None, background }))
+        Self::of(Arc::new(Tokio { clock, handle, stalls: None, background }), Tasks::default())
     }
 
     /// The wall clock is that of most voters, if the own one disagrees with them.
@@ -147,15 +168,26 @@ impl Runtime {
         .await
     }
 
+    /// Starts a short task. Its panic is reported under the name of the caller's file.
+    #[track_caller]
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let name = Location::caller().file();
+        let tasks = self.tasks().clone();
+        self.spawn_unwatched(async move { drop(tasks.named(name).once().attempt(task).await) });
+    }
+
+    /// Starts a task that reports its own panics.
+    pub(crate) fn spawn_unwatched(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.0.platform.spawn(Box::pin(task));
     }
 
+    /// The task must report its own panics.
     pub fn spawn_abortable(&self, task: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
         self.0.platform.spawn_abortable(Box::pin(task))
     }
 
     /// Starts a task with a result. The receiver fails if the task has panicked.
+    #[track_caller]
     pub fn spawn_with_result<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -168,16 +200,31 @@ impl Runtime {
 
     /// Runs a job that may block or compute for long. A panic of the job is passed on.
     pub async fn blocking<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
-        let (sender, receiver) = oneshot::channel();
-        self.0.platform.run_blocking(Box::new(move || drop(sender.send(job()))));
+        let (job, receiver) = self.with_result(job);
+        self.0.platform.run_blocking(job);
         result_of(receiver).await
     }
 
     /// Like [`Runtime::blocking`], with a lower priority than everything else in this process.
     pub async fn background<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
-        let (sender, receiver) = oneshot::channel();
-        self.0.platform.run_background(Box::new(move || drop(sender.send(job()))));
+        let (job, receiver) = self.with_result(job);
+        self.0.platform.run_background(job);
         result_of(receiver).await
+    }
+
+    /// Makes a job send its result or its panic.
+    fn with_result<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> (background::Job, oneshot::Receiver<std::thread::Result<T>>) {
+        let (sender, receiver) = oneshot::channel();
+        // In the simulator, a panic must fail the run also if no task waits for the job any more.
+        let catches = self.tasks().is_watched();
+        let sending = move || {
+            let outcome = if catches { catch_unwind(AssertUnwindSafe(job)) } else { Ok(job()) };
+            drop(sender.send(outcome));
+        };
+        (Box::new(sending), receiver)
     }
 
     /// Runs a short write of the current task.
@@ -220,11 +267,11 @@ impl Runtime {
     }
 }
 
-async fn result_of<T>(receiver: oneshot::Receiver<T>) -> T {
+async fn result_of<T>(receiver: oneshot::Receiver<std::thread::Result<T>>) -> T {
     match receiver.await {
-        Ok(result) => result,
-        // The job's own message has been printed.
-        Err(_) => panic!("a blocking job has panicked"),
+        Ok(Ok(result)) => result,
+        Ok(Err(payload)) => resume_unwind(payload),
+        Err(_) => panic!("a blocking job has ended without a result"),
     }
 }
 
@@ -272,6 +319,10 @@ struct Tokio {
 impl Platform for Tokio {
     fn now(&self) -> Now {
         self.clock.now()
+    }
+
+    fn slept(&self) -> Duration {
+        self.clock.slept()
     }
 
     fn sleep_until(&self, at: Monotonic) -> Work {

@@ -1,5 +1,6 @@
 //! Starts the tasks that watch this node's clock, storage and links.
 
+use super::background::restarting;
 use crate::cluster::large_packets;
 use crate::cluster::release::ReleaseTask;
 use crate::engines::notes::CLOCK;
@@ -55,22 +56,39 @@ async fn record_clock(table: Arc<PartitionTable>) {
     }
 }
 
-pub(super) fn spawn(broker: &Broker, turns_away: watch::Sender<bool>) -> Vec<TaskHandle> {
-    let (runtime, table, metadata) = (&broker.runtime, broker.partitions.clone(), broker.metadata.clone());
+pub(super) fn spawn(broker: &Arc<Broker>, turns_away: watch::Sender<bool>) -> Vec<TaskHandle> {
     let Some(cluster) = &broker.cluster else {
-        let clock = runtime.clone().watch_own_clock(broker.node, broker.config.topics.undo_ms.duration());
-        return vec![runtime.spawn_abortable(clock), runtime.spawn_abortable(waits::run(table, |_| false))];
+        return vec![
+            restarting(broker, "clock", |it| {
+                it.runtime.clone().watch_own_clock(it.node, it.config.topics.undo_ms.duration())
+            }),
+            restarting(broker, "storage waits", |it| waits::run(it.partitions.clone(), |_| false)),
+        ];
     };
-    let (client, status) = (cluster.controller_client.clone(), cluster.status.clone());
-    let (reporting, session) = (client.clone(), broker.config.cluster.session_timeout_ms.duration());
+    let client = cluster.controller_client.clone();
+    let report_wait = {
+        let client = client.clone();
+        move |wait| {
+            *lock(&client.storage_wait) = wait;
+            client.own_obstacles.has(|it| it == Obstacle::SlowStorage)
+        }
+    };
+    let release = Arc::new(ReleaseTask {
+        client: client.clone(),
+        status: cluster.status.clone(),
+        metadata: broker.metadata.clone(),
+        table: broker.partitions.clone(),
+        session: broker.config.cluster.session_timeout_ms.duration(),
+        turns_away,
+    });
     vec![
-        runtime.spawn_abortable(waits::run(table.clone(), move |wait| {
-            *lock(&reporting.storage_wait) = wait;
-            reporting.own_obstacles.has(|it| it == Obstacle::SlowStorage)
-        })),
-        runtime.spawn_abortable(record_clock(table.clone())),
-        runtime.spawn_abortable(large_packets::run(client.clone(), metadata.clone(), table.clone())),
-        runtime.spawn_abortable(ReleaseTask { client, status, metadata, table, session, turns_away }.run()),
+        restarting(broker, "storage waits", move |it| waits::run(it.partitions.clone(), report_wait.clone())),
+        restarting(broker, "clock", |it| record_clock(it.partitions.clone())),
+        restarting(broker, "large packets", move |it| {
+            client.own_obstacles.set(Obstacle::LargePackets, None);
+            large_packets::run(client.clone(), it.metadata.clone(), it.partitions.clone())
+        }),
+        restarting(broker, "release of partitions", move |_| release.clone().run()),
     ]
 }
 

@@ -148,7 +148,9 @@ impl Adder {
         let (reply, answer) = oneshot::channel();
         if self.outbox.push(node, Entry { transaction, reply }) {
             let adder = self.clone();
-            self.runtime.spawn(async move { adder.send_all(node).await });
+            self.runtime.spawn_unwatched(async move {
+                adder.runtime.tasks().named("transaction partitions").keep_running(|| adder.send_all(node)).await;
+            });
         }
         answer.await.unwrap_or(Err(ErrorCode::NETWORK_EXCEPTION))
     }

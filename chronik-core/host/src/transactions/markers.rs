@@ -242,7 +242,10 @@ impl MarkerSender {
             if self.outbox.push(node, entry)
                 && let Some(own) = self.own.upgrade()
             {
-                self.runtime.spawn(async move { own.send_all(node).await });
+                // The entries that a panic loses are sent again when their coordinator is loaded again.
+                self.runtime.spawn_unwatched(async move {
+                    own.runtime.tasks().named("transaction markers").once().keep_running(|| own.send_all(node)).await;
+                });
             }
         }
     }

@@ -16,6 +16,11 @@ tests:
       - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_tasks_failing{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_internal_topics_missing{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_transactions_hanging{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_share_states_missing{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_share_records_total{job="chronik",instance="a",group="g",event="deleted_before_retry"}', values: 0+1x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="large_packets"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="client_port"}', values: 1+0x30 }
@@ -84,6 +89,11 @@ tests:
           - { labels: '{alertname="ChronikRecordsRemoved"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsDamaged"}', value: 1 }
           - { labels: '{alertname="ChronikMarkerNotWritten"}', value: 1 }
+          - { labels: '{alertname="ChronikTaskFails"}', value: 1 }
+          - { labels: '{alertname="ChronikInternalTopicMissing"}', value: 1 }
+          - { labels: '{alertname="ChronikTransactionHangs"}', value: 1 }
+          - { labels: '{alertname="ChronikQueueStateMissing"}', value: 1 }
+          - { labels: '{alertname="ChronikQueueJobsDeleted"}', value: 1 }
           - { labels: '{alertname="ChronikDamageFound"}', value: 1 }
           - { labels: '{alertname="ChronikTooManyProducers"}', value: 1 }
           - { labels: '{alertname="ChronikUncleanElection"}', value: 1 }

@@ -25,7 +25,7 @@ use chronik_core::compaction::plan::Extent;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::Topic;
 use chronik_core::time::{Monotonic, Timestamp};
-use chronik_core::wal::{SegmentInfo, WalError};
+use chronik_core::wal::{Cause, SegmentInfo, WalError};
 use log::{CompactError, Compacted};
 use pace::Pace;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +33,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
+/// The name of this task in the status.
+pub(crate) const TASK: &str = "compaction";
 /// Delay before a log is tried again after an error that may pass, such as a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -182,9 +184,22 @@ impl Compactions {
             }
             while let Some(chosen) = self.choose(&table, &rules, pace.is_delayed()).await {
                 pace.begin(chosen.is_urgent);
-                self.compact(chosen, &settings(), &mut pace).await;
+                let partition = chosen.partition.clone();
+                self.watched(&partition, self.compact(chosen, &settings(), &mut pace)).await;
             }
             search_at = table.runtime().monotonic() + timing.check_every;
+        }
+    }
+
+    /// Treats a panic as a failure of this log, so that the others are still compacted.
+    async fn watched<T>(&self, partition: &Arc<Partition>, work: impl Future<Output = T>) -> Option<T> {
+        let runtime = partition.runtime();
+        match runtime.tasks().named(TASK).on(partition.topic(), partition.index()).attempt(work).await {
+            Ok(result) => Some(result),
+            Err(panicked) => {
+                self.note_failure(partition, &WalError::Io(Cause::new(panicked)).into(), runtime.monotonic());
+                None
+            }
         }
     }
 
@@ -231,7 +246,8 @@ impl Compactions {
                 self.note_unsupported(partition);
                 continue;
             }
-            match self.assess(partition, rules).await {
+            let Some(assessed) = self.watched(partition, self.assess(partition, rules)).await else { continue };
+            match assessed {
                 Ok(Some(due))
                     if (due.is_urgent || !only_urgent)
                         && chosen.as_ref().is_none_or(|best| order(&due) > order(best)) =>

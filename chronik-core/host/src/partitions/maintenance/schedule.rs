@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The name of this task in the status.
+pub(crate) const TASK: &str = "retention";
 /// The maximum delay of a visit, unless others wait for the disk.
 const ROUND: Duration = Duration::from_secs(1);
 /// Longer intervals have no practical effect, and timers cannot represent all of them.
@@ -144,7 +146,9 @@ pub async fn run(
                 totals.failures.end(id);
                 continue;
             };
-            let Some(rules) = rules(id).filter(|_| !partition.has_failed()) else {
+            // A panic of the loop would cancel the other visits in the middle of their writes.
+            let of_topic = runtime.tasks().named(TASK).call(|| rules(id)).unwrap_or_default();
+            let Some(rules) = of_topic.filter(|_| !partition.has_failed()) else {
                 schedule.end(id, known, None);
                 totals.failures.end(id);
                 continue;
@@ -154,7 +158,12 @@ pub async fn run(
             let visit = Visit { table, partition, rules, settings: current, evicts, producers_every, unsaved };
             running.insert(id, runtime.monotonic());
             visits.push(async move {
-                let deadline = visit.run(&mut known).await;
+                let task = runtime.tasks().named(TASK).on(visit.partition.topic(), id.partition);
+                let outcome = task.attempt(visit.run(&mut known)).await;
+                let deadline = outcome.unwrap_or_else(|panicked| {
+                    known.retry_at = Some(runtime.monotonic() + panicked.pause);
+                    known.retry_at
+                });
                 (id, known, deadline)
             });
         }

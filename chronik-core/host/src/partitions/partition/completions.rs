@@ -2,13 +2,13 @@
 
 use super::Partition;
 use crate::partitions::ack_latency::AckSampler;
+use crate::runtime::tasks::Task;
 use crate::runtime::{Runtime, Work, lock};
 use chronik_core::driver::Completion;
 use chronik_core::ids::Offset;
 use chronik_core::pending::Inbox;
 use chronik_core::wal::{Appended, Chunk, WalError};
 use std::cell::RefCell;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
@@ -30,6 +30,13 @@ pub(super) struct WrittenInbox(pub(super) Arc<Completions>);
 pub(super) struct DurableInbox(pub(super) Arc<Completions>);
 pub(super) struct ReadInbox(pub(super) Arc<Completions>);
 
+impl Partition {
+    /// Reports a panic during a completion or a timer of the driver.
+    pub(super) fn task(&self) -> Task<'_> {
+        self.runtime().tasks().named("replica").on(&self.topic, self.index()).once()
+    }
+}
+
 impl Completions {
     fn push(&self, completion: Completion) {
         lock(&self.queue).push(completion);
@@ -49,7 +56,7 @@ impl Completions {
             None => Some(partition),
         });
         if let Some(partition) = alone {
-            self.runtime.spawn(async move { partition.drain() });
+            self.runtime.spawn_unwatched(async move { drop(partition.task().call(|| partition.drain())) });
         }
     }
 }
@@ -64,10 +71,10 @@ pub fn complete_together(report: &mut dyn FnMut(), wrap: fn(Work) -> Work) {
         fn drop(&mut self) {
             for partitions in COLLECTED.take().unwrap_or_default().chunks(PARTITIONS_PER_TASK_MAX) {
                 let (runtime, partitions) = (partitions[0].runtime(), partitions.to_vec());
-                runtime.spawn(self.0(Box::pin(async move {
+                runtime.spawn_unwatched(self.0(Box::pin(async move {
                     for partition in partitions {
-                        // The panic has been printed, and must not stop the other partitions.
-                        let _ = catch_unwind(AssertUnwindSafe(|| partition.drain_once()));
+                        // A panic must not stop the other partitions.
+                        let _is_reported = partition.task().call(|| partition.drain_once());
                     }
                 })));
             }

@@ -114,7 +114,7 @@ impl SecondLogs {
         entry.rebuild = rebuild.or(entry.rebuild.take());
         entry.partition = Arc::downgrade(partition);
         if !has_task {
-            self.runtime.spawn(task::run(self.clone(), *id));
+            self.runtime.spawn(task::keep_running(self.clone(), *id));
         }
     }
 

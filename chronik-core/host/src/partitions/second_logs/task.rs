@@ -50,7 +50,17 @@ struct Task {
     timings: Arc<Timings>,
 }
 
-pub(super) async fn run(all: Arc<SecondLogs>, id: LogId) {
+pub(super) async fn keep_running(all: Arc<SecondLogs>, id: LogId) {
+    while let Err(panicked) = all.runtime.tasks().named("second logs").attempt(run(all.clone(), id)).await {
+        // Appends must not wait for a second log that nothing watches.
+        if let Some(log) = all.engines.paired_log(id) {
+            log.unpair();
+        }
+        panicked.wait().await;
+    }
+}
+
+async fn run(all: Arc<SecondLogs>, id: LogId) {
     let mut task = Task { all, id, shadowed: None, patches: None, compared: Offset::ZERO, timings: Arc::default() };
     let mut served: Option<Arc<PairedLog>> = None;
     while let Some(wanted) = task.next_wanted() {
@@ -222,8 +232,10 @@ impl Task {
         let pairing = self.catch_up(wanted, log, &second).await?;
         let limit = if self.shadowed.is_some() { ANSWER_WITHIN } else { DELAY_MAX };
         let runtime = self.all.runtime.clone();
-        let watch = runtime.clone().spawn_abortable({
-            let pairing = pairing.clone();
+        let watched = pairing.clone();
+        let watch = self.all.runtime.spawn_restarting("second logs", move || {
+            let runtime = runtime.clone();
+            let pairing = watched.clone();
             async move {
                 while pairing.ended().is_none() {
                     runtime.sleep(TICK).await;

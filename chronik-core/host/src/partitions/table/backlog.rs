@@ -17,6 +17,9 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// The name of the work in the status.
+const TASK: &str = "opening of logs";
+
 /// Has at most one entry of each kind for a log. Its lock also makes it one step to read an assignment and to apply it.
 #[derive(Default)]
 pub(super) struct Backlog {
@@ -231,7 +234,7 @@ impl PartitionTable {
     async fn work_off(self: Arc<Self>) {
         loop {
             let _guard = self.assigning.lock().await;
-            let ids = {
+            let ids: Vec<LogId> = {
                 let mut backlog = lock(&self.backlog);
                 backlog.has_task = backlog.has_work() && !self.is_stopping.load(Ordering::Relaxed);
                 if !backlog.has_task {
@@ -239,8 +242,31 @@ impl PartitionTable {
                 }
                 std::iter::from_fn(|| backlog.to_assign.pop_first()).take(OPENING_MAX).collect()
             };
-            self.delete_next(OPENING_MAX).await;
-            report(self.assign_latest(ids).await);
+            let round = async {
+                self.delete_next(OPENING_MAX).await;
+                report(self.assign_latest(ids.clone()).await);
+            };
+            if self.runtime().tasks().named(TASK).attempt(round).await.is_err() {
+                ids.into_iter().for_each(|id| self.runtime().spawn(self.clone().assign_after_panic(id)));
+            }
+        }
+    }
+
+    /// Repeats the assignment of one replica, so that a panic that repeats for it holds up no other.
+    async fn assign_after_panic(self: Arc<Self>, id: LogId) {
+        loop {
+            let guard = self.assigning.lock().await;
+            if self.is_stopping.load(Ordering::Relaxed) {
+                return;
+            }
+            let topic = lock(&self.wanted).get(&id).map_or_else(|| id.topic.to_string(), |wanted| wanted.topic.clone());
+            let task = self.runtime().tasks().named(TASK).on(&topic, id.partition);
+            let outcome = task.attempt(self.assign_latest(vec![id])).await;
+            drop(guard);
+            match outcome {
+                Ok(failures) => return report(failures),
+                Err(panicked) => panicked.wait().await,
+            }
         }
     }
 

@@ -1,0 +1,135 @@
+//! Starts the background tasks of a broker. [`crate::runtime::tasks`] describes what happens if one panics.
+
+use crate::cluster::heartbeat::{HeartbeatTask, RegistrationError};
+use crate::cluster::obstacles::{OwnObstacles, watch_room};
+use crate::cluster::{alter_partition, log_ends};
+use crate::kafka::authentication::expiry;
+use crate::kafka::broker::Broker;
+use crate::kafka::undo;
+use crate::partitions::table::{kept, marking, reopening};
+use crate::partitions::{compaction, maintenance, removed, watermarks};
+use crate::repair::{self, scrub};
+use crate::runtime::TaskHandle;
+use chronik_config::{Config, Engine};
+use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::room::Room;
+use std::sync::Arc;
+use tokio::sync::{Notify, oneshot};
+
+/// Starts a task, and starts it again after each panic.
+pub(super) fn restarting<F: Future<Output = ()> + Send + 'static>(
+    broker: &Arc<Broker>,
+    name: &'static str,
+    start: impl Fn(Arc<Broker>) -> F + Send + 'static,
+) -> TaskHandle {
+    let owned = broker.clone();
+    broker.runtime.spawn_restarting(name, move || start(owned.clone()))
+}
+
+pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) -> Vec<TaskHandle> {
+    let expiry_every = broker.config.groups.offsets_retention_check_interval_ms.duration();
+    let mut tasks = vec![
+        restarting(broker, maintenance::TASK, maintain),
+        restarting(broker, compaction::TASK, move |it| compact(it, timing)),
+        restarting(broker, "reopening of logs", |it| {
+            let alone = it.cluster.is_none().then(|| it.metadata.clone());
+            reopening::run(it.partitions.clone(), alone)
+        }),
+        restarting(broker, "logs of deleted topics", |it| kept::run(it.partitions.clone())),
+        restarting(broker, "removed records", |it| removed::run(it.partitions.clone())),
+        restarting(broker, "marking of logs", |it| marking::run(it.partitions.clone())),
+        restarting(broker, "undo", undo::task::run),
+        restarting(broker, repair::TASK, |it| repair::run(it.repairs.clone())),
+        restarting(broker, "hand-over of damaged replicas", |it| repair::handing_over::run(it.repairs.clone())),
+        restarting(broker, "removal of replicas", |it| repair::removals::run(it.repairs.clone())),
+        restarting(broker, scrub::TASK, |it| {
+            let storage = &it.config.storage;
+            scrub::run(
+                it.repairs.clone(),
+                storage.scrub_bytes_per_second.as_u64(),
+                storage.scrub_interval_ms.duration(),
+            )
+        }),
+        restarting(broker, "object store", |it| it.remote.clone().run(it.groups.clone())),
+        restarting(broker, "expiry of offsets", move |it| {
+            it.groups.clone().run_expiry(expiry_every, it.metrics.clone())
+        }),
+        restarting(broker, "expiry of transactional ids", |it| it.transactions.clone().run_expiry()),
+        restarting(broker, "expiry of share states", move |it| it.share_states.clone().run_cleanup(expiry_every)),
+        restarting(broker, "expiry of tokens", expiry::run),
+    ];
+    if let Some(balancing) = &broker.balancing {
+        balancing.source.get_or_init(|| Arc::<Broker>::downgrade(broker));
+        let measuring = balancing.clone();
+        tasks.push(broker.runtime.spawn_restarting("room on the nodes", move || measuring.clone().measure_rooms()));
+        let planning = balancing.clone();
+        tasks.push(broker.runtime.spawn_restarting("balancing", move || planning.clone().run()));
+    }
+    tasks
+}
+
+async fn maintain(broker: Arc<Broker>) {
+    let retention_every = broker.config.topics.retention_check_interval_ms.duration();
+    let rules = |log| broker.remote.local_rules(log);
+    maintenance::run(broker.partitions.clone(), retention_every, || broker.maintenance_settings(), rules).await;
+}
+
+async fn compact(broker: Arc<Broker>, timing: compaction::Timing) {
+    let rules = |topic| broker.compaction_rules(topic);
+    broker.compactions.run(broker.partitions.clone(), timing, || broker.compaction_settings(), rules).await;
+}
+
+/// `replaced` gets a value when another process has registered as this node.
+pub(super) fn of_cluster_node(
+    broker: &Arc<Broker>,
+    heartbeats: HeartbeatTask,
+    replaced: oneshot::Sender<RegistrationError>,
+    obstacles: Arc<OwnObstacles>,
+    no_room: Arc<Notify>,
+) -> Vec<TaskHandle> {
+    let client = heartbeats.controller_client.clone();
+    let epoch = heartbeats.broker_epoch;
+    let mut tasks = vec![
+        restarting(broker, "high watermarks", |it| watermarks::run(it.partitions.clone())),
+        restarting(broker, "free space", move |it| {
+            // After a panic, the next refused write reports a full disk again.
+            obstacles.set(Obstacle::NoRoom, None);
+            let (room, place) = room(&it.config);
+            let engines = it.partitions.engines().clone();
+            watch_room(it.runtime.clone(), no_room.clone(), engines, room, place, obstacles.clone())
+        }),
+    ];
+    // Heartbeats continue while the node closes its logs.
+    broker.runtime.spawn(async move { drop(replaced.send(keep_sending(heartbeats).await)) });
+    let reporting = client.clone();
+    tasks.push(restarting(broker, "log ends", move |it| {
+        log_ends::run(it.node, epoch, reporting.clone(), it.metadata.clone(), it.partitions.clone())
+    }));
+    // A new run would not know the outcome of the last request, and leaders would wait for it forever.
+    let Broker { node, metadata, partitions, metrics, .. } = &**broker;
+    let altering = alter_partition::run(*node, epoch, client, metadata.clone(), partitions.clone(), metrics.clone());
+    tasks.push(broker.runtime.spawn_essential("in-sync sets", altering));
+    tasks
+}
+
+async fn keep_sending(heartbeats: HeartbeatTask) -> RegistrationError {
+    // A longer pause would get the node fenced.
+    let task = heartbeats.partitions.runtime().tasks().named("heartbeats").pausing_at_most(heartbeats.every);
+    loop {
+        match task.attempt(heartbeats.send_heartbeats()).await {
+            Ok(why) => return why,
+            Err(panicked) => panicked.wait().await,
+        }
+    }
+}
+
+/// The room for records according to the configuration, and a description for when there is none.
+fn room(config: &Config) -> (Room, String) {
+    let place = config.node.data_dir.display();
+    match &config.storage.engine {
+        Engine::Segment => {
+            (Room::new(config.storage.segment.free_bytes_min.as_u64()), format!("the disk with {place} is full"))
+        }
+        other => (Room::new(0), format!("the storage engine {} has no room", other)),
+    }
+}

@@ -113,6 +113,30 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
     args.show(states.iter().map(as_json).collect(), &table)
 }
 
+/// The transactional id of a producer whose coordinator has decided to commit. Nodes that do not tell are named in a warning, since
+/// an abort in one partition must stay possible without them.
+fn being_committed(client: &mut Client, producer: i64) -> Option<String> {
+    let request = ListTransactionsRequest {
+        state_filters: vec!["PrepareCommit".into()],
+        producer_id_filters: vec![producer],
+        ..Default::default()
+    };
+    for node in client.all_nodes() {
+        let listed = client.retry(|client| {
+            let listed = client.ask(node, &request)?;
+            check(listed.error_code, None, || "listing transactions".into()).map(|()| listed.transaction_states)
+        });
+        match listed.as_deref() {
+            Ok([]) => {}
+            Ok([first, ..]) => return Some(first.transactional_id.to_string()),
+            Err(why) => output::note(&format!(
+                "chronik: warning: a node does not tell whether it commits this transaction: {why}"
+            )),
+        }
+    }
+    None
+}
+
 fn as_json(state: &TransactionState) -> Value {
     json!({
         "id": state.transactional_id.as_str(),
@@ -166,7 +190,8 @@ fn abort(id: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     }
     let request = InitProducerIdRequest {
         transactional_id: Some(id.into()),
-        transaction_timeout_ms: state.transaction_timeout_ms,
+        // No transaction begins with it. That of the producer may be above a limit that was lowered since.
+        transaction_timeout_ms: 1,
         ..Default::default()
     };
     client.call(Role::Transaction(id), &request, |answer| {
@@ -226,6 +251,12 @@ fn abort_in_partition(
         let what = format!("no transaction in {topic} partition {partition} begins at offset {offset}; {open}");
         return Err(Failure::failed(what));
     };
+    if let Some(id) = being_committed(&mut client, producer.producer_id) {
+        return Err(Failure::failed(format!(
+            "the transaction of {id} is being committed, so an abort would lose committed records. `chronik cluster status` \
+             names what it waits for"
+        )));
+    }
     let what = format!("abort the transaction of producer {} in {topic} partition {partition}", producer.producer_id);
     dry_run.announce(&mut client, &what)?;
     if dry_run.is_on {

@@ -25,6 +25,8 @@ async fn the_status_names_the_transaction_and_a_command_completes_it() {
     assert!(nodes.try_run("transaction complete shop", "").is_err_and(|why| why.contains("nothing was changed")));
     assert_eq!(producer.end(true).await, ErrorCode::NONE);
     nodes.wait("the remedy is named", || nodes.status(1).contains("chronik transaction complete shop"));
+    let abort = nodes.try_run("transaction abort --topic t --partition 0 --offset 2", "");
+    assert!(abort.as_ref().is_err_and(|why| why.contains("shop is being committed")), "{abort:?}");
     nodes.run("transaction complete shop", "");
     assert_eq!(all_ended(&mut client, "t", 4).await, [0]);
     assert!(!nodes.status(1).contains("marker_not_written"));

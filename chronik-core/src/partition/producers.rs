@@ -368,6 +368,13 @@ impl Producers {
         &self.transactions
     }
 
+    /// The first offset of the oldest open transaction, if its producer has appended nothing since `horizon`.
+    #[doc(hidden)]
+    pub fn idle_transaction(&self, horizon: Timestamp) -> Option<Offset> {
+        let (first, producer) = self.transactions.open().next()?;
+        (self.by_id.get(&producer)?.last_seen < horizon).then_some(first)
+    }
+
     /// The records below `start` were deleted.
     pub fn trimmed(&mut self, start: Offset) {
         self.transactions.aborted.truncate_prefix(start);

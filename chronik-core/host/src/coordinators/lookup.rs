@@ -11,6 +11,7 @@
 
 pub use crate::cluster::forward::frame;
 
+use super::topic::InternalTopic;
 use super::{Coordinators, Kind, partitions_of};
 use crate::cluster::TopicCreator;
 use crate::cluster::controller_client::ControllerClient;
@@ -21,10 +22,10 @@ use chronik_core::coordinator::coordinator_partition;
 use chronik_core::ids::{LeaderEpoch, NodeId, TopicId};
 use chronik_core::metadata::controller::{CoordinatorReplicas, NewTopic};
 use chronik_core::metadata::requests::{Answer, RequestError};
+use chronik_core::problems::coordinators::MissingTopic;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -50,13 +51,9 @@ pub struct LookupContext {
 pub struct CoordinatorLookup<K: Kind> {
     context: LookupContext,
     coordinators: Arc<Coordinators<K>>,
-    /// The internal topic, to be created with [`CoordinatorReplicas::wanted`] replicas.
-    topic: NewTopic,
-    replicas: CoordinatorReplicas,
+    topic: Arc<InternalTopic>,
     /// Partitions whose leader has confirmed in this epoch that it is the coordinator.
     confirmed: Mutex<BTreeMap<i32, (TopicId, LeaderEpoch)>>,
-    /// The number of registered brokers when a warning about too few was last logged.
-    logged_too_few: AtomicUsize,
 }
 
 /// A partition of the internal topic, and the number of partitions.
@@ -74,15 +71,15 @@ impl<K: Kind> CoordinatorLookup<K> {
         topic: NewTopic,
         replicas: CoordinatorReplicas,
     ) -> Self {
-        let (confirmed, logged_too_few) = (Mutex::default(), AtomicUsize::new(0));
-        Self { context, coordinators, topic, replicas, confirmed, logged_too_few }
+        let topic = Arc::new(InternalTopic::new(context.clone(), K::WHAT, topic, replicas));
+        Self { context, coordinators, topic, confirmed: Mutex::default() }
     }
 
     /// The node that coordinates a group or transactional id. Creates the topic if necessary. Waits until `deadline` for a
     /// coordinator that is about to start.
     pub async fn coordinator(&self, id: &str, deadline: Monotonic) -> Result<NodeId, ErrorCode> {
         if self.context.metadata.image().topic(K::TOPIC).is_none() {
-            self.create().await?;
+            self.topic.create().await?;
         }
         loop {
             if let Some(node) = self.serving(id, deadline).await {
@@ -139,31 +136,14 @@ impl<K: Kind> CoordinatorLookup<K> {
         coordinates
     }
 
-    async fn create(&self) -> Result<(), ErrorCode> {
-        let image = self.context.metadata.image();
-        let (registered, wanted) = (image.brokers().len(), self.replicas.wanted(&image));
-        if registered < wanted {
-            // Clients retry, so log only once for each number.
-            if self.logged_too_few.swap(registered, Ordering::Relaxed) != registered {
-                tracing::warn!(
-                    "{} have no coordinator yet: {} is to have {wanted} replicas, and {registered} brokers are registered; start \
-                     the others, or lower {}",
-                    K::WHAT,
-                    K::TOPIC,
-                    self.replicas.key
-                );
-            }
-            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-        }
-        let replication_factor = i16::try_from(wanted).unwrap_or(i16::MAX);
-        let wanted = NewTopic { replication_factor, ..self.topic.clone() };
-        match self.context.creation.create(vec![wanted]).await.first() {
-            None => Ok(()),
-            Some((_, why)) => {
-                tracing::warn!(%why, "{} cannot be created now", K::TOPIC);
-                Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
-            }
-        }
+    /// Creates the topic again in the background, after its deletion.
+    pub(crate) fn create_again(&self) {
+        self.topic.clone().create_again();
+    }
+
+    /// Set while the topic is needed and cannot be created.
+    pub(crate) fn missing(&self) -> Option<MissingTopic> {
+        self.topic.missing()
     }
 }
 

@@ -90,7 +90,7 @@ const HEARTBEAT_VERSION: i16 = 3;
 /// All consumer groups that this broker coordinates.
 pub struct Groups {
     coordinators: Arc<Coordinators<ConsumerGroups>>,
-    lookup: CoordinatorLookup<ConsumerGroups>,
+    pub(crate) lookup: CoordinatorLookup<ConsumerGroups>,
     runtime: Runtime,
     metadata: MetadataLog,
     partitions: Arc<PartitionTable>,
@@ -195,7 +195,8 @@ impl Groups {
     /// Deletes the committed offsets of a deleted topic, or all groups if it is `__consumer_offsets`.
     pub fn topic_deleted(&self, topic: &str, id: TopicId) {
         if topic == CONSUMER_OFFSETS {
-            return self.coordinators.topic_deleted(id);
+            self.coordinators.topic_deleted(id);
+            return self.lookup.create_again();
         }
         for shard in self.shards() {
             // Coordinators that are still loading check the topics afterwards.

@@ -90,7 +90,7 @@ impl Kind for TransactionKind {
 /// All transactions that this broker coordinates or takes part in.
 pub struct Transactions {
     coordinators: Arc<Coordinators<TransactionKind>>,
-    lookup: CoordinatorLookup<TransactionKind>,
+    pub(crate) lookup: CoordinatorLookup<TransactionKind>,
     adder: Arc<Adder>,
     writer: Arc<MarkerWriter>,
     metadata: MetadataLog,
@@ -202,6 +202,7 @@ impl Transactions {
     pub fn topic_deleted(&self, topic: &str, id: TopicId) {
         if topic == TRANSACTION_STATE {
             self.coordinators.topic_deleted(id);
+            self.lookup.create_again();
         }
     }
 

@@ -90,7 +90,8 @@ impl ShareStates {
     /// Deletes the states of a deleted topic, or stops all coordinators if it is `__share_group_state`.
     pub fn topic_deleted(&self, name: &str, id: TopicId) {
         if name == SHARE_GROUP_STATE {
-            return self.coordinators.topic_deleted(id);
+            self.coordinators.topic_deleted(id);
+            return self.lookup.create_again();
         }
         for shard in self.coordinators.shards() {
             shard.if_loaded(|states, _| states.forget_topics(|topic| topic == id));

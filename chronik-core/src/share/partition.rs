@@ -17,6 +17,7 @@
 //! increased, and answers an acknowledgement only when its version is stored. A crash before that leads to another delivery, never
 //! to a loss. A failed record is complete only after it is in the dead-letter topic.
 
+mod deleted;
 mod span;
 mod waiting;
 
@@ -100,11 +101,24 @@ pub struct Counts {
     /// Failed records that were written to the dead-letter topic, and those that could not be written completely.
     pub dead_letters: u64,
     pub lost_letters: u64,
+    /// Deleted from the log while they waited for another delivery.
+    #[doc(hidden)]
+    pub deleted_retries: u64,
+    /// The offsets that were deleted before their first delivery. Some may have had no record.
+    #[doc(hidden)]
+    pub deleted_unread: u64,
 }
 
 impl Counts {
-    /// The counts with their names.
+    /// The counts of release 0.3.0 with their names.
     pub fn named(&mut self) -> [(&'static str, &mut u64); 8] {
+        let [delivered, accepted, released, expired, rejected, exhausted, written, lost, ..] = self.all_named();
+        [delivered, accepted, released, expired, rejected, exhausted, written, lost]
+    }
+
+    /// The counts with their names.
+    #[doc(hidden)]
+    pub fn all_named(&mut self) -> [(&'static str, &mut u64); 10] {
         [
             ("delivered", &mut self.delivered),
             ("accepted", &mut self.accepted),
@@ -114,11 +128,13 @@ impl Counts {
             ("exhausted", &mut self.exhausted),
             ("dead_letter_written", &mut self.dead_letters),
             ("dead_letter_lost", &mut self.lost_letters),
+            ("deleted_before_retry", &mut self.deleted_retries),
+            ("deleted_unread", &mut self.deleted_unread),
         ]
     }
 
     pub fn add(&mut self, mut other: Counts) {
-        self.named().into_iter().zip(other.named()).for_each(|((_, sum), (_, more))| *sum += *more);
+        self.all_named().into_iter().zip(other.all_named()).for_each(|((_, sum), (_, more))| *sum += *more);
     }
 }
 

@@ -10,6 +10,9 @@ use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeSet;
 
 const DELAY: &str = "chronik.delivery.delay.ms";
+const BACKOFF: &str = "chronik.retry.backoff.ms";
+const BACKOFF_MAX: &str = "chronik.retry.backoff.max.ms";
+const DELIVERIES: &str = "share.delivery.count.limit";
 const LETTERS: &str = "errors.deadletterqueue.topic.name";
 const TAKES_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
@@ -19,9 +22,12 @@ fn value<'a>(configs: &'a [Described], name: &str) -> &'a str {
 
 /// Warns of settings that drop records. What the user may not read is not checked.
 pub(crate) fn check_settings(client: &mut Client, to: To, group: &str) {
-    let Ok(configs) = Owner::Group(group).describe(client, to, &[DELAY, LETTERS]) else { return };
-    if let Ok(delay_ms @ 1..) = value(&configs, DELAY).parse::<i64>() {
-        check_delay(client, to, group, delay_ms);
+    let names = [DELAY, BACKOFF, BACKOFF_MAX, DELIVERIES, LETTERS];
+    let Ok(configs) = Owner::Group(group).describe(client, to, &names) else { return };
+    let number = |name| value(&configs, name).parse::<i64>().unwrap_or(0);
+    let backoffs_ms = all_backoffs_ms(number(BACKOFF), number(BACKOFF_MAX), number(DELIVERIES));
+    if number(DELAY) > 0 || backoffs_ms > 0 {
+        check_waits(client, to, group, number(DELAY), backoffs_ms);
     }
     let topic = value(&configs, LETTERS);
     if topic.is_empty() {
@@ -40,27 +46,47 @@ pub(crate) fn check_settings(client: &mut Client, to: To, group: &str) {
     note(&format!("chronik: warning: the dead-letter topic {topic} of group {group} {trouble}."));
 }
 
-fn check_delay(client: &mut Client, to: To, group: &str, delay_ms: i64) {
+/// The waits between all deliveries of a record, without jitter.
+fn all_backoffs_ms(first_ms: i64, max_ms: i64, deliveries: i64) -> i64 {
+    let mut wait_ms = first_ms;
+    let mut sum_ms: i64 = 0;
+    for _ in 1..deliveries.min(i16::MAX.into()) {
+        sum_ms = sum_ms.saturating_add(wait_ms);
+        wait_ms = wait_ms.saturating_mul(2).min(max_ms.max(first_ms));
+    }
+    sum_ms
+}
+
+fn check_waits(client: &mut Client, to: To, group: &str, delay_ms: i64, backoffs_ms: i64) {
     let (mut topics, delay) = (BTreeSet::<String>::new(), Millis(delay_ms));
     if let Ok(found) = groups::find(client, group) {
         topics.extend(found.members.iter().flat_map(|it| it.partitions.iter()).map(|(topic, _)| topic.clone()));
         topics.extend(Offsets::Start.read(client, group).unwrap_or_default().into_keys().map(|(topic, _)| topic));
     }
-    if topics.is_empty() {
+    if topics.is_empty() && delay_ms > 0 {
         note(&format!(
             "No topics of group {group} are known yet. Their retention must be longer than its delay of {delay}."
         ));
     }
     for topic in &topics {
         let configs = Owner::Topic(topic).describe(client, to, &["retention.ms", "cleanup.policy"]).unwrap_or_default();
-        if let Ok(retention_ms) = value(&configs, "retention.ms").parse::<i64>()
-            && (0..=delay_ms).contains(&retention_ms)
-            && value(&configs, "cleanup.policy").contains("delete")
-        {
+        let Ok(retention_ms @ 0..) = value(&configs, "retention.ms").parse::<i64>() else { continue };
+        if !value(&configs, "cleanup.policy").contains("delete") {
+            continue;
+        }
+        let retention = Millis(retention_ms);
+        let all_ms = delay_ms.saturating_add(backoffs_ms);
+        if delay_ms > 0 && retention_ms <= delay_ms {
             note(&format!(
-                "chronik: warning: group {group} has a delay of {delay}, but topic {topic} keeps records for only {}. They \
-                 can be deleted before they are due. Raise the topic's retention.ms, or lower {DELAY}.",
-                Millis(retention_ms)
+                "chronik: warning: group {group} has a delay of {delay}, but topic {topic} keeps records for only {retention}. \
+                 They can be deleted before they are due. Raise the topic's retention.ms, or lower {DELAY}."
+            ));
+        } else if retention_ms <= all_ms {
+            note(&format!(
+                "chronik: warning: a job of group {group} can wait for {} until its last delivery, but topic {topic} keeps \
+                 records for only {retention}. Jobs that wait for a retry can be deleted without a dead letter. Raise the \
+                 topic's retention.ms, or lower {BACKOFF}.",
+                Millis(all_ms)
             ));
         }
     }
@@ -103,5 +129,18 @@ pub(crate) fn check_deleted(client: &mut Client, topic: &str) {
                 "  Group {group} uses it. Name another with `chronik group configure {group} {LETTERS}=TOPIC`."
             ));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn back_offs_double_up_to_their_limit_between_all_deliveries() {
+        assert_eq!(all_backoffs_ms(10, 1_000, 5), 10 + 20 + 40 + 80);
+        assert_eq!(all_backoffs_ms(10, 25, 5), 10 + 20 + 25 + 25);
+        assert_eq!(all_backoffs_ms(100, 25, 3), 100 + 100);
+        assert_eq!(all_backoffs_ms(0, 25, 5), 0);
     }
 }

@@ -17,7 +17,12 @@ fn labels(sample: &ShareSample, more: Option<(&'static str, String)>) -> Vec<(&'
 
 pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result {
     let (shown, omitted) = worst(all, PAIRS_MAX, |it| {
-        (it.counts.lost_letters, it.archiving, it.failing.values().sum::<u64>(), it.acquired)
+        (
+            it.counts.lost_letters + it.counts.deleted_retries,
+            it.archiving,
+            it.failing.values().sum::<u64>(),
+            it.acquired,
+        )
     });
     let shown = || shown.iter().copied();
     let gauges: [Series<ShareSample, u64>; 2] = [
@@ -34,7 +39,7 @@ pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result
     out.gauges("chronik_share_failing_records", "Unfinished records, by their failed deliveries", failing)?;
     let events = shown().flat_map(|sample| {
         let mut counts = sample.counts;
-        counts.named().map(|(event, count)| (labels(sample, Some(("event", event.to_owned()))), *count))
+        counts.all_named().map(|(event, count)| (labels(sample, Some(("event", event.to_owned()))), *count))
     });
     out.counters("chronik_share_records", "What has happened to the records of a share group", events)?;
     out.gauge("chronik_share_topics_omitted", "Topics of share groups too many to be shown one by one", omitted)

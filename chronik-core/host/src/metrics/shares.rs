@@ -16,7 +16,7 @@ pub(crate) fn report(samples: Vec<ShareSample>) -> Vec<Shares> {
             // Earlier releases ignore the names that they do not know.
             let waits = waiting.named().into_iter().filter(|(_, value)| **value > 0);
             let counts =
-                counts.named().into_iter().chain(waits).map(|(name, count)| (name.to_owned(), *count)).collect();
+                counts.all_named().into_iter().chain(waits).map(|(name, count)| (name.to_owned(), *count)).collect();
             (group, topic, acquired, failing, archiving, counts)
         },
     );
@@ -31,7 +31,7 @@ pub(crate) fn report(samples: Vec<ShareSample>) -> Vec<Shares> {
 pub(crate) fn of_report(report: Vec<Shares>) -> Vec<ShareSample> {
     let sample = |(group, topic, acquired, failing, archiving, counts): Shares| {
         let mut sample = ShareSample { group, topic, acquired, failing, archiving, ..ShareSample::default() };
-        for (name, count) in sample.counts.named().into_iter().chain(sample.waiting.named()) {
+        for (name, count) in sample.counts.all_named().into_iter().chain(sample.waiting.named()) {
             *count = counts.get(name).copied().unwrap_or(0);
         }
         sample

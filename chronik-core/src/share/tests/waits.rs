@@ -76,6 +76,22 @@ fn expired_records_wait_and_those_of_a_closed_session_do_not() {
 }
 
 #[test]
+fn deleted_records_are_counted_once_and_locked_ones_only_after_their_release() {
+    let mut records = with(BACKOFF);
+    take(&mut records, "a", 10);
+    fail(&mut records, 0..5, at(0));
+    say(&mut records, "a", 5..7, Verdict::Accept).unwrap();
+    assert_eq!(records.skip_deleted(2), 2);
+    assert_eq!(records.skip_deleted(30), 3);
+    assert_eq!(records.skip_deleted(30), 0);
+    assert_eq!(records.start(), 7);
+    fail(&mut records, 7..10, at(0));
+    assert_eq!(records.skip_deleted(30), 3);
+    let counts = records.take_counts();
+    assert_eq!((records.start(), counts.deleted_retries, counts.deleted_unread), (30, 8, 20));
+}
+
+#[test]
 fn a_new_leader_begins_the_wait_again() {
     let state = ShareState { start: 0, batches: vec![batch(1, 1, Delivery::Available, 2)] };
     let mut records = SharePartition::load(&state, at(100), BACKOFF);

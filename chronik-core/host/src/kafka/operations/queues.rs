@@ -3,6 +3,8 @@
 use super::Outcome;
 use super::handlers::set_in;
 use crate::kafka::handler::Call;
+use crate::kafka::own_requests::OwnRequests;
+use crate::kafka::shares::outdated;
 use chronik_client::operations::reports::{GroupWaits, PartitionWaits};
 use chronik_client::operations::{DescribeWaits, PauseGroup};
 use chronik_core::metadata::apply::RESOURCE_GROUP;
@@ -17,6 +19,7 @@ pub(super) async fn pause(call: Call, PauseGroup { group, pauses }: PauseGroup) 
 }
 
 pub(super) async fn describe(call: Call, DescribeWaits { group }: DescribeWaits) -> Outcome<GroupWaits> {
+    outdated::unload(&OwnRequests::of(&call), &group).await;
     let waits = call.broker.metadata.image().share_group_config(&group).limits.waits;
     let all = call.broker.shares.waiting(Some(group.as_str())).into_iter();
     let shown = all.filter(|it| call.shows(Operation::Describe, Resource::Topic(&it.topic)));

@@ -1,5 +1,6 @@
 //! Carries out the changes of states that a group coordinator has decided.
 
+use super::outdated;
 use super::states::{self, Results, Start};
 use crate::error_codes::KafkaError;
 use crate::groups::stored;
@@ -38,6 +39,11 @@ pub async fn carry_out(
     let all = states::logs(&changes.initialize).into_iter().map(|log| (log, start(log))).collect();
     let mut results = states::initialize(own, group, &all).await;
     results.extend(states::delete(own, group, states::logs(&changes.delete)).await);
+    let mut replaced = states::logs(&changes.delete);
+    replaced.extend(starts.keys());
+    if !replaced.is_empty() {
+        outdated::unload_at_leaders(own, group, replaced).await;
+    }
     for (log, _) in results.iter().filter(|(_, result)| result.is_err()) {
         changes.leave_out(*log, starts.contains_key(log));
     }

@@ -200,8 +200,9 @@ async fn read(
     due.watch(place, &led.watchers);
     // A pause also applies to a fetch that has begun before it.
     let (now, waits) = (broker.runtime.monotonic(), wanted.session.config(&image, &wanted.group).limits.waits);
+    let mut lost = 0;
     let planned = led.plan_watched(now, |records, has_room| {
-        records.skip(0..status.log_start.0);
+        lost = records.skip_deleted(status.log_start.0);
         records.advance(now, waits);
         records.note_end(status.high_watermark.0, now);
         // Whatever room the fetch and the node have. A closed replica reports no change.
@@ -213,6 +214,17 @@ async fn read(
         let (available, next) = records.next(end, room.records, &wanted.config.limits)?;
         Some((available, next.start >= records.end(), next))
     });
+    if lost > 0 {
+        broker.shares.losses.note(&image, &wanted.group, log.topic, lost, now);
+        tracing::warn!(
+            group = led.key.group,
+            topic = replica.topic(),
+            partition = log.partition,
+            records = lost,
+            log_start = status.log_start.0,
+            "records were deleted while they waited for a retry, and get no dead letters; raise the topic's retention"
+        );
+    }
     let Some((available, is_new, next)) = planned.filter(|_| room.is_first || room.bytes > 0) else { return Ok(None) };
     let may_use_files = is_new && !topic.config.cleanup_policy.compact && !led.is_compacted.load(Ordering::Relaxed);
     let (from, max_bytes) = (Offset(next.start), room.bytes.min(PARTITION_BYTES_MAX));

@@ -6,6 +6,7 @@
 //! - [`acknowledging`]: applies acknowledgements.
 //! - [`partition`]: runs one share partition: loads it, stores its changes, and lets its locks expire.
 //! - [`dead_letters`]: writes failed records to their topic.
+//! - `losses`: the jobs that retention has deleted. `outdated`: unloads share partitions after a reset.
 //! - [`states`]: requests to share coordinators. [`changes`]: those that group coordinators need.
 //!
 //! A share partition is loaded by the first fetch. It is unloaded when it has nothing to do and its group has no session on this
@@ -21,10 +22,13 @@ mod delayed;
 mod due;
 pub mod fetching;
 mod gaps;
+mod losses;
+pub(crate) mod outdated;
 pub mod partition;
 pub mod sessions;
 pub mod states;
 
+use self::losses::Losses;
 use self::partition::{Budget, Led};
 use self::sessions::Entry;
 use super::coordination::{Refusal, too_large};
@@ -38,11 +42,13 @@ use crate::runtime::{TaskHandle, lock};
 use chronik_config::ShareGroups;
 use chronik_core::group::limits::SHARE_GROUP_ID_BYTES_MAX;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
+use chronik_core::problems::queues::{DeletedJobs, MissingState};
 use chronik_core::share::coordinator::ShareKey;
 use chronik_core::share::partition::Counts;
 use chronik_core::share::waits::WaitingPartition;
+use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -66,6 +72,7 @@ pub struct Shares {
     named: AtomicUsize,
     budget: Arc<Budget>,
     state: RwLock<State>,
+    losses: Losses,
 }
 
 #[derive(Default)]
@@ -118,6 +125,7 @@ impl Shares {
             named: AtomicUsize::new(0),
             budget: Arc::new(Budget::new(config.memory_bytes.as_usize())),
             state: RwLock::default(),
+            losses: Losses::default(),
         })
     }
 
@@ -206,6 +214,28 @@ impl Shares {
         };
         let groups = state.groups.iter().filter(|(id, _)| group.is_none_or(|group| group == id.as_str()));
         groups.flat_map(|(_, group)| group.partitions.values()).filter_map(of).collect()
+    }
+
+    /// The partitions of a group in which records wait, with their state epochs.
+    fn with_waits(&self, group: &str) -> Vec<(Arc<Led>, i32)> {
+        let state = self.read();
+        let loaded = state.groups.get(group).into_iter().flat_map(|group| group.partitions.values());
+        loaded.filter_map(|Running { led, .. }| Some((led.clone(), led.epoch_of_waits()?))).collect()
+    }
+
+    /// The groups whose workers keep fetching a topic without a stored state.
+    pub(crate) fn missing_states(&self) -> Vec<MissingState> {
+        let mut missing = BTreeSet::new();
+        for Running { led, .. } in self.read().groups.values().flat_map(|group| group.partitions.values()) {
+            if led.lacks_state() {
+                missing.insert(MissingState { group: led.key.group.clone(), topic: led.replica.topic().to_owned() });
+            }
+        }
+        Vec::from_iter(missing)
+    }
+
+    pub(crate) fn deleted_jobs(&self, now: Monotonic) -> Vec<DeletedJobs> {
+        self.losses.recent(&self.metadata.image(), now)
     }
 
     /// The values of each group and topic, for metrics.

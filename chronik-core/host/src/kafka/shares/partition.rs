@@ -34,6 +34,8 @@ const LOAD_PAUSE: Duration = Duration::from_millis(500);
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// A rest ends this long after the last fetch, if all waits are over. It is the default retention of records.
 const REST_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// A missing state is reported if fetches continue for this time. A worker that has just left may still fetch once.
+const MISSING_REPORTED_AFTER: Duration = Duration::from_secs(2);
 
 /// Limits the records in the windows of all share partitions.
 pub(super) struct Budget {
@@ -70,6 +72,10 @@ pub struct Led {
 struct State {
     /// `None` until it is loaded, and after its end.
     records: Option<SharePartition>,
+    /// The epoch of the stored state from which they were loaded.
+    state_epoch: i32,
+    /// Since when the coordinator answers that it has no state.
+    missing_since: Option<Monotonic>,
     /// The version that the coordinator has.
     stored: u64,
     /// The last write has failed. No records are delivered, since their acknowledgements would fail, too.
@@ -233,6 +239,17 @@ impl Led {
         lock(&self.state).records.as_ref()?.waiting(end.0, self.replica.runtime().now(), &config.limits)
     }
 
+    /// The state epoch, if records wait.
+    pub(super) fn epoch_of_waits(&self) -> Option<i32> {
+        let state = lock(&self.state);
+        state.records.as_ref()?.wake_at().map(|_| state.state_epoch)
+    }
+
+    pub(super) fn lacks_state(&self) -> bool {
+        let state = lock(&self.state);
+        state.missing_since.is_some_and(|since| since + MISSING_REPORTED_AFTER <= state.last_fetch)
+    }
+
     pub(super) fn add_to(&self, sample: &mut ShareSample, image: &Image) {
         sample.waiting.include(self.waiting(image).unwrap_or_default());
         let state = lock(&self.state);
@@ -250,14 +267,23 @@ impl Led {
 
     /// The task of this share partition.
     pub(super) async fn run(self: Arc<Self>, own: OwnRequests) {
-        if let Some(state_epoch) = self.load(&own).await {
-            tokio::select! {
-                biased;
-                () = self.store(&own, state_epoch) => {}
-                never = dead_letters::run(&self, &own) => match never {},
-            }
+        let task = own.broker.runtime.tasks().named("share partition").on(self.replica.topic(), self.replica.index());
+        if let Err(panicked) = task.attempt(self.serve(&own)).await {
+            // The first fetch after the pause loads the stored state.
+            self.end(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            panicked.wait().await;
         }
         own.broker.shares.unload_if(&self, |_| true);
+    }
+
+    async fn serve(&self, own: &OwnRequests) {
+        if let Some(state_epoch) = self.load(own).await {
+            tokio::select! {
+                biased;
+                () = self.store(own, state_epoch) => {}
+                never = dead_letters::run(self, own) => match never {},
+            }
+        }
     }
 
     fn leads(&self) -> bool {
@@ -321,18 +347,23 @@ impl Led {
             match self.try_load(own).await {
                 Ok((state_epoch, stored)) => {
                     let mut state = lock(&self.state);
+                    state.state_epoch = state_epoch;
+                    state.missing_since = None;
                     state.records =
                         Some(SharePartition::load(&stored, own.broker.runtime.monotonic(), self.limits(own).waits));
                     self.watchers.wake();
                     return Some(state_epoch);
                 }
-                Err(ErrorCode::INVALID_REQUEST) => tracing::warn!(
-                    group = self.key.group,
-                    topic = self.replica.topic(),
-                    partition = self.replica.index(),
-                    "a client fetches a share partition that has no state; if the group is subscribed to the topic, stop its \
-                     members and run `chronik group reset-offsets`"
-                ),
+                Err(ErrorCode::INVALID_REQUEST) => {
+                    lock(&self.state).missing_since.get_or_insert(own.broker.runtime.monotonic());
+                    tracing::warn!(
+                        group = self.key.group,
+                        topic = self.replica.topic(),
+                        partition = self.replica.index(),
+                        "a client fetches a share partition that has no state; if the group is subscribed to the topic, stop \
+                         its members and run `chronik group reset-offsets`"
+                    );
+                }
                 Err(code) => self.warn(code, "a share partition cannot be loaded now"),
             }
             own.broker.runtime.sleep(LOAD_PAUSE).await;

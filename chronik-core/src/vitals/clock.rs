@@ -25,6 +25,22 @@ pub fn corrected(own: Now, estimate: i64) -> Timestamp {
     if agreed.abs_diff(own.wall.0) > SKEW_MS_MAX { Timestamp(agreed) } else { own.wall }
 }
 
+/// How much further than configured a record's timestamp may be from the corrected time.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leeway {
+    pub before_ms: i64,
+    pub after_ms: i64,
+}
+
+impl Leeway {
+    /// A clock that has just stepped may be the only one, or all may have stepped. Until it is known to be wrong, a timestamp
+    /// may fit either time: a producer does not send a refused record again.
+    pub fn between(own: Timestamp, corrected: Timestamp) -> Self {
+        Self { before_ms: corrected.0.saturating_sub(own.0).max(0), after_ms: own.0.saturating_sub(corrected.0).max(0) }
+    }
+}
+
 /// The time by which data expires, with the offset of [`Reading::reached`].
 pub fn expiry_time(now: Now, reached: i64) -> Timestamp {
     Timestamp(reached.saturating_add(millis(now.monotonic.0)).max(0)).min(now.wall)
@@ -85,12 +101,45 @@ pub struct Clocks {
     single: Option<i64>,
     jumps: VecDeque<(Monotonic, i64)>,
     hold: Duration,
+    /// The last argument of [`Clocks::excuse_sleep`].
+    slept: Duration,
 }
 
 impl Clocks {
     /// `hold`: how long expiry ignores a jump of the only voter's clock.
     pub fn new(own: NodeId, hold: Duration) -> Self {
-        Self { own, reports: BTreeMap::new(), last: Reading::UNKNOWN, single: None, jumps: VecDeque::new(), hold }
+        Self {
+            own,
+            reports: BTreeMap::new(),
+            last: Reading::UNKNOWN,
+            single: None,
+            jumps: VecDeque::new(),
+            hold,
+            slept: Duration::ZERO,
+        }
+    }
+
+    /// Call it before each comparison, with the total time for which this machine has been suspended. The monotonic clock stands
+    /// still then, so all offsets grow by that time. That is no jump.
+    #[doc(hidden)]
+    pub fn excuse_sleep(&mut self, slept: Duration) {
+        let by_ms = millis(slept) - millis(self.slept);
+        self.slept = slept;
+        for offset in self.single.iter_mut().chain(self.jumps.iter_mut().map(|(_, before)| before)) {
+            *offset = offset.saturating_add(by_ms);
+        }
+    }
+
+    /// Returns whether the own clock has stepped since the last comparison. The reports are then forgotten, since the other clocks
+    /// may have stepped, too. The caller must ask again, and ignore the answers to earlier requests.
+    #[doc(hidden)]
+    pub fn notice_step(&mut self, now: Now) -> bool {
+        let has_stepped =
+            self.reports.get(&self.own).is_some_and(|(_, before)| skew(*before, offset_of(now)).is_some());
+        if has_stepped {
+            self.reports.clear();
+        }
+        has_stepped
     }
 
     pub fn reported(&mut self, node: NodeId, its: Now) {

@@ -1,4 +1,4 @@
-use super::clock::{Clocks, Reading, Trouble, corrected, expiry_time};
+use super::clock::{Clocks, Leeway, Reading, Trouble, corrected, expiry_time};
 use super::release::Release;
 use super::storage::Waits;
 use super::*;
@@ -80,6 +80,38 @@ fn expiry_ignores_a_jump_of_a_single_clock_for_the_hold() {
     compare(&mut clocks, 3, &[YEAR], 1);
     assert_eq!(compare(&mut clocks, DAY, &[YEAR], 1), (0, YEAR, jump(3)));
     assert_eq!(compare(&mut clocks, DAY + 3, &[YEAR], 1), (YEAR, YEAR, None));
+}
+
+#[test]
+fn a_step_of_all_clocks_is_not_compared_with_earlier_reports() {
+    let mut clocks = clocks();
+    compare(&mut clocks, 0, &[0, 0, 0], 3);
+    assert!(!clocks.notice_step(clock(1, 20)));
+    assert!(clocks.notice_step(clock(1, DAY)));
+    assert_eq!(compare(&mut clocks, 1, &[DAY], 3), (0, 0, None), "the last agreed time holds");
+    assert!(!clocks.notice_step(clock(2, DAY)));
+    assert_eq!(compare(&mut clocks, 2, &[DAY, DAY], 3), (DAY, DAY, None));
+}
+
+#[test]
+fn the_leeway_lets_timestamps_fit_the_own_clock() {
+    let leeway = |own| Leeway::between(Timestamp(own), Timestamp(1_000));
+    assert_eq!(leeway(1_700), Leeway { before_ms: 0, after_ms: 700 });
+    assert_eq!(leeway(400), Leeway { before_ms: 600, after_ms: 0 });
+}
+
+#[test]
+fn sleep_is_no_jump_and_excuses_none() {
+    let mut clocks = clocks();
+    compare(&mut clocks, 0, &[0], 1);
+    clocks.excuse_sleep(seconds(DAY));
+    assert_eq!(compare(&mut clocks, 1, &[DAY], 1), (DAY, DAY, None));
+
+    let jump = |left| Some(Trouble::Jump { by: seconds(YEAR), left: seconds(left) });
+    clocks.excuse_sleep(seconds(2 * DAY));
+    assert_eq!(compare(&mut clocks, 2, &[2 * DAY + YEAR], 1), (2 * DAY, 2 * DAY + YEAR, jump(DAY)));
+    clocks.excuse_sleep(seconds(3 * DAY));
+    assert_eq!(compare(&mut clocks, 3, &[3 * DAY + YEAR], 1), (3 * DAY, 3 * DAY + YEAR, jump(DAY - 1)));
 }
 
 /// The waits after so many milliseconds of calls that follow each other.

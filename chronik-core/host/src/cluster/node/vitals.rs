@@ -8,7 +8,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::metadata::raft::Input;
 use chronik_core::raft_transport::Message;
-use chronik_core::time::{Monotonic, Now};
+use chronik_core::time::{Monotonic, Now, PauseDetector};
 use chronik_core::vitals::clock::{Clocks, Reading, Trouble, roughly};
 use chronik_core::vitals::storage::Waits;
 use chronik_core::vitals::{Episode, REPORT_AGE_MAX, Report};
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// How often reports are requested, and how often the disk is tested at most.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// If all clocks are set at once, each seems wrong until the next reports.
+/// If all clocks are set one after the other, the first seems wrong until the next reports.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a node waits for voters that can report, while it reaches only those of earlier releases.
 const EARLIER_RELEASE_PATIENCE: Duration = Duration::from_secs(10);
@@ -29,6 +29,8 @@ const FENCED_AFTER: Duration = Duration::from_secs(10);
 /// The time between two attempts to hand over the controller's role, and the time that one gets.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(5);
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(1);
+/// The vitals are compared ten times a second. Of a longer gap than this, the rest counts as a pause of this process.
+const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
 
 /// The tests of the disk with the metadata log.
 #[derive(Clone, Copy, Default)]
@@ -42,6 +44,9 @@ struct Tests {
 pub(super) struct Vitals {
     clocks: Clocks,
     wrong_clock: Episode,
+    /// The number of the first request after the last step of the own clock.
+    first_valid_request: u64,
+    pauses: PauseDetector,
     /// Since when voters of earlier releases have prevented a comparison.
     incomparable_since: Option<Monotonic>,
     waits: Waits,
@@ -60,6 +65,8 @@ impl Vitals {
         Self {
             clocks: Clocks::new(parts.own.node(), parts.jump_hold),
             wrong_clock: Episode::new(CLOCK_PATIENCE),
+            first_valid_request: 0,
+            pauses: PauseDetector::default(),
             incomparable_since: None,
             waits: Waits::default(),
             slow_storage: Episode::new(Duration::ZERO),
@@ -75,7 +82,8 @@ impl Vitals {
 impl Node {
     pub(super) fn compare_vitals(&mut self) {
         let (now, voters) = (self.now(), self.member_nodes(true));
-        self.compare_clocks(&voters);
+        self.excuse_pause(now);
+        self.compare_clocks(now, &voters);
         self.compare_storage();
         if self.vitals.ask_at <= now || self.serving.clocks() == Reading::UNKNOWN {
             self.vitals.ask_at = now + ASK_EVERY;
@@ -84,6 +92,14 @@ impl Node {
                 let (number, body) = (now.0.as_millis() as u64, vec![ASK_VITALS, tests.into()].into());
                 self.transport.send(node, Message::Ask { number, body });
             }
+        }
+    }
+
+    /// The time in which this process did not run is no silence of the other nodes.
+    fn excuse_pause(&mut self, now: Monotonic) {
+        let missed = self.vitals.pauses.missed(now, LOOK_GAP_MAX);
+        for since in self.heard.values_mut().chain(&mut self.silent_since) {
+            *since = now.min(*since + missed);
         }
     }
 
@@ -99,8 +115,14 @@ impl Node {
         is_up.then(|| self.transport.revision(node) >= VITALS_SINCE)
     }
 
-    fn compare_clocks(&mut self, voters: &[NodeId]) {
+    /// `asks_at`: the time of the requests that may follow.
+    fn compare_clocks(&mut self, asks_at: Monotonic, voters: &[NodeId]) {
+        self.vitals.clocks.excuse_sleep(self.serving.slept());
         let (now, own) = (self.serving.own_now(), self.raft.own().node());
+        if self.vitals.clocks.notice_step(now) {
+            self.vitals.ask_at = asks_at;
+            self.vitals.first_valid_request = asks_at.0.as_millis() as u64;
+        }
         let earlier = voters.iter().filter(|node| self.reports(**node) == Some(false)).count();
         let reporting = voters.iter().filter(|node| **node == own || self.reports(**node) == Some(true)).count();
         let vitals = &mut self.vitals;
@@ -117,7 +139,9 @@ impl Node {
             let direction = if is_ahead { "ahead of" } else { "behind" };
             Some(format!("its clock is {} {direction} those of most voters", roughly(by)))
         });
+        let is_wrong = fault.is_some();
         self.controller_client.own_obstacles.observe(Obstacle::Clock, &mut vitals.wrong_clock, now.monotonic, fault);
+        self.serving.set_clock_known_wrong(is_wrong && vitals.wrong_clock.is_on());
     }
 
     fn compare_storage(&mut self) {
@@ -175,7 +199,7 @@ impl Node {
     /// `number` is the time of the request. A late answer would make the sender's clock seem behind.
     pub(super) fn handle_vitals_answer(&mut self, from: NodeId, number: u64, body: &[u8]) {
         let (now, asked) = (self.now(), Monotonic(Duration::from_millis(number)));
-        let is_fresh = asked <= now && now <= asked + REPORT_AGE_MAX;
+        let is_fresh = self.vitals.first_valid_request <= number && asked <= now && now <= asked + REPORT_AGE_MAX;
         let Some(Report { wall, storage_wait }) = Report::from_bytes(body).filter(|_| is_fresh) else { return };
         self.vitals.clocks.reported(from, Now { monotonic: self.serving.monotonic(), wall });
         storage_wait.into_iter().for_each(|wait| self.vitals.waits.reported(now, from, wait));

@@ -37,9 +37,11 @@ use chronik_core::metadata::{Topic, TopicConfig};
 use chronik_core::partition::leader::Acks;
 use chronik_core::security::Operation;
 use chronik_core::time::{Now, Timestamp};
+use chronik_core::vitals::clock::Leeway;
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::produce::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
+use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -159,8 +161,8 @@ impl Handler for ProduceRequest {
             _ => return Reply::Now(refuse_all(&self, ErrorCode::INVALID_REQUIRED_ACKS)),
         };
         let timeout = Duration::from_millis(self.timeout_ms.max(0).unsigned_abs().into());
-        let now = call.broker.runtime.now();
-        let (names, entries) = check(&self, &call, acks, now);
+        let (now, leeway) = call.broker.runtime.now_with_leeway();
+        let (names, entries) = check(&self, &call, acks, now, leeway);
         let is_released =
             |entry: &Entry| matches!(&entry.slot, Slot::Done(Err(it)) if it.words.as_deref() == Some(RELEASED));
         if !entries.is_empty() && entries.iter().all(is_released) && !call.is_node() {
@@ -215,7 +217,8 @@ impl Handler for ProduceRequest {
     }
 }
 
-/// Answers a request whose batches are appended by `appended`. The connection's next request waits for the response.
+/// Answers a request whose batches are appended by `appended`. Unless that ends at once, the connection's next request waits for
+/// the response.
 fn exclusively(
     names: Names,
     acks: Acks,
@@ -226,7 +229,11 @@ fn exclusively(
     if acks == Acks::None {
         return Reply::ExclusiveNothing(Box::pin(async move { close_on_error(&appended.await) }));
     }
-    Reply::exclusive(async move { answer_when_stored(names, appended.await, timeout, &call).await })
+    let mut appended = Box::pin(appended);
+    match appended.as_mut().now_or_never() {
+        Some(entries) => Reply::later(async move { answer_when_stored(names, entries, timeout, &call).await }),
+        None => Reply::exclusive(async move { answer_when_stored(names, appended.await, timeout, &call).await }),
+    }
 }
 
 /// Appends the batches that [`append`] has left, because their engine is busy or their transaction is not confirmed.
@@ -273,11 +280,11 @@ fn append_later(
 }
 
 /// Resolves each partition and checks its batch. Nothing is stored yet.
-fn check(request: &ProduceRequest, call: &Call, acks: Acks, now: Now) -> (Names, Vec<Entry>) {
+fn check(request: &ProduceRequest, call: &Call, acks: Acks, now: Now, leeway: Leeway) -> (Names, Vec<Entry>) {
     let image = call.broker.metadata.image();
     let mut names = Names(Vec::with_capacity(request.topic_data.len()));
     let mut entries = Vec::with_capacity(request.topic_data.len());
-    let mut checking = Checking { at_once_bytes: AT_ONCE_BYTES, now, acks, doubtful_batches: 0 };
+    let mut checking = Checking { at_once_bytes: AT_ONCE_BYTES, now, leeway, acks, doubtful_batches: 0 };
     for (at, data) in request.topic_data.iter().enumerate() {
         names.0.push((data.name.clone(), data.topic_id));
         let wanted = topic_ref(call, &data.name, data.topic_id);
@@ -316,7 +323,7 @@ fn check_partition(topic: &Topic, sent: &PartitionProduceData, call: &Call, chec
         }
         let bytes = sent.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
         let requirements = BatchRequirements {
-            rules: rules(&topic.config, call.version()),
+            rules: rules(&topic.config, call.version(), checking.leeway),
             policy: topic.config.compression_type,
             inflated_bytes_max: call.broker.config.limits.inflated_batch_bytes.as_usize(),
         };
@@ -332,13 +339,13 @@ fn check_partition(topic: &Topic, sent: &PartitionProduceData, call: &Call, chec
     checked().unwrap_or_else(|refusal| Slot::Done(Err(refusal)))
 }
 
-fn rules(config: &TopicConfig, version: i16) -> Rules {
+fn rules(config: &TopicConfig, version: i16, leeway: Leeway) -> Rules {
     Rules {
         max_message_bytes: config.max_message_bytes,
         max_decompressed_message_bytes: config.max_decompressed_message_bytes,
         timestamp_type: config.message_timestamp_type,
-        timestamp_before_max_ms: config.message_timestamp_before_max_ms,
-        timestamp_after_max_ms: config.message_timestamp_after_max_ms,
+        timestamp_before_max_ms: config.message_timestamp_before_max_ms.saturating_add(leeway.before_ms),
+        timestamp_after_max_ms: config.message_timestamp_after_max_ms.saturating_add(leeway.after_ms),
         keys_required: config.cleanup_policy.compact,
         validation: config.validation,
         zstd_allowed: version >= ZSTD_SINCE,

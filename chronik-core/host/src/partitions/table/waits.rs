@@ -3,7 +3,7 @@
 use super::PartitionTable;
 use crate::runtime::lock;
 use chronik_core::metadata::engines::BUILT_IN;
-use chronik_core::time::Monotonic;
+use chronik_core::time::{Monotonic, PauseDetector};
 use chronik_core::vitals::storage::STALLED;
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// A wait is seen this much shorter than it is, at most.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// A longer time between two looks means that the process was paused. The storage is not to blame for that time.
+const LOOK_GAP_MAX: Duration = Duration::from_secs(5);
 
 /// A call that had not completed at the last look.
 #[derive(Clone, Debug)]
@@ -52,10 +54,17 @@ impl PartitionTable {
 /// Runs forever, and passes the result of each look to `report`, which returns whether slow storage is an obstacle.
 pub(crate) async fn run(table: Arc<PartitionTable>, report: impl Fn(Option<Wait>) -> bool) {
     let mut is_impaired = false;
+    let mut pauses = PauseDetector::default();
+    let mut runs_since = Monotonic::default();
     loop {
         table.runtime().sleep(LOOK_EVERY).await;
         let wait = table.longest_wait(is_impaired);
-        lock(&table.totals().longest_wait).clone_from(&wait);
+        let now = wait.as_ref().map_or_else(|| table.runtime().monotonic(), |wait| wait.during.end);
+        if !pauses.missed(now, LOOK_GAP_MAX).is_zero() {
+            runs_since = now;
+        }
+        let while_running = |wait: Wait| Wait { during: wait.during.start.max(runs_since)..now, ..wait };
+        *lock(&table.totals().longest_wait) = wait.clone().map(while_running);
         is_impaired = report(wait);
     }
 }

@@ -103,3 +103,12 @@ pub fn lower_priority() {
         let _ = setpriority_process(Some(gettid()), nice);
     }
 }
+
+/// The time since the boot, with the time in which the machine was suspended. It comes from the C library, like the clocks of
+/// `std` that it is compared with.
+pub fn since_boot() -> Duration {
+    let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call only writes to the structure. If it fails, that stays zero.
+    unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
+    Duration::new(now.tv_sec.try_into().unwrap_or(0), now.tv_nsec.try_into().unwrap_or(0))
+}

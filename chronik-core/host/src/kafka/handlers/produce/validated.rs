@@ -13,6 +13,7 @@ use chronik_core::batch::{CheckedBatch, Header, Rejection, Validation};
 use chronik_core::metadata::topic_config::SchemaRules;
 use chronik_core::partition::leader::Acks;
 use chronik_core::time::Now;
+use chronik_core::vitals::clock::Leeway;
 use chronik_proto_kafka::ErrorCode;
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ pub struct Checking {
     /// The rest of [`recode::AT_ONCE_BYTES`].
     pub at_once_bytes: usize,
     pub now: Now,
+    pub leeway: Leeway,
     pub acks: Acks,
     /// The batches that were not found valid at once.
     pub doubtful_batches: usize,

@@ -4,6 +4,7 @@
 //! whole broker before they are served, so that the following ones stay in the queue of the socket. Those of an address
 //! with a quota are closed after the wait, so that a client that reconnects in a loop is slowed down.
 
+use super::probe::Probes;
 use async_trait::async_trait;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::client_quotas::ClientQuotas;
@@ -79,6 +80,9 @@ pub struct Admission {
     accepted_by_address: UsageTable<IpAddr, Rate>,
     /// True while all connections are closed, so that clients ask other nodes.
     pub(crate) turns_away: tokio::sync::watch::Sender<bool>,
+    /// Counts the connections that were closed at once, or had to wait.
+    pub(crate) hindered: AtomicUsize,
+    pub(crate) probes: Probes,
 }
 
 /// The limits of a broker.
@@ -139,6 +143,8 @@ impl Admission {
             per_address_max: AtomicUsize::new(configured.per_address_max),
             by_address: Mutex::default(),
             turns_away: Default::default(),
+            hindered: AtomicUsize::new(0),
+            probes: Probes::default(),
             quotas: Mutex::default(),
             accepted_by_address: UsageTable::default(),
         })

@@ -2,6 +2,8 @@
 
 use crate::executable::TIMEOUT;
 use crate::isolation::nodes::{ISOLATED, Nodes};
+use chronik_core::problems::Kind;
+use rustix::process::Signal;
 use std::fs;
 
 /// Returns the leader of the topic `p`, which has one record.
@@ -24,14 +26,24 @@ async fn a_leader_whose_plugin_hangs_hands_over() {
     nodes.run("produce p", "after\n");
     wait_for_problem(&nodes, leader, "storage engine cold");
     assert_eq!(nodes.records("p"), "before\nafter\n");
+    nodes.shows(leader % 3 + 1, Kind::SlowStorage, "Check that disk or plug-in");
+    // The node starts a new process for the plug-in.
+    nodes.signal_plugin(leader, Signal::KILL);
+    nodes.ends(Kind::SlowStorage);
 }
 
 #[tokio::test]
 async fn a_leader_whose_reads_fail_hands_over() {
-    let (nodes, leader) = started().await;
+    let (mut nodes, leader) = started().await;
     fs::write(nodes.path(leader, "unreadable"), "").expect("written");
     assert_eq!(nodes.records("p"), "before\n");
     wait_for_problem(&nodes, leader, "returns errors for reads");
+    nodes.shows(leader % 3 + 1, Kind::ReadErrors, "replace it, and start the node with an empty data directory");
+    nodes.stop(leader);
+    fs::remove_file(nodes.path(leader, "unreadable")).expect("removed");
+    fs::remove_dir_all(nodes.path(leader, "data")).expect("removed");
+    nodes.start_without_bootstrap(leader, &[]);
+    nodes.ends(Kind::ReadErrors);
 }
 
 #[tokio::test]
@@ -44,4 +56,18 @@ async fn a_node_with_a_wrong_advertised_port_hands_over() {
     nodes.start_with(3, &["--set", &format!("kafka.advertise={address}")]);
     wait_for_problem(&nodes, 3, &format!("cannot connect to its client port {address}"));
     assert_eq!(nodes.records("p"), "before\n");
+    nodes.shows(1, Kind::ClientPortUnreachable, "the address that the listener advertises");
+    nodes.restart(3, &[]);
+    nodes.ends(Kind::ClientPortUnreachable);
+}
+
+#[tokio::test]
+async fn a_node_that_advertises_the_port_of_another_process_hands_over() {
+    let (mut nodes, _) = started().await;
+    let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = other.local_addr().expect("it is bound");
+    std::thread::spawn(move || other.incoming().for_each(drop));
+    assert!(nodes.process(3).terminate(TIMEOUT).is_some());
+    nodes.start_with(3, &["--set", &format!("kafka.advertise={address}")]);
+    wait_for_problem(&nodes, 3, &format!("get no answer from it at its client port {address}"));
 }

@@ -23,6 +23,7 @@ use chronik_link_tcp::TcpLink;
 use chronik_storage_segment::disk::HostDisk;
 use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError, SyncFilesystem, SyncPolicy};
+use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -72,6 +73,9 @@ pub enum LinkSetupError {
     Quic(#[from] chronik_link_quic::SetupError),
     #[error("{key} names a congestion control that the kernel does not offer to this process: {CONGESTION_ADVICE}")]
     Congestion { key: String, source: std::io::Error },
+    #[doc(hidden)]
+    #[error("{key} is {address}, which this machine cannot send from: write one of its addresses, or remove the key")]
+    LocalAddress { key: String, address: IpAddr, source: std::io::Error },
 }
 
 /// The transport of a plane in the configuration file.
@@ -86,7 +90,23 @@ pub fn configured_transport(config: &Config, plane: Plane) -> Transport {
 pub fn links(config: &Config, plane: Plane, tls: Option<&Tls>) -> Result<Vec<Arc<dyn Link>>, LinkSetupError> {
     let has_quic = tls.is_some() || configured_transport(config, plane) == Transport::Quic;
     let all = [Transport::Tcp, Transport::Grpc].into_iter().chain(has_quic.then_some(Transport::Quic));
-    all.map(|transport| link(config, plane, transport, tls.cloned())).collect()
+    let local_address = local_address(config, plane)?;
+    all.map(|transport| link(config, plane, transport, tls.cloned(), local_address)).collect()
+}
+
+/// The address that the outgoing connections of a plane leave from, if one is configured. This machine must have it.
+fn local_address(config: &Config, plane: Plane) -> Result<Option<IpAddr>, LinkSetupError> {
+    let configured = match plane {
+        Plane::Raft => config.raft.local_address,
+        Plane::Replication => config.replication.local_address,
+    };
+    let Some(address) = configured else { return Ok(None) };
+    match UdpSocket::bind((address, 0)) {
+        Ok(_) => Ok(Some(address)),
+        Err(source) => {
+            Err(LinkSetupError::LocalAddress { key: format!("{}.local_address", plane.name()), address, source })
+        }
+    }
 }
 
 /// The name of a transport, equal in the configuration and in the transport itself.
@@ -107,6 +127,7 @@ fn link(
     plane: Plane,
     transport: Transport,
     tls: Option<Tls>,
+    local_address: Option<IpAddr>,
 ) -> Result<Arc<dyn Link>, LinkSetupError> {
     let (tcp, grpc, quic) = match (plane, &config.raft, &config.replication) {
         (Plane::Raft, Raft { tcp, grpc, quic, .. }, _)
@@ -126,7 +147,7 @@ fn link(
                 receive_buffer_bytes: bytes(tcp.receive_buffer_bytes),
                 congestion: of_kernel(tcp.congestion)?,
             };
-            Arc::new(TcpLink::new(tls, options))
+            Arc::new(TcpLink::new(tls, options).with_local_address(local_address))
         }
         Transport::Grpc => {
             let options = chronik_link_grpc::Options {
@@ -139,7 +160,7 @@ fn link(
                 GrpcCodec::Direct => chronik_link_grpc::Codec::Direct,
                 _ => chronik_link_grpc::Codec::Tonic,
             };
-            Arc::new(GrpcLink::new(tls, options).with_codec(codec))
+            Arc::new(GrpcLink::new(tls, options).with_codec(codec).with_local_address(local_address))
         }
         Transport::Quic => {
             let options = chronik_link_quic::Options {
@@ -151,7 +172,7 @@ fn link(
                 initial_rtt_ms: u32::try_from(quic.initial_rtt_ms.0).unwrap_or(1),
                 socket_buffer_bytes: bytes(quic.socket_buffer_bytes),
             };
-            Arc::new(QuicLink::new(tls, options)?)
+            Arc::new(QuicLink::new(tls, options)?.with_local_address(local_address))
         }
     })
 }

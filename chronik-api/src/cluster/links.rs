@@ -7,12 +7,13 @@ use chronik_client::status::{Link, Probe, Probes};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::obstacles::Obstacle;
-use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
+use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, ignored_choice};
 use chronik_core::problems::{OtherTransport, Quorum, Unconnected};
 use chronik_host::cluster::node::QuorumStatus;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::metadata::MetadataLog;
 use chronik_host::metrics::{ClusterSample, LinkSample};
+use chronik_host::runtime::tasks::Tasks;
 use chronik_host::runtime::watch;
 use chronik_link::hub::{Hub, LinkState, Preferences};
 use chronik_link::raft::RaftLanes;
@@ -31,6 +32,14 @@ pub struct ClusterLinks {
     pub raft: Arc<RaftLanes>,
     pub replication: Arc<Replication>,
     pub quorum_monitor: Arc<QuorumMonitor>,
+}
+
+/// Makes the panics of a plane's tasks problems of this node.
+pub(super) fn report_panics(hub: &Hub, tasks: Tasks) {
+    hub.on_panic(move |name, payload| {
+        let caught = tasks.named(name).call::<()>(|| std::panic::resume_unwind(payload));
+        caught.err().map(|panicked| panicked.pause).unwrap_or_default()
+    });
 }
 
 /// The rules of a plane in the metadata.
@@ -90,10 +99,25 @@ impl ClusterLinks {
 
     pub(crate) fn report(&self, image: &Image) -> Vec<Link> {
         let one = |(plane, link): (&str, LinkState)| {
-            let LinkState { lower, higher, transport, is_encrypted: encrypted, wanted, why, is_changing: changing } =
-                link;
+            let lower = NodeId(link.lower);
+            let higher = NodeId(link.higher);
+            let rules = if plane == RAFT { RAFT_TRANSPORT } else { REPLICATION_TRANSPORT };
+            let rule = image.transport_between(rules, lower, higher);
+            let ignored = ignored_choice(rule, (lower, &link.in_file_of_lower), (higher, &link.in_file_of_higher));
+            // Otherwise the link may use just that transport.
+            let ignored = ignored.filter(|_| link.transport == link.wanted);
+            let LinkState { transport, is_encrypted: encrypted, wanted, why, is_changing: changing, .. } = link;
             let why = Some(why).filter(|why| !why.is_empty());
-            Link { plane: plane.into(), nodes: [lower, higher], transport, encrypted, wanted, why, changing }
+            Link {
+                plane: plane.into(),
+                nodes: [lower.0, higher.0],
+                transport,
+                encrypted,
+                wanted,
+                why,
+                changing,
+                ignored,
+            }
         };
         self.links(image).map(one).collect()
     }

@@ -86,11 +86,14 @@ impl Replication {
         let Bound { configured: Configured { link, incoming }, listeners, .. } = bound;
         let cluster_id = image.id_among_nodes();
         let own = Identity::new(node, directory_id, Plane::Replication, cluster_id, Some(broker_epoch));
-        let settings = chronik_link::replication::settings(config.replication.lanes);
+        let mut settings = chronik_link::replication::settings(config.replication.lanes);
+        settings.falls_back = config.replication.fallback;
+        let tasks = partitions.runtime().tasks().clone();
         let events = Arc::new(Host { metadata: metadata.clone(), partitions });
         let lanes = ReplicationLanes::new(link, own, settings, events);
         // Set before the listener accepts sessions: peers may already be waiting to connect.
         let _ = channel.0.set(lanes.clone());
+        super::links::report_panics(lanes.hub(), tasks);
         listeners.serve(lanes.hub());
         lanes.listen(incoming);
         Arc::new(Self { node, lanes })

@@ -174,6 +174,9 @@ impl Trial {
             let (name, transport) = (plane.name(), assemble::configured_transport(config, plane));
             match certificates.tls().map_err(Into::into).and_then(|tls| assemble::links(config, plane, tls.as_ref())) {
                 Ok(_) => self.address(&format!("{name}.listen"), listen, transport).await,
+                Err(assemble::LinkSetupError::LocalAddress { key, address, source }) => {
+                    self.add(&key, format!("is {address}, which this machine cannot send from: {source}"), true);
+                }
                 Err(why) => self.unusable(&format!("{name}.transport"), &why),
             }
         }

@@ -7,6 +7,7 @@ use super::address::{AdvertisedAddress, ListenAddress};
 use super::setting::{I32_MAX, Leaf, choice, section};
 use super::units::{ByteSize, Millis};
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -99,6 +100,10 @@ section! {
         advertise: Option<AdvertisedAddress> = None;
         /// The transport for metadata traffic: "tcp", "grpc" or "quic". `chronik cluster transport` takes precedence.
         transport: Transport = Transport::Tcp;
+        /// Whether a link whose transport fails may use another one. If false, it stays down until its transport works again.
+        fallback: bool = true;
+        /// The IP address of this machine that outgoing connections leave from. By default the operating system chooses it.
+        local_address: Option<IpAddr> = None;
         /// Options of the transport "tcp".
         tcp: Tcp = Tcp::default();
         /// Options of the transport "grpc".
@@ -121,6 +126,10 @@ section! {
         advertise: Option<AdvertisedAddress> = None;
         /// The transport for records: "tcp", "grpc" or "quic". `chronik cluster transport` takes precedence.
         transport: Transport = Transport::Tcp;
+        /// Whether a link whose transport fails may use another one. If false, it stays down until its transport works again.
+        fallback: bool = true;
+        /// The IP address of this machine that outgoing connections leave from. By default the operating system chooses it.
+        local_address: Option<IpAddr> = None;
         /// Streams to each other node. Partitions are spread over them; one stream can use one core. If two nodes differ,
         /// the number of the one that dials applies. The default grows with `node.worker_threads`.
         lanes: u32 = 2, 1..=64;

@@ -8,6 +8,7 @@ use super::problem::Report;
 use super::units::{ByteSize, Millis, Minutes};
 use figment::value::Value;
 use std::fmt;
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
@@ -320,6 +321,19 @@ macro_rules! address {
 }
 address!(ListenAddress, "an address like \"127.0.0.1:9092\"");
 address!(AdvertisedAddress, "an address like \"broker.example.org:9092\"");
+
+impl Leaf for IpAddr {
+    fn wanted() -> String {
+        "an IP address like \"10.0.0.1\"".into()
+    }
+    fn parse(text: &str) -> Result<Self, Option<String>> {
+        let refused = |_| Some(format!("must be {}, without a port, not {text:?}", Self::wanted()));
+        text.trim().parse().map(|address: Self| address.to_canonical()).map_err(refused)
+    }
+    fn json(&self) -> serde_json::Value {
+        self.to_string().into()
+    }
+}
 
 impl<T: Leaf> Leaf for Option<T> {
     fn wanted() -> String {

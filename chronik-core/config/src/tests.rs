@@ -537,6 +537,25 @@ fn unsafe_and_invalid_cluster_configurations_are_refused() {
 }
 
 #[test]
+fn a_local_address_is_one_ip_address_that_can_reach_the_voters() {
+    let with = |more: &str| format!("cluster.voters = ['1@[::1]:9093', '2@10.0.0.2:9093', '3@c:9093']\n{more}\n");
+    let config = accepted(&with("raft.local_address = '10.0.0.1'"), &["replication.local_address=fd00::1"]);
+    assert_eq!(config.raft.local_address, "10.0.0.1".parse().ok());
+    assert_eq!(config.replication.local_address, "fd00::1".parse().ok());
+    for (value, said) in [
+        ("10.0.0.1:9093", "without a port"),
+        ("node-1", "an IP address"),
+        ("0.0.0.0", "not the address of one machine"),
+        ("fd00::1", "the voter 2@10.0.0.2:9093 cannot be reached"),
+    ] {
+        let what = problem_of(&with(&format!("raft.local_address = '{value}'")), &[], "raft.local_address").what;
+        assert!(what.contains(said), "{what}");
+    }
+    let alone = "raft.fallback = false\nreplication.local_address = '10.0.0.1'\n";
+    assert_eq!(keys(alone), ["raft.fallback", "replication.local_address"]);
+}
+
+#[test]
 fn sasl_is_configured_for_each_listener() {
     let file = "[[kafka.listeners]]\nname = 'a'\nlisten = '127.0.0.1:1'\nsasl = { mechanisms = ['SCRAM-SHA-512', 'PLAIN'] }\n\
                 [[kafka.listeners]]\nname = 'b'\nlisten = '127.0.0.1:2'\n";

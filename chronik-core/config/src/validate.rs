@@ -286,8 +286,12 @@ impl Config {
             let alone = [
                 ("raft.listen", self.raft.listen == raft.listen),
                 ("raft.transport", self.raft.transport == raft.transport),
+                ("raft.fallback", self.raft.fallback == raft.fallback),
+                ("raft.local_address", self.raft.local_address == raft.local_address),
                 ("replication.listen", self.replication.listen == replication.listen),
                 ("replication.transport", self.replication.transport == replication.transport),
+                ("replication.fallback", self.replication.fallback == replication.fallback),
+                ("replication.local_address", self.replication.local_address == replication.local_address),
             ];
             for (key, _) in alone.into_iter().filter(|(key, is_default)| !is_default && is_set(key)) {
                 let what = "belongs to clusters, and cluster.voters names no node";
@@ -373,6 +377,7 @@ impl Config {
                 ));
             }
         }
+        self.local_address_conflicts(found);
         if self.cluster.heartbeat_ms.0 * 3 > self.cluster.session_timeout_ms.0 {
             found.push(Conflict::new(
                 &["cluster.heartbeat_ms", "cluster.session_timeout_ms"],

@@ -13,12 +13,14 @@
 use super::Image;
 use super::image::ConfigResource;
 use crate::ids::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const RAFT_TRANSPORT: &str = "chronik.raft.transport";
 pub const REPLICATION_TRANSPORT: &str = "chronik.replication.transport";
 pub const TRANSPORTS: [&str; 3] = ["tcp", "grpc", "quic"];
 pub const BETWEEN_RACKS: &str = "between-racks";
+/// The transport of a file that chooses none.
+const DEFAULT: &str = TRANSPORTS[0];
 
 /// The links that a rule is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +76,10 @@ impl TransportRules {
 
     /// The transport of the link between two nodes with their racks. `None` if no rule applies.
     pub fn choose(&self, one: (NodeId, Option<&str>), other: (NodeId, Option<&str>)) -> Option<&'static str> {
+        self.rule_for(one, other).map(|(_, transport)| *transport)
+    }
+
+    fn rule_for(&self, one: (NodeId, Option<&str>), other: (NodeId, Option<&str>)) -> Option<(&Links, &&'static str)> {
         let racks = one.1.zip(other.1);
         let candidates = [
             Some(Links::nodes(one.0, other.0)),
@@ -81,7 +87,29 @@ impl TransportRules {
             racks.filter(|(one, other)| one != other).map(|_| Links::BetweenRacks),
             Some(Links::All),
         ];
-        candidates.into_iter().flatten().find_map(|links| self.0.get(&links).copied())
+        candidates.into_iter().flatten().find_map(|links| self.0.get_key_value(&links))
+    }
+
+    /// Describes each rule that applies to no link between these nodes with their racks. The rule for all other links may be unused.
+    #[doc(hidden)]
+    pub fn without_effect(&self, nodes: &[(NodeId, Option<&str>)]) -> Vec<String> {
+        let pairs = nodes.iter().enumerate().flat_map(|(at, one)| nodes[..at].iter().map(move |other| (*one, *other)));
+        let used: BTreeSet<&Links> = pairs.filter_map(|(one, other)| Some(self.rule_for(one, other)?.0)).collect();
+        let is_missing = |node: &&NodeId| nodes.iter().all(|(known, _)| known != *node);
+        let describe = |(links, transport): (&Links, &&str)| match links {
+            Links::All => None,
+            Links::Nodes(one, other) => {
+                let missing = [one, other].into_iter().find(is_missing)?;
+                Some(format!("{one}-{other}={transport} has no effect: the cluster has no node {missing}"))
+            }
+            Links::Racks(one, other) => Some(format!(
+                "{one}:{other}={transport} has no effect: no link joins these racks, or each has a rule for its nodes"
+            )),
+            Links::BetweenRacks => Some(format!(
+                "{BETWEEN_RACKS}={transport} has no effect: no link joins different racks (node.rack), or each has another rule"
+            )),
+        };
+        self.0.iter().filter(|(links, _)| !used.contains(links)).filter_map(describe).collect()
     }
 
     /// The racks that the rules name.
@@ -92,6 +120,25 @@ impl TransportRules {
         });
         racks.flatten()
     }
+}
+
+/// Says why the choice in the file of one of two nodes has no effect on their link, if so. Each node has the transport in its file,
+/// which is empty if it is unknown. `rule` is the transport that the rules choose.
+#[doc(hidden)]
+pub fn ignored_choice(rule: Option<&str>, lower: (NodeId, &str), higher: (NodeId, &str)) -> Option<String> {
+    if let Some(rule) = rule {
+        let (node, in_file) =
+            [lower, higher].into_iter().find(|(_, in_file)| !["", DEFAULT, rule].contains(in_file))?;
+        return Some(format!("the file of node {node} chooses {in_file}, but the rule for {rule} takes precedence"));
+    }
+    let (deciding, chosen) = lower;
+    let (node, in_file) = higher;
+    if chosen.is_empty() || in_file.is_empty() || chosen == in_file {
+        return None;
+    }
+    Some(format!(
+        "the file of node {node} chooses {in_file}, but node {deciding} has the lower id and chooses {chosen}"
+    ))
 }
 
 impl Image {
@@ -123,6 +170,35 @@ mod tests {
         assert_eq!(chosen, ["tcp", "quic", "grpc", "tcp", "tcp"].map(Some));
         assert_eq!(choose("between-racks=quic", 0, 1), None, "the files apply");
         assert_eq!(choose("a:a=grpc", 1, 0), Some("grpc"));
+    }
+
+    #[test]
+    fn rules_without_a_link_are_named() {
+        let nodes = [(NodeId(1), Some("a")), (NodeId(2), Some("b"))];
+        let unused = |rules: &str| TransportRules::parse(rules).expect("valid").without_effect(&nodes);
+        assert_eq!(unused("tcp,9-1=grpc"), ["1-9=grpc has no effect: the cluster has no node 9"]);
+        assert!(unused("tcp,between-racks=quic").is_empty() && unused("2-1=quic").is_empty());
+        let hidden = unused("a:a=tcp,a:b=grpc,between-racks=quic");
+        assert!(
+            hidden.iter().map(|text| text.split(' ').next()).eq(["a:a=tcp", "between-racks=quic"].map(Some)),
+            "{hidden:?}"
+        );
+    }
+
+    #[test]
+    fn a_choice_in_a_file_without_effect_is_named() {
+        let ignored = |rule, lower, higher| ignored_choice(rule, (NodeId(1), lower), (NodeId(3), higher));
+        assert_eq!(
+            ignored(None, "tcp", "grpc").as_deref(),
+            Some("the file of node 3 chooses grpc, but node 1 has the lower id and chooses tcp")
+        );
+        assert_eq!(
+            ignored(Some("quic"), "grpc", "quic").as_deref(),
+            Some("the file of node 1 chooses grpc, but the rule for quic takes precedence")
+        );
+        assert_eq!(ignored(None, "grpc", "grpc"), None);
+        assert_eq!(ignored(None, "grpc", ""), None, "an earlier release");
+        assert_eq!(ignored(Some("quic"), "tcp", ""), None, "the default is no choice");
     }
 
     #[test]

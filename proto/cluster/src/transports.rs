@@ -14,6 +14,10 @@ pub struct Announcement {
     /// One for each session of the sender.
     #[prost(message, repeated, tag = "3")]
     pub links: Vec<LinkState>,
+    /// The transport in the sender's configuration file. Empty before 0.4.0.
+    #[doc(hidden)]
+    #[prost(string, tag = "4")]
+    pub in_file: String,
 }
 
 /// A link between two nodes. The node with the lower id changes it, so only that one knows all fields.
@@ -36,6 +40,13 @@ pub struct LinkState {
     /// It waits for its turn to change, or has just changed.
     #[prost(bool, tag = "7")]
     pub is_changing: bool,
+    /// The transports in the configuration files of the two nodes; empty if unknown.
+    #[doc(hidden)]
+    #[prost(string, tag = "8")]
+    pub in_file_of_lower: String,
+    #[doc(hidden)]
+    #[prost(string, tag = "9")]
+    pub in_file_of_higher: String,
 }
 
 /// The answer to a check.

@@ -32,7 +32,7 @@ use chronik_link::handshake::{Identity, Plane};
 use chronik_link::tls::Tls;
 use chronik_link::{Endpoint, Frame, Incoming, Lane, LaneClass, Link};
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,6 +87,26 @@ pub async fn on_bad_paths(test: &str, make: Make, port: Port) {
     paths::a_sender_slows_down_at_a_bottleneck(setup, &network).await;
 }
 
+/// Checks that lanes leave from the local address that the transport is created with.
+#[doc(hidden)]
+pub async fn from_a_local_address(make: fn(Tls, Option<IpAddr>) -> Arc<dyn Link>) {
+    let local = IpAddr::from([127, 0, 0, 7]);
+    if let Err(why) = UdpSocket::bind((local, 0)) {
+        return eprintln!("NOT RUN: this machine lacks the address {local}: {why}");
+    }
+    let authority = Authority::new();
+    let mut incoming = make(authority.node(2), None).listen(loopback()).await.expect("it listens");
+    let port = incoming.local_address().expect("it has an address").port();
+    let at = Endpoint { node: NodeId(2), host: "127.0.0.1".into(), port };
+    let link = make(authority.node(1), Some(local));
+    let (_dialled, accepted) = within_limit("a lane", lane(&*link, &at, &mut *incoming)).await;
+    assert_eq!(accepted.remote.ip(), local);
+
+    let of_other_family = make(authority.node(1), Some(Ipv6Addr::LOCALHOST.into()));
+    let refused = of_other_family.dial(&at, LaneClass::Control).await.err().expect("no lane");
+    assert!(format!("{refused:?}").contains("127.0.0.1 has no IPv6 address"), "{refused:?}");
+}
+
 struct Setup {
     /// Creates the transport of a node of the cluster.
     node: Box<dyn Fn(i32) -> Arc<dyn Link> + Send + Sync>,
@@ -114,9 +134,11 @@ async fn all(setup: &Setup) {
     sessions::are_replaced_by_later_ones(setup).await;
     sessions::begin_after_the_previous_end_was_reported(setup).await;
     sessions::end_after_silence(setup).await;
+    sessions::are_dialled_again_after_a_panic(setup).await;
     sessions::are_refused_with_a_reason(setup).await;
     changes::of_the_transport_take_turns_and_need_a_probe(setup).await;
     changes::of_the_transport_do_not_follow_from_a_late_start(setup).await;
+    changes::of_the_transport_need_a_choice_if_the_fallback_is_forbidden(setup).await;
     checks::report_the_round_trip_without_the_delays_of_the_handshakes(setup).await;
     members::have_one_data_directory(setup).await;
     members::have_one_process(setup).await;

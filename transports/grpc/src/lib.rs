@@ -27,7 +27,7 @@ use chronik_link::tcp::{self, Dialled};
 use chronik_link::tls::{Credentials, EncryptedStream, Tls};
 use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use connection::Connection;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -103,6 +103,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executo
 pub struct GrpcLink {
     tls: Option<Tls>,
     settings: Settings,
+    local_address: Option<IpAddr>,
 }
 
 impl GrpcLink {
@@ -114,7 +115,14 @@ impl GrpcLink {
             frame_bytes: options.frame_bytes.clamp(*FRAME_BYTES.start(), *FRAME_BYTES.end()),
             ..options
         };
-        Self { tls, settings: Settings { options, codec: Codec::default() } }
+        Self { tls, settings: Settings { options, codec: Codec::default() }, local_address: None }
+    }
+
+    /// Outgoing connections leave from this address. By default, the operating system chooses it.
+    #[doc(hidden)]
+    pub fn with_local_address(mut self, local_address: Option<IpAddr>) -> Self {
+        self.local_address = local_address;
+        self
     }
 
     /// The default is tonic.
@@ -136,7 +144,7 @@ impl Link for GrpcLink {
 
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
         let Settings { options, codec } = &self.settings;
-        let dialled = tcp::dial(to, options, self.tls.as_ref(), options.congestion).await?;
+        let dialled = tcp::dial_from(self.local_address, to, options, self.tls.as_ref(), options.congestion).await?;
         let path = tcp::SocketPath::of(dialled.socket());
         let connection = match dialled {
             Dialled::Plain(stream, remote) => Connection::plain(stream, remote),

@@ -70,3 +70,11 @@ suite!(tonic, Codec::Tonic, Codec::Tonic);
 suite!(direct, Codec::Direct, Codec::Direct);
 suite!(mixed_tonic_dials, Codec::Tonic, Codec::Direct);
 suite!(mixed_direct_dials, Codec::Direct, Codec::Tonic);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grpc_leaves_from_its_local_address() {
+    link::from_a_local_address(|tls, local| {
+        Arc::new(GrpcLink::new(Some(tls), Options::default()).with_local_address(local))
+    })
+    .await;
+}

@@ -5,7 +5,7 @@
 
 use crate::link::{Endpoint, LinkError};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -17,6 +17,20 @@ const OTHERS_WITHIN: Duration = Duration::from_secs(1);
 /// Returns the first connection to an address of the endpoint. `attempt` begins to connect, and its future completes that.
 pub async fn connect_to_any<T, F>(
     to: &Endpoint,
+    attempt: impl FnMut(SocketAddr) -> io::Result<F>,
+) -> Result<T, LinkError>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, LinkError>> + Send + 'static,
+{
+    connect_from(None, to, attempt).await
+}
+
+/// Like [`connect_to_any`], for attempts that bind a `local` address. Only the addresses of its family are tried.
+#[doc(hidden)]
+pub async fn connect_from<T, F>(
+    local: Option<IpAddr>,
+    to: &Endpoint,
     mut attempt: impl FnMut(SocketAddr) -> io::Result<F>,
 ) -> Result<T, LinkError>
 where
@@ -24,7 +38,14 @@ where
     F: Future<Output = Result<T, LinkError>> + Send + 'static,
 {
     let found = tokio::net::lookup_host((to.host.as_str(), to.port)).await.map_err(LinkError::Unreachable)?;
-    let mut addresses = found.collect::<Vec<_>>().into_iter();
+    let usable: Vec<_> =
+        found.filter(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4())).collect();
+    if let Some(local) = local.filter(|_| usable.is_empty()) {
+        let family = if local.is_ipv4() { "IPv4" } else { "IPv6" };
+        let why = format!("{} has no {family} address, and this node's local_address is {local}", to.host);
+        return Err(LinkError::Unreachable(io::Error::new(io::ErrorKind::NotFound, why)));
+    }
+    let mut addresses = usable.into_iter();
     let mut attempts = JoinSet::new();
     let mut failed = LinkError::Unreachable(io::Error::new(io::ErrorKind::NotFound, "its name has no address"));
     let has_answered = |failed: &LinkError| !matches!(failed, LinkError::Unreachable(_));

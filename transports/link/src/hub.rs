@@ -4,6 +4,7 @@
 //! - [`accepting`]: accepts peers that dial.
 //! - [`changing`]: changes the transport of a link, or switches TLS on.
 //! - [`clones`]: refuses a second process with the data directory of a running node.
+//! - [`panics`]: starts the tasks again after a panic.
 //! - [`probing`]: tests a transport without a session.
 //!
 //! **Which node dials.** The node with the lower id. The other one also dials if it has waited for some time, because the
@@ -22,6 +23,7 @@ mod accepting;
 mod changing;
 mod clones;
 mod dialling;
+pub(crate) mod panics;
 mod probing;
 
 pub use changing::Preferences;
@@ -29,17 +31,19 @@ pub use chronik_proto_cluster::transports::{LinkState, Probed};
 
 use crate::handshake::{HandshakeError, Identity, Peer, Plane};
 use crate::link::{Endpoint, Frame, Incoming, Lane, Link};
-use crate::lock;
 use crate::session::{self, Owner, PeerStatus, Session, Settings};
 use crate::tls::Credentials;
+use crate::{lock, running_time};
 use accepting::IncompleteSession;
 use chronik_core::ids::NodeId;
 use chronik_proto_cluster::frames::{ANNOUNCEMENT, CHECK};
+use panics::Panics;
 use prost::Message;
+use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -97,6 +101,7 @@ pub struct Hub {
     /// Notified when a session begins or ends.
     changed: Notify,
     tasks: Mutex<Vec<AbortHandle>>,
+    panics: Panics,
     stopped: AtomicBool,
     runtime: Handle,
 }
@@ -124,14 +129,35 @@ impl Hub {
             establishing: tokio::sync::Mutex::default(),
             changed: Notify::new(),
             tasks: Mutex::default(),
+            panics: Panics::default(),
             stopped: AtomicBool::new(false),
             runtime: Handle::current(),
         });
         if let Some(credentials) = credentials {
-            hub.spawn(check_again(hub.me.clone(), credentials));
+            hub.watch_authorities(credentials);
         }
-        hub.spawn(changing::announce(hub.me.clone()));
+        hub.spawn(hub.restarting("link announcements", changing::announce));
         hub
+    }
+
+    /// `receiver` gets the name of each task that panics, and returns the pause before it begins again.
+    #[doc(hidden)]
+    pub fn on_panic(&self, receiver: impl Fn(&'static str, Box<dyn Any + Send>) -> Duration + Send + Sync + 'static) {
+        self.panics.set_receiver(Box::new(receiver));
+    }
+
+    /// A task that begins again after a panic.
+    fn restarting<S, F>(&self, name: &'static str, start: S) -> impl Future<Output = ()> + Send + use<S, F>
+    where
+        S: Fn(Weak<Hub>) -> F + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let me = self.me.clone();
+        self.panics.clone().keep_running(name, move || start(me.clone()))
+    }
+
+    fn watch_authorities(&self, credentials: Credentials) {
+        self.spawn(self.restarting("link certificates", move |hub| check_again(hub, credentials.clone())));
     }
 
     /// Runs a task in the plane's runtime until the hub stops.
@@ -144,7 +170,12 @@ impl Hub {
 
     /// Starts to accept peers. A plane may have several listeners.
     pub fn listen(&self, incoming: Box<dyn Incoming>) {
-        self.spawn(accepting::listen(self.me.clone(), incoming));
+        // It outlasts each run of the task.
+        let incoming = Arc::new(tokio::sync::Mutex::new(incoming));
+        self.spawn(self.restarting("link listener", move |hub| {
+            let incoming = incoming.clone();
+            async move { accepting::listen(hub, &mut **incoming.lock().await).await }
+        }));
     }
 
     /// Replaces the transports, which must include the configured one. Sessions continue.
@@ -152,7 +183,7 @@ impl Hub {
         let had_credentials = self.credentials().is_some();
         *lock(&self.transports) = transports;
         if let Some(credentials) = self.credentials().filter(|_| !had_credentials) {
-            self.spawn(check_again(self.me.clone(), credentials));
+            self.watch_authorities(credentials);
         }
     }
 
@@ -205,7 +236,9 @@ impl Hub {
                 other => {
                     let moved = other.inspect(|moved| moved.task.abort()).map(|moved| moved.transport);
                     let live = peers.live.get(&node).map(|session| session.transport);
-                    let task = self.runtime.spawn(dialling::maintain_session(self.me.clone(), node, endpoints.clone()));
+                    let addresses = endpoints.clone();
+                    let dial = move |hub| dialling::maintain_session(hub, node, addresses.clone());
+                    let task = self.runtime.spawn(self.restarting("link dialling", dial));
                     Dialled {
                         endpoints,
                         task: task.abort_handle(),
@@ -299,7 +332,7 @@ impl Hub {
 
     /// Applies the time limit for dialling and the handshake.
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, HandshakeError>>) -> Result<T, HandshakeError> {
-        tokio::time::timeout(self.settings.handshake_within, work).await.unwrap_or(Err(HandshakeError::TimedOut))
+        running_time::timeout(self.settings.handshake_within, work).await.unwrap_or(Err(HandshakeError::TimedOut))
     }
 
     fn is_up(&self, peer: NodeId) -> bool {
@@ -358,7 +391,9 @@ impl Hub {
                 (dialled.trouble, dialled.refusal, dialled.transport) = (None, None, session.transport);
             }
         }
-        self.owner.up(&session);
+        if !self.panics.tell_owner(|| self.owner.up(&session)) {
+            session.end();
+        }
         self.changed.notify_waiters();
         // Other authorities may have been read since its handshake.
         self.end_untrusted(&session);
@@ -392,7 +427,7 @@ impl Hub {
     async fn serve(self: Arc<Self>, session: Arc<Session>, lanes: Vec<Lane>) {
         let hub = self.clone();
         let about_transports = Arc::new(move |session: &Arc<Session>, frame| hub.about_transports(session, frame));
-        let why = session::carry(&session, lanes, &self.owner, about_transports, &self.settings).await;
+        let why = session::carry(&session, lanes, &self.owner, about_transports, &self.settings, &self.panics).await;
         tracing::info!(
             plane = self.own.plane.name(),
             node = session.peer.node.0,
@@ -401,7 +436,7 @@ impl Hub {
         );
         // Reported while this is still the current session. The next session waits for [`Session::is_over`], so it is
         // not mistaken for the one that has ended.
-        self.owner.down(&session);
+        self.panics.tell_owner(|| self.owner.down(&session));
         {
             let mut peers = self.peers();
             if peers.live.get(&session.peer.node).is_some_and(|live| Arc::ptr_eq(live, &session)) {

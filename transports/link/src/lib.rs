@@ -8,6 +8,7 @@
 //! - [`tls`]: certificates, and the node that a certificate belongs to.
 //! - [`handshake`]: identifies the nodes and checks that they may connect.
 //! - [`session`]: all lanes between two nodes, with time-outs and round-trip times.
+//! - `running_time`: time limits that do not count a pause of this process.
 //! - [`in_place`]: runs the tasks that send on the thread that has woken them.
 //! - [`hub`]: the sessions of a plane: dials peers, accepts them, and changes the transports of links.
 //! - [`raft`], [`replication`]: the Raft messages and the replication messages, over sessions.
@@ -30,6 +31,7 @@ pub mod port;
 pub mod raft;
 pub mod replication;
 pub mod route;
+mod running_time;
 pub mod session;
 pub mod tcp;
 pub mod tls;

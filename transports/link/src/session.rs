@@ -10,6 +10,7 @@ mod deferral;
 mod silence;
 
 use crate::handshake::{PING, PONG, Peer};
+use crate::hub::panics::Panics;
 use crate::in_place;
 use crate::lane::{Bound, Order, Outbox, SendError};
 use crate::link::{Frame, Lane, LaneReceiver, LinkError};
@@ -42,6 +43,9 @@ pub struct Settings {
     /// A session ends if nothing was received for this time, even if the connection seems to work. A single lane may be
     /// silent four times as long.
     pub silence_max: Duration,
+    /// Whether a link whose transport fails may use one that neither the file nor a rule has chosen.
+    #[doc(hidden)]
+    pub falls_back: bool,
 }
 
 impl Default for Settings {
@@ -53,6 +57,7 @@ impl Default for Settings {
             handshake_within: Duration::from_secs(3),
             ping_every: Duration::from_millis(250),
             silence_max: Duration::from_millis(1_500),
+            falls_back: true,
         }
     }
 }
@@ -226,6 +231,7 @@ pub(crate) async fn carry(
     owner: &Arc<dyn Owner>,
     about_transports: AboutTransports,
     settings: &Settings,
+    panics: &Panics,
 ) -> String {
     let mut tasks = JoinSet::new();
     for (number, Lane { mut sender, receiver, .. }) in lanes.into_iter().enumerate() {
@@ -247,7 +253,13 @@ pub(crate) async fn carry(
     let why = tokio::select! {
         ended = tasks.join_next() => match ended {
             Some(Ok(Err(why))) => with_causes(&why),
-            Some(Err(panicked)) => format!("a bug: {panicked}"),
+            Some(Err(failed)) => {
+                let why = format!("a bug: {failed}");
+                if let Ok(payload) = failed.try_into_panic() {
+                    panics.report_of_session(payload);
+                }
+                why
+            }
             _ => "the other node closed the connection".into(),
         },
         silent = silence::watch(session, settings) => silent,

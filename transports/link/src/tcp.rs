@@ -4,7 +4,7 @@ mod path;
 
 pub use path::{REPORTS_PATHS, SocketPath};
 
-use crate::addresses::connect_to_any;
+use crate::addresses::connect_from;
 use crate::link::{Congestion, Endpoint, LinkError};
 use crate::platform;
 use crate::port::{HTTP2_ALPN, Protocol};
@@ -12,7 +12,7 @@ use crate::tls::{self, Certified, Tls};
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use rustls::pki_types::ServerName;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,13 +53,28 @@ pub async fn dial(
     tls: Option<&Tls>,
     congestion: Option<Congestion>,
 ) -> Result<Dialled, LinkError> {
+    dial_from(None, to, protocol, tls, congestion).await
+}
+
+/// Like [`dial`], from a `local` address. Without one, the operating system chooses it.
+#[doc(hidden)]
+pub async fn dial_from(
+    local: Option<IpAddr>,
+    to: &Endpoint,
+    protocol: &dyn Protocol,
+    tls: Option<&Tls>,
+    congestion: Option<Congestion>,
+) -> Result<Dialled, LinkError> {
     let attempt = |address: SocketAddr| {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         protocol.prepare(&socket)?;
+        if let Some(local) = local {
+            socket.bind(SocketAddr::new(local, 0))?;
+        }
         Ok(async move { socket.connect(address).await.map_err(LinkError::Unreachable) })
     };
     let connect = || async {
-        let stream = connect_to_any(to, attempt).await?;
+        let stream = connect_from(local, to, attempt).await?;
         prepare(&stream).and_then(|()| set_congestion(&stream, congestion)).map_err(LinkError::Broken)?;
         stream.peer_addr().map(|remote| (stream, remote)).map_err(LinkError::Broken)
     };

@@ -2,6 +2,7 @@
 //!
 //! - [`socket`]: quinn's configuration and the UDP socket.
 //! - [`runtime`]: runs quinn's tasks, and combines their datagrams.
+//! - [`clock`]: the time of quinn, without the pauses of this process.
 //! - [`incoming`]: accepts lanes.
 //! - [`lane`]: a stream as a lane.
 //! - [`path`]: the statistics of a connection.
@@ -16,6 +17,7 @@
 
 #![forbid(unsafe_code)]
 
+mod clock;
 mod incoming;
 mod lane;
 mod mtu;
@@ -24,7 +26,7 @@ mod runtime;
 mod socket;
 
 use async_trait::async_trait;
-use chronik_link::addresses::connect_to_any;
+use chronik_link::addresses::connect_from;
 use chronik_link::tls::{self, Certified, Credentials, Tls};
 use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use incoming::QuicIncoming;
@@ -32,7 +34,7 @@ use path::ConnectionPath;
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 const NAME: &str = "quic";
@@ -110,6 +112,7 @@ pub struct QuicLink {
     server: quinn::ServerConfig,
     credentials: Credentials,
     options: Options,
+    local_address: Option<IpAddr>,
     /// The sockets for outgoing connections, by address family. Created on first use, inside the Tokio runtime.
     diallers: Mutex<BTreeMap<bool, quinn::Endpoint>>,
     connections: Mutex<BTreeMap<(String, u16), Arc<Place>>>,
@@ -134,9 +137,17 @@ impl QuicLink {
             server,
             credentials: tls.credentials,
             options,
+            local_address: None,
             diallers: Mutex::default(),
             connections: Default::default(),
         })
+    }
+
+    /// Outgoing connections leave from this address. By default, the operating system chooses it.
+    #[doc(hidden)]
+    pub fn with_local_address(mut self, local_address: Option<IpAddr>) -> Self {
+        self.local_address = local_address;
+        self
     }
 
     fn dialler(&self, is_ipv6: bool) -> std::io::Result<quinn::Endpoint> {
@@ -144,9 +155,8 @@ impl QuicLink {
         if let Some(made) = diallers.get(&is_ipv6) {
             return Ok(made.clone());
         }
-        let any: SocketAddr =
-            if is_ipv6 { (Ipv6Addr::UNSPECIFIED, 0).into() } else { (Ipv4Addr::UNSPECIFIED, 0).into() };
-        let made = socket::endpoint(any, None, &self.options)?;
+        let any: IpAddr = if is_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+        let made = socket::endpoint(SocketAddr::new(self.local_address.unwrap_or(any), 0), None, &self.options)?;
         diallers.insert(is_ipv6, made.clone());
         Ok(made)
     }
@@ -162,7 +172,7 @@ impl QuicLink {
             Ok(async move { connecting.await.map_err(refused) })
         };
         let change_ports = ChangePorts(self);
-        let connection = connect_to_any(to, attempt).await?;
+        let connection = connect_from(self.local_address, to, attempt).await?;
         std::mem::forget(change_ports);
         Ok(connection)
     }

@@ -4,6 +4,7 @@
 //! groups of a connection are **copied** together. Datagrams wait only while their connection's task makes further ones, or while
 //! the socket is full. So pacing and congestion control are not changed.
 
+use crate::clock::{Clock, Timer};
 use chronik_link::in_place;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller};
@@ -39,7 +40,8 @@ pub fn endpoint(
     socket: UdpSocket,
 ) -> io::Result<quinn::Endpoint> {
     let socket = TokioRuntime.wrap_udp_socket(socket)?;
-    let tasks = Arc::new(Tasks { socket: socket.clone(), has_endpoint: AtomicBool::new(false) });
+    let clock = Arc::new(Clock::new(TokioRuntime.now()));
+    let tasks = Arc::new(Tasks { socket: socket.clone(), clock, has_endpoint: AtomicBool::new(false) });
     quinn::Endpoint::new_with_abstract_socket(config, server, Arc::new(Socket(socket)), tasks)
 }
 
@@ -47,12 +49,13 @@ pub fn endpoint(
 #[derive(Debug)]
 struct Tasks {
     socket: Arc<dyn AsyncUdpSocket>,
+    clock: Arc<Clock>,
     has_endpoint: AtomicBool,
 }
 
 impl Runtime for Tasks {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(at)
+        Box::pin(Timer { clock: self.clock.clone(), system: TokioRuntime.new_timer(self.clock.system_time(at)) })
     }
 
     fn spawn(&self, task: Task) {
@@ -68,7 +71,7 @@ impl Runtime for Tasks {
     }
 
     fn now(&self) -> Instant {
-        TokioRuntime.now()
+        self.clock.now(|| TokioRuntime.now())
     }
 }
 

@@ -1,6 +1,6 @@
 //! quinn's configuration and the UDP socket.
 
-use crate::{MTU_BYTES_MIN, Options, SetupError, mtu};
+use crate::{MTU_BYTES_MIN, Options, SetupError, clock, mtu};
 use chronik_link::Congestion;
 use chronik_link::tls::Tls;
 use quinn::congestion::{BbrConfig, CubicConfig, NewRenoConfig};
@@ -18,6 +18,9 @@ const PROTOCOL: &[u8] = b"chronik";
 const IDLE_MAX: Duration = Duration::from_secs(5);
 /// Interval of keep-alive packets on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
+// A pause counts for less than the idle time, and the gaps of an idle connection are no pauses.
+const _: () = assert!(KEEP_ALIVE.as_millis() + clock::GAP_MAX.as_millis() < IDLE_MAX.as_millis());
+const _: () = assert!(KEEP_ALIVE.as_millis() < clock::GAP_MAX.as_millis());
 /// Maximum number of lanes on a connection: enough for a few sessions, since one may begin while another ends.
 const LANES_MAX: u32 = 256;
 

@@ -25,3 +25,13 @@ fn quic_needs_certificates() {
 async fn quic_holds_on_bad_paths() {
     link::on_bad_paths("quic_holds_on_bad_paths", quic, Port::Udp).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quic_leaves_from_its_local_address() {
+    link::from_a_local_address(|tls, local| {
+        Arc::new(
+            QuicLink::new(Some(tls), Options::default()).expect("there are certificates").with_local_address(local),
+        )
+    })
+    .await;
+}

@@ -13,7 +13,7 @@ use chronik_link::port::{self, Port, Protocol, Stream};
 use chronik_link::tcp::{self, Dialled};
 use chronik_link::tls::{Credentials, EncryptedStream, Tls};
 use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
@@ -33,11 +33,19 @@ pub struct Options {
 pub struct TcpLink {
     tls: Option<Tls>,
     options: Options,
+    local_address: Option<IpAddr>,
 }
 
 impl TcpLink {
     pub fn new(tls: Option<Tls>, options: Options) -> Self {
-        Self { tls, options }
+        Self { tls, options, local_address: None }
+    }
+
+    /// Outgoing connections leave from this address. By default, the operating system chooses it.
+    #[doc(hidden)]
+    pub fn with_local_address(mut self, local_address: Option<IpAddr>) -> Self {
+        self.local_address = local_address;
+        self
     }
 }
 
@@ -77,7 +85,8 @@ impl Link for TcpLink {
     }
 
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
-        Ok(match tcp::dial(to, &self.options, self.tls.as_ref(), self.options.congestion).await? {
+        let dialled = tcp::dial_from(self.local_address, to, &self.options, self.tls.as_ref(), self.options.congestion);
+        Ok(match dialled.await? {
             Dialled::Plain(stream, remote) => lane::plain(stream, remote),
             Dialled::Secure(stream, remote, certified) => {
                 lane::secure(EncryptedStream::new(*stream), remote, certified)

@@ -24,3 +24,11 @@ async fn tcp_with_tls_passes_the_suite() {
 async fn tcp_holds_on_bad_paths() {
     link::on_bad_paths("tcp_holds_on_bad_paths", tcp, Port::Tcp).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tcp_leaves_from_its_local_address() {
+    link::from_a_local_address(|tls, local| {
+        Arc::new(TcpLink::new(Some(tls), Options::default()).with_local_address(local))
+    })
+    .await;
+}

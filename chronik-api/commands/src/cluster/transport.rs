@@ -6,6 +6,7 @@ use crate::follow::follow;
 use crate::output::{self, Failure, Table, print_json, printable};
 use chronik_client::status::{Cluster, Link, Status};
 use chronik_client::{Client, Role};
+use chronik_core::ids::NodeId;
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, TransportRules};
 use clap::Args;
 use serde_json::json;
@@ -64,6 +65,9 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
         true => print_json(&mut out, &json!({ "rules": status.cluster.transport_rules, "links": links }))?,
         false => show(&status.cluster, planes, &mut out)?,
     }
+    for unused in rules_without_effect(&status.cluster, planes) {
+        output::note(&format!("warning: {}", printable(&unused)));
+    }
     match links.iter().filter(|link| changes && link.transport != link.wanted).count() {
         0 => Ok(()),
         count => {
@@ -85,6 +89,27 @@ fn links<'a>(cluster: &'a Cluster, planes: &[(&str, &str)]) -> Vec<&'a Link> {
 
 fn rules_of<'a>(cluster: &'a Cluster, plane: &str) -> Option<&'a str> {
     cluster.transport_rules.get(plane)?.as_deref()
+}
+
+/// Such rules are kept, since they apply to nodes that join later.
+fn rules_without_effect(cluster: &Cluster, planes: &[(&str, &str)]) -> Vec<String> {
+    let nodes: Vec<_> = cluster.nodes.iter().map(|node| (NodeId(node.node), node.rack.as_deref())).collect();
+    let mut found = Vec::new();
+    for (plane, _) in planes {
+        // Rules of a later release cannot be judged.
+        let rules = TransportRules::parse(rules_of(cluster, plane).unwrap_or_default()).unwrap_or_default();
+        found.extend(rules.without_effect(&nodes).into_iter().map(|text| format!("the {plane} rule {text}")));
+    }
+    found
+}
+
+/// For `cluster status`: the first choice of a transport that has no effect. It may be intended, so this is a note and no problem.
+pub(super) fn show_choice_without_effect(cluster: &Cluster, out: &mut dyn Write) -> io::Result<()> {
+    let in_file = |link: &Link| Some(format!("for {}, {}", link.plane, link.ignored.as_ref()?));
+    let in_files = links(cluster, &PLANES).into_iter().filter_map(in_file);
+    let Some(first) = in_files.chain(rules_without_effect(cluster, &PLANES)).next() else { return Ok(()) };
+    writeln!(out, "\nA transport is chosen and not used: {}.", printable(&first))?;
+    writeln!(out, "`chronik cluster transport` shows all links, and chooses a transport for them.")
 }
 
 /// Waits until each link has changed or has a reason against it. Returns the last status.
@@ -117,11 +142,11 @@ fn show(cluster: &Cluster, planes: &[(&str, &str)], out: &mut dyn Write) -> io::
     }
     writeln!(out)?;
     let mut table = Table::new(&["PLANE", "LINK", "TRANSPORT", "TLS", "NOTE"]);
-    for Link { plane, nodes: [one, other], transport, encrypted, wanted, why, .. } in links(cluster, planes) {
+    for Link { plane, nodes: [one, other], transport, encrypted, wanted, why, ignored, .. } in links(cluster, planes) {
         let note = match why {
             Some(why) => format!("cannot change to {}: {why}", if wanted == transport { "TLS" } else { wanted }),
             None if transport != wanted => format!("changes to {wanted}"),
-            None => String::new(),
+            None => ignored.clone().unwrap_or_default(),
         };
         table.row([plane, &format!("{one}-{other}"), transport, &if *encrypted { "yes" } else { "no" }, &note]);
     }

@@ -8,6 +8,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::replication::{Event, ReplicationChannel};
 use chronik_link::hub::{LinkState, Preferences, Transports};
 use chronik_link::replication::settings;
+use chronik_link::session::Settings;
 use chronik_link::tls::Credentials;
 use chronik_link::{Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use std::collections::BTreeMap;
@@ -125,7 +126,11 @@ impl Incoming for SecondIncoming {
 }
 
 async fn node(setup: &Setup, id: i32, network: &Arc<Network>) -> Replica {
-    let node = replica(setup, id, with_long_time_out(settings(2))).await;
+    node_with(setup, id, network, settings(2)).await
+}
+
+async fn node_with(setup: &Setup, id: i32, network: &Arc<Network>, settings: Settings) -> Replica {
+    let node = replica(setup, id, with_long_time_out(settings)).await;
     let (incoming, at) = listener(setup, id).await;
     network.state().ports.insert(at.node, at.port);
     let (names, hub) = ([(setup.node)(id).name(), SECOND], node.lanes.hub());
@@ -210,4 +215,38 @@ pub async fn of_the_transport_do_not_follow_from_a_late_start(setup: &Setup) {
         }
     }
     panic!("the second transport was used for more than one probe");
+}
+
+/// Without the fallback, a link stays down while its transport is blocked, and follows another choice.
+pub async fn of_the_transport_need_a_choice_if_the_fallback_is_forbidden(setup: &Setup) {
+    let network = Arc::<Network>::default();
+    let strict = Settings { falls_back: false, ..settings(2) };
+    let nodes = [node_with(setup, 1, &network, strict).await, node_with(setup, 2, &network, strict).await];
+    let hub = nodes[0].lanes.hub();
+    let in_use = || hub.session(NodeId(2)).map(|session| session.transport);
+    network.state().wanted = Some(SECOND);
+    network.state().only_lower_ids_dial = true;
+    nodes.iter().for_each(|node| node.lanes.set_peers(nodes.iter().map(|peer| peer.at.clone()).collect()));
+    until("the link follows the rule", || in_use() == Some(SECOND)).await;
+
+    network.state().blocked = Some(NodeId(2));
+    network.state().dialled.clear();
+    hub.session(NodeId(2)).expect("it is up").end();
+    let first = (setup.node)(1).name();
+    // With the fallback, the first transport takes over after about five attempts.
+    until("many attempts", || in_use() == Some(first) || network.state().dialled.len() > MANY_ATTEMPTS).await;
+    assert_eq!(in_use(), None);
+
+    network.state().wanted = None;
+    until("the link follows the file", || in_use() == Some(first)).await;
+    nodes.iter().for_each(|node| node.lanes.stop());
+}
+
+async fn until(what: &str, is_so: impl Fn() -> bool) {
+    let look = async {
+        while !is_so() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    within_limit(what, look).await;
 }

@@ -6,7 +6,7 @@ use super::replication::{EventLog, LOG, Replica, progress, replica};
 use super::{Setup, TIME_LIMIT, identity, listener, within_limit};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::raft_transport::RaftTransport;
-use chronik_core::replication::Event;
+use chronik_core::replication::{Event, ReplicationChannel};
 use chronik_link::handshake::{HELLO, Identity, PING, PONG, Place, Plane, greet};
 use chronik_link::raft::RaftLanes;
 use chronik_link::replication::{Events, ReplicationLanes, encode, settings};
@@ -265,4 +265,52 @@ async fn node_with_settings(setup: &Setup, node: i32, settings: Settings) -> Raf
     let own = identity(node, Plane::Raft, "mine");
     let lanes = RaftLanes::start((setup.node)(node), incoming, own, settings, sender);
     RaftNode { lanes, events, address: format!("127.0.0.1:{}", at.port) }
+}
+
+/// Panics once at the beginning of a session, once at its end, and once at a message.
+#[derive(Default)]
+struct PanicsOnce {
+    seen: Mutex<Vec<std::mem::Discriminant<Event>>>,
+    log: EventLog,
+}
+
+impl Events for PanicsOnce {
+    fn take(&self, event: Event) {
+        let kind = std::mem::discriminant(&event);
+        let mut seen = self.seen.lock().expect("it is unlocked before the panic");
+        if !seen.contains(&kind) {
+            seen.push(kind);
+            drop(seen);
+            std::panic::resume_unwind(Box::new("on purpose"));
+        }
+        self.log.take(event);
+    }
+
+    fn admits(&self, _: NodeId, _: Offset) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+pub async fn are_dialled_again_after_a_panic(setup: &Setup) {
+    let other = replica(setup, 2, with_long_time_out(settings(1))).await;
+    let events = Arc::new(PanicsOnce::default());
+    let own = identity(1, Plane::Replication, "c");
+    let lanes = ReplicationLanes::new((setup.node)(1), own, with_long_time_out(settings(1)), events.clone());
+    let reported = Arc::new(Mutex::new(Vec::new()));
+    let list = reported.clone();
+    lanes.hub().on_panic(move |task, _| {
+        list.lock().expect("no panic").push(task);
+        Duration::ZERO
+    });
+    lanes.set_peers(vec![other.at.clone()]);
+    let until_heard = async {
+        while !events.log.all().contains(&heard(2, 7)) {
+            other.lanes.send(NodeId(1), LOG, progress(7));
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    within_limit("a message after the panics", until_heard).await;
+    assert_eq!(*reported.lock().expect("no panic"), ["link session"; 3]);
+    lanes.stop();
+    other.lanes.stop();
 }

@@ -3,7 +3,7 @@
 use super::{Hub, probing};
 use crate::handshake::{self, HandshakeError, Peer, Place, Plane};
 use crate::link::{Incoming, Lane};
-use crate::lock;
+use crate::{lock, running_time};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub(super) struct IncompleteSession {
 }
 
 /// Accepts lanes as long as the hub exists.
-pub(super) async fn listen(hub: Weak<Hub>, mut incoming: Box<dyn Incoming>) {
+pub(super) async fn listen(hub: Weak<Hub>, incoming: &mut dyn Incoming) {
     let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     loop {
         let lane = match incoming.accept().await {
@@ -53,7 +53,8 @@ pub(super) async fn listen(hub: Weak<Hub>, mut incoming: Box<dyn Incoming>) {
 impl Hub {
     async fn answer(&self, mut lane: Lane) -> Result<(), HandshakeError> {
         self.check_encryption(&lane)?;
-        let admits = |peer: &Peer, place: Place| self.check_session(peer, place);
+        let transport = lane.transport;
+        let admits = |peer: &Peer, place: Place| self.check_session(peer, place, transport);
         let (hello, sender) = handshake::receive_hello(&mut lane, &self.own).await?;
         let is_clone = match &sender {
             Some(sender) => self.is_clone(sender).await,
@@ -83,7 +84,7 @@ impl Hub {
         Ok(())
     }
 
-    fn check_session(&self, peer: &Peer, place: Place) -> Result<(), String> {
+    fn check_session(&self, peer: &Peer, place: Place, transport: &str) -> Result<(), String> {
         // Each lane of Raft has its purpose. Those of replication are equal, so the node that dials chooses their number.
         if self.own.plane == Plane::Raft && place.lanes != self.settings.lanes {
             let (theirs, ours) = (place.lanes, self.settings.lanes);
@@ -93,11 +94,33 @@ impl Hub {
                 peer.node, self.own.node
             ));
         }
+        // A probe carries no data, and `chronik cluster check-links` tests all transports.
+        if !place.is_probe {
+            self.check_fallback(peer.node, transport)?;
+        }
         // A peer may have some abandoned attempts, but not this many.
         if lock(&self.incomplete).len() > HANDSHAKES_MAX {
             return Err("too many sessions are half made".into());
         }
         self.admits(peer)
+    }
+
+    /// Without the fallback, a link may use the transport of its rule, or the one that it has had last. It may also use that of the
+    /// file, because a node that starts does not know the rules yet.
+    fn check_fallback(&self, peer: NodeId, transport: &str) -> Result<(), String> {
+        if self.settings.falls_back {
+            return Ok(());
+        }
+        let chosen = self.chosen_transport(peer);
+        if [chosen, self.transport_to(peer), self.configured].contains(&transport) {
+            return Ok(());
+        }
+        let plane = self.own.plane.name();
+        Err(format!(
+            "node {} uses {chosen} and refuses {transport}, because its {plane}.fallback is false: choose the same transport on both \
+             nodes, and let it through the firewall",
+            self.own.node
+        ))
     }
 
     /// Records the reason for a refusal: the peer may be unreachable for the same reason. Ignored if there is a
@@ -115,7 +138,7 @@ impl Hub {
 
 /// Drops the lanes of a session that is not complete after the time limit.
 async fn drop_incomplete(hub: Weak<Hub>, key: (NodeId, u64), after: Duration) {
-    tokio::time::sleep(after).await;
+    running_time::sleep(after).await;
     if let Some(hub) = hub.upgrade() {
         lock(&hub.incomplete).remove(&key);
     }

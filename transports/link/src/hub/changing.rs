@@ -108,6 +108,10 @@ impl Hub {
         // Only a peer that is dialled has a task that changes its link.
         let is_changing = changed_at
             .is_some_and(|at| (goal.is_some() && why.is_none()) || at.is_some_and(|at| at.elapsed() < SETTLING));
+        let in_own_file = self.configured.to_owned();
+        let in_its_file = lock(&session.announced).as_ref().map(|it| it.in_file.clone()).unwrap_or_default();
+        let [in_file_of_lower, in_file_of_higher] =
+            if own < peer { [in_own_file, in_its_file] } else { [in_its_file, in_own_file] };
         LinkState {
             lower: own.min(peer).0,
             higher: own.max(peer).0,
@@ -116,6 +120,8 @@ impl Hub {
             wanted: goal.map_or(session.transport, |goal| goal.transport).into(),
             why: why.unwrap_or_default(),
             is_changing: is_changing && own < peer,
+            in_file_of_lower,
+            in_file_of_higher,
         }
     }
 
@@ -244,7 +250,12 @@ pub(super) async fn announce(hub: Weak<Hub>) {
         let sessions = hub.sessions();
         let accepts = lock(&hub.transports).accepted.iter().map(|name| (*name).to_owned()).collect();
         let links = sessions.iter().map(|session| hub.state_of(session)).collect();
-        let now = Announcement { accepts, has_certificate: hub.credentials().is_some(), links };
+        let now = Announcement {
+            accepts,
+            has_certificate: hub.credentials().is_some(),
+            links,
+            in_file: hub.configured.into(),
+        };
         if now != last {
             (last, informed) = (now, Vec::new());
         }

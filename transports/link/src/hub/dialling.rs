@@ -1,11 +1,12 @@
 //! Maintains a session with each peer, and reports why there is none.
 //!
 //! A peer is dialled over the transport that has worked last. If that does not succeed soon, probes look for another one.
+//! Without [`crate::session::Settings::falls_back`], they only try the one that is chosen for the link.
 
 use super::{Hub, changing, random};
 use crate::handshake::{self, HandshakeError, Peer, Place};
 use crate::link::{Endpoint, Lane, LaneClass, LinkError};
-use crate::lock;
+use crate::{lock, running_time};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::time::Backoff;
@@ -133,7 +134,9 @@ async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoi
         pause_before_retry(&mut pause).await;
         let Some(hub) = hub.upgrade() else { return };
         let (failing, links) = (hub.transport_to(node), lock(&hub.transports).links.clone());
-        for link in links.iter().filter(|link| link.name() != failing) {
+        let chosen = hub.chosen_transport(node);
+        let is_candidate = |name| name != failing && (hub.settings.falls_back || name == chosen);
+        for link in links.iter().filter(|link| is_candidate(link.name())) {
             for at in endpoints {
                 let began = Instant::now();
                 if hub.is_up(node)
@@ -163,16 +166,25 @@ async fn pause_before_retry(backoff: &mut Backoff) {
 
 impl Hub {
     async fn is_up_within(&self, peer: NodeId, time: Duration) -> bool {
-        let until = Instant::now() + time;
-        loop {
-            let changed = self.changed.notified();
-            if self.is_up(peer) || time.is_zero() || tokio::time::timeout_at(until, changed).await.is_err() {
-                return self.is_up(peer);
+        let until_up = async {
+            loop {
+                let changed = self.changed.notified();
+                if self.is_up(peer) {
+                    return;
+                }
+                changed.await;
             }
-        }
+        };
+        running_time::timeout(time, until_up).await;
+        self.is_up(peer)
     }
 
-    fn transport_to(&self, peer: NodeId) -> &'static str {
+    /// The transport of the rule for the link to this peer, or else that of this node's file.
+    pub(super) fn chosen_transport(&self, peer: NodeId) -> &'static str {
+        self.preferences.get().and_then(|it| it.transport(self.own.node, peer)).unwrap_or(self.configured)
+    }
+
+    pub(super) fn transport_to(&self, peer: NodeId) -> &'static str {
         self.peers().dialled.get(&peer).map_or(self.configured, |dialled| dialled.transport)
     }
 
@@ -273,7 +285,12 @@ impl Hub {
             return String::new();
         }
         let transport = self.transport_to(peer);
-        format!("; does a firewall or proxy let {transport} through to node {peer}, and is TLS the same on both?")
+        let question =
+            format!("; does a firewall or proxy let {transport} through to node {peer}, and is TLS the same on both?");
+        if self.settings.falls_back {
+            return question;
+        }
+        format!("{question} {}.fallback is false, so no other transport is tried", self.own.plane.name())
     }
 }
 

@@ -8,7 +8,7 @@ use crate::handshake::{self, HandshakeError, PING, PONG, Place};
 use crate::lane::Order;
 use crate::link::{Endpoint, Frame, Lane, LaneClass, Link, LinkError};
 use crate::session::Session;
-use crate::{lock, route};
+use crate::{lock, route, running_time};
 use bytes::Bytes;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
@@ -123,14 +123,14 @@ impl Hub {
         let link = lock(&self.transports).links.iter().find(|link| link.name() == transport)?.clone();
         let at = self.endpoint(to)?;
         let dial = || async {
-            let dialled = tokio::time::timeout(PACKETS_WITHIN, self.dial_probe(&*link, &at)).await;
-            dialled.ok()?.ok().filter(|(_, revision, _)| *revision >= TRANSPORTS_SINCE)
+            let dialled = running_time::timeout(PACKETS_WITHIN, self.dial_probe(&*link, &at)).await;
+            dialled?.ok().filter(|(_, revision, _)| *revision >= TRANSPORTS_SINCE)
         };
         let (mut lane, _, round_trip) = dial().await?;
-        match tokio::time::timeout(PACKETS_WITHIN + 8 * round_trip, ping(&mut lane, &PINGS[1][..PACKET_BYTES])).await {
-            Ok(pong) => pong.ok().map(|_| true),
+        match running_time::timeout(PACKETS_WITHIN + 8 * round_trip, ping(&mut lane, &PINGS[1][..PACKET_BYTES])).await {
+            Some(pong) => pong.ok().map(|_| true),
             // The peer may have stopped in between.
-            Err(_) => dial().await.map(|_| false),
+            None => dial().await.map(|_| false),
         }
     }
 

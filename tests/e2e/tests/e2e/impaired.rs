@@ -41,6 +41,12 @@ impl Impairable {
         let file = self.0.path().join(format!("{fault}-{}", cluster.process(id).pid()));
         if is_on { fs::write(file, "") } else { fs::remove_file(file) }.expect("the directory is writable");
     }
+
+    /// From now on, the node's connections to one port of this machine go to another one.
+    pub fn redirect(&self, cluster: &Cluster, id: usize, from: u16, to: u16) {
+        let file = self.0.path().join(format!("port-{from}-{}", cluster.process(id).pid()));
+        fs::write(file, vec![0; to.into()]).expect("the directory is writable");
+    }
 }
 
 pub fn controller(cluster: &Cluster, asked: usize) -> Option<usize> {

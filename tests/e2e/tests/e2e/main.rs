@@ -28,6 +28,7 @@ mod full_disk;
 mod full_load;
 mod grpc;
 mod handing_over;
+mod healthy;
 mod image;
 mod impaired;
 mod java_tools;

@@ -10,6 +10,7 @@ mod small_files;
 use crate::executable::TIMEOUT;
 use crate::isolation::nodes::{ISOLATED, Nodes};
 use crate::producer::{Producer, Protocol, all_ended, committed};
+use chronik_core::problems::Kind;
 use serde_json::{Value, json};
 use std::fs;
 use std::io::BufRead;
@@ -28,7 +29,7 @@ fn records(numbers: Range<usize>) -> String {
 }
 
 /// Writes a batch for each record.
-fn write(nodes: &Nodes, numbers: Range<usize>) {
+pub fn write(nodes: &Nodes, numbers: Range<usize>) {
     numbers.for_each(|it| _ = nodes.run(&format!("produce t --record-key {it}"), &records(it..it + 1)));
 }
 
@@ -53,7 +54,7 @@ fn in_segments(count: usize) -> Nodes {
 }
 
 /// The file with this text, and its position there.
-fn find(path: &Path, text: &str) -> Option<(PathBuf, usize)> {
+pub fn find(path: &Path, text: &str) -> Option<(PathBuf, usize)> {
     if let Ok(entries) = fs::read_dir(path) {
         return entries.flatten().find_map(|entry| find(&entry.path(), text));
     }
@@ -66,7 +67,7 @@ fn find(path: &Path, text: &str) -> Option<(PathBuf, usize)> {
     Some((path.to_owned(), bytes.len() - rest.len() - 1))
 }
 
-fn place(nodes: &Nodes, node: usize, record: usize) -> (PathBuf, usize) {
+pub fn place(nodes: &Nodes, node: usize, record: usize) -> (PathBuf, usize) {
     find(&nodes.path(node, "data"), &format!("record-{record:02}")).expect("the node has the record")
 }
 
@@ -78,7 +79,7 @@ fn in_header(nodes: &Nodes, node: usize, record: usize) -> (PathBuf, usize) {
     (path, headers.nth(record).expect("each record has a frame") + 8)
 }
 
-fn spoil((path, at): (PathBuf, usize)) {
+pub fn spoil((path, at): (PathBuf, usize)) {
     let wrong = fs::read(&path).expect("it exists")[at] ^ 1;
     fs::File::options()
         .write(true)
@@ -303,7 +304,9 @@ fn records_without_an_intact_copy_are_named_until_they_are_given_up() {
         assert!(nodes.try_run("cluster health", "").is_err());
         write(&nodes, 25..26);
         assert!(nodes.run("consume t -o 5 -e", "") == records(5..26));
+        nodes.shows(1, Kind::RecordsDamaged, "chronik cluster scrub t --give-up");
         nodes.run("cluster scrub t --give-up", "");
+        nodes.ends(Kind::RecordsDamaged);
         while_stopped(&mut nodes, |_| {});
         assert!(nodes.records("t") == records(0..4) + &records(5..26));
         assert_eq!(scrub(&nodes), json!(vec![json!([]); count]));

@@ -28,7 +28,7 @@ const SIMULATED: &[&str] = &[
     "single-faults-sample",
     "single-faults",
 ];
-const ACCIDENTS: &[&str] = &["repairs", "backup-accidents", "store-accidents"];
+const ACCIDENTS: &[&str] = &["repairs", "problems", "backup-accidents", "store-accidents"];
 const CLUSTERS: &[&str] = &["cluster", "chaos", "impaired-nodes", "random-impaired-seeds", "failover", "upgrade"];
 const CLIENTS: &[&str] = &["clients", "main-job", "kafka-tools", "fuzzing", "properties"];
 const COMMANDS: &[&str] = &["commands-on-kafka", "sequences", "terminal", "mistakes"];
@@ -67,7 +67,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-api/src/metrics", &[SCRAPED, &["clients"]]),
     ("chronik-api/src/page", &[&["browser"]]),
     ("chronik-api/src/registry", &[SCHEMAS]),
-    ("chronik-api/src/status", &[OPERATIONS, &["browser", "monitoring", "repairs", "impaired-nodes", "upgrade"]]),
+    ("chronik-api/src/status", &[OPERATIONS, &["browser", "monitoring", "repairs", "problems", "impaired-nodes", "upgrade"]]),
     ("chronik-api/src/tls", &[SECURITY]),
 
     ("chronik-core", &[ALL]),
@@ -85,6 +85,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-core/src/metadata", &[SIMULATED, CLUSTERS, OPERATIONS, ACCIDENTS,
         &["clients", "logins", "backup", "tiers", "properties", "mirror-seeds", "large"]]),
     ("chronik-core/src/mirror", &[MIRRORS, LOG_KINDS]),
+    ("chronik-core/src/problems", &[SIMULATED, OPERATIONS, SCRAPED, &["browser", "repairs", "problems", "impaired-nodes", "upgrade"]]),
     ("chronik-core/src/remote", &[SIMULATED, TIERS, LOG_KINDS]),
     ("chronik-core/src/repair", &[SIMULATED, STORED, &["cluster"], LOG_KINDS]),
     ("chronik-core/src/schemas", &[SIMULATED, SCHEMAS]),

@@ -27,9 +27,20 @@ static int32_t faulty_start(const ck_start_args *args, ck_engine_info *info, ck_
     return status;
 }
 
+/* Of the log that was opened last. */
+static uint64_t last_log_context;
+
 static int32_t faulty_append(void *log, const ck_append_args *args, uint64_t context, ck_result *result) {
     if (!unlink("block")) for (;;) pause();
     if (!unlink("full-once")) return CK_FULL;
+    /* The file "busy" refuses the next ten runs that have several records. */
+    static int refusals_left;
+    if (!unlink("busy")) refusals_left = 10;
+    if (refusals_left > 0 && args->next_offset > args->base + 1) {
+        refusals_left--;
+        host->ready(last_log_context);
+        return CK_BUSY;
+    }
     return append(log, args, context, result);
 }
 
@@ -43,7 +54,21 @@ static int32_t faulty_open(void *of, const ck_log_args *args, ck_log_info *info,
 #ifdef OPENS_ONLY_NEW
     if (is_entry(*entry_at(of, &args->id), &args->id)) _exit(1);
 #endif
+    last_log_context = args->log_context;
     return log_open(of, args, info, result);
+}
+
+/* The file "device" has the total and the free bytes that are reported. */
+static void faulty_usage(void *of, ck_usage *usage) {
+    engine_usage(of, usage);
+    FILE *device = fopen("device", "r");
+    unsigned long long total, available;
+    if (!device) return;
+    if (fscanf(device, "%llu %llu", &total, &available) == 2) {
+        usage->device_total_bytes = total;
+        usage->device_free_bytes = available;
+    }
+    fclose(device);
 }
 
 CK_EXPORT const ck_plugin *chronik_plugin_v1(const ck_host *of) {
@@ -52,6 +77,7 @@ CK_EXPORT const ck_plugin *chronik_plugin_v1(const ck_host *of) {
     faulty = *plain_entry(of);
     faulty.version = (ck_slice){&version, 1};
     faulty.engine_start = faulty_start;
+    faulty.engine_usage = faulty_usage;
     faulty.log_open = faulty_open;
     faulty.append = faulty_append;
     faulty.read = faulty_read;

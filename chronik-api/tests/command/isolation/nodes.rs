@@ -44,12 +44,15 @@ pub struct Nodes {
     /// For clients, administration, Raft and replication.
     ports: Vec<[u16; 4]>,
     home: tempfile::TempDir,
+    /// Variables of the nodes and of the commands.
+    pub environment: Vec<(&'static str, PathBuf)>,
 }
 
 impl Nodes {
     pub fn new(count: usize) -> Self {
         let ports = (0..count).map(|_| [0; 4].map(|_| free_port().expect("a free port"))).collect();
-        let nodes = Self { processes: BTreeMap::new(), ports, home: tempfile::tempdir().expect("a directory") };
+        let home = tempfile::tempdir().expect("a directory");
+        let nodes = Self { processes: BTreeMap::new(), ports, home, environment: Vec::new() };
         nodes.ids().for_each(|node| fs::create_dir(nodes.path(node, "")).expect("created"));
         nodes
     }
@@ -78,7 +81,8 @@ impl Nodes {
         self.home.path().join(node.to_string()).join(name)
     }
 
-    fn address(&self, node: usize, port: usize) -> SocketAddr {
+    /// `port`: 0 for clients, 1 for administration, 2 for Raft, 3 for replication.
+    pub fn address(&self, node: usize, port: usize) -> SocketAddr {
         ([127, 0, 0, 1], self.ports[node - 1][port]).into()
     }
 
@@ -118,6 +122,7 @@ impl Nodes {
     pub fn start_without_bootstrap(&mut self, node: usize, flags: &[&str]) {
         let mut command = Command::new(PROGRAM);
         command.current_dir(self.path(node, "")).args(["serve", "--config", "chronik.toml"]).args(flags);
+        command.envs(self.environment.clone());
         let process = Process::spawn_with_log(&mut command, &self.path(node, "log")).expect("it starts");
         self.processes.insert(node, process);
     }
@@ -129,6 +134,10 @@ impl Nodes {
 
     pub fn process(&self, node: usize) -> &Process {
         &self.processes[&node]
+    }
+
+    pub fn is_running(&self, node: usize) -> bool {
+        self.processes.get(&node).is_some_and(|process| !process.has_ended())
     }
 
     pub fn log(&self, node: usize) -> String {
@@ -162,10 +171,17 @@ impl Nodes {
         self.try_run(words, input).unwrap_or_else(|why| panic!("{words}: {why}\n{}", self.log(1)))
     }
 
-    /// Returns the output of a command, or its errors.
-    pub fn try_run(&self, words: &str, input: &str) -> Result<String, String> {
+    /// A command for this cluster.
+    pub fn command(&self, words: &str) -> Command {
         let mut command = Command::new(PROGRAM);
         command.args(words.split(' ')).args(["--timeout", "60", "--bootstrap", &self.address(1, 0).to_string()]);
+        command.envs(self.environment.clone());
+        command
+    }
+
+    /// Returns the output of a command, or its errors.
+    pub fn try_run(&self, words: &str, input: &str) -> Result<String, String> {
+        let mut command = self.command(words);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
         child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");

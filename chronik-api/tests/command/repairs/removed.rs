@@ -3,6 +3,7 @@
 use super::{healthy, place, spoil};
 use crate::broker::{batch, sealed};
 use crate::isolation::nodes::{ISOLATED, Nodes, PROGRAM};
+use chronik_core::problems::Kind;
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -63,9 +64,7 @@ async fn every_node_names_the_removed_records_of_a_plugin_until_the_remedy_is_fo
     nodes.wait_for_log(first, "offsets 1 to 2 may have been acknowledged");
     healthy(&nodes);
 
-    let status: Value = serde_json::from_str(&nodes.status(first)).expect("JSON");
-    let problem = status["problems"].as_array().into_iter().flatten().find(|it| it["problem"] == "records_removed");
-    let problem = problem.expect("it is reported").to_string();
+    let problem = nodes.shows(second, Kind::RecordsRemoved, "chronik log discard").to_string();
     let mut outputs = Vec::new();
     for command in problem.split('`').filter_map(|part| part.strip_prefix("chronik ")) {
         let output = Command::new("sh").args(["-c", &format!("\"$0\" {command}"), PROGRAM]).output().expect("it runs");
@@ -73,7 +72,7 @@ async fn every_node_names_the_removed_records_of_a_plugin_until_the_remedy_is_fo
         outputs.push(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     assert!(outputs[0].contains("\"paid\"") && outputs[0].contains("\"sent\""), "{outputs:?}");
-    nodes.wait("the problem has ended", || nodes.ids().all(|it| !nodes.status(it).contains("records_removed")));
+    nodes.ends(Kind::RecordsRemoved);
 }
 
 #[tokio::test]

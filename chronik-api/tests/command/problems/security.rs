@@ -1,0 +1,127 @@
+//! Certificates and logins.
+
+use super::*;
+use crate::broker::Client;
+use crate::isolation::nodes::PROGRAM;
+use chronik_kit::authority::Authority;
+use chronik_kit::ports::free_port;
+use chronik_proto_kafka::Secret;
+use chronik_proto_kafka::api::sasl_authenticate::SaslAuthenticateRequest;
+use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
+use futures_util::future::join_all;
+use rustix::process::Signal;
+use std::net::UdpSocket;
+use std::process::Command;
+
+/// Runs `chronik cluster certs` for a folder in the directory of node 1.
+fn certify(nodes: &Nodes, folder: &str, options: &[&str]) {
+    let output = Command::new(PROGRAM).args(["cluster", "certs"]).arg(nodes.path(1, folder)).args(options).output();
+    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+}
+
+/// A [`Nodes::pair`] with TLS between the nodes. The certificates are in `certs`.
+fn with_tls(keys: &str) -> Nodes {
+    let nodes = Nodes::pair(keys);
+    certify(&nodes, "certs", &["--nodes", "1,2"]);
+    for node in nodes.ids() {
+        let file = |name: &str| nodes.path(1, "certs").join(name);
+        let cert = file(&format!("node-{node}.pem"));
+        let key = cert.with_extension("key");
+        let tls = format!("cluster = {{ tls = {{ cert = {cert:?}, key = {key:?}, ca = {:?} }},", file("ca.pem"));
+        nodes.edit(node, "cluster = {", &tls);
+    }
+    nodes
+}
+
+#[test]
+fn a_certificate_that_expires_is_named_by_all_nodes_until_it_is_renewed() {
+    let mut nodes = with_tls("");
+    certify(&nodes, "certs", &["--nodes", "1", "--renew", "--days", "10"]);
+    nodes.start_first();
+    nodes.join(OTHER);
+    let problem = nodes.shows(OTHER, Kind::CertificateExpires, "Create new certificates");
+    assert!(problem["what"].to_string().contains("of node 1 expires in"), "{problem}");
+    nodes.agree();
+    certify(&nodes, "certs", &[]);
+    nodes.process(1).signal(Signal::HUP);
+    nodes.ends(Kind::CertificateExpires);
+}
+
+#[test]
+fn a_node_with_a_certificate_of_another_authority_is_not_said_to_be_stopped() {
+    let mut nodes = with_tls("");
+    nodes.start_first();
+    nodes.join(OTHER);
+    nodes.stop(OTHER);
+    certify(&nodes, "foreign", &["--nodes", "2"]);
+    nodes.edit(OTHER, "/certs/", "/foreign/");
+    nodes.start_without_bootstrap(OTHER, &[]);
+    nodes.shows(1, Kind::NodeDown, "Compare cluster.tls of the nodes.");
+    nodes.edit(OTHER, "/foreign/", "/certs/");
+    nodes.restart(OTHER, &[]);
+    nodes.ends(Kind::NodeDown);
+}
+
+#[test]
+fn a_link_that_cannot_change_its_transport_is_named_until_its_port_is_free() {
+    let mut nodes = with_tls("");
+    nodes.start_first();
+    let taken = UdpSocket::bind(nodes.address(OTHER, 3)).expect("the port is this test's");
+    nodes.join(OTHER);
+    assert!(nodes.try_run("cluster transport replication quic", "").is_err());
+    nodes.shows(1, Kind::OtherTransport, "The link changes by itself when the cause is removed.");
+    nodes.agree();
+    drop(taken);
+    nodes.restart(OTHER, &[]);
+    nodes.wait("the link has changed", || nodes.report(1)["replication_peers"][0]["transport"] == "quic");
+    nodes.ends(Kind::OtherTransport);
+}
+
+/// Gives node 1 a second listener with these keys. Returns its address.
+fn add_listener(nodes: &Nodes, keys: &str) -> String {
+    let first = nodes.address(1, 0);
+    let second = format!("127.0.0.1:{}", free_port().expect("a free port"));
+    let both = format!(
+        "kafka.listeners = [{{ name = 'first', listen = '{first}' }}, {{ name = 'second', listen = '{second}', {keys} }}]"
+    );
+    nodes.edit(1, &format!("kafka.listen = '{first}'"), &both);
+    let other = nodes.address(OTHER, 0);
+    let same_name = format!("kafka.listeners = [{{ name = 'first', listen = '{other}' }}]");
+    nodes.edit(OTHER, &format!("kafka.listen = '{other}'"), &same_name);
+    second
+}
+
+#[test]
+fn a_certificate_for_another_host_is_named_until_it_is_replaced() {
+    let mut nodes = Nodes::pair("");
+    let authority = Authority::new();
+    let files = authority.issue(&nodes.path(1, ""), "broker", &["other.example"]);
+    add_listener(&nodes, &format!("tls = {{ cert = {:?}, key = {:?} }}", files.cert, files.key));
+    nodes.start_first();
+    nodes.join(OTHER);
+    nodes.shows(OTHER, Kind::CertificateForOtherHost, "Install a certificate for the advertised host");
+    authority.issue(&nodes.path(1, ""), "broker", &["127.0.0.1"]);
+    nodes.process(1).signal(Signal::HUP);
+    nodes.ends(Kind::CertificateForOtherHost);
+}
+
+#[tokio::test]
+async fn wrong_passwords_are_named_until_their_client_stops() {
+    let mut nodes = with_tls("");
+    let listener = add_listener(&nodes, "sasl = { mechanisms = ['PLAIN'] }");
+    nodes.start_first();
+    nodes.join(OTHER);
+    let log_in = async || {
+        let mut client = Client::at(listener.parse().expect("an address")).await;
+        client.ask(SaslHandshakeRequest { mechanism: "PLAIN".into() }).await;
+        let auth_bytes = Secret(b"\0app\0wrong"[..].into());
+        assert_ne!(client.ask(SaslAuthenticateRequest { auth_bytes }).await.error_code, 0);
+    };
+    // Further wrong passwords would have to wait.
+    for _ in 0..10 {
+        join_all((0..5).map(|_| log_in())).await;
+    }
+    let problem = nodes.shows(OTHER, Kind::LoginsWait, "Find the clients at this address");
+    assert!(problem["what"].to_string().contains("user app from 127.0.0.1 wait on node 1"), "{problem}");
+    nodes.ends(Kind::LoginsWait);
+}

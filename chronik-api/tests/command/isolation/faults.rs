@@ -73,6 +73,18 @@ fn an_idle_process_that_stops_is_replaced_and_each_one_ends_with_the_broker() {
 }
 
 #[tokio::test]
+async fn a_later_request_does_not_overtake_a_batch_that_waits_for_a_busy_plugin() {
+    let nodes = Nodes::with_topics(1, VERSION, "");
+    nodes.run("produce p", "before\n");
+    fs::write(nodes.path(1, "busy"), "").expect("written");
+    let mut client = nodes.client(1).await;
+    client.send(12, 1, &crate::broker::produce_to("p", 0, sealed(batch(&["a", "b"])))).await;
+    let next = client.produce("p", -1, sealed(batch(&["next"]))).await;
+    assert_eq!((next.error_code, next.base_offset), (0, 3));
+    assert_eq!(nodes.records("p"), "before\na\nb\nnext\n");
+}
+
+#[tokio::test]
 async fn an_append_without_room_leaves_no_gap() {
     let nodes = Nodes::with_topics(1, VERSION, ISOLATED);
     nodes.run("produce p", "before\n");

@@ -27,9 +27,20 @@ static int32_t faulty_start(const ck_start_args *args, ck_engine_info *info, ck_
     return status;
 }
 
+/* Of the log that was opened last. */
+static uint64_t last_log_context;
+
 static int32_t faulty_append(void *log, const ck_append_args *args, uint64_t context, ck_result *result) {
     if (!unlink("block")) for (;;) pause();
     if (!unlink("full-once")) return CK_FULL;
+    /* The file "busy" refuses the next ten runs that have several records. */
+    static int refusals_left;
+    if (!unlink("busy")) refusals_left = 10;
+    if (refusals_left > 0 && args->next_offset > args->base + 1) {
+        refusals_left--;
+        host->ready(last_log_context);
+        return CK_BUSY;
+    }
     return append(log, args, context, result);
 }
 
@@ -43,6 +54,7 @@ static int32_t faulty_open(void *of, const ck_log_args *args, ck_log_info *info,
 #ifdef OPENS_ONLY_NEW
     if (is_entry(*entry_at(of, &args->id), &args->id)) _exit(1);
 #endif
+    last_log_context = args->log_context;
     return log_open(of, args, info, result);
 }
 

@@ -1,20 +1,49 @@
-//! The engines that stayed busy during a whole wait of a producer.
+//! The engines that stay busy while producers wait for them.
 
 use crate::runtime::lock;
 use chronik_core::time::Monotonic;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::time::Duration;
 
-/// For each such engine, the time until which it counts as hung. There is at most one entry for each configured engine.
+/// An engine hangs if no wait for it has succeeded for so long.
+pub(crate) const HUNG_AFTER: Duration = Duration::from_secs(5);
+/// No batch waits for a hung engine for this time. Otherwise each request for it would delay those for other engines.
+pub(crate) const HUNG_FOR: Duration = Duration::from_secs(30);
+
+struct Busy {
+    /// The beginning of the first wait since the last successful one.
+    since: Monotonic,
+    hung_until: Option<Monotonic>,
+}
+
+/// There is at most one entry for each configured engine.
 #[derive(Default)]
-pub struct HungEngines(Mutex<BTreeMap<String, Monotonic>>);
+pub struct HungEngines(Mutex<BTreeMap<String, Busy>>);
 
 impl HungEngines {
-    pub(crate) fn add(&self, engine: &str, until: Monotonic) {
-        lock(&self.0).insert(engine.to_owned(), until);
+    /// Returns `false` if the engine hangs, so that the batch must not wait.
+    pub(crate) fn may_wait(&self, engine: &str, now: Monotonic) -> bool {
+        let mut engines = lock(&self.0);
+        match engines.get(engine).map(|busy| busy.hung_until) {
+            Some(None) => true,
+            Some(Some(until)) if now < until => false,
+            Some(Some(_)) | None => {
+                engines.insert(engine.to_owned(), Busy { since: now, hung_until: None });
+                true
+            }
+        }
     }
 
-    pub(crate) fn contains(&self, engine: &str, now: Monotonic) -> bool {
-        lock(&self.0).get(engine).is_some_and(|until| now < *until)
+    pub(crate) fn wait_succeeded(&self, engine: &str) {
+        lock(&self.0).remove(engine);
+    }
+
+    pub(crate) fn wait_expired(&self, engine: &str, now: Monotonic) {
+        if let Some(busy) = lock(&self.0).get_mut(engine)
+            && now >= busy.since + HUNG_AFTER
+        {
+            busy.hung_until = Some(now + HUNG_FOR);
+        }
     }
 }

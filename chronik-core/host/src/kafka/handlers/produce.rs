@@ -40,6 +40,7 @@ use chronik_core::time::{Now, Timestamp};
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::produce::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
+use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -215,7 +216,8 @@ impl Handler for ProduceRequest {
     }
 }
 
-/// Answers a request whose batches are appended by `appended`. The connection's next request waits for the response.
+/// Answers a request whose batches are appended by `appended`. Unless that ends at once, the connection's next request waits for
+/// the response.
 fn exclusively(
     names: Names,
     acks: Acks,
@@ -226,7 +228,11 @@ fn exclusively(
     if acks == Acks::None {
         return Reply::ExclusiveNothing(Box::pin(async move { close_on_error(&appended.await) }));
     }
-    Reply::exclusive(async move { answer_when_stored(names, appended.await, timeout, &call).await })
+    let mut appended = Box::pin(appended);
+    match appended.as_mut().now_or_never() {
+        Some(entries) => Reply::later(async move { answer_when_stored(names, entries, timeout, &call).await }),
+        None => Reply::exclusive(async move { answer_when_stored(names, appended.await, timeout, &call).await }),
+    }
 }
 
 /// Appends the batches that [`append`] has left, because their engine is busy or their transaction is not confirmed.

@@ -3,8 +3,8 @@
 //! Such a batch waits, and later batches of its connection or its transaction wait behind it. A refusal would make the producer send
 //! the bytes again, and would lose records with acks=0. A log does not report when it has room again, so the append is repeated.
 
-use super::{Entry, PartitionError, Slot, Stored, refused, try_append};
-use crate::engines::hung::HungEngines;
+use super::{Entry, PartitionError, RELEASED, Slot, Stored, refused, try_append};
+use crate::engines::hung::{HUNG_AFTER, HungEngines};
 use crate::kafka::broker::Broker;
 use crate::partitions::Partition;
 use crate::partitions::ack_latency::AckSampleSlot;
@@ -15,13 +15,10 @@ use chronik_core::driver::AppendError;
 use chronik_core::partition::leader::Acks;
 use chronik_core::time::{Backoff, Monotonic, Now};
 use chronik_core::wal::Refused;
+use chronik_proto_kafka::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An engine that is busy for so long may hang.
-const WAIT_MAX: Duration = Duration::from_secs(5);
-/// No batch waits for that engine for this time afterwards. Otherwise each request for that engine would delay those for other engines.
-const NO_WAITS_FOR: Duration = Duration::from_secs(30);
 /// A healthy disk takes a large write within the first pauses.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(16));
 
@@ -51,21 +48,26 @@ impl Wait {
             return Some(result);
         }
         let engine = engine();
-        let busy_since = runtime.monotonic();
         let mut pauses = PAUSES;
+        // Counts only pauses, and not the time in which the connection sends a response. Each batch of a request has its own sum.
+        let mut paused = Duration::ZERO;
         loop {
             let now = runtime.now();
+            let may_wait = hung.may_wait(&engine, now.monotonic);
             if let Some(result) = attempt(now) {
+                hung.wait_succeeded(&engine);
                 return Some(result);
             }
-            // An earlier batch of the request may have waited for another engine, so each batch has its own time.
-            if now.monotonic >= busy_since + WAIT_MAX {
-                hung.add(&engine, now.monotonic + NO_WAITS_FOR);
-            }
-            if now.monotonic >= self.began + self.timeout || hung.contains(&engine, now.monotonic) {
+            if !may_wait {
                 return None;
             }
-            runtime.sleep(pauses.pause()).await;
+            if paused >= HUNG_AFTER || now.monotonic >= self.began + self.timeout {
+                hung.wait_expired(&engine, now.monotonic);
+                return None;
+            }
+            let pause = pauses.pause();
+            paused += pause;
+            runtime.sleep(pause).await;
         }
     }
 }
@@ -93,6 +95,11 @@ pub async fn append_and_write(
     wait: Wait,
 ) -> Result<Stored, PartitionError> {
     let attempt = |now| {
+        // The node may have become impaired during the wait.
+        if partition.is_released() {
+            let error = PartitionError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, RELEASED);
+            return Some(Err(refused(broker, partition, batch.header(), error)));
+        }
         let outcome = try_append(broker, partition, &AckSampleSlot::default(), batch, options, now);
         partition.write();
         outcome
@@ -110,6 +117,7 @@ pub async fn append_and_write(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engines::hung::HUNG_FOR;
     use crate::runtime::clock::Clock;
 
     #[tokio::test(start_paused = true)]
@@ -130,8 +138,18 @@ mod tests {
         assert_eq!(append("a", 1, 30).await, (false, 0));
         assert_eq!(append("a", 0, 30).await, (true, 0));
         assert_eq!(append("b", 1, 30).await, (true, 1));
-        runtime.sleep(NO_WAITS_FOR).await;
+        runtime.sleep(HUNG_FOR).await;
         assert_eq!(append("a", 1, 30).await, (true, 1));
+
+        // Short time-outs add up.
+        assert_eq!(append("c", 60, 3).await, (false, 3));
+        assert_eq!(append("c", 60, 3).await, (false, 3));
+        assert_eq!(append("c", 60, 3).await, (false, 0));
+
+        // An engine that takes other batches meanwhile does not hang.
+        let (starved, served) = tokio::join!(append("d", 60, 30), append("d", 2, 30));
+        assert_eq!([starved, served], [(false, 5), (true, 2)]);
+        assert_eq!(append("d", 1, 30).await, (true, 1));
     }
 
     #[tokio::test(start_paused = true)]

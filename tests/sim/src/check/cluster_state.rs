@@ -119,6 +119,8 @@ impl CommittedHistory {
 pub struct ClusterState {
     /// How far each replica was durable when its disk was last lost or rolled back.
     pub lost_durable_ends: BTreeMap<(NodeId, LogId), Offset>,
+    /// What each replica had when its disk was lost or rolled back, until its log is opened again.
+    pub lost_contents: BTreeMap<(NodeId, LogId), Content>,
     pub replicas: BTreeMap<(NodeId, LogId), Known>,
     pub histories: BTreeMap<LogId, CommittedHistory>,
     /// The newest image that any node has applied.
@@ -193,6 +195,7 @@ impl ClusterState {
                         .filter(move |batch| from < batch.next && batch.next <= trimmed_to)
                 });
                 let untrimmed: Vec<_> = committed.into_iter().flatten().copied().collect();
+                let before_rollback = self.lost_contents.remove(&(replica.node, replica.log));
                 let known = self.known(replica);
                 known.opened_under = opened_under;
                 let before = std::mem::take(&mut known.content);
@@ -206,7 +209,8 @@ impl ClusterState {
                 known.content.batches = runs.iter().copied().collect();
                 // Unreadable records must be assumed to exist.
                 if let Some(from) = unreadable_from {
-                    let there = before.between(*from, *end).filter(|batch| batch.next <= *end);
+                    let earlier = before_rollback.as_ref().unwrap_or(&before);
+                    let there = earlier.between(*from, *end).filter(|batch| batch.next <= *end);
                     known.content.batches.extend(untrimmed.iter().chain(there).copied());
                     self.happened.push("damage found at the start");
                 }
@@ -333,7 +337,8 @@ impl ClusterState {
                     "process ended"
                 });
                 if *disk {
-                    self.replicas.retain(|(of, _), _| of != node);
+                    let removed = self.replicas.extract_if(.., |(of, _), _| of == node);
+                    self.lost_contents.extend(removed.map(|(id, known)| (id, known.content)));
                 }
                 for (_, known) in self.replicas.iter_mut().filter(|((of, _), _)| of == node) {
                     known.is_open = false;
@@ -594,6 +599,17 @@ mod tests {
         let unreadable = opened(2, 3, Vec::new(), Some(Offset(2)));
         learn(&mut cluster, [Fact::Appended { replica: REPLICA, run }, leads(0, 3), trimmed, unreadable]);
         assert_eq!(cluster.content(&REPLICA).and_then(|content| content.at(Offset(2))), Some(&run));
+    }
+
+    #[test]
+    fn a_log_that_cannot_be_read_after_a_rollback_has_its_earlier_batches_up_to_its_end() {
+        let runs = [0, 1, 2].map(|base| batch(base, base + 1, false));
+        let mut cluster = ClusterState::default();
+        learn(&mut cluster, runs.map(|run| Fact::Appended { replica: REPLICA, run }));
+        let rolled_back = Fact::Ended { node: REPLICA.node, power: false, disk: true };
+        learn(&mut cluster, [rolled_back, opened(0, 2, vec![runs[0]], Some(Offset(1)))]);
+        let content = cluster.content(&REPLICA).expect("the log is open");
+        assert_eq!([1, 2].map(|offset| content.at(Offset(offset))), [Some(&runs[1]), None]);
     }
 
     #[test]

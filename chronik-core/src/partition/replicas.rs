@@ -454,7 +454,7 @@ impl Replicas {
         }
         let mut wanted: BTreeSet<NodeId> = followers.collect();
         wanted.insert(self.me);
-        (wanted != self.in_sync).then_some(wanted)
+        Some(wanted)
     }
 
     /// Creates the request for a new in-sync set. From now on the high watermark waits for both sets.

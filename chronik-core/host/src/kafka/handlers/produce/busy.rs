@@ -37,13 +37,13 @@ impl Wait {
 
     /// Calls `attempt` until it has a result. The second call has no pause, because the first one may have made room.
     /// `engine` returns the name of the batch's engine.
-    async fn repeat<T>(
+    async fn repeat<T, E>(
         self,
         runtime: &Runtime,
         hung: &HungEngines,
         engine: impl FnOnce() -> String,
-        mut attempt: impl FnMut(Now) -> Option<T>,
-    ) -> Option<T> {
+        mut attempt: impl FnMut(Now) -> Option<Result<T, E>>,
+    ) -> Option<Result<T, E>> {
         if let Some(result) = attempt(runtime.now()) {
             return Some(result);
         }
@@ -55,7 +55,10 @@ impl Wait {
             let now = runtime.now();
             let may_wait = hung.may_wait(&engine, now.monotonic);
             if let Some(result) = attempt(now) {
-                hung.wait_succeeded(&engine);
+                // A refusal for another reason does not show that the engine has room.
+                if result.is_ok() {
+                    hung.wait_succeeded(&engine);
+                }
                 return Some(result);
             }
             if !may_wait {
@@ -120,6 +123,10 @@ mod tests {
     use crate::engines::hung::HUNG_FOR;
     use crate::runtime::clock::Clock;
 
+    type Outcome = Result<(), ()>;
+    const APPENDED: Outcome = Ok(());
+    const REFUSED: Outcome = Err(());
+
     #[tokio::test(start_paused = true)]
     async fn a_batch_waits_within_its_time_out_and_not_soon_after_an_engine_has_hung() {
         let runtime = Runtime::tokio_without_writes(Clock::start());
@@ -127,7 +134,7 @@ mod tests {
         // Returns whether the batch is appended, and the whole seconds of its wait.
         let append = async |engine: &str, busy_seconds: u64, timeout_seconds: u64| {
             let began = runtime.monotonic();
-            let attempt = |now: Now| (now.monotonic >= began + Duration::from_secs(busy_seconds)).then_some(());
+            let attempt = |now: Now| (now.monotonic >= began + Duration::from_secs(busy_seconds)).then_some(APPENDED);
             let wait = Wait::new(began, Duration::from_secs(timeout_seconds));
             let is_appended = wait.repeat(&runtime, &hung, || engine.to_owned(), attempt).await.is_some();
             (is_appended, (runtime.monotonic().0 - began.0).as_secs())
@@ -157,9 +164,20 @@ mod tests {
         let runtime = Runtime::tokio_without_writes(Clock::start());
         let hung = HungEngines::default();
         let wait = Wait::new(runtime.monotonic(), Duration::from_secs(30));
-        assert_eq!(wait.repeat(&runtime, &hung, || "a".to_owned(), |_| None::<()>).await, None);
+        assert_eq!(wait.repeat(&runtime, &hung, || "a".to_owned(), |_| None::<Outcome>).await, None);
         let has_room_at = runtime.monotonic() + Duration::from_secs(1);
-        let attempt = |now: Now| (now.monotonic >= has_room_at).then_some(());
-        assert_eq!(wait.repeat(&runtime, &hung, || "b".to_owned(), attempt).await, Some(()));
+        let attempt = |now: Now| (now.monotonic >= has_room_at).then_some(APPENDED);
+        assert_eq!(wait.repeat(&runtime, &hung, || "b".to_owned(), attempt).await, Some(APPENDED));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_for_another_reason_leaves_an_engine_hung() {
+        let runtime = Runtime::tokio_without_writes(Clock::start());
+        let hung = HungEngines::default();
+        let wait = Wait::new(runtime.monotonic(), Duration::from_secs(30));
+        assert_eq!(wait.repeat(&runtime, &hung, || "a".to_owned(), |_| None::<Outcome>).await, None);
+        let mut outcomes = [None, Some(REFUSED)].into_iter();
+        assert_eq!(wait.repeat(&runtime, &hung, || "a".to_owned(), |_| outcomes.next()?).await, Some(REFUSED));
+        assert!(!hung.may_wait("a", runtime.monotonic()));
     }
 }

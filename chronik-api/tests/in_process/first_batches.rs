@@ -7,6 +7,8 @@ use chronik_proto_kafka::api::*;
 
 const STORED: ErrorCode = ErrorCode::NONE;
 const OUT_OF_ORDER: ErrorCode = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+/// After `OUT_OF_ORDER`, librdkafka would send stored batches of other partitions again in a new epoch.
+const RETRY: ErrorCode = ErrorCode::NOT_ENOUGH_REPLICAS;
 
 async fn new_producer(client: &mut Client) -> i64 {
     let request = init_producer_id::InitProducerIdRequest { producer_id: -1, producer_epoch: -1, ..Default::default() };
@@ -80,7 +82,7 @@ async fn at_the_total_of_producers_new_ones_retry_in_order_and_known_ones_go_on(
     assert_eq!(send(&mut client, "t", 1, &[0]).await, [ErrorCode::REQUEST_TIMED_OUT]);
     assert_eq!(send(&mut client, "t", 0, &[1]).await, [STORED]);
     delete(&mut client, "crowd").await;
-    assert_eq!(send(&mut client, "t", 1, &[1, 0, 1]).await, [OUT_OF_ORDER, STORED, STORED]);
+    assert_eq!(send(&mut client, "t", 1, &[1, 0, 1]).await, [RETRY, STORED, STORED]);
     broker.stop().await;
 }
 
@@ -91,7 +93,7 @@ async fn a_later_batch_waits_for_one_that_the_client_sends_again() {
     let producer = new_producer(&mut client).await;
     assert_eq!(send(&mut client, "t", producer, &[0]).await, [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION]);
     client.create_topic("t", 1, &[("max.message.bytes", "200")]).await;
-    assert_eq!(send(&mut client, "t", producer, &[1, 2, 0, 1]).await, [OUT_OF_ORDER, OUT_OF_ORDER, STORED, STORED]);
+    assert_eq!(send(&mut client, "t", producer, &[1, 2, 0, 1]).await, [RETRY, RETRY, STORED, STORED]);
 
     let producer = new_producer(&mut client).await;
     assert_eq!(send_value(&mut client, "t", producer, 5, &"v".repeat(200)).await, ErrorCode::MESSAGE_TOO_LARGE);
@@ -152,6 +154,6 @@ async fn a_later_batch_waits_for_one_that_the_log_has_refused() {
     let (producer, large) = (new_producer(&mut client).await, "v".repeat(600_000));
     assert_eq!(client.produce("t", -1, sealed(batch(&[&large]))).await.error_code, 0);
     assert_eq!(send_value(&mut client, "t", producer, 0, &large).await, ErrorCode::KAFKA_STORAGE_ERROR);
-    assert_eq!(send(&mut client, "t", producer, &[1, 0, 1]).await, [OUT_OF_ORDER, STORED, STORED]);
+    assert_eq!(send(&mut client, "t", producer, &[1, 0, 1]).await, [RETRY, STORED, STORED]);
     broker.stop().await;
 }

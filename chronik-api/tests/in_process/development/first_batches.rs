@@ -10,8 +10,8 @@ async fn a_later_batch_waits_for_one_that_a_rule_has_refused_with_a_retriable_er
     let broker = for_tests().await;
     let mut client = Client::to(&broker).await;
     for (producer, error, sequences, codes) in [
-        (7, 19, &[0, 1, 2, 0, 1][..], &[19, 45, 45, 0, 0][..]),
-        (8, 6, &[40, 41, 40, 41], &[6, 45, 0, 0]),
+        (7, 19, &[0, 1, 2, 0, 1][..], &[19, 19, 19, 0, 0][..]),
+        (8, 6, &[40, 41, 40, 41], &[6, 19, 0, 0]),
         // The client gives up this batch.
         (9, 87, &[0, 1], &[87, 0]),
     ] {

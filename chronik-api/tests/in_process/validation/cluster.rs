@@ -113,7 +113,7 @@ async fn without_the_registry_known_schemas_pass_and_others_are_retried_or_count
         client.send(NAMED_PRODUCE, 1, &produce_to("strict", 1, sealed(batch))).await;
     }
     for (code, why) in
-        [(ErrorCode::NOT_ENOUGH_REPLICAS, "schema registry"), (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, "")]
+        [(ErrorCode::NOT_ENOUGH_REPLICAS, "schema registry"), (ErrorCode::NOT_ENOUGH_REPLICAS, "an earlier batch")]
     {
         let (_, answer) = client.receive::<ProduceRequest>(NAMED_PRODUCE).await;
         let answer = &answer.responses[0].partition_responses[0];

@@ -7,6 +7,8 @@
 //! - A partition that has never had records accepts only sequence 0 from a producer whose id was issued after the partition
 //!   was created. This producer cannot have written to an earlier partition of the same name.
 //! - For [`REMEMBERED_FOR`] after this broker has refused a batch that the client will send again, it refuses the later ones.
+//!   After a retriable error, their error is retriable, too. `OUT_OF_ORDER_SEQUENCE_NUMBER` would make librdkafka begin a new
+//!   epoch in all partitions, and store again each batch whose outcome it does not know.
 //!
 //! Refusals are kept by the broker and not by the partition: the log may not be open yet, and the topic may be unknown.
 
@@ -16,10 +18,8 @@ use super::resolve;
 use crate::partitions::Partition;
 use crate::runtime::lock;
 use chronik_core::batch::Header;
-use chronik_core::driver::AppendError;
 use chronik_core::ids::{Offset, ProducerId};
 use chronik_core::metadata::names::check_topic_name;
-use chronik_core::partition::producers::Refused;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest};
@@ -43,20 +43,36 @@ type Key = (ProducerId, TopicRef, i32);
 struct Refusal {
     epoch: i16,
     sequence: i32,
+    is_retriable: bool,
     until: Monotonic,
 }
 
+/// Why a batch must not be appended yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Awaited {
+    /// The client sends an earlier batch again, unchanged.
+    Retry,
+    /// The batch with this sequence number must be appended first.
+    Sequence(i32),
+}
+
 impl Refusal {
-    /// The sequence number that must be appended before this batch, if there is one.
-    fn awaited_by(&self, header: &Header) -> Option<i32> {
+    /// What must be appended before this batch.
+    fn awaited_by(&self, header: &Header) -> Option<Awaited> {
         if header.producer_epoch > self.epoch {
             // A client that gives up a batch numbers the others again from 0, in a new epoch. Java's producer sends further
             // batches before it repeats these.
-            return (header.base_sequence > 0).then_some(0);
+            return (header.base_sequence > 0).then_some(Awaited::Sequence(0));
+        }
+        if header.producer_epoch < self.epoch {
+            return Some(Awaited::Sequence(self.sequence));
         }
         // Sequence numbers wrap around.
         let distance = header.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
-        (header.producer_epoch < self.epoch || (1..i32::MAX / 2).contains(&distance)).then_some(self.sequence)
+        if !(1..i32::MAX / 2).contains(&distance) {
+            return None;
+        }
+        Some(if self.is_retriable { Awaited::Retry } else { Awaited::Sequence(self.sequence) })
     }
 }
 
@@ -83,8 +99,8 @@ impl FirstBatches {
         millis(now) < self.until_ms.load(Ordering::Relaxed)
     }
 
-    /// The sequence number that this batch must wait for. Otherwise the refusal is forgotten.
-    fn awaited(&self, key: &Key, header: &Header, now: Monotonic) -> Option<i32> {
+    /// What this batch must wait for. Otherwise the refusal is forgotten.
+    fn awaited(&self, key: &Key, header: &Header, now: Monotonic) -> Option<Awaited> {
         let mut refusals = lock(&self.refusals);
         let refusal = refusals.by_key.get(key)?;
         if let Some(awaited) = refusal.awaited_by(header).filter(|_| now < refusal.until) {
@@ -99,7 +115,8 @@ impl FirstBatches {
 
     fn note(&self, key: Key, header: &Header, code: ErrorCode, now: Monotonic) {
         // Java's producer splits a batch that is too large, and sends the parts with the same sequence numbers.
-        let comes_again = code.is_retriable() || code == ErrorCode::MESSAGE_TOO_LARGE;
+        let is_retriable = code.is_retriable();
+        let comes_again = is_retriable || code == ErrorCode::MESSAGE_TOO_LARGE;
         if self.awaited(&key, header, now).is_some() || !comes_again {
             return;
         }
@@ -110,21 +127,15 @@ impl FirstBatches {
         }
         if refusals.by_key.len() < REFUSALS_MAX {
             let until = now + REMEMBERED_FOR;
-            refusals
-                .by_key
-                .insert(key, Refusal { epoch: header.producer_epoch, sequence: header.base_sequence, until });
+            let refusal = Refusal { epoch: header.producer_epoch, sequence: header.base_sequence, is_retriable, until };
+            refusals.by_key.insert(key, refusal);
             self.until_ms.fetch_max(millis(until), Ordering::Relaxed);
         }
     }
 }
 
 /// Refuses a batch that would overtake its producer's first one. To be called before each append.
-pub(super) fn check(
-    broker: &Broker,
-    partition: &Partition,
-    header: &Header,
-    now: Monotonic,
-) -> Result<(), AppendError> {
+pub(super) fn check(broker: &Broker, partition: &Partition, header: &Header, now: Monotonic) -> Result<(), Awaited> {
     let has_refusals = broker.first_batches.has_refusals(now);
     let may_be_empty = header.base_sequence > 0 && !partition.has_been_produced_to();
     if !(has_refusals || may_be_empty) || !header.is_idempotent() || partition.knows_producer(header.producer_id) {
@@ -132,13 +143,13 @@ pub(super) fn check(
     }
     let awaited = |topic| broker.first_batches.awaited(&(header.producer_id, topic, partition.index()), header, now);
     let by_id = awaited(TopicRef::Id(partition.id().topic));
-    let awaited = by_id.or_else(|| awaited(TopicRef::Name(partition.topic().into())));
-    match awaited.or_else(|| (may_be_empty && is_first_use(broker, partition, header.producer_id)).then_some(0)) {
-        Some(first) => {
-            Err(AppendError::Leader(Refused::OutOfOrder { sent: header.base_sequence, last: first - 1 }.into()))
-        }
-        None => Ok(()),
+    if let Some(awaited) = by_id.or_else(|| awaited(TopicRef::Name(partition.topic().into()))) {
+        return Err(awaited);
     }
+    if may_be_empty && is_first_use(broker, partition, header.producer_id) {
+        return Err(Awaited::Sequence(0));
+    }
+    Ok(())
 }
 
 /// Whether the partition has never had records, and the producer is newer than the partition.
@@ -218,7 +229,7 @@ mod tests {
 
     #[test]
     fn later_batches_wait_until_the_retry_a_new_epoch_a_final_error_or_the_time_limit() {
-        let ends: [fn(&FirstBatches) -> Option<i32>; 4] = [
+        let ends: [fn(&FirstBatches) -> Option<Awaited>; 4] = [
             |first| first.awaited(&key(0), &header(0, i32::MAX), START),
             |first| first.awaited(&key(0), &header(1, 0), START),
             |first| first.awaited(&key(0), &header(0, 3), START + REMEMBERED_FOR),
@@ -233,8 +244,8 @@ mod tests {
             first.note(key(0), &header(0, 0), RETRIABLE, START);
             first.note(key(0), &header(0, 1), ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, START);
             assert!(first.has_refusals(START) && !first.has_refusals(START + REMEMBERED_FOR));
-            assert_eq!(first.awaited(&key(0), &header(0, 0), START), Some(i32::MAX));
-            assert_eq!(first.awaited(&key(0), &header(1, 3), START), Some(0), "a new epoch");
+            assert_eq!(first.awaited(&key(0), &header(0, 0), START), Some(Awaited::Retry));
+            assert_eq!(first.awaited(&key(0), &header(1, 3), START), Some(Awaited::Sequence(0)), "a new epoch");
             assert_eq!(first.awaited(&key(1), &header(0, 0), START), None, "another producer");
             assert_eq!(end(&first), None);
             assert!(!first.has_refusals(START));

@@ -25,9 +25,10 @@ use crate::error_codes::KafkaError;
 use crate::kafka::answer::Close;
 use crate::kafka::broker::Broker;
 use crate::kafka::fetch_sessions::TopicRef;
+use crate::kafka::first_batches::{self, Awaited};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
-use crate::kafka::{first_batches, resolve};
+use crate::kafka::resolve;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::{AckReceiver, AppendOptions};
 use crate::partitions::{Partition, gathering};
@@ -35,6 +36,7 @@ use chronik_core::batch::{CheckedBatch, Header, Rejection, Rules};
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::metadata::{Topic, TopicConfig};
 use chronik_core::partition::leader::Acks;
+use chronik_core::partition::producers;
 use chronik_core::security::Operation;
 use chronik_core::time::{Now, Timestamp};
 use chronik_core::vitals::clock::Leeway;
@@ -372,6 +374,21 @@ fn refused(broker: &Broker, partition: &Partition, header: &Header, error: Parti
     error
 }
 
+/// The error of a batch that would overtake its producer's first one.
+fn too_early(header: &Header, awaited: Awaited) -> PartitionError {
+    match awaited {
+        // All clients retry this error, and know that the batch was not stored.
+        Awaited::Retry => {
+            let words = "an earlier batch of this producer was refused: send that one again, then this one";
+            PartitionError::new(ErrorCode::NOT_ENOUGH_REPLICAS, words)
+        }
+        Awaited::Sequence(first) => {
+            let out_of_order = producers::Refused::OutOfOrder { sent: header.base_sequence, last: first - 1 };
+            AppendError::Leader(out_of_order.into()).into()
+        }
+    }
+}
+
 /// Appends the checked batches that do not have to wait for their transaction, then writes them. If an engine is busy, its batch and
 /// the later ones stay ready.
 fn append(
@@ -416,8 +433,8 @@ fn try_append(
     now: Now,
 ) -> Option<Result<Stored, PartitionError>> {
     let header = batch.header();
-    if let Err(error) = first_batches::check(broker, partition, header, now.monotonic) {
-        return Some(Err(error.into()));
+    if let Err(awaited) = first_batches::check(broker, partition, header, now.monotonic) {
+        return Some(Err(too_early(header, awaited)));
     }
     if broker.partitions.totals().producers.is_full()
         && header.is_idempotent()

@@ -156,6 +156,9 @@ pub fn run(args: &ClusterArgs) -> Result<(), BenchError> {
     let run =
         args.comparing.begin(if args.brokers.against.is_empty() { Ending::AtOnce } else { Ending::AfterTheTurn })?;
     let sides = Sides::new(&args.sides, &args.brokers, args.topic_bytes())?;
+    if !args.brokers.against.is_empty() {
+        sides.try_starts()?;
+    }
     let mut topics: Vec<Option<Kept>> = sides.all.iter().map(|_| None).collect();
     let mut outcome = warm_up(args, &run, &sides, &mut topics).and_then(|()| compare(args, &run, &sides, &mut topics));
     for (side, kept) in sides.all.iter().zip(&mut topics) {

@@ -132,6 +132,15 @@ impl<'a> Sides<'a> {
         Ok(Self { brokers, topic_bytes, all, conditions, home })
     }
 
+    /// Starts and stops the nodes of each combination, so that options which they refuse end the run before a long warm-up.
+    pub fn try_starts(&self) -> Result<(), BenchError> {
+        for side in self.all.iter().filter(|side| matches!(side, Side::Started(..))) {
+            let start = || -> Result<(), BenchError> { self.brokers.placed(|| self.start(side).map(drop))? };
+            std::thread::scope(|scope| joined(scope.spawn(start)))?;
+        }
+        Ok(())
+    }
+
     /// Calls `work` while a side runs. It has a new thread, because `--broker-processors` binds the thread until it ends.
     pub fn with<T: Send>(
         &self,

@@ -27,6 +27,8 @@ const BEGIN_AFTER: Duration = Duration::from_millis(50);
 const READ_LATE_SHARE_MAX: f64 = 0.25;
 /// The rate of the first record of each producer in each partition.
 const FIRST_PER_SECOND: f64 = 4_000.0;
+/// The attempts to create a topic that accepts those records. A cluster that fails them all is not only slow.
+const CREATIONS_MAX: u32 = 3;
 /// The longest span of the steps that follow those records, and do not count.
 const SETTLING_SECONDS_MAX: f64 = 10.0;
 /// Those steps are repeated while JVMs compile, up to this time.
@@ -121,6 +123,19 @@ impl<'a> Workload<'a> {
         Ok(())
     }
 
+    /// Like [`Self::create`]. A busy cluster may move a leader while it opens the logs of a new topic.
+    fn create_patiently(&mut self) -> Result<(), StepError> {
+        for _ in 1..CREATIONS_MAX {
+            match self.create() {
+                Err(StepError::Request(why)) if why.kind() == UNAVAILABLE => {
+                    eprintln!("{}: the new topic is replaced, because {why}. Is the machine busy?", self.running.name);
+                }
+                outcome => return outcome,
+            }
+        }
+        self.create()
+    }
+
     /// Brokers are slow for some time after a change of topics, so these steps do not count.
     fn settle(&mut self) -> Result<(), BenchError> {
         let load = Load::at_rate(self.args.rates()[0], self.args.seconds().min(SETTLING_SECONDS_MAX));
@@ -150,7 +165,7 @@ impl<'a> Workload<'a> {
 
     pub fn measure(&mut self, load: Load) -> Result<Measured, BenchError> {
         if !self.is_prepared().map_err(|why| self.failed(why))? {
-            self.create().map_err(|why| self.failed(why))?;
+            self.create_patiently().map_err(|why| self.failed(why))?;
             if self.running.nodes.is_none() && !self.args.comparing.quick {
                 // A JVM compiles again only what it runs. The steps at a low rate then give its compilers time.
                 self.step(self.args.saturating_load(SETTLING_SECONDS_MAX), None)?;

@@ -1,7 +1,9 @@
 //! `chronik bench cluster` with real nodes. These tests check what it reports and leaves behind, not its speed.
 
 use crate::changing_transports::bench;
-use serde_json::Value;
+use chronik_e2e::dev::Dev;
+use chronik_e2e::http::request;
+use serde_json::{Value, json};
 
 /// The report of one short round.
 fn report(words: &[&str]) -> Value {
@@ -28,7 +30,7 @@ fn each_size_of_batches_and_the_backlog_are_written_and_read() {
     // Each producer sends at least its window.
     assert!(figure(&cases[0], "checked") >= 1024.0 && figure(&cases[1], "checked") >= 16.0, "{report}");
     assert!(figure(&cases[2], "catch-up") > 0.0, "{report}");
-    assert_eq!(report["decision"]["sweep"]["values"], serde_json::json!(["1", "64"]));
+    assert_eq!(report["decision"]["sweep"]["values"], json!(["1", "64"]));
 }
 
 #[test]
@@ -41,4 +43,27 @@ fn a_running_cluster_gets_the_planned_records_and_loses_the_topic_in_the_end() {
     assert_eq!(figure(&report["cases"][1], "checked"), 150.0);
     let topics = chronik_e2e::client::chronik(&cluster.bootstrap(), &["topic", "list"], "");
     assert!(!topics.contains("bench-cluster"), "{topics}");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_new_topic_that_loses_a_leader_is_replaced() {
+    let dev = Dev::start(&["--faults"]);
+    let node = dev.nodes()[0];
+    request(node, "POST /faults", &json!({"api": "Produce", "error": "NOT_LEADER_OR_FOLLOWER", "times": 1}));
+    let against = format!("other={node}");
+    let rates = ["--rates", "50", "--rate-max", "50", "--p99-max", "30000"];
+    let report = report(&[&["--against", &against, "--only-against", "--warm-up-max", "0"][..], &rates].concat());
+    assert_eq!(figure(&report["cases"][1], "checked"), 150.0);
+    assert_eq!(request(node, "GET /faults", &Value::Null)[0]["hits"], 1);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn an_unknown_engine_is_refused_before_a_running_cluster_is_warmed() {
+    let cluster = chronik_e2e::cluster::Cluster::start(3, &[]);
+    let against = format!("other={}", cluster.bootstrap());
+    let output = bench(&["cluster", "--quick", "--against", &against, "--engines", "rocks"]).output().expect("it runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.starts_with("chronik-bench: the broker ended at once"), "{said}");
 }

@@ -72,6 +72,19 @@ fn an_idle_process_that_stops_is_replaced_and_each_one_ends_with_the_broker() {
     nodes.wait("the plug-in ends", || nodes.plugin(1).is_none());
 }
 
+#[test]
+fn the_background_check_waits_for_a_log_that_is_being_opened() {
+    let mut nodes = Nodes::new(3);
+    let library = nodes.compile(VERSION);
+    nodes.configure("storage.scrub_interval_ms = 1000", Some((&library, "")));
+    nodes.start_all();
+    fs::write(nodes.path(1, "opens-slowly"), "").expect("written");
+    nodes.run("topic create p --config chronik.storage=cold", "");
+    nodes.run("produce p", "one\n");
+    assert!(!nodes.path(1, "opens-slowly").exists());
+    assert!(!nodes.log(1).contains("has left out"), "{}", nodes.log(1));
+}
+
 #[tokio::test]
 async fn a_later_request_does_not_overtake_a_batch_that_waits_for_a_busy_plugin() {
     let nodes = Nodes::with_topics(1, VERSION, "");

@@ -50,6 +50,7 @@ static int32_t faulty_read(void *log, const ck_read_args *args, uint64_t context
 }
 
 static int32_t faulty_open(void *of, const ck_log_args *args, ck_log_info *info, ck_result *result) {
+    if (!unlink("opens-slowly")) sleep(2);
     if (!access("opens-nothing", F_OK)) return say_why(result, "opening", EIO), CK_IO;
 #ifdef OPENS_ONLY_NEW
     if (is_entry(*entry_at(of, &args->id), &args->id)) _exit(1);

@@ -56,6 +56,8 @@ pub(crate) async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
         }
         let is_old = |at: Timestamp| Duration::from_millis(at.0.abs_diff(repairs.runtime.wall().0)) >= interval;
         if rate > 0 && (saved.position.is_some() || lock(&repairs.checked_at).is_none_or(is_old)) {
+            // A log that is still being opened would count as offline.
+            let _may_expire = repairs.runtime.timeout(BACKGROUND_STEP, repairs.partitions.wait_for_backlog()).await;
             let check = Check {
                 repairs: &repairs,
                 topic: None,

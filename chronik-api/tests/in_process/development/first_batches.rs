@@ -12,6 +12,8 @@ async fn a_later_batch_waits_for_one_that_a_rule_has_refused_with_a_retriable_er
     for (producer, error, sequences, codes) in [
         (7, 19, &[0, 1, 2, 0, 1][..], &[19, 19, 19, 0, 0][..]),
         (8, 6, &[40, 41, 40, 41], &[6, 19, 0, 0]),
+        // The client has used up the retries of its first batch.
+        (10, 19, &[0, 1, 2, 1, 2], &[19, 19, 19, 45, 45]),
         // The client gives up this batch.
         (9, 87, &[0, 1], &[87, 0]),
     ] {

@@ -8,7 +8,8 @@
 //!   was created. This producer cannot have written to an earlier partition of the same name.
 //! - For [`REMEMBERED_FOR`] after this broker has refused a batch that the client will send again, it refuses the later ones.
 //!   After a retriable error, their error is retriable, too. `OUT_OF_ORDER_SEQUENCE_NUMBER` would make librdkafka begin a new
-//!   epoch in all partitions, and store again each batch whose outcome it does not know.
+//!   epoch in all partitions, and store again each batch whose outcome it does not know. A later batch that comes again without
+//!   the first one does get that error: Java's producer needs it to continue after it has given up a batch.
 //!
 //! Refusals are kept by the broker and not by the partition: the log may not be open yet, and the topic may be unknown.
 
@@ -44,6 +45,8 @@ struct Refusal {
     epoch: i16,
     sequence: i32,
     is_retriable: bool,
+    /// The greatest distance in sequence numbers of a later batch that was told to retry.
+    retried_distance: i32,
     until: Monotonic,
 }
 
@@ -67,12 +70,19 @@ impl Refusal {
         if header.producer_epoch < self.epoch {
             return Some(Awaited::Sequence(self.sequence));
         }
-        // Sequence numbers wrap around.
-        let distance = header.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
+        let distance = self.distance_to(header);
         if !(1..i32::MAX / 2).contains(&distance) {
             return None;
         }
-        Some(if self.is_retriable { Awaited::Retry } else { Awaited::Sequence(self.sequence) })
+        if self.is_retriable && distance > self.retried_distance {
+            return Some(Awaited::Retry);
+        }
+        Some(Awaited::Sequence(self.sequence))
+    }
+
+    /// Sequence numbers wrap around.
+    fn distance_to(&self, header: &Header) -> i32 {
+        header.base_sequence.wrapping_sub(self.sequence) & i32::MAX
     }
 }
 
@@ -113,6 +123,13 @@ impl FirstBatches {
         None
     }
 
+    /// Notes that this later batch gets [`Awaited::Retry`].
+    fn note_retry(&self, key: &Key, header: &Header) {
+        if let Some(refusal) = lock(&self.refusals).by_key.get_mut(key) {
+            refusal.retried_distance = refusal.distance_to(header);
+        }
+    }
+
     fn note(&self, key: Key, header: &Header, code: ErrorCode, now: Monotonic) {
         // Java's producer splits a batch that is too large, and sends the parts with the same sequence numbers.
         let is_retriable = code.is_retriable();
@@ -127,7 +144,13 @@ impl FirstBatches {
         }
         if refusals.by_key.len() < REFUSALS_MAX {
             let until = now + REMEMBERED_FOR;
-            let refusal = Refusal { epoch: header.producer_epoch, sequence: header.base_sequence, is_retriable, until };
+            let refusal = Refusal {
+                epoch: header.producer_epoch,
+                sequence: header.base_sequence,
+                is_retriable,
+                retried_distance: 0,
+                until,
+            };
             refusals.by_key.insert(key, refusal);
             self.until_ms.fetch_max(millis(until), Ordering::Relaxed);
         }
@@ -141,9 +164,12 @@ pub(super) fn check(broker: &Broker, partition: &Partition, header: &Header, now
     if !(has_refusals || may_be_empty) || !header.is_idempotent() || partition.knows_producer(header.producer_id) {
         return Ok(());
     }
-    let awaited = |topic| broker.first_batches.awaited(&(header.producer_id, topic, partition.index()), header, now);
-    let by_id = awaited(TopicRef::Id(partition.id().topic));
-    if let Some(awaited) = by_id.or_else(|| awaited(TopicRef::Name(partition.topic().into()))) {
+    for topic in [TopicRef::Id(partition.id().topic), TopicRef::Name(partition.topic().into())] {
+        let key = (header.producer_id, topic, partition.index());
+        let Some(awaited) = broker.first_batches.awaited(&key, header, now) else { continue };
+        if awaited == Awaited::Retry {
+            broker.first_batches.note_retry(&key, header);
+        }
         return Err(awaited);
     }
     if may_be_empty && is_first_use(broker, partition, header.producer_id) {

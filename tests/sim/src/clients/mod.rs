@@ -318,7 +318,7 @@ impl Simulation {
                 let is_refused = outcome(&response).is_some_and(|(code, _)| code == ErrorCode::NOT_ENOUGH_REPLICAS.0);
                 let is_alone =
                     || rules.borrow().cluster.image.as_ref().is_some_and(|it| has_one_complete_replica(it, log));
-                if is_refused && was_alone && is_alone() {
+                if is_refused && !waits_for_earlier_batch(&response) && was_alone && is_alone() {
                     facts.push(Fact::WrongAnswer {
                         what: format!("{log} refuses acks=all while it gets more replicas"),
                     });
@@ -358,4 +358,10 @@ impl Simulation {
 pub(crate) fn outcome(response: &ProduceResponse) -> Option<(i16, i64)> {
     let partition = response.responses.first()?.partition_responses.first()?;
     Some((partition.error_code, partition.base_offset))
+}
+
+/// Such a batch gets the same error code as one that lacks replicas.
+fn waits_for_earlier_batch(response: &ProduceResponse) -> bool {
+    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    partitions.any(|it| it.error_message.as_deref().is_some_and(|message| message.starts_with("an earlier batch")))
 }

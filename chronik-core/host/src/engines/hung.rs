@@ -14,6 +14,8 @@ pub(crate) const HUNG_FOR: Duration = Duration::from_secs(30);
 struct Busy {
     /// The beginning of the first wait since the last successful one.
     since: Monotonic,
+    /// When a batch last waited.
+    waited_at: Monotonic,
     hung_until: Option<Monotonic>,
 }
 
@@ -25,14 +27,19 @@ impl HungEngines {
     /// Returns `false` if the engine hangs, so that the batch must not wait.
     pub(crate) fn may_wait(&self, engine: &str, now: Monotonic) -> bool {
         let mut engines = lock(&self.0);
-        match engines.get(engine).map(|busy| busy.hung_until) {
-            Some(None) => true,
-            Some(Some(until)) if now < until => false,
-            Some(Some(_)) | None => {
-                engines.insert(engine.to_owned(), Busy { since: now, hung_until: None });
-                true
+        if let Some(busy) = engines.get_mut(engine) {
+            match busy.hung_until {
+                Some(until) if now < until => return false,
+                // In a longer time without waits, the engine may have taken batches at once.
+                None if now < busy.waited_at + HUNG_AFTER => {
+                    busy.waited_at = now;
+                    return true;
+                }
+                _ => {}
             }
         }
+        engines.insert(engine.to_owned(), Busy { since: now, waited_at: now, hung_until: None });
+        true
     }
 
     pub(crate) fn wait_succeeded(&self, engine: &str) {

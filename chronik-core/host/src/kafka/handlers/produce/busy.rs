@@ -153,6 +153,12 @@ mod tests {
         assert_eq!(append("c", 60, 3).await, (false, 3));
         assert_eq!(append("c", 60, 3).await, (false, 0));
 
+        // Those with a long time between them do not.
+        assert_eq!(append("e", 60, 3).await, (false, 3));
+        runtime.sleep(HUNG_AFTER).await;
+        assert_eq!(append("e", 60, 3).await, (false, 3));
+        assert_eq!(append("e", 1, 30).await, (true, 1));
+
         // An engine that takes other batches meanwhile does not hang.
         let (starved, served) = tokio::join!(append("d", 60, 30), append("d", 2, 30));
         assert_eq!([starved, served], [(false, 5), (true, 2)]);

@@ -91,6 +91,7 @@ impl Simulation {
             let Some((node, before)) = self.node(id).zip(directory(id)) else { continue };
             let mut snapshot = Disks::default();
             self.with_disks(id, |disks| snapshot = disks.snapshot());
+            self.facts.push(Fact::DisksCopied { node: id });
             let is_same_disk = || directory(id) == Some(before) && self.all_vote_with_their_disks();
             // An operator's reassignments could reduce the in-sync sets to this node before the rollback is known.
             let is_detectable = !self.scenario.administers && !self.sim.roll(|rng| rng.once_in(3));

@@ -95,6 +95,8 @@ pub enum Fact {
     Deleted { replica: Replica },
     /// Data of the log was removed or changed by a disk fault or an operator.
     Spoiled { node: NodeId, log: String },
+    /// The disks of a node were copied. The copy may be put back.
+    DisksCopied { node: NodeId },
     /// A node's process has ended. With `power`, unsynced data may be lost; with `disk`, all data is.
     Ended { node: NodeId, power: bool, disk: bool },
     /// A producer got an acknowledgement for acks=all with this offset. `epoch` is that of the leader when it appended

@@ -119,8 +119,10 @@ impl CommittedHistory {
 pub struct ClusterState {
     /// How far each replica was durable when its disk was last lost or rolled back.
     pub lost_durable_ends: BTreeMap<(NodeId, LogId), Offset>,
-    /// What each replica had when its disk was lost or rolled back, until its log is opened again.
-    pub lost_contents: BTreeMap<(NodeId, LogId), Content>,
+    /// What each replica had when its disk was last copied.
+    pub copied_contents: BTreeMap<(NodeId, LogId), Content>,
+    /// Those contents after the disk was replaced, until the log is opened again.
+    pub restored_contents: BTreeMap<(NodeId, LogId), Content>,
     pub replicas: BTreeMap<(NodeId, LogId), Known>,
     pub histories: BTreeMap<LogId, CommittedHistory>,
     /// The newest image that any node has applied.
@@ -195,7 +197,7 @@ impl ClusterState {
                         .filter(move |batch| from < batch.next && batch.next <= trimmed_to)
                 });
                 let untrimmed: Vec<_> = committed.into_iter().flatten().copied().collect();
-                let before_rollback = self.lost_contents.remove(&(replica.node, replica.log));
+                let restored = self.restored_contents.remove(&(replica.node, replica.log));
                 let known = self.known(replica);
                 known.opened_under = opened_under;
                 let before = std::mem::take(&mut known.content);
@@ -209,7 +211,7 @@ impl ClusterState {
                 known.content.batches = runs.iter().copied().collect();
                 // Unreadable records must be assumed to exist.
                 if let Some(from) = unreadable_from {
-                    let earlier = before_rollback.as_ref().unwrap_or(&before);
+                    let earlier = restored.as_ref().unwrap_or(&before);
                     let there = earlier.between(*from, *end).filter(|batch| batch.next <= *end);
                     known.content.batches.extend(untrimmed.iter().chain(there).copied());
                     self.happened.push("damage found at the start");
@@ -326,6 +328,11 @@ impl ClusterState {
                 let is_it = |(of, id): &(NodeId, LogId)| of == node && id.to_string() == *log;
                 self.replicas.iter_mut().filter(|(id, _)| is_it(id)).for_each(|(_, known)| known.is_spoiled = true);
             }
+            Fact::DisksCopied { node } => {
+                self.copied_contents.retain(|(of, _), _| of != node);
+                let copied = self.replicas.iter().filter(|((of, _), _)| of == node);
+                self.copied_contents.extend(copied.map(|(id, known)| (*id, known.content.clone())));
+            }
             Fact::Ended { node, power, disk } => {
                 let lost = self.replicas.iter().filter(|((of, _), _)| *disk && of == node);
                 self.lost_durable_ends.extend(lost.map(|(id, known)| (*id, known.content.durable_end)));
@@ -337,8 +344,8 @@ impl ClusterState {
                     "process ended"
                 });
                 if *disk {
-                    let removed = self.replicas.extract_if(.., |(of, _), _| of == node);
-                    self.lost_contents.extend(removed.map(|(id, known)| (id, known.content)));
+                    self.replicas.retain(|(of, _), _| of != node);
+                    self.restored_contents.extend(self.copied_contents.extract_if(.., |(of, _), _| of == node));
                 }
                 for (_, known) in self.replicas.iter_mut().filter(|((of, _), _)| of == node) {
                     known.is_open = false;
@@ -602,12 +609,13 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_cannot_be_read_after_a_rollback_has_its_earlier_batches_up_to_its_end() {
+    fn a_log_that_cannot_be_read_after_a_rollback_has_the_batches_of_the_copy() {
         let runs = [0, 1, 2].map(|base| batch(base, base + 1, false));
         let mut cluster = ClusterState::default();
-        learn(&mut cluster, runs.map(|run| Fact::Appended { replica: REPLICA, run }));
+        let appended = |run| Fact::Appended { replica: REPLICA, run };
+        learn(&mut cluster, [appended(runs[0]), appended(runs[1]), Fact::DisksCopied { node: REPLICA.node }]);
         let rolled_back = Fact::Ended { node: REPLICA.node, power: false, disk: true };
-        learn(&mut cluster, [rolled_back, opened(0, 2, vec![runs[0]], Some(Offset(1)))]);
+        learn(&mut cluster, [appended(runs[2]), rolled_back, opened(0, 3, vec![runs[0]], Some(Offset(1)))]);
         let content = cluster.content(&REPLICA).expect("the log is open");
         assert_eq!([1, 2].map(|offset| content.at(Offset(offset))), [Some(&runs[1]), None]);
     }

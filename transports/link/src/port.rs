@@ -78,6 +78,8 @@ pub fn fixed(tls: Option<Tls>) -> PortTls {
 pub struct Port {
     address: SocketAddr,
     lanes: mpsc::Receiver<Lane>,
+    listener: Arc<TcpListener>,
+    server: Arc<Server>,
     accepting: JoinHandle<()>,
 }
 
@@ -102,12 +104,12 @@ impl Port {
             socket.bind(at)?;
             socket.listen(BACKLOG)
         };
-        let listener = bind().map_err(LinkError::Unreachable)?;
+        let listener = Arc::new(bind().map_err(LinkError::Unreachable)?);
         let address = listener.local_addr().map_err(LinkError::Broken)?;
         let (sender, lanes) = mpsc::channel(LANES_WAITING);
-        let accepting =
-            tokio::spawn(accept(listener, Arc::new(Server { protocols, tls, refuses_plaintext, lanes: sender })));
-        Ok(Self { address, lanes, accepting })
+        let server = Arc::new(Server { protocols, tls, refuses_plaintext, lanes: sender });
+        let accepting = tokio::spawn(accept(listener.clone(), server.clone()));
+        Ok(Self { address, lanes, listener, server, accepting })
     }
 }
 
@@ -123,8 +125,18 @@ impl Incoming for Port {
         Ok(self.address)
     }
 
+    /// If the task that accepts connections has panicked, it starts again, and its panic continues here. The caller's task is watched.
     async fn accept(&mut self) -> Result<Lane, LinkError> {
-        self.lanes.recv().await.ok_or(LinkError::Ended)
+        let outcome = tokio::select! {
+            lane = self.lanes.recv() => return lane.ok_or(LinkError::Ended),
+            outcome = &mut self.accepting => outcome,
+        };
+        self.accepting = tokio::spawn(accept(self.listener.clone(), self.server.clone()));
+        match outcome {
+            Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+            // The runtime is stopping.
+            _ => Err(LinkError::Ended),
+        }
     }
 }
 
@@ -135,7 +147,7 @@ struct Server {
     lanes: mpsc::Sender<Lane>,
 }
 
-async fn accept(listener: TcpListener, server: Arc<Server>) {
+async fn accept(listener: Arc<TcpListener>, server: Arc<Server>) {
     let mut handshakes = JoinSet::new();
     loop {
         tokio::select! {
@@ -190,5 +202,26 @@ impl Server {
         let certified = Certified::of_peer(connection.peer_certificates())?;
         let is_http2 = connection.alpn_protocol() == Some(HTTP2_ALPN);
         Ok((Stream::Secure(Box::new(stream), certified), is_http2))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use std::panic::AssertUnwindSafe;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    #[tokio::test]
+    async fn a_panic_of_the_accepting_task_reaches_the_caller_and_the_port_stays_open() {
+        let mut port = Port::listen(([127, 0, 0, 1], 0).into(), Vec::new(), fixed(None)).expect("it listens");
+        port.accepting.abort();
+        port.accepting = tokio::spawn(async { panic!("on purpose") });
+        assert!(AssertUnwindSafe(port.accept()).catch_unwind().await.is_err());
+        // A port without protocols accepts a connection, and closes it after the first byte.
+        let mut stream = TcpStream::connect(port.address).await.expect("it connects");
+        stream.write_all(&[0]).await.expect("it is sent");
+        let read = tokio::time::timeout(Duration::from_secs(60), stream.read_u8()).await;
+        assert!(read.expect("the connection is accepted").is_err());
     }
 }

@@ -3,6 +3,7 @@
 use super::words::shell_quoted;
 use super::{Kind, Problem};
 use crate::ids::{NodeId, Offset};
+use crate::metadata::names::CONSUMER_OFFSETS;
 use crate::time::Timestamp;
 use std::time::Duration;
 
@@ -21,7 +22,9 @@ impl MissingTopic {
     pub(super) fn problem(&self) -> Problem {
         let Self { name, why } = self;
         let what = format!("The internal topic {name} does not exist, and cannot be created: {why}.");
-        Problem::of(Kind::InternalTopicMissing, true, what)
+        // Otherwise the first client of a transaction or a queue could stop a rolling restart.
+        let is_urgent = name == CONSUMER_OFFSETS;
+        Problem::of(Kind::InternalTopicMissing, is_urgent, what)
     }
 }
 
@@ -50,5 +53,16 @@ impl HangingTransaction {
         let topic = shell_quoted(topic);
         let command = format!("chronik transaction abort --topic {topic} --partition {partition} --offset {offset}");
         Problem::of(Kind::TransactionHangs, false, what).with_command(command)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_missing_offsets_of_groups_are_urgent() {
+        let is_urgent = |name: &str| MissingTopic { name: name.into(), why: "no room".into() }.problem().urgent;
+        assert_eq!([CONSUMER_OFFSETS, "__transaction_state"].map(is_urgent), [true, false]);
     }
 }

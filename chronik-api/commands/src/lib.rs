@@ -30,6 +30,7 @@ pub mod produce;
 pub mod profile;
 pub mod properties;
 pub mod quota;
+mod rights;
 pub mod schema;
 pub mod security;
 pub mod signals;

@@ -42,6 +42,7 @@ mod records_by_command;
 mod registry_listener;
 mod repairs;
 mod replicas_by_command;
+mod saved_offsets;
 mod schema_commands;
 mod secure_commands;
 mod shadows;

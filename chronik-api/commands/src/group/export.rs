@@ -8,6 +8,7 @@ use clap::Args;
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
@@ -52,7 +53,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
             .map(|(topic, partition, offset)| format!("{},{partition},{offset}\n", output::printable(topic)))
             .collect()
     };
-    let Some(path) = args.file.as_deref().filter(|path| *path != Path::new("-")) else {
+    let Some(path) = args.file.as_deref().filter(|path| !is_standard_output(path)) else {
         return Ok(io::stdout().write_all(text.as_bytes())?);
     };
     replace(path, &text).map_err(|why| Failure::failed(format!("cannot write {}: {why}", path.display())))?;
@@ -62,6 +63,12 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
         path.display()
     ));
     Ok(())
+}
+
+/// Standard output may be redirected to a file, which must not be replaced.
+fn is_standard_output(path: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    path == Path::new("-") || identity(path).is_some_and(|file| Some(file) == identity(Path::new("/dev/stdout")))
 }
 
 /// Keeps the earlier file until the new one is complete. A line that is cut off would be read as a lower offset.

@@ -4,9 +4,10 @@ use super::offsets_file::{self, ByPartition};
 use crate::announce::DryRun;
 use crate::offsets::{Found, Place};
 use crate::output::{Failure, Table, counted, note};
-use crate::{ClientArgs, acl, values};
+use crate::{ClientArgs, acl, rights, values};
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, Topic, groups};
+use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::json;
@@ -117,6 +118,7 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
         Some(given) => plan_given(&mut client, args, offsets, given)?,
         None => plan(&mut client, args, offsets, place)?,
     };
+    check_rights(&mut client, &resets)?;
     if args.topic.is_empty() && args.to.to_file.is_none() {
         acl::note_hidden_topics(&mut client);
     }
@@ -124,8 +126,9 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     args.dry_run.announce(&mut client, &what)?;
     if existing.is_none() {
         let (group, creates) = (&args.name, if args.dry_run.is_on { "would create" } else { "creates" });
+        let kind = if offsets == Offsets::Start { "share group" } else { "consumer group (without --share)" };
         note(&format!(
-            "chronik: warning: group {group} does not exist, so this {creates} it. `chronik group list` shows all groups."
+            "chronik: warning: group {group} does not exist, so this {creates} it as a {kind}. `chronik group list` shows all groups."
         ));
     }
     warn_of_missing_offsets(&resets);
@@ -143,6 +146,20 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     let columns = [("TOPIC", "topic"), ("#PARTITION", "partition"), (old, &before), (new, after), ("#LAG", "lag")];
     let json = json!({ "group": args.name, "dry_run": args.dry_run.is_on, "partitions": rows });
     args.client.show(json, &Table::of(&rows, &columns))
+}
+
+/// A broker would set the offsets of the topics that the user may read, and refuse only the others.
+fn check_rights(client: &mut Client, resets: &[Reset]) -> Result<(), Failure> {
+    let topics = BTreeSet::from_iter(resets.iter().map(|at| at.topic.as_str()));
+    for (topic, rights) in rights::on_topics(client, &Vec::from_iter(topics))? {
+        if rights.lacks(Operation::Read) {
+            return Err(Failure::failed(format!(
+                "this user may not read topic {topic}, so its offsets cannot be set (TOPIC_AUTHORIZATION_FAILED). Nothing was \
+                 changed. Allow it with `chronik acl add`, or choose the other topics with --topic"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Such an offset is no error, since the partitions of a topic have different ends.

@@ -2,6 +2,7 @@
 
 use super::{lock, settings};
 use crate::configs;
+use crate::rights::{Rights, on_topics};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::mirror::{Mirrored, SourceChange};
 use chronik_core::mirror::lock::{NoLock, Rules};
@@ -11,32 +12,10 @@ use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::describe_cluster::DescribeClusterRequest;
 use chronik_proto_kafka::api::list_transactions::ListTransactionsRequest;
-use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponseTopic};
 use chronik_proto_kafka::api::write_txn_markers::WriteTxnMarkersRequest;
 use std::collections::BTreeMap;
 
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
-
-/// The authorized operations in a response. Bit n stands for operation n.
-#[derive(Clone, Copy, Debug)]
-struct Rights(i32);
-
-impl Rights {
-    /// The broker has not named them.
-    const UNKNOWN: Self = Self(i32::MIN);
-
-    fn has(self, operation: Operation) -> Option<bool> {
-        (self.0 != Self::UNKNOWN.0).then_some(self.0 >> operation.number() & 1 == 1)
-    }
-
-    fn lacks(self, operation: Operation) -> bool {
-        self.has(operation) == Some(false)
-    }
-
-    fn lacks_any(self, kind: ResourceKind) -> bool {
-        kind.operations().iter().any(|operation| self.lacks(*operation))
-    }
-}
 
 /// Whether a return will work for a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,19 +143,6 @@ fn on_cluster(source: &mut Client) -> Result<Rights, ClientError> {
         Err(ClientError::NotServed { .. }) => Ok(Rights::UNKNOWN),
         answer => Ok(Rights(answer?.cluster_authorized_operations)),
     }
-}
-
-fn on_topics(source: &mut Client, topics: &[&str]) -> Result<BTreeMap<String, Rights>, ClientError> {
-    let named = |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
-    let request = MetadataRequest {
-        topics: Some(topics.iter().map(named).collect()),
-        allow_auto_topic_creation: false,
-        include_topic_authorized_operations: true,
-        ..Default::default()
-    };
-    let described = source.ask(To::Any, &request)?.topics.into_iter().filter(|topic| topic.error_code == 0);
-    let rights = |it: MetadataResponseTopic| Some((it.name?.to_string(), Rights(it.topic_authorized_operations)));
-    Ok(described.filter_map(rights).collect())
 }
 
 /// The topics to which the user may not write now.

@@ -1,0 +1,45 @@
+//! Tests that saving and setting the offsets of a group change nothing else.
+
+use crate::broker::{Running, start};
+use crate::command_line::chronik;
+use crate::mistakes::{Said, run};
+use std::fs::{self, File};
+use std::path::Path;
+
+fn command(broker: &Running, line: &str) -> Said {
+    run(Path::new("."), &[], &format!("{line} --timeout 1m --bootstrap {}", broker.address))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_offset_is_set_if_the_user_may_not_read_one_of_the_topics() {
+    let broker = start(|config| {
+        config.authorization.enabled = true;
+        config.authorization.allow_everyone_if_no_acl_found = true;
+    })
+    .await;
+    command(&broker, "topic create a b").ok();
+    command(&broker, "acl add --principal ANONYMOUS --operation describe --topic b").ok();
+    for option in [" --dry-run", ""] {
+        command(&broker, &format!("group reset-offsets g -t a -t b --to-start{option}"))
+            .fails_with("may not read topic b");
+    }
+    command(&broker, "group export-offsets g").fails_with("GROUP_ID_NOT_FOUND");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_to_which_standard_output_is_redirected_is_not_replaced() {
+    let broker = start(|_| {}).await;
+    let home = tempfile::tempdir().expect("a directory");
+    let path = home.path().join("log");
+    fs::write(&path, "earlier\n").expect("written");
+    command(&broker, "topic create a").ok();
+    command(&broker, "group reset-offsets g -t a --to-start").ok();
+    let address = broker.address.to_string();
+    let mut export =
+        chronik(home.path(), &["group", "export-offsets", "g", "-f", "/dev/stdout", "--bootstrap", &address]);
+    export.stdout(File::options().append(true).open(&path).expect("it exists"));
+    assert!(export.status().expect("it runs").success());
+    assert_eq!(fs::read_to_string(&path).expect("text"), "earlier\na,0,0\n");
+    broker.stop().await;
+}

@@ -92,7 +92,7 @@ pub(crate) fn doubt_about_time(time: i64) -> Option<&'static str> {
 }
 
 /// Spells a date with a time of day as RFC 3339 demands: with seconds, and with a zone like `+01:00`, if it has one.
-fn in_full(text: &str) -> Option<String> {
+pub(crate) fn in_full(text: &str) -> Option<String> {
     let (day, rest) = text.split_once(['T', 't', ' '])?;
     let (clock, zone) = rest.split_at(rest.find(|c: char| !matches!(c, '0'..='9' | ':' | '.')).unwrap_or(rest.len()));
     let seconds = if clock.len() == "09:00".len() { ":00" } else { "" };

@@ -3,6 +3,7 @@
 use super::fields;
 use super::number::Number;
 use crate::java_types::Typed;
+use crate::values;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use time::OffsetDateTime;
@@ -69,13 +70,17 @@ pub(super) struct Comparison {
     unquoted: Option<String>,
     /// The time, if the text is one.
     time: Option<OffsetDateTime>,
+    /// The text would be a time if it had a zone.
+    lacks_zone: bool,
 }
 
 impl Comparison {
     pub fn new(operator: Operator, literal: String) -> Self {
         let unquoted = unquoted(&literal);
-        let time = time(unquoted.as_deref().unwrap_or(&literal));
-        Self { operator, literal, unquoted, time }
+        let wanted = unquoted.as_deref().unwrap_or(&literal);
+        let lacks_zone = time(&format!("{wanted}Z")).is_some();
+        let time = time(wanted);
+        Self { operator, literal, unquoted, time, lacks_zone }
     }
 
     pub fn is_met_by(&self, value: &Value<'_>) -> bool {
@@ -147,6 +152,9 @@ impl Comparison {
         {
             return Some(time.cmp(&wanted));
         }
+        if self.lacks_zone && time(text).is_some() {
+            return None;
+        }
         // Protobuf's durations are seconds, like 1.5s.
         let seconds = text.strip_suffix('s').zip(wanted.strip_suffix('s'));
         let by_seconds = seconds.and_then(|(one, other)| order_of_numbers(one, other));
@@ -158,8 +166,10 @@ fn order_of_numbers(one: &str, other: &str) -> Option<Ordering> {
     Some(Number::parse_with_infinity(one)?.compare(&Number::parse_with_infinity(other)?))
 }
 
+/// Accepts the same spellings of a date with a time and a zone as the options of commands.
 fn time(text: &str) -> Option<OffsetDateTime> {
-    OffsetDateTime::parse(text, &Rfc3339).ok()
+    let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
+    parse(text).or_else(|| parse(&values::in_full(text)?))
 }
 
 /// The text between double or single quotes. A valid string of JSON may have escapes.

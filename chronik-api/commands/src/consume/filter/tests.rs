@@ -151,6 +151,19 @@ fn texts_times_and_elements_are_compared() {
 }
 
 #[test]
+fn times_are_ordered_in_each_spelling_that_has_a_zone() {
+    let is_after = |time: &str| {
+        let json = r#"{"at":"2026-05-01T08:00:00.000Z"}"#;
+        [">", "<"].map(|operator| has(json, &format!("value.at{operator}{time}")))
+    };
+    assert_eq!(is_after("2026-05-01 09:00 +0000"), [false, true]);
+    assert_eq!(is_after("2026-05-01T09:00+02:00"), [true, false]);
+    assert_eq!(is_after("2026-05-01T09:00:00+0200"), [true, false]);
+    assert_eq!(is_after("2026-05-01T08:00Z"), [false, false]);
+    assert_eq!(is_after("2026-05-01 09:00"), [false, false]);
+}
+
+#[test]
 fn the_numbers_of_python_hide_no_field() {
     let json = r#"{"a": NaN, "b": {"c": [-Infinity, "]\"}", 2]}, "d": Infinity, "name": "Zo\u00eb"}"#;
     assert_conditions(

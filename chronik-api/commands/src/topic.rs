@@ -202,6 +202,11 @@ pub fn run(command: TopicCommand) -> Result<(), Failure> {
     }
 }
 
+/// The first name that was probably meant as a pattern.
+fn first_pattern(names: &[String]) -> Option<&String> {
+    names.iter().find(|name| name.contains(['*', '?', '|', '^', '[', '\\']))
+}
+
 /// The names in their order, each once.
 fn without_repeats(names: &[String]) -> Vec<&String> {
     let mut seen = BTreeSet::new();
@@ -209,6 +214,10 @@ fn without_repeats(names: &[String]) -> Vec<&String> {
 }
 
 fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
+    if let Some(name) = first_pattern(names) {
+        return Err(Failure::usage(format!("{name} is no name of a topic. Name each topic: patterns delete nothing")));
+    }
+    let names: &[String] = &Vec::from_iter(without_repeats(names).into_iter().cloned());
     let mut client = args.connect()?;
     let verb = if now { "delete and erase" } else { "delete" };
     let (mut planned, mut refused) = (Vec::new(), Vec::new());

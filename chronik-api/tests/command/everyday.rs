@@ -166,6 +166,8 @@ async fn several_topics_are_created_listed_and_described() {
     assert_eq!(names(&json(&broker, "topic describe orders-us old-orders")), ["orders-us", "old-orders"]);
     assert!(command(&broker, "topic describe none orders-us").fails_with("topic none").out.contains("topic orders-us"));
     command(&broker, "topic describe -r orders").fails_with("must match the whole name");
+    command(&broker, "topic delete orders* --if-exists").fails_with("patterns delete nothing");
+    assert_eq!(names(&json(&broker, "topic delete old-orders old-orders")), ["old-orders"]);
     broker.stop().await;
 }
 

@@ -38,7 +38,7 @@ impl Selection {
             Ok(Self::All)
         } else if are_expressions {
             TopicPatterns::new(&names).map(Self::Patterns)
-        } else if let Some(name) = names.iter().find(|name| name.contains(['*', '?', '|', '^', '[', '\\'])) {
+        } else if let Some(name) = super::first_pattern(&names) {
             Err(Failure::usage(format!("{name} is no name of a topic. For a pattern, write --regex 'orders.*'")))
         } else {
             Ok(Self::Names(names))

@@ -13,7 +13,8 @@ pub fn explained(error: &ClientError) -> String {
         }
         ClientError::NodeDown { .. } => ": `chronik cluster status` shows the nodes",
         ClientError::Closed { api: ApiVersionsRequest::NAME, .. } => {
-            "\n  Perhaps the listener uses TLS: then add --ca FILE, or --tls."
+            "\n  Perhaps the listener uses TLS: then add --ca FILE, or --tls.\n  \
+             A node without a majority also closes connections: ask it with `chronik cluster status --admin HOST:PORT`."
         }
         ClientError::NeedsTls { .. } => ": add --ca FILE with the certificate of its authority, or --tls",
         ClientError::NeedsLogin { .. } => ": add --user NAME and --password-file FILE",

@@ -216,7 +216,11 @@ impl Survey {
                 false => ("min_insync_replicas", "would have fewer in-sync replicas than min.insync.replicas"),
             };
             let remedy = match lacks_replicas {
-                true => "Waiting does not help: add replicas with `chronik topic replicas`.",
+                true if is_only => "Waiting does not help: add replicas with `chronik topic replicas`.",
+                true => {
+                    "Waiting does not help: add replicas with `chronik topic replicas`, or lower min.insync.replicas if each \
+                     node has one."
+                }
                 false => "Wait until the other replicas are in sync.",
             };
             Reason { name, text: format!("{} {what} without node {stopping}. {remedy}", named(&names)) }

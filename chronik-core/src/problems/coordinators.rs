@@ -1,6 +1,6 @@
 //! The problems that the loss of an internal topic leaves.
 
-use super::words::shell_quoted;
+use super::words::topic_option;
 use super::{Kind, Problem};
 use crate::ids::{NodeId, Offset};
 use crate::metadata::names::CONSUMER_OFFSETS;
@@ -50,8 +50,8 @@ impl HangingTransaction {
             "Node {node} has a transaction in {topic}-{partition} that is open for longer than any time-out. Consumers of \
              committed records stand still at offset {offset}."
         );
-        let topic = shell_quoted(topic);
-        let command = format!("chronik transaction abort --topic {topic} --partition {partition} --offset {offset}");
+        let topic = topic_option(topic);
+        let command = format!("chronik transaction abort {topic} --partition {partition} --offset {offset}");
         Problem::of(Kind::TransactionHangs, false, what).with_command(command)
     }
 }

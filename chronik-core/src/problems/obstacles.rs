@@ -62,7 +62,8 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let what = format!("Node {node} has no replication connection to {}, although all run.", nodes(&peers));
         let todo = format!(
             "A firewall is a likely cause: the transport is {transport}, so open the port of replication.listen for \
-             {protocol}. In-sync replicas that the others can reach take over until then. \
+             {protocol}. With replication.fallback = false, the nodes also need the same replication.transport. \
+             In-sync replicas that the others can reach take over until then. \
              `chronik cluster check-links` also finds paths that lose large packets."
         );
         found.push(Problem::new(Kind::ReplicationCut, true, what, todo).with_command(&*facts.status_command));

@@ -1,6 +1,6 @@
 //! The problems of share groups that have lost their progress or their jobs.
 
-use super::words::shell_quoted;
+use super::words::{shell_quoted, topic_option};
 use super::{Kind, Problem};
 use crate::ids::NodeId;
 use std::time::Duration;
@@ -24,8 +24,7 @@ impl MissingState {
             "Share group {group} gets no records of {topic}: its progress is not stored, as after a deletion of \
              __share_group_state."
         );
-        let command =
-            format!("chronik group reset-offsets {} --topic {} --to-start", shell_quoted(group), shell_quoted(topic));
+        let command = format!("chronik group reset-offsets {} --to-start {}", topic_option(topic), shell_quoted(group));
         Problem::of(Kind::QueueStateMissing, false, what).with_command(command)
     }
 }
@@ -47,5 +46,17 @@ impl DeletedJobs {
         );
         let command = format!("chronik group describe {}", shell_quoted(group));
         Problem::of(Kind::QueueJobsDeleted, false, what).with_command(command)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_needs_quotes_follows_all_options() {
+        let problem = MissingState { group: "my queue".into(), topic: "-jobs".into() }.problem();
+        let expected = "chronik group reset-offsets --topic=-jobs --to-start -- 'my queue'";
+        assert_eq!(problem.command.as_deref(), Some(expected));
     }
 }

@@ -39,13 +39,19 @@ pub(crate) fn nodes(all: &BTreeSet<NodeId>) -> String {
     }
 }
 
-/// Quotes a name as an argument for a shell.
+/// Quotes a name as the last argument of a command for a shell.
 pub(super) fn shell_quoted(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if !name.is_empty() && name.chars().all(is_plain) && !name.starts_with('-') {
         return name.to_owned();
     }
     format!("-- '{}'", name.replace('\'', r"'\''"))
+}
+
+/// The option `--topic`. Names of topics need no quotes, but may begin with a hyphen.
+pub(super) fn topic_option(topic: &str) -> String {
+    let separator = if topic.starts_with('-') { '=' } else { ' ' };
+    format!("--topic{separator}{topic}")
 }
 
 #[cfg(test)]

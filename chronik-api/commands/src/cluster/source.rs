@@ -16,6 +16,7 @@ use clap::{Arg, Args};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::path::PathBuf;
+use std::sync::Once;
 
 const DEFAULT_ADMIN: &str = "127.0.0.1:9644";
 const VARIABLES: [&str; 3] = ["CHRONIK_ADMIN", "CHRONIK_ADMIN_TOKEN_FILE", "CHRONIK_ADMIN_CA"];
@@ -86,7 +87,11 @@ impl SourceArgs {
         let client = match operates.then(|| args.connect()).transpose() {
             // Earlier releases asked the admin port whatever the variables said.
             Err(why) if !names_listener && variable_with_cluster().is_some() => {
-                note(&format!("{}\nThe admin port at {} is asked instead.", why.text(), admin.address));
+                // A command that waits tries again and again.
+                static NOTED: Once = Once::new();
+                NOTED.call_once(|| {
+                    note(&format!("{}\nThe admin port at {} is asked instead.", why.text(), admin.address))
+                });
                 None
             }
             connected => {

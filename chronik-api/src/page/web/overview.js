@@ -41,7 +41,7 @@ const nodes = state => table('Nodes', [
   { name: 'Node', cell: node => [String(node.node), node.node === state.node && el('span', { class: 'quiet' }, ' (this one)')] },
   { name: 'State', cell: node => [mark(...(STATES[node.state] ?? ['none', node.state])), node.drained && [' ', mark('none', node.replicas ? 'draining' : 'drained')]] },
   { name: 'Role', wide: true, cell: role },
-  { name: 'Address', wide: true, cell: node => untrusted(node.address) },
+  { name: 'Address', wide: true, cell: node => el('span', { class: 'address' }, untrusted(node.address)) },
   { name: 'Rack', wide: true, cell: node => (node.rack ? untrusted(node.rack) : '–') },
   { name: 'Scrubbed', wide: true, cell: checked },
   { name: 'Replicas', number: true, cell: node => number(node.replicas) },

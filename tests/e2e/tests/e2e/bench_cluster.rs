@@ -53,7 +53,7 @@ fn a_new_topic_that_loses_a_leader_is_replaced() {
     request(node, "POST /faults", &json!({"api": "Produce", "error": "NOT_LEADER_OR_FOLLOWER", "times": 1}));
     let against = format!("other={node}");
     let rates = ["--rates", "50", "--rate-max", "50", "--p99-max", "30000"];
-    let report = report(&[&["--against", &against, "--only-against", "--warm-up-max", "0"][..], &rates].concat());
+    let report = report(&[&["--against", &against, "--warm-up-max", "0"][..], &rates].concat());
     assert_eq!(figure(&report["cases"][1], "checked"), 150.0);
     assert_eq!(request(node, "GET /faults", &Value::Null)[0]["hits"], 1);
 }

@@ -3,6 +3,8 @@
 use crate::broker::{Running, start};
 use crate::command_line::chronik;
 use crate::mistakes::{Said, run};
+use chronik_api::config::Principals;
+use chronik_core::security::Principal;
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -14,6 +16,7 @@ fn command(broker: &Running, line: &str) -> Said {
 async fn no_offset_is_set_if_the_user_may_not_read_one_of_the_topics() {
     let broker = start(|config| {
         config.authorization.enabled = true;
+        config.authorization.super_users = Principals(vec![Principal { kind: "User".into(), name: "admin".into() }]);
         config.authorization.allow_everyone_if_no_acl_found = true;
     })
     .await;

@@ -30,7 +30,7 @@ impl HungEngines {
         if let Some(busy) = engines.get_mut(engine) {
             match busy.hung_until {
                 Some(until) if now < until => return false,
-                // In a longer time without waits, the engine may have taken batches at once.
+                // The previous wait is recent, so both count together. After an older one, the engine may have recovered.
                 None if now < busy.waited_at + HUNG_AFTER => {
                     busy.waited_at = now;
                     return true;

@@ -45,7 +45,8 @@ struct Refusal {
     epoch: i16,
     sequence: i32,
     is_retriable: bool,
-    /// The greatest distance in sequence numbers of a later batch that was told to retry.
+    /// The broker has answered a later batch with [`Awaited::Retry`]. This is the base sequence of the last such batch minus
+    /// `sequence`, or 0 if there was none.
     retried_distance: i32,
     until: Monotonic,
 }

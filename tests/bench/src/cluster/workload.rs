@@ -27,7 +27,7 @@ const BEGIN_AFTER: Duration = Duration::from_millis(50);
 const READ_LATE_SHARE_MAX: f64 = 0.25;
 /// The rate of the first record of each producer in each partition.
 const FIRST_PER_SECOND: f64 = 4_000.0;
-/// The attempts to create a topic that accepts those records. A cluster that fails them all is not only slow.
+/// The run fails if the brokers refuse those records in so many new topics in a row.
 const CREATIONS_MAX: u32 = 3;
 /// The longest span of the steps that follow those records, and do not count.
 const SETTLING_SECONDS_MAX: f64 = 10.0;

@@ -1,0 +1,576 @@
+/*
+ * A log's database. The log's directory has these files:
+ *
+ *   log.db      the tables of SCHEMA
+ *   log.db-wal  SQLite's write-ahead log. A commit only writes to it, and store_sync syncs it.
+ *   synced      the number of commits that were synced, with a checksum
+ *   damaged     exists if a write has found the database damaged
+ *
+ * SQLite makes transactions atomic, but does not detect all damage. This file adds two things:
+ *   - SQLite has no checksums in its database. So everything that is read is compared with a checksum.
+ *   - SQLite takes damage in its write-ahead log for a torn write, and drops all commits behind it. So store_open
+ *     refuses a database with fewer commits than `synced` names. That file is written after each sync, and not synced
+ *     itself: after a power failure it may name too few commits, but never too many.
+ */
+#include "engine.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <sqlite3.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define FORMAT 1
+#define PAGE_BYTES 4096 /* as in SCHEMA */
+#define COUNT(array) ((int)(sizeof(array) / sizeof *(array)))
+
+/* The database is built in a directory that is no log yet, so it needs no journal. */
+static const char SCHEMA[] =
+    "PRAGMA page_size = 4096; PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;"
+    /* One row: the snapshot without its sealed segments, and the checksums of the next two tables. */
+    "CREATE TABLE head(format, commits, start, start_epoch, open_number, open_base, open_runs, sealed_crc, meta_crc, crc);"
+    "CREATE TABLE sealed(number, base, runs);"
+    "CREATE TABLE meta(key, value);"
+    /* The bytes come last, so that SQLite can read the other columns without them. */
+    "CREATE TABLE runs(id INTEGER PRIMARY KEY, base, next, epoch, max_timestamp, head_crc, bytes_crc, bytes);";
+
+enum { H_FORMAT, H_COMMITS, H_START, H_START_EPOCH, H_NUMBER, H_BASE, H_RUNS, H_SEALED_CRC, H_META_CRC, H_CRC, H_COLUMNS };
+
+static const char SETTINGS[] =
+    "PRAGMA locking_mode = EXCLUSIVE;" /* one connection needs no shared memory */
+    "PRAGMA journal_mode = WAL;"
+    "PRAGMA synchronous = NORMAL;" /* checkpoints sync, and commits do not */
+    "PRAGMA checkpoint_fullfsync = ON;"
+    "PRAGMA journal_size_limit = 8388608;"
+    "PRAGMA cache_size = -256;" /* CACHE_BYTES */
+    "PRAGMA temp_store = MEMORY;"
+    "PRAGMA secure_delete = OFF;" /* some systems overwrite deleted rows by default */
+    "PRAGMA cell_size_check = ON;";
+
+typedef enum statement {
+    BEGIN, COMMIT, GET_HEAD, PUT_HEAD, ALL_SEALED, CLEAR_SEALED, ADD_SEALED, ALL_META, GET_META, DELETE_META, ADD_META,
+    ADD_RUN, GET_RUN, LIST_RUNS, UNLISTED, SWEEP_RUNS, SWEEP_PAGES, FREE_PAGES, STATEMENTS
+} statement;
+
+static const char *const SQL[STATEMENTS] = {
+    [BEGIN] = "BEGIN",
+    [COMMIT] = "COMMIT",
+    [GET_HEAD] = "SELECT * FROM head WHERE rowid = 1",
+    [PUT_HEAD] = "REPLACE INTO head(rowid, format, commits, start, start_epoch, open_number, open_base, open_runs,"
+                 " sealed_crc, meta_crc, crc) VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+    [ALL_SEALED] = "SELECT number, base, runs FROM sealed ORDER BY rowid",
+    [CLEAR_SEALED] = "DELETE FROM sealed",
+    [ADD_SEALED] = "INSERT INTO sealed VALUES (?, ?, ?)",
+    [ALL_META] = "SELECT key, value FROM meta ORDER BY rowid",
+    [GET_META] = "SELECT value FROM meta WHERE key = ?",
+    [DELETE_META] = "DELETE FROM meta WHERE key = ?",
+    [ADD_META] = "INSERT INTO meta VALUES (?, ?)",
+    /* A truncated run may still have a row with this id. */
+    [ADD_RUN] = "REPLACE INTO runs VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+    [GET_RUN] = "SELECT bytes_crc, bytes FROM runs WHERE id = ?",
+    [LIST_RUNS] = "SELECT base, next, epoch, max_timestamp, length(bytes), head_crc FROM runs"
+                  " WHERE id >= ? AND id < ? ORDER BY id",
+    [UNLISTED] = "SELECT DISTINCT id / ?1 FROM runs WHERE id / ?1 != ?2 AND id / ?1 NOT IN (SELECT number FROM sealed)",
+    /* The steps of a sweep are small, because appends wait for them, and the device may be nearly full. */
+    [SWEEP_RUNS] = "DELETE FROM runs WHERE id IN (SELECT id FROM runs WHERE id >= ? AND id < ? LIMIT 64)",
+    [SWEEP_PAGES] = "PRAGMA incremental_vacuum(64)",
+    [FREE_PAGES] = "PRAGMA freelist_count",
+};
+
+struct store {
+    char directory[PATH_BYTES];
+    sqlite3 *connection;
+    sqlite3_stmt *statements[STATEMENTS];
+    int wal_fd;
+    int synced_fd;
+    int64_t head[H_COLUMNS];
+    uint64_t wal_bytes; /* since the last checkpoint */
+    segment *garbage;   /* no stored snapshot lists these segments, but they may have rows */
+    bool has_free_pages;
+};
+
+/* ---- Statements ---- */
+
+/* Converts a result code of SQLite. A lack of memory, descriptors or permissions may pass, and is no damage. */
+static int32_t status_of(store *db, int code, ck_result *result) {
+    if (code == SQLITE_OK || code == SQLITE_ROW || code == SQLITE_DONE) return CK_OK;
+    int error = code == SQLITE_CANTOPEN || code == SQLITE_IOERR ? sqlite3_system_errno(db->connection) : 0;
+    int32_t status = CK_IO;
+    if (code == SQLITE_FULL || (code == SQLITE_CANTOPEN && error == ENOSPC)) status = CK_FULL;
+    /* The statements are right, so SQLITE_ERROR means that the schema is not. */
+    if (code == SQLITE_CORRUPT || code == SQLITE_NOTADB || code == SQLITE_ERROR) status = CK_CORRUPT;
+    const char *cause = error ? strerror(error) : sqlite3_errstr(code);
+    return report(result, status, "SQLite: %s, in %s", cause, db->directory);
+}
+
+static int32_t damaged(store *db, const char *what, ck_result *result) {
+    return report(result, CK_CORRUPT, "%s is damaged, in %s", what, db->directory);
+}
+
+/* Returns a statement whose first parameters are these numbers. */
+static sqlite3_stmt *with_numbers(store *db, statement which, const int64_t *numbers, int count) {
+    for (int n = 0; n < count; n++) sqlite3_bind_int64(db->statements[which], n + 1, numbers[n]);
+    return db->statements[which];
+}
+
+/* The bytes are not copied. An empty slice may have the address NULL, which SQLite would store as NULL. */
+static int bind_slice(sqlite3_stmt *to, int parameter, ck_slice bytes) {
+    return sqlite3_bind_blob64(to, parameter, bytes.len ? bytes.at : (const uint8_t *)"", bytes.len, SQLITE_STATIC);
+}
+
+/* Ends the use of a statement. Returns the status of its last step. */
+static int32_t end_statement(store *db, sqlite3_stmt *used, ck_result *result) {
+    int32_t status = status_of(db, sqlite3_reset(used), result);
+    sqlite3_clear_bindings(used);
+    return status;
+}
+
+static int32_t execute(store *db, sqlite3_stmt *change, ck_result *result) {
+    while (sqlite3_step(change) == SQLITE_ROW) {}
+    return end_statement(db, change, result);
+}
+
+/* The checksum of all rows of a query. */
+static int32_t rows_crc(store *db, statement query, int64_t *into, ck_result *result) {
+    sqlite3_stmt *rows = db->statements[query];
+    uint32_t crc = 0;
+    while (sqlite3_step(rows) == SQLITE_ROW) {
+        for (int column = 0; column < sqlite3_column_count(rows); column++) {
+            int type = sqlite3_column_type(rows, column);
+            const void *bytes = sqlite3_column_blob(rows, column);
+            int len = bytes ? sqlite3_column_bytes(rows, column) : 0;
+            crc = crc_add(crc, &type, sizeof type);
+            crc = crc_add(crc, &len, sizeof len);
+            crc = crc_add(crc, bytes, (size_t)len);
+        }
+    }
+    *into = crc;
+    return end_statement(db, rows, result);
+}
+
+static int32_t verify_rows(store *db, statement query, int64_t expected, const char *what, ck_result *result) {
+    int64_t crc;
+    int32_t status = rows_crc(db, query, &crc, result);
+    return status == CK_OK && crc != expected ? damaged(db, what, result) : status;
+}
+
+/* ---- Runs ---- */
+
+/* Covers the id too, so a row in the wrong place is damaged. The checksum of the run's bytes continues this one. */
+static uint32_t head_crc(const run *of) {
+    int64_t numbers[] = {of->id, of->base, of->next, of->epoch, of->max_timestamp, of->bytes};
+    return crc_add(0, numbers, sizeof numbers);
+}
+
+int32_t store_add_run(store *db, const run *added, const ck_slice *slices, uint64_t slices_len, ck_result *result) {
+    /* SQLite takes a value in one piece. */
+    uint8_t *joined = malloc((size_t)added->bytes + 1);
+    if (!joined) return report_no_memory(result);
+    uint64_t len = 0;
+    for (uint64_t s = 0; s < slices_len; s++) {
+        if (slices[s].len > 0) memcpy(joined + len, slices[s].at, slices[s].len);
+        len += slices[s].len;
+    }
+    uint32_t crc = head_crc(added);
+    uint32_t bytes_crc = crc_add(crc, joined, len);
+    int64_t numbers[] = {added->id, added->base, added->next, added->epoch, added->max_timestamp, crc, bytes_crc};
+    sqlite3_stmt *insert = with_numbers(db, ADD_RUN, numbers, COUNT(numbers));
+    int32_t status = status_of(db, bind_slice(insert, COUNT(numbers) + 1, (ck_slice){joined, len}), result);
+    if (status == CK_OK) status = execute(db, insert, result);
+    free(joined);
+    return status;
+}
+
+int32_t store_read_run(store *db, const run *wanted, uint8_t *into, ck_result *result) {
+    sqlite3_stmt *row = with_numbers(db, GET_RUN, &wanted->id, 1);
+    bool is_intact = false;
+    if (sqlite3_step(row) == SQLITE_ROW) {
+        const void *bytes = sqlite3_column_blob(row, 1);
+        size_t len = bytes ? (size_t)sqlite3_column_bytes(row, 1) : 0;
+        is_intact = len == wanted->bytes && crc_add(head_crc(wanted), bytes, len) == sqlite3_column_int64(row, 0);
+        if (is_intact && len > 0) memcpy(into, bytes, len);
+    }
+    int32_t status = end_statement(db, row, result);
+    return status == CK_OK && !is_intact ? damaged(db, "a run", result) : status;
+}
+
+/* ---- Values. They are few and small, so each use verifies all of them. ---- */
+
+static int32_t verify_values(store *db, ck_result *result) {
+    return verify_rows(db, ALL_META, db->head[H_META_CRC], "the table meta", result);
+}
+
+static int32_t put_value(store *db, const ck_meta *entry, ck_result *result) {
+    sqlite3_stmt *removal = db->statements[DELETE_META];
+    int32_t status = status_of(db, bind_slice(removal, 1, entry->key), result);
+    if (status == CK_OK) status = execute(db, removal, result);
+    if (status != CK_OK || entry->value.len == CK_NO_VALUE) return status;
+    sqlite3_stmt *insert = db->statements[ADD_META];
+    status = status_of(db, bind_slice(insert, 1, entry->key), result);
+    if (status == CK_OK) status = status_of(db, bind_slice(insert, 2, entry->value), result);
+    return status == CK_OK ? execute(db, insert, result) : status;
+}
+
+int32_t store_put_values(store *db, const ck_meta *entries, uint64_t entries_len, ck_result *result) {
+    /* Otherwise the new checksum would hide damage. */
+    int32_t status = verify_values(db, result);
+    for (uint64_t e = 0; e < entries_len && status == CK_OK; e++) status = put_value(db, &entries[e], result);
+    return status == CK_OK ? rows_crc(db, ALL_META, &db->head[H_META_CRC], result) : status;
+}
+
+int32_t store_get_value(store *db, ck_slice key, ck_result *result) {
+    sqlite3_stmt *row = db->statements[GET_META];
+    int32_t status = verify_values(db, result);
+    if (status == CK_OK) status = status_of(db, bind_slice(row, 1, key), result);
+    if (status != CK_OK) return status;
+    if (sqlite3_step(row) == SQLITE_ROW) {
+        /* SQLite's pointer is valid only until the statement ends, so the host gets a copy. */
+        const void *value = sqlite3_column_blob(row, 0);
+        size_t len = value ? (size_t)sqlite3_column_bytes(row, 0) : 0;
+        uint8_t *copy = buffer_new(&result->buf, len);
+        if (copy && len > 0) memcpy(copy, value, len);
+        result->value = 1;
+    }
+    status = end_statement(db, row, result);
+    if (status == CK_OK && result->value == 1 && !result->buf.owner) status = report_no_memory(result);
+    if (status != CK_OK) buffer_free(&result->buf);
+    return status;
+}
+
+/* ---- Transactions. One that has failed stays open, and store_close rolls it back. ---- */
+
+int32_t store_begin(store *db, ck_result *result) { return execute(db, db->statements[BEGIN], result); }
+
+static int32_t write_sealed(store *db, const snapshot *of, ck_result *result) {
+    int32_t status = execute(db, db->statements[CLEAR_SEALED], result);
+    for (size_t s = 0; s < of->sealed_count && status == CK_OK; s++) {
+        int64_t numbers[] = {of->sealed[s].number, of->sealed[s].base, of->sealed[s].runs};
+        status = execute(db, with_numbers(db, ADD_SEALED, numbers, COUNT(numbers)), result);
+    }
+    return status == CK_OK ? rows_crc(db, ALL_SEALED, &db->head[H_SEALED_CRC], result) : status;
+}
+
+static uint32_t crc_of_head(const store *db) { return crc_add(0, db->head, H_CRC * sizeof *db->head); }
+
+int32_t store_commit(store *db, const snapshot *of, ck_result *result) {
+    int32_t status = of->sealed ? write_sealed(db, of, result) : CK_OK;
+    if (status != CK_OK) return status;
+    db->head[H_FORMAT] = FORMAT;
+    db->head[H_COMMITS]++;
+    db->head[H_START] = of->start;
+    db->head[H_START_EPOCH] = of->start_epoch;
+    db->head[H_NUMBER] = of->open.number;
+    db->head[H_BASE] = of->open.base;
+    db->head[H_RUNS] = of->open.runs;
+    db->head[H_CRC] = crc_of_head(db);
+    status = execute(db, with_numbers(db, PUT_HEAD, db->head, H_COLUMNS), result);
+    return status == CK_OK ? execute(db, db->statements[COMMIT], result) : status;
+}
+
+int64_t store_commits(const store *db) { return db->head[H_COMMITS]; }
+
+/* ---- Syncs ---- */
+
+/* The content of the file synced. */
+typedef struct note {
+    int64_t commits;
+    int64_t bytes; /* of the log, so that engine_usage can count a log that is not open */
+    int64_t crc;
+} note;
+
+static int32_t write_note(store *db, int64_t commits, uint64_t bytes, ck_result *result) {
+    note synced = {.commits = commits, .bytes = (int64_t)bytes};
+    synced.crc = crc_add(0, &synced, offsetof(note, crc));
+    if (pwrite(db->synced_fd, &synced, sizeof synced, 0) == sizeof synced) return CK_OK;
+    return report_errno(result, "write the file synced in", db->directory);
+}
+
+static int32_t read_note(int fd, note *into) {
+    ssize_t len = pread(fd, into, sizeof *into, 0);
+    if (len < 0) return CK_IO;
+    return len == sizeof *into && into->crc == crc_add(0, into, offsetof(note, crc)) ? CK_OK : CK_CORRUPT;
+}
+
+/* The size of a log at its last sync, or 0 if that cannot be read. */
+int64_t store_noted_bytes(const char *directory) {
+    char path[PATH_BYTES];
+    path_join(path, directory, "/synced");
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) return 0;
+    note synced;
+    int32_t status = read_note(fd, &synced);
+    close(fd);
+    return status == CK_OK ? synced.bytes : 0;
+}
+
+/* Makes this many commits durable. It does not use the connection, so the writer can continue meanwhile. A commit that
+ * has left the write-ahead log was synced by its checkpoint. */
+int32_t store_sync(store *db, int64_t commits, uint64_t bytes, ck_result *result) {
+    if (sync_file(db->wal_fd) != 0) return report_errno(result, "sync log.db-wal in", db->directory);
+    return write_note(db, commits, bytes, result);
+}
+
+/* ---- Returning space ---- */
+
+/* Takes segments that the stored snapshot no longer lists. */
+void store_discard(store *db, segment *dropped) {
+    while (dropped) {
+        segment *each = dropped;
+        dropped = each->next_dropped;
+        each->next_dropped = db->garbage;
+        db->garbage = each;
+    }
+}
+
+bool store_needs_sweep(const store *db) { return db->garbage || db->has_free_pages; }
+
+static int32_t find_free_pages(store *db, ck_result *result) {
+    sqlite3_stmt *row = db->statements[FREE_PAGES];
+    db->has_free_pages = sqlite3_step(row) == SQLITE_ROW && sqlite3_column_int64(row, 0) > 0;
+    return end_statement(db, row, result);
+}
+
+/* Deletes some rows of a discarded segment. If there are none, gives some free pages back to the device. */
+int32_t store_sweep(store *db, ck_result *result) {
+    segment *swept = db->garbage;
+    int32_t status;
+    if (swept) {
+        int64_t ids[] = {swept->number * IDS_PER_SEGMENT, (swept->number + 1) * IDS_PER_SEGMENT};
+        status = execute(db, with_numbers(db, SWEEP_RUNS, ids, COUNT(ids)), result);
+        if (status == CK_OK && sqlite3_changes(db->connection) == 0) {
+            db->garbage = swept->next_dropped;
+            free(swept);
+        }
+    } else {
+        status = execute(db, db->statements[SWEEP_PAGES], result);
+    }
+    return status == CK_OK ? find_free_pages(db, result) : status;
+}
+
+/* Called by SQLite after each commit. It replaces SQLite's own checkpoints, whose errors are not reported. */
+static int count_wal_pages(void *argument, sqlite3 *connection, const char *name, int pages) {
+    (void)connection;
+    (void)name;
+    store *db = argument;
+    db->wal_bytes = (uint64_t)pages * PAGE_BYTES;
+    return SQLITE_OK;
+}
+
+uint64_t store_wal_bytes(const store *db) { return db->wal_bytes; }
+
+/* Copies the write-ahead log into the database, and syncs both. */
+int32_t store_checkpoint(store *db, bool shrinks_wal, ck_result *result) {
+    int mode = shrinks_wal ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_RESTART;
+    int32_t status = status_of(db, sqlite3_wal_checkpoint_v2(db->connection, "main", mode, NULL, NULL), result);
+    if (status == CK_OK) db->wal_bytes = 0;
+    return status;
+}
+
+/* ---- Loading the index ---- */
+
+static int32_t load_head(store *db, ck_result *result) {
+    sqlite3_stmt *row = db->statements[GET_HEAD];
+    bool exists = sqlite3_step(row) == SQLITE_ROW;
+    for (int column = 0; exists && column < H_COLUMNS; column++) db->head[column] = sqlite3_column_int64(row, column);
+    int32_t status = end_statement(db, row, result);
+    if (status != CK_OK) return status;
+    if (!exists || db->head[H_CRC] != crc_of_head(db)) return damaged(db, "the table head", result);
+    if (db->head[H_FORMAT] != FORMAT) {
+        return report(result, CK_IO, "format %" PRId64 " needs a later version of the plug-in, in %s",
+                      db->head[H_FORMAT], db->directory);
+    }
+    note synced;
+    status = read_note(db->synced_fd, &synced);
+    if (status == CK_IO) return report_errno(result, "read the file synced in", db->directory);
+    if (status == CK_CORRUPT) return damaged(db, "the file synced", result);
+    return db->head[H_COMMITS] < synced.commits ? damaged(db, "the synced part of log.db-wal", result) : CK_OK;
+}
+
+static int32_t load_runs(store *db, segment *into, int64_t count, ck_result *result) {
+    int64_t ids[] = {into->number * IDS_PER_SEGMENT, into->number * IDS_PER_SEGMENT + count};
+    sqlite3_stmt *rows = with_numbers(db, LIST_RUNS, ids, COUNT(ids));
+    bool has_memory = true;
+    bool is_intact = true;
+    while (has_memory && is_intact && sqlite3_step(rows) == SQLITE_ROW) {
+        run loaded = {.base = sqlite3_column_int64(rows, 0),
+                      .next = sqlite3_column_int64(rows, 1),
+                      .epoch = sqlite3_column_int(rows, 2),
+                      .max_timestamp = sqlite3_column_int64(rows, 3),
+                      .bytes = (uint32_t)sqlite3_column_int64(rows, 4)};
+        has_memory = segment_add(into, &loaded);
+        is_intact = head_crc(&loaded) == sqlite3_column_int64(rows, 5);
+    }
+    int32_t status = end_statement(db, rows, result);
+    if (status != CK_OK) return status;
+    if (!has_memory) return report_no_memory(result);
+    return is_intact && (int64_t)into->count == count ? CK_OK : damaged(db, "the table runs", result);
+}
+
+/* A segment that has rows. New segments get higher numbers. */
+static segment *stored_segment(run_index *index, int64_t number, int64_t base) {
+    segment *found = malloc(sizeof *found);
+    if (found) *found = (segment){.number = number, .base = base, .max_timestamp = CK_NONE};
+    if (number >= index->next_number) index->next_number = number + 1;
+    return found;
+}
+
+static int32_t load_segment(store *db, run_index *index, listed_segment listed, bool is_sealed, ck_result *result) {
+    segment *loaded = stored_segment(index, listed.number, listed.base);
+    if (!loaded) return report_no_memory(result);
+    loaded->is_sealed = is_sealed;
+    int32_t status = load_runs(db, loaded, listed.runs, result);
+    if (status == CK_OK && !index_add_segment(index, loaded)) status = report_no_memory(result);
+    if (status != CK_OK) segments_free(loaded);
+    else result->offset = segment_last(loaded)->next; /* where damage in the next segment is reported */
+    return status;
+}
+
+static int32_t load_sealed(store *db, run_index *index, ck_result *result) {
+    int32_t status = verify_rows(db, ALL_SEALED, db->head[H_SEALED_CRC], "the table sealed", result);
+    sqlite3_stmt *rows = db->statements[ALL_SEALED];
+    while (status == CK_OK && sqlite3_step(rows) == SQLITE_ROW) {
+        listed_segment listed = {.number = sqlite3_column_int64(rows, 0),
+                                 .base = sqlite3_column_int64(rows, 1),
+                                 .runs = sqlite3_column_int64(rows, 2)};
+        status = load_segment(db, index, listed, true, result);
+    }
+    return status == CK_OK ? end_statement(db, rows, result) : status;
+}
+
+/* Finds the rows of dropped segments and of unfinished replacements. */
+static int32_t load_garbage(store *db, run_index *index, ck_result *result) {
+    int64_t numbers[] = {IDS_PER_SEGMENT, db->head[H_RUNS] > 0 ? db->head[H_NUMBER] : -1};
+    sqlite3_stmt *rows = with_numbers(db, UNLISTED, numbers, COUNT(numbers));
+    while (sqlite3_step(rows) == SQLITE_ROW) {
+        int64_t number = sqlite3_column_int64(rows, 0);
+        if (number < 0 || number >= SEGMENT_NUMBERS) return damaged(db, "the table runs", result);
+        segment *unlisted = stored_segment(index, number, 0);
+        if (!unlisted) return report_no_memory(result);
+        store_discard(db, unlisted);
+    }
+    int32_t status = end_statement(db, rows, result);
+    return status == CK_OK ? find_free_pages(db, result) : status;
+}
+
+static int32_t load(store *db, run_index *index, ck_result *result) {
+    int32_t status = load_head(db, result);
+    if (status != CK_OK) return status;
+    index->start = db->head[H_START];
+    index->start_epoch = (int32_t)db->head[H_START_EPOCH];
+    result->offset = index->start;
+    status = verify_values(db, result);
+    if (status == CK_OK) status = load_sealed(db, index, result);
+    listed_segment open = {db->head[H_NUMBER], db->head[H_BASE], db->head[H_RUNS]};
+    if (status == CK_OK && open.runs > 0) status = load_segment(db, index, open, false, result);
+    if (status == CK_OK) status = load_garbage(db, index, result);
+    index_recount(index);
+    return status;
+}
+
+/* ---- Creating, opening and closing ---- */
+
+static store *store_new(const char *directory) {
+    store *db = malloc(sizeof *db);
+    if (!db) return NULL;
+    *db = (store){.wal_fd = -1, .synced_fd = -1};
+    path_join(db->directory, directory, "");
+    return db;
+}
+
+void store_close(store *db) {
+    for (int s = 0; s < STATEMENTS; s++) sqlite3_finalize(db->statements[s]);
+    sqlite3_close(db->connection);
+    if (db->wal_fd >= 0) close(db->wal_fd);
+    if (db->synced_fd >= 0) close(db->synced_fd);
+    segments_free(db->garbage);
+    free(db);
+}
+
+static int32_t connect_to(store *db, int flags, const char *first_statements, ck_result *result) {
+    char path[PATH_BYTES];
+    path_join(path, db->directory, "/log.db");
+    int code = sqlite3_open_v2(path, &db->connection, SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX | flags, NULL);
+    /* By default a close ends with a checkpoint, which would delete the write-ahead log of a damaged log. */
+    if (code == SQLITE_OK) code = sqlite3_db_config(db->connection, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
+    if (code == SQLITE_OK) code = sqlite3_exec(db->connection, first_statements, NULL, NULL, NULL);
+    for (int s = 0; s < STATEMENTS && code == SQLITE_OK; s++) {
+        code = sqlite3_prepare_v2(db->connection, SQL[s], -1, &db->statements[s], NULL);
+    }
+    return status_of(db, code, result);
+}
+
+static int32_t open_file(store *db, const char *name, int flags, int *fd, ck_result *result) {
+    char path[PATH_BYTES];
+    path_join(path, db->directory, name);
+    *fd = open(path, O_RDWR | O_CLOEXEC | flags, 0640);
+    if (*fd >= 0) return CK_OK;
+    return errno == ENOENT ? report(result, CK_CORRUPT, "%s is missing", path) : report_errno(result, "open", path);
+}
+
+/* Creates an empty log in an empty directory, and syncs it. */
+int32_t store_create(const char *directory, ck_result *result) {
+    store *db = store_new(directory);
+    if (!db) return report_no_memory(result);
+    int32_t status = connect_to(db, SQLITE_OPEN_CREATE, SCHEMA, result);
+    if (status == CK_OK) status = store_begin(db, result);
+    if (status == CK_OK) status = store_commit(db, &(snapshot){0}, result);
+    if (status == CK_OK) {
+        status = status_of(db, sqlite3_exec(db->connection, "PRAGMA journal_mode = WAL", NULL, NULL, NULL), result);
+    }
+    if (status == CK_OK) status = open_file(db, "/synced", O_CREAT, &db->synced_fd, result);
+    if (status == CK_OK) status = write_note(db, store_commits(db), 0, result);
+    store_close(db);
+    const char *names[] = {"/log.db", "/synced", ""};
+    for (int n = 0; n < COUNT(names) && status == CK_OK; n++) {
+        char path[PATH_BYTES];
+        path_join(path, directory, names[n]);
+        status = sync_path(path, result);
+    }
+    return status;
+}
+
+/* Returns the size of a file of a log, or -1 with errno. */
+static int64_t size_of(const char *directory, const char *name) {
+    char path[PATH_BYTES];
+    path_join(path, directory, name);
+    struct stat file;
+    return stat(path, &file) == 0 ? file.st_size : -1;
+}
+
+/* store_open does not read all pages. Without this mark the log would open again, and fail at the same write. */
+void store_mark_damaged(store *db) {
+    int fd;
+    if (open_file(db, "/damaged", O_CREAT, &fd, &(ck_result){0}) == CK_OK) close(fd);
+}
+
+/* Fills the index, and makes its content durable. A damaged log is left as it is. */
+static int32_t open_and_load(store *db, run_index *index, ck_result *result) {
+    if (size_of(db->directory, "/damaged") >= 0) return damaged(db, "log.db", result);
+    /* SQLite would take an empty file for a new database, and delete its write-ahead log. */
+    int64_t bytes = size_of(db->directory, "/log.db");
+    if (bytes < 0 && errno != ENOENT) return report_errno(result, "examine log.db in", db->directory);
+    if (bytes < PAGE_BYTES) return damaged(db, "log.db", result);
+    int32_t status = open_file(db, "/synced", 0, &db->synced_fd, result);
+    if (status == CK_OK) status = connect_to(db, 0, SETTINGS, result);
+    if (status == CK_OK) status = load(db, index, result);
+    if (status == CK_OK) status = open_file(db, "/log.db-wal", 0, &db->wal_fd, result);
+    if (status != CK_OK) return status;
+    sqlite3_wal_hook(db->connection, count_wal_pages, db);
+    /* After a failed sync the kernel may have pages that it will never write. A checkpoint writes them again. */
+    status = store_checkpoint(db, true, result);
+    if (status == CK_OK || status == CK_FULL) status = store_sync(db, store_commits(db), index->bytes, result);
+    /* SQLite may just have created log.db-wal. */
+    return status == CK_OK ? sync_path(db->directory, result) : status;
+}
+
+int32_t store_open(const char *directory, store **opened, run_index *index, ck_result *result) {
+    store *db = store_new(directory);
+    if (!db) return report_no_memory(result);
+    int32_t status = open_and_load(db, index, result);
+    if (status == CK_OK) *opened = db;
+    else store_close(db);
+    return status;
+}

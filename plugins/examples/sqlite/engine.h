@@ -84,6 +84,7 @@ typedef struct run_index {
     int32_t start_epoch; /* the last epoch of a log without runs */
     int64_t next_number;
     uint64_t version;
+    uint64_t cuts; /* counts the truncations inside a segment, after which ids are used again */
     /* These follow from the segments. */
     int64_t end;
     int64_t max_timestamp;
@@ -192,6 +193,7 @@ typedef struct job {
             ck_read_args range;
             run *runs;
             size_t count;
+            uint64_t cuts; /* of the index when the runs were chosen */
         } read;
         struct {
             const ck_meta *entries;
@@ -267,7 +269,7 @@ struct open_log {
 
 void log_fail(open_log *log, const ck_result *why);
 int32_t log_failure(const open_log *log, ck_result *result);
-int32_t log_out_of_range(const open_log *log, ck_result *result);
+int32_t log_choose_runs(const open_log *log, job *call, ck_result *result);
 void log_set_share(open_log *log, share now);
 void log_update_share(open_log *log);
 

@@ -240,6 +240,7 @@ bool index_truncate_suffix(run_index *index, int64_t offset) {
     drop_segments(index, kept > 0 ? position + 1 : position, index->count);
     if (kept > 0) {
         /* The rows of the removed runs stay until appends overwrite them, or the segment is dropped. */
+        index->cuts++;
         cut->count = kept;
         cut->is_sealed = false;
         cut->version = ++index->version;

@@ -120,18 +120,6 @@ static void finish(open_log *log, job *done) {
 
 /* ---- The writer ---- */
 
-/* With the log's lock held: chooses the runs of a read. They are those of the snapshot that is stored before it. */
-static int32_t plan_read(open_log *log, job *call) {
-    const ck_read_args *range = &call->read.range;
-    if (range->from < log->index.start || range->from > log->index.end) return log_out_of_range(log, &call->result);
-    size_t count = index_select(&log->index, range, NULL);
-    if (count == 0) return CK_OK;
-    call->read.runs = malloc(count * sizeof(run));
-    if (!call->read.runs) return report_no_memory(&call->result);
-    call->read.count = index_select(&log->index, range, call->read.runs);
-    return CK_OK;
-}
-
 static int32_t read_runs(store *db, job *call) {
     const run *runs = call->read.runs;
     size_t count = call->read.count;
@@ -253,7 +241,9 @@ void writer_turn(open_log *log) {
         log_fail(log, &why);
     }
     for (job *each = jobs; each; each = each->next) {
-        if (each->kind == JOB_READ) each->result.status = plan_read(log, each);
+        /* This transaction may overwrite rows that the read has chosen. */
+        bool is_outdated = each->kind == JOB_READ && each->read.cuts != log->index.cuts;
+        if (is_outdated) each->result.status = log_choose_runs(log, each, &each->result);
     }
     log->writing_end = log->index.end;
     bool has_failed = log->has_failed;

@@ -25,7 +25,7 @@ static int32_t fail_without_memory(open_log *log, ck_result *result) {
     return CK_FAILED;
 }
 
-int32_t log_out_of_range(const open_log *log, ck_result *result) {
+static int32_t log_out_of_range(const open_log *log, ck_result *result) {
     result->offset = log->index.start;
     result->next_offset = log->index.end;
     return CK_OUT_OF_RANGE;
@@ -41,6 +41,18 @@ static int32_t check_changeable(const open_log *log, uint64_t values_bytes, ck_r
     int32_t status = check_usable(log, result);
     uint64_t bytes = values_bytes + log->index.count * sizeof(listed_segment);
     return status == CK_OK && !engine_has_room_for_change(log->engine, bytes) ? CK_FULL : status;
+}
+
+int32_t log_choose_runs(const open_log *log, job *call, ck_result *result) {
+    const ck_read_args *range = &call->read.range;
+    if (range->from < log->index.start || range->from > log->index.end) return log_out_of_range(log, result);
+    size_t count = index_select(&log->index, range, NULL);
+    run *runs = realloc(call->read.runs, (count + 1) * sizeof *runs);
+    if (!runs) return report_no_memory(result);
+    call->read.runs = runs;
+    call->read.count = index_select(&log->index, range, runs);
+    call->read.cuts = log->index.cuts;
+    return CK_OK;
 }
 
 void log_set_share(open_log *log, share now) {
@@ -128,7 +140,7 @@ int32_t log_append(void *handle, const ck_append_args *args, uint64_t context, c
     return status;
 }
 
-/* For the calls that change nothing. */
+/* For the calls that do not use the index. */
 static int32_t submit_call(open_log *log, job call, ck_result *result) {
     pthread_mutex_lock(&log->lock);
     int32_t status = check_usable(log, result);
@@ -142,9 +154,18 @@ int32_t log_sync(void *handle, int64_t upto, uint64_t context, ck_result *result
     return submit_call(handle, (job){.kind = JOB_SYNC, .context = context}, result);
 }
 
-/* The read is queued behind the appends, so it finds each run that was accepted. */
+/* The read is queued behind the appends, so it finds each run that was accepted. The rows of segments that are dropped
+ * meanwhile are deleted only after it. */
 int32_t log_read(void *handle, const ck_read_args *args, uint64_t context, ck_result *result) {
-    return submit_call(handle, (job){.kind = JOB_READ, .context = context, .read.range = *args}, result);
+    open_log *log = handle;
+    job call = {.kind = JOB_READ, .context = context, .read.range = *args};
+    pthread_mutex_lock(&log->lock);
+    int32_t status = check_usable(log, result);
+    if (status == CK_OK) status = log_choose_runs(log, &call, result);
+    if (status == CK_OK) status = submit(log, call, result);
+    pthread_mutex_unlock(&log->lock);
+    if (status != CK_PENDING) free(call.read.runs);
+    return status;
 }
 
 int32_t log_offset_for_timestamp(void *handle, int64_t time, uint64_t context, ck_result *result) {

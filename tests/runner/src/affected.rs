@@ -94,7 +94,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-core/src/txn", &[SIMULATED, TRANSACTIONS, LOG_KINDS]),
     ("chronik-core/src/vitals", &[SIMULATED, CLUSTERS]),
 
-    ("plugins", &[ENGINES, PLATFORMS, &["fuzzing"], LOG_KINDS]),
+    ("plugins", &[ENGINES, PLATFORMS, &["fuzzing", "sqlite-template", "sqlite-seeds"], LOG_KINDS]),
     ("proto/cluster", &[SIMULATED, CLUSTERS, LINKS, &["grpc", "dependent"]]),
     ("proto/kafka", &[CLIENTS, GROUPS, TRANSACTIONS, &["share-groups", "logins"], LOG_KINDS]),
     ("proto/raft", &[SIMULATED, CLUSTERS, &["fuzzing"]]),

@@ -20,7 +20,7 @@ pub const PROGRAMS_OF_TESTS: &[(&str, &[&str])] =
 
 /// What the tests of a package read outside their own sources and those of their dependencies. See [`Part::reads`].
 pub const READ_BY_TESTS: &[(&str, &[&str])] = &[
-    ("chronik", &["plugins/check/tests/wrong", "plugins/host/tests/wrong"]),
+    ("chronik", &["plugins/check/tests/wrong", "plugins/host/tests/wrong", SQLITE]),
     ("chronik-e2e", &["chronik-api/packaging/helm/files"]),
 ];
 
@@ -35,6 +35,8 @@ const QUIC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "quic")];
 const KAFKA: &[(&str, &str)] = &[("CHRONIK_TEST_KAFKA", "1")];
 
 const CHART: &str = "chronik-api/packaging/helm";
+/// The template of `chronik plugin new` that is no package.
+const SQLITE: &str = "plugins/examples/sqlite";
 const KAFKA_SCRIPT: &str = "tests/bench/kafka";
 /// The packages also hold the manual. The part `pages` checks it, with the script that packages it.
 const PACKAGED: &[&str] = &["chronik-api/packaging", "chronik-api/docs", "LICENSE"];
@@ -121,12 +123,14 @@ pub const PARTS: &[Part] = &[
         "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings") },
     Part { reads: &["tests/macos"], ..check("macos", Full, "tests/macos") },
     // The broker includes the source of the plug-in in C.
-    Part { runs: &["chronik", "chronik-plugin-plain-c"], reads: &["tests/dependent"], ..command("dependent", Full, "tests/dependent") },
+    Part { runs: &["chronik", "chronik-plugin-plain-c"], reads: &["tests/dependent", SQLITE], ..command("dependent", Full, "tests/dependent") },
     search("fixed-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas"#),
     search("random-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 400"#),
     search("random-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 60 --twice"#),
     search("random-mirror-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --twice --without unmirrored-runs"#),
     search("random-impaired-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --without unimpaired-runs"#),
+    Part { needs: &["sqlite"], reads: &[SQLITE], ..search("sqlite-seeds", Full, r#"make -B -C plugins/examples/sqlite CFLAGS=-O2 &&
+        TMPDIR=/dev/shm "$OPTIMISED/chronik-sim" --engine plugins/examples/sqlite/sqlite.so --seeds 1000 --seconds 240"#) },
     search("single-faults", Full, r#""$OPTIMISED/chronik-sim" --single-faults pairs"#),
     search("all-single-faults", Named, r#""$OPTIMISED/chronik-sim" --single-faults all"#),
     Part { runs: &["chronik-fuzz"], ..search("fuzzing", Full, r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 240"#) },
@@ -163,6 +167,8 @@ pub const PARTS: &[Part] = &[
         "chronik plugin_check::the_",
         "chronik plugin_check::wrong_repairs",
     ])) },
+    Part { optimised: true, together: true, load: PerProcessor(1), needs: &["sqlite"], ..long("sqlite-template", Full,
+        Tests(&["chronik sqlite_template::"])) },
     long("long-simulations", Full, Tests(&[
         "chronik-sim runs::a_cluster_spares",
         "chronik-sim runs::a_few_runs",

@@ -1,7 +1,7 @@
-//! `chronik plugin new`: creates a project with the example engine in C or the memory engine in Rust.
+//! `chronik plugin new`: creates a project with one of the example engines in C, or with the memory engine in Rust.
 //!
-//! Invariant: the project builds with `make` and the tools of its language only, and passes all rules of `chronik
-//! plugin check`. So authors start with a working engine and change it step by step.
+//! Invariant: the project builds with `make`, the tools of its language and the library that its template names, and passes
+//! all rules of `chronik plugin check`. So authors start with a working engine and change it step by step.
 
 use crate::cli::cannot;
 use chronik_commands::output::Failure;
@@ -18,6 +18,18 @@ const HEADER: &str = include_str!("../../../../plugins/abi/include/chronik_plugi
 const PLAIN_C: &str = include_str!("../../../../plugins/examples/plain-c/plain.c");
 /// The name in `plain.c`, which is replaced.
 const PLAIN_C_NAME: &str = "{(const uint8_t *)\"plain-c\", 7}";
+/// The files of the engine on SQLite. The broker only includes their text, so its build does not need SQLite.
+const SQLITE_FILES: [(&str, &str); 7] = [
+    ("engine.h", include_str!("../../../../plugins/examples/sqlite/engine.h")),
+    ("engine.c", include_str!("../../../../plugins/examples/sqlite/engine.c")),
+    ("files.c", include_str!("../../../../plugins/examples/sqlite/files.c")),
+    ("index.c", include_str!("../../../../plugins/examples/sqlite/index.c")),
+    ("jobs.c", include_str!("../../../../plugins/examples/sqlite/jobs.c")),
+    ("log.c", include_str!("../../../../plugins/examples/sqlite/log.c")),
+    ("store.c", include_str!("../../../../plugins/examples/sqlite/store.c")),
+];
+/// The name in `engine.c`, which is replaced.
+const SQLITE_NAME: &str = "#define ENGINE_NAME \"sqlite\"";
 /// The modules of the memory engine, each with its source.
 const MEMORY_MODULES: [(&str, &str); 5] = [
     ("budget", include_str!("../../../../storage/memory/src/budget.rs")),
@@ -29,20 +41,47 @@ const MEMORY_MODULES: [(&str, &str); 5] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Language {
-    /// An engine on files that survives power cuts; needs a C compiler and make
+    /// Needs a C compiler and make; the default template is `plain`
     C,
-    /// An engine that keeps logs in memory, over the traits that the built-in engines implement; needs cargo and make
+    /// Needs cargo and make; the default template is `memory`
     Rust,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Template {
+    /// In C: an engine on files that survives power cuts, without segments
+    Plain,
+    /// In C: an engine on SQLite, with segments and compaction; needs SQLite and its header
+    Sqlite,
+    /// In Rust: an engine that keeps logs in memory, over the traits that the built-in engines implement
+    Memory,
+}
+
+impl Template {
+    fn choose(template: Option<Self>, language: Option<Language>) -> Result<Self, &'static str> {
+        match (template, language) {
+            (None, Some(Language::Rust)) => Ok(Self::Memory),
+            (None, _) => Ok(Self::Plain),
+            (Some(Self::Memory), Some(Language::C)) => Err("the template memory is in Rust: remove --lang c"),
+            (Some(Self::Plain | Self::Sqlite), Some(Language::Rust)) => {
+                Err("the templates plain and sqlite are in C: remove --lang rust")
+            }
+            (Some(template), _) => Ok(template),
+        }
+    }
 }
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct NewArgs {
     /// Of the engine: letters, digits and hyphens
     name: String,
-    /// What to write it in
-    #[arg(long, value_enum, ignore_case = true, default_value_t = Language::C)]
-    lang: Language,
-    /// With --lang rust: the directory plugins/sdk of chronik's source
+    /// The engine to begin with [default: that of --lang]
+    #[arg(long, value_enum, ignore_case = true)]
+    template: Option<Template>,
+    /// What to write it in [default: that of --template, or c]
+    #[arg(long, value_enum, ignore_case = true)]
+    lang: Option<Language>,
+    /// For a project in Rust: the directory plugins/sdk of chronik's source
     #[arg(long, value_name = "DIRECTORY")]
     sdk: Option<PathBuf>,
 }
@@ -56,9 +95,10 @@ pub(super) fn run(args: &NewArgs) -> Result<(), Failure> {
         let what = "is no name for an engine: write small letters, digits and hyphens, a letter first";
         return Err(Failure::usage(format!("{name:?} {what}")));
     }
-    let files = match args.lang {
-        Language::C => in_c(name),
-        Language::Rust => in_rust(name, args.sdk.as_deref())?,
+    let files = match Template::choose(args.template, args.lang).map_err(Failure::usage)? {
+        Template::Plain => in_c(name),
+        Template::Sqlite => on_sqlite(name),
+        Template::Memory => in_rust(name, args.sdk.as_deref())?,
     };
     // The broker refuses plug-ins that other users can write, so the permissions do not depend on the umask.
     let make = |path: &Path| DirBuilder::new().mode(0o755).create(path).map_err(cannot("make", path));
@@ -96,7 +136,8 @@ fn in_c(name: &str) -> Vec<(String, String)> {
     );
     let about = "One C file on files: begin with the comment at its head; the contract is `chronik_plugin.h`.\n\n\
                  The engine has no segments. So its topics cannot use `retention.bytes` and tiered storage, which need \
-                 `CK_CAP_SEGMENTS`, or compaction, which also needs `CK_CAP_REPLACE`.";
+                 `CK_CAP_SEGMENTS`, or compaction, which also needs `CK_CAP_REPLACE`. The project of \
+                 `chronik plugin new NAME --template sqlite` has both.";
     vec![
         (format!("{name}.c"), PLAIN_C.replace(PLAIN_C_NAME, &named)),
         ("chronik_plugin.h".to_owned(), HEADER.to_owned()),
@@ -104,6 +145,31 @@ fn in_c(name: &str) -> Vec<(String, String)> {
         ("README.md".to_owned(), readme(name, about)),
         (".gitignore".to_owned(), "*.so\n".to_owned()),
     ]
+}
+
+fn on_sqlite(name: &str) -> Vec<(String, String)> {
+    let makefile = format!(
+        "# Builds the plug-in. It needs a C compiler, make, and SQLite with its header.\nCFLAGS ?= -O2 -g\n\
+         SOURCES = $(wildcard *.c)\n\
+         {name}.so: $(SOURCES) $(wildcard *.h)\n\
+         \t$(CC) -std=c11 -Wall -Wextra $(CFLAGS) -fPIC -shared -fvisibility=hidden -o $@ $(SOURCES) \
+         $(LDFLAGS) -lsqlite3 -pthread\n\
+         \t@# A broker loads nothing that others may change.\n\tchmod go-w $@ .\n"
+    );
+    let about = "In C, on SQLite: begin with the comment at the head of `engine.h`; the contract is `chronik_plugin.h`.\n\n\
+                 The build needs SQLite's header: the package `libsqlite3-dev` on Debian and Ubuntu, or `sqlite-devel` on \
+                 Fedora. Each broker needs SQLite's shared library.\n\n\
+                 The engine has segments and can replace them. So its topics can use `retention.bytes`, tiered storage \
+                 and compaction.";
+    let named = format!("#define ENGINE_NAME \"{name}\"");
+    let mut files = vec![
+        ("chronik_plugin.h".to_owned(), HEADER.to_owned()),
+        ("Makefile".to_owned(), makefile),
+        ("README.md".to_owned(), readme(name, about)),
+        (".gitignore".to_owned(), "*.so\n".to_owned()),
+    ];
+    files.extend(SQLITE_FILES.map(|(file, source)| (file.to_owned(), source.replace(SQLITE_NAME, &named))));
+    files
 }
 
 fn in_rust(name: &str, sdk: Option<&Path>) -> Result<Vec<(String, String)>, Failure> {
@@ -171,5 +237,30 @@ mod tests {
         assert_eq!(PLAIN_C.matches(PLAIN_C_NAME).count(), 1);
         let files = in_c("my-engine");
         assert!(files.iter().any(|(file, content)| file == "my-engine.c" && content.contains("\"my-engine\", 9}")));
+    }
+
+    #[test]
+    fn the_project_on_sqlite_has_all_sources_of_the_example_and_its_own_name() {
+        let files = on_sqlite("my-engine");
+        let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/examples/sqlite");
+        for entry in fs::read_dir(example).expect("the example is there") {
+            let path = entry.expect("listed").path();
+            let is_source = path.extension().is_some_and(|extension| extension == "c" || extension == "h");
+            assert!(!is_source || files.iter().any(|(file, _)| path.ends_with(file)), "{} is missing", path.display());
+        }
+        let count = |text: &str| files.iter().map(|(_, content)| content.matches(text).count()).sum::<usize>();
+        assert_eq!(count("#define ENGINE_NAME \"my-engine\"\n"), 1);
+        assert_eq!(count(SQLITE_NAME), 0);
+    }
+
+    #[test]
+    fn the_language_chooses_a_template_and_must_not_contradict_one() {
+        assert_eq!(Template::choose(None, None), Ok(Template::Plain));
+        assert_eq!(Template::choose(None, Some(Language::C)), Ok(Template::Plain));
+        assert_eq!(Template::choose(None, Some(Language::Rust)), Ok(Template::Memory));
+        assert_eq!(Template::choose(Some(Template::Memory), None), Ok(Template::Memory));
+        assert_eq!(Template::choose(Some(Template::Sqlite), Some(Language::C)), Ok(Template::Sqlite));
+        assert!(Template::choose(Some(Template::Sqlite), Some(Language::Rust)).is_err());
+        assert!(Template::choose(Some(Template::Memory), Some(Language::C)).is_err());
     }
 }

@@ -2,7 +2,7 @@
 //! engine in memory.
 //!
 //! This runs the whole conformance suite, and allows tools that only support Rust. Miri checks the unsafe code of both
-//! sides with: `cargo +nightly miri test -p chronik-plugin-host --test linked` (see plugins/README.md).
+//! sides with: `cargo +nightly miri test -p chronik-plugin-host --test linked` (see plugins/host/README.md).
 
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -198,6 +198,12 @@ pub enum StorageError {
          replaces: write cleanup_policy = \"delete\""
     )]
     Compaction { name: String },
+    #[doc(hidden)]
+    #[error(
+        "storage.internal_engine is {name}, which cannot replace segments, but internal topics are compacted: write \
+         internal_engine = \"segment\""
+    )]
+    InternalEngine { name: String },
     #[error("the logs that are there cannot be listed")]
     List(#[source] EngineError),
 }

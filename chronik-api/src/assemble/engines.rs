@@ -46,6 +46,7 @@ pub(crate) async fn start_all(
         Arc::new(segment_engine(config.node.data_dir.join(LOGS_DIRECTORY), segment_options(config), purpose)?);
     let mut engines = Engines::only(Engine::Segment.word(), built_in);
     engines.set_default(storage.engine.word());
+    engines.set_internal(storage.engine_of_internal_topics().word());
     engines.add(Engine::Memory.word(), Engine::Memory.word().to_owned(), memory);
     let started = match purpose {
         Purpose::Serve => start_plugins(&mut engines, plugins).await,
@@ -157,10 +158,32 @@ async fn start_plugins(engines: &mut Engines, plugins: &Plugins) -> Result<(), S
     Ok(())
 }
 
-/// Checks that the default engine supports the topic defaults of the configuration.
+/// Checks that the default engine supports the topic defaults of the configuration, and that the engine of internal topics
+/// supports those.
 fn check_defaults(engines: &Engines, config: &Config) -> Result<(), StorageError> {
+    let internal = config.storage.engine_of_internal_topics().word();
+    if let Some(stored) = engines.stored(internal) {
+        check_internal(config, &stored.engine, stored.survives, engines.replaces_segments(internal))?;
+    }
     let Some((stored, segments)) = engines.usable_default() else { return Ok(()) };
     check_default(config, &stored.engine, stored.survives, segments)
+}
+
+/// Checks that an engine with these capabilities can be that of internal topics.
+pub(super) fn check_internal(
+    config: &Config,
+    label: &str,
+    survives: Survives,
+    replaces_segments: bool,
+) -> Result<(), StorageError> {
+    if !replaces_segments {
+        return Err(StorageError::InternalEngine { name: label.to_owned() });
+    }
+    // A topic in a volatile engine does not get the default durability.
+    if config.topics.durability == Durability::Fsync && survives == Survives::Process {
+        return Err(StorageError::Durability { name: label.to_owned(), survives: survives.in_words() });
+    }
+    Ok(())
 }
 
 /// Checks that an engine with these capabilities can be the default one.

@@ -139,6 +139,11 @@ impl Plugins {
             super::engines::check_default(&self.config, plugin.engine.word(), has.survives, has.segments)
                 .map_err(|why| format!("{why}, and restart the broker"))?;
         }
+        if plugin.engine == *self.config.storage.engine_of_internal_topics() {
+            let survives = engine.capabilities().survives;
+            super::engines::check_internal(&self.config, plugin.engine.word(), survives, engine.replaces_segments())
+                .map_err(|why| format!("{why}, and restart the broker"))?;
+        }
         let logs = engine.list().await.map_err(|why| with_causes(&why))?;
         owners::claim(&self.config, &plugin.engine, cluster, !logs.is_empty())?;
         let (name, kept) = (plugin.engine.word(), engine.capabilities().survives.in_words());

@@ -269,6 +269,7 @@ fn key_of(config: &Config, why: &StorageError) -> String {
         StorageError::Durability { .. } => "topics.durability".into(),
         StorageError::Retention { .. } => "topics.retention_bytes".into(),
         StorageError::Compaction { .. } => "topics.cleanup_policy".into(),
+        StorageError::InternalEngine { .. } => "storage.internal_engine".into(),
         StorageError::Plugin { name, .. } => {
             let plugins = config.storage.configured_plugins();
             let at = plugins.into_iter().find(|plugin| plugin.engine.word() == name).map(|plugin| plugin.at);

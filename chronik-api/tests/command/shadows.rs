@@ -167,8 +167,6 @@ fn a_shadow_is_killed_restarted_and_removed() {
         refused(&broker, "topic move-storage t memory --without-shadow").contains("loses all records at a restart")
     );
     assert!(refused(&broker, "topic move-storage t --confirm").contains("is not being moved"));
-    run(&broker, "topic create c --config cleanup.policy=compact", "");
-    assert!(refused(&broker, "topic shadow c plain").contains("A compacted topic cannot have a second storage engine"));
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub const HIDDEN: &str = "(hidden)";
 /// How the descriptions of types begin whose values are shown: choices, lists of them, paths and addresses.
 const TYPES: [&str; 4] = ["\"", "a list of \"", "a path", "an address like"];
 /// How the keys end whose texts are shown.
-const TEXTS: [&str; 18] = [
+const TEXTS: [&str; 19] = [
     "audit.except_users",
     "audit.topic",
     "authorization.super_users",
@@ -26,6 +26,7 @@ const TEXTS: [&str; 18] = [
     "registry.listener",
     "remote.region",
     "storage.engine",
+    "storage.internal_engine",
     "tls.principal_mapping_rules",
     "topics.create",
     ".sha256",

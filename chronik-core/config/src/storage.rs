@@ -66,6 +66,9 @@ section! {
         /// The storage engine of topics that do not choose one with `chronik.storage`: "segment" (files), "memory"
         /// (lost at a restart), "plugin" (see `storage.plugin`), or the name of one of `storage.plugins`.
         engine: Engine = Engine::Segment;
+        /// The storage engine of new internal topics, which have the state of groups and transactions. It must support
+        /// compaction. If it is not set: "memory" if `storage.engine` is "memory", and otherwise "segment".
+        internal_engine: Option<Engine> = None;
         /// How fast the node checks its stored records in the background, per second. 0 turns the check off.
         scrub_bytes_per_second: ByteSize = ByteSize(4 << 20);
         /// The pause between two background checks of all records.
@@ -148,6 +151,16 @@ pub struct ConfiguredPlugin {
 }
 
 impl Storage {
+    /// The engine of new internal topics. A plug-in that is only the default does not get them, so that it is easy to leave.
+    #[doc(hidden)]
+    pub fn engine_of_internal_topics(&self) -> &Engine {
+        match (&self.internal_engine, &self.engine) {
+            (Some(engine), _) => engine,
+            (None, Engine::Memory) => &Engine::Memory,
+            (None, _) => &Engine::Segment,
+        }
+    }
+
     /// All configured plug-ins: `storage.plugin` if it has a path, and `storage.plugins`.
     pub fn configured_plugins(&self) -> Vec<ConfiguredPlugin> {
         let single =

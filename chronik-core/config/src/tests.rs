@@ -287,6 +287,30 @@ fn storage_plugins_are_a_list_and_problems_name_the_entry() {
 }
 
 #[test]
+fn internal_topics_are_in_a_plugin_only_on_request() {
+    let plugin = "storage.engine = 'a'\nstorage.plugins = [{ name = 'a', path = '/a.so' }]\n";
+    let of_internal_topics = |file: &str| accepted(file, &[]).storage.engine_of_internal_topics().to_string();
+    assert_eq!(of_internal_topics(plugin), "segment");
+    assert_eq!(of_internal_topics(&format!("{plugin}storage.internal_engine = 'a'")), "a");
+    assert_eq!(of_internal_topics("storage.engine = 'memory'"), "memory");
+    for (file, what) in [
+        ("storage.internal_engine = 'a'", "no such plug-in is configured"),
+        ("storage.internal_engine = 'plugin'", "no such plug-in is configured"),
+        ("storage = { engine = 'memory', internal_engine = 'segment' }", "has no other engine"),
+        (
+            "storage = { internal_engine = 'a', plugins = [{ name = 'a', path = '/a.so', shadow_only = true }] }",
+            "only for shadows",
+        ),
+    ] {
+        let problems = refused(file, &[]);
+        assert!(
+            problems.iter().any(|it| it.key == "storage.internal_engine" && it.what.contains(what)),
+            "{problems:#?}"
+        );
+    }
+}
+
+#[test]
 fn the_memory_engine_changes_the_default_durability() {
     let loaded = read(None, &[], &["storage.engine=memory"]).expect("right");
     assert_eq!(loaded.config.topics.durability, Durability::Replicated);

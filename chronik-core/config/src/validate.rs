@@ -270,6 +270,27 @@ impl Config {
                 format!("Write one of {known}, or add the plug-in to [[storage.plugins]]."),
             ));
         }
+        found.extend(self.internal_engine_conflict(&plugins));
+    }
+
+    fn internal_engine_conflict(&self, plugins: &[ConfiguredPlugin]) -> Option<Conflict> {
+        const KEY: &str = "storage.internal_engine";
+        let engine = self.storage.internal_engine.as_ref()?;
+        let name = engine.word();
+        if !self.has_data_dir() && *engine != Engine::Memory {
+            let what = format!("is {name:?}, but a single broker with storage.engine = \"memory\" has no other engine");
+            return Some(Conflict::new(&[KEY, "storage.engine"], what, "Remove it, or write another storage.engine."));
+        }
+        if self.storage.plugins.iter().any(|plugin| plugin.name == name && plugin.shadow_only) {
+            let what = format!("is {name:?}, which is only for shadows");
+            return Some(Conflict::new(&[KEY, "storage.plugins"], what, "Remove it, or the plug-in's shadow_only."));
+        }
+        let is_built_in = matches!(engine, Engine::Segment | Engine::Memory);
+        if !is_built_in && plugins.iter().all(|plugin| plugin.engine != *engine) {
+            let what = format!("is {name:?}, but no such plug-in is configured");
+            return Some(Conflict::new(&[KEY], what, "Write \"segment\", or configure the plug-in."));
+        }
+        None
     }
 
     fn cluster_conflicts(&self, is_set: &dyn Fn(&str) -> bool, found: &mut Vec<Conflict>) {

@@ -7,6 +7,7 @@ mod quotas;
 mod random;
 mod registry;
 mod remote;
+mod second_engines;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;

@@ -71,6 +71,8 @@ impl<T> Added<T> {
 pub struct StorageEngines {
     /// The engine of topics whose creator does not choose one.
     default: String,
+    /// The engine of new internal topics, if it is not the default one.
+    internal: Option<String>,
     /// Engines that cannot be used have the reason.
     configured: BTreeMap<String, Result<EngineTraits, String>>,
     /// Has priority over `configured`.
@@ -92,12 +94,18 @@ impl Default for StorageEngines {
 
 impl StorageEngines {
     pub fn new(default: impl Into<String>, configured: BTreeMap<String, Result<EngineTraits, String>>) -> Self {
-        Self { default: default.into(), configured, added: Added::default() }
+        Self { default: default.into(), internal: None, configured, added: Added::default() }
     }
 
     /// Also has the engines that are added to this list, now or later.
     pub fn with_added(self, added: Added<Result<EngineTraits, String>>) -> Self {
         Self { added, ..self }
+    }
+
+    /// With this engine for new internal topics. `None` means the default one.
+    #[doc(hidden)]
+    pub fn with_internal(self, internal: Option<String>) -> Self {
+        Self { internal, ..self }
     }
 
     fn get(&self, name: &str) -> Option<&Result<EngineTraits, String>> {
@@ -120,11 +128,11 @@ impl StorageEngines {
         self.configured.keys().map(String::as_str).chain(added).collect::<BTreeSet<_>>().into_iter()
     }
 
-    /// The engine of a new topic whose creator does not choose one. If the default engine does not support compaction,
-    /// the built-in engine is used for internal topics that need it (`internal_and_compacted`).
-    pub(super) fn for_new_topic(&self, internal_and_compacted: bool) -> &str {
-        let lacks = self.traits(&self.default).is_some_and(|traits| !traits.replaces_segments);
-        if internal_and_compacted && lacks && self.traits(BUILT_IN).is_some() { BUILT_IN } else { &self.default }
+    /// The engine of a new internal topic. One that needs compaction gets the built-in engine if that engine cannot compact.
+    pub(super) fn for_internal_topic(&self, is_compacted: bool) -> &str {
+        let engine = self.internal.as_ref().unwrap_or(&self.default);
+        let lacks = self.traits(engine).is_some_and(|traits| !traits.replaces_segments);
+        if is_compacted && lacks && self.traits(BUILT_IN).is_some() { BUILT_IN } else { engine }
     }
 
     /// Checks that a topic can be created in this engine.
@@ -287,8 +295,15 @@ mod tests {
 
     #[test]
     fn compacted_internal_topics_use_an_engine_with_segments() {
-        assert_eq!(engines().for_new_topic(false), "plain");
-        assert_eq!(engines().for_new_topic(true), "segment");
-        assert_eq!(StorageEngines::default().for_new_topic(true), "segment");
+        assert_eq!(engines().for_internal_topic(false), "plain");
+        assert_eq!(engines().for_internal_topic(true), "segment");
+        assert_eq!(StorageEngines::default().for_internal_topic(true), "segment");
+    }
+
+    #[test]
+    fn internal_topics_can_have_an_engine_of_their_own() {
+        let engines = engines().with_internal(Some("memory".to_owned()));
+        assert_eq!([false, true].map(|is_compacted| engines.for_internal_topic(is_compacted)), ["memory"; 2]);
+        assert_eq!(engines.default_name(), "plain");
     }
 }

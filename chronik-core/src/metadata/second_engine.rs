@@ -9,6 +9,7 @@
 
 use super::controller::{LevelTooLow, require_level};
 use super::engines::{BUILT_IN, STORAGE};
+use super::features::{RELEASE, RELEASE_0_4};
 use super::image::Image;
 use super::topic_config::{InvalidConfig, TopicConfigDef, definition, is_engine_name, split_list};
 use crate::time::Timestamp;
@@ -177,7 +178,7 @@ pub(super) fn check_change(image: &Image, before: &Configs, after: &Configs) -> 
     let Some(is) = &is else { return Ok(()) };
     require_level(image, SINCE).map_err(Refusal::Level)?;
     let text_of = |def: &TopicConfigDef| after.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
-    check_not_compacted(text_of)?;
+    check_compaction(image, is, text_of)?;
     if let Some(target) = target {
         engines.check_is_there(target)?;
         if engines.traits(target).is_some_and(|traits| traits.survives == Survives::Nothing) {
@@ -187,18 +188,53 @@ pub(super) fn check_change(image: &Image, before: &Configs, after: &Configs) -> 
     match is {
         SecondEngine::Shadow(shadow) if was.as_ref() != Some(is) => engines.check_is_configured(&shadow.engine)?,
         SecondEngine::Shadow(_) => {}
-        SecondEngine::Move(_) => check_promises(image, after, text_of)?,
+        // A topic must be able to leave an engine that does not support its configuration.
+        SecondEngine::Move(moves) if moves.to == new => {
+            let former =
+                |def: &TopicConfigDef| before.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
+            engines.check_change(in_engine(&moves.from, former), in_engine(&moves.from, text_of))?;
+        }
+        SecondEngine::Move(moves) => engines.check_promises(in_engine(&moves.to, text_of))?,
     }
     Ok(())
 }
 
-fn check_not_compacted(text_of: impl Fn(&TopicConfigDef) -> String) -> Result<(), InvalidConfig> {
-    if definition("cleanup.policy").is_some_and(|def| split_list(&text_of(def)).iter().any(|it| it == "compact")) {
-        return Err(InvalidConfig::Conflict(
-            "A compacted topic cannot have a second storage engine, because compaction rewrites the log of one engine only. \
-             Copy its records to a new topic with the other engine instead"
-                .to_owned(),
-        ));
+/// The configurations that the topic would have in this engine.
+fn in_engine(engine: &str, text_of: impl Fn(&TopicConfigDef) -> String) -> impl Fn(&TopicConfigDef) -> String {
+    move |def| if def.name == STORAGE { engine.to_owned() } else { text_of(def) }
+}
+
+/// Refuses a second engine for `what` while a node may run a release that does not support that.
+pub(super) fn require_release(image: &Image, what: &str) -> Result<(), InvalidConfig> {
+    if image.feature_level(RELEASE) >= RELEASE_0_4 {
+        return Ok(());
+    }
+    Err(InvalidConfig::Conflict(format!(
+        "{what} cannot have a second storage engine before the feature {RELEASE} has level {RELEASE_0_4}: upgrade all nodes, and \
+         run `chronik cluster upgrade --finalize`"
+    )))
+}
+
+/// Checks that a topic with this second engine can be compacted, if it is.
+fn check_compaction(
+    image: &Image,
+    second: &SecondEngine,
+    text_of: impl Fn(&TopicConfigDef) -> String,
+) -> Result<(), InvalidConfig> {
+    if !definition("cleanup.policy").is_some_and(|def| split_list(&text_of(def)).iter().any(|it| it == "compact")) {
+        return Ok(());
+    }
+    require_release(image, "A compacted topic")?;
+    // The capabilities of an engine that is only for shadows are unknown here. Its report names the lack.
+    if let SecondEngine::Shadow(shadow) = second
+        && let Some(traits) = image.defaults().storage.traits(&shadow.engine)
+        && !traits.replaces_segments
+    {
+        return Err(InvalidConfig::Conflict(format!(
+            "A compacted topic cannot have the shadow {}: that storage engine cannot replace segments, which compaction needs. \
+             Try it on a topic with cleanup.policy=delete",
+            shadow.engine
+        )));
     }
     Ok(())
 }
@@ -210,9 +246,9 @@ pub(super) fn check_promises(
     text_of: impl Fn(&TopicConfigDef) -> String,
 ) -> Result<(), InvalidConfig> {
     let Some(second) = second(own).unwrap_or_default() else { return Ok(()) };
-    check_not_compacted(&text_of)?;
+    check_compaction(image, &second, &text_of)?;
     let SecondEngine::Move(moves) = second else { return Ok(()) };
     // Either engine may serve a replica.
     let other = moves.other_than(storage(own));
-    image.defaults().storage.check_promises(|def| if def.name == STORAGE { other.to_owned() } else { text_of(def) })
+    image.defaults().storage.check_promises(in_engine(other, text_of))
 }

@@ -8,6 +8,7 @@ use crate::partitions::tests::context;
 use crate::runtime::clock::Clock;
 use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
+use chronik_core::compaction::{Progress, progress};
 use chronik_core::ids::{Offset, TopicId};
 use chronik_core::metadata::controller::{self, FirstStart, NewTopic, Reassignment, Registration, Verdict};
 use chronik_core::metadata::log_marks::Stray;
@@ -142,6 +143,14 @@ impl Cluster {
         }
         let entries = vec![("engine.mark".to_owned(), role.map(Bytes::from))];
         Pending::start(|done| log.meta_put(entries, done)).await.expect("stored");
+        engine.close().await.expect("closed");
+    }
+
+    /// Stores a value with a log while the node is down.
+    async fn put_value(&self, engine: &str, key: &str, value: Vec<u8>) {
+        let engine = self.engine(engine);
+        let log = engine.open(LOG, OPTIONS).await.expect("opened");
+        Pending::start(|done| log.meta_put(vec![(key.to_owned(), Some(value.into()))], done)).await.expect("stored");
         engine.close().await.expect("closed");
     }
 
@@ -302,6 +311,31 @@ async fn what_an_absent_engine_has_left_is_served_only_on_request() {
         assert_eq!(end(&cluster.start().await), served, "the log of the returned engine is older");
         assert!(cluster.has("cold", ".damaged"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_has_missed_a_compaction_is_set_aside_and_not_served() {
+    let mut cluster = Cluster::new(&[1]);
+    cluster.go_back_from_cold(Some(2)).await;
+    cluster.put_value("segment", "engine.incomplete", b"compaction".to_vec()).await;
+    let (node, _) = cluster.start_with(false, Orders::default()).await;
+    let refusal = node.partitions.facts().refused[0].1.clone();
+    assert!(refusal.contains("--serve-copy TOPIC to serve an empty log"), "{refusal}");
+    stop(node).await;
+    let (node, _) = cluster.start_with(false, Orders { serve_copies: vec!["t".into()], ..Orders::default() }).await;
+    assert_eq!(end(&node), Some(Offset(0)));
+    assert!(cluster.has("segment", ".damaged"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_served_copy_counts_as_compacted_only_up_to_its_end() {
+    let mut cluster = Cluster::new(&[1]);
+    cluster.go_back_from_cold(Some(2)).await;
+    cluster.put_value("segment", progress::META_KEY, Progress { upto: Offset(3), request: 5 }.encode()).await;
+    let (node, _) = cluster.start_with(false, Orders { serve_copies: vec!["t".into()], ..Orders::default() }).await;
+    let partition = node.partitions.get(TOPIC, 0).expect("it is open");
+    let stored = partition.compacted(partition.truncations()).await.expect("readable");
+    assert_eq!(stored, Some(Progress { upto: Offset(2), request: 5 }));
 }
 
 #[tokio::test(flavor = "multi_thread")]

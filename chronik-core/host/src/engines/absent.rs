@@ -5,14 +5,17 @@
 //! gets a number in its [`Mark`] that is higher than any in the absent engine.
 
 use super::logs::{Found, Unsynced, unmarked};
-use super::mark::Mark;
+use super::mark::{Mark, is_incomplete};
 use super::{Engines, LogError};
 use crate::runtime::lock;
+use bytes::Bytes;
+use chronik_core::compaction::{Progress, progress};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::MOVE;
 use chronik_core::metadata::{ConfigResource, Image, Topic};
-use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Survives};
+use chronik_core::pending::Pending;
+use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Survives, Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
@@ -46,6 +49,14 @@ fn is_blank(log: &Found) -> bool {
 async fn mark_as_replacement(id: LogId, log: &mut Found, image: &Image) -> Result<(), LogError> {
     log.mark = Mark::Serves(image.position().next.0.unsigned_abs() << POSITION_SHIFT);
     log.mark.put(&*log.named.log).await.map_err(|why| unmarked(id, why))
+}
+
+/// A copy has the progress of compaction of the log that served. Other records will be appended after its own end.
+async fn cut_progress(copy: &dyn Wal) -> Result<(), WalError> {
+    let saved = Pending::start(|done| copy.meta_get(progress::META_KEY, done)).await?;
+    let Some(progress) = Progress::cut(saved.as_deref(), copy.state().end) else { return Ok(()) };
+    let entries = vec![(progress::META_KEY.to_owned(), Some(Bytes::from(progress.encode())))];
+    Pending::start(|done| copy.meta_put(entries, done)).await
 }
 
 impl Engines {
@@ -130,12 +141,20 @@ impl Engines {
         failure: Option<LogError>,
     ) -> Result<Found, LogError> {
         let copy = found.into_iter().max_by_key(|log| (log.mark.number(), log.named.log.state().end));
+        let is_marked = match &copy {
+            Some(copy) => is_incomplete(&*copy.named.log).await.map_err(|why| unmarked(id, why))?,
+            None => false,
+        };
         // An engine that is configured may work again at the next start.
         let is_gone = |why: &LogError| matches!(why, LogError::NotConfigured { .. }) && copy.is_some();
         let is_given_up = self.is_given_up(id) && failure.as_ref().is_none_or(is_gone);
         match (failure, &copy) {
             (Some(LogError::NotConfigured { name, .. }), Some(copy)) if !is_given_up => {
-                return Err(LogError::MoveLacksEngine { copy: copy.named.engine.clone(), absent: name });
+                let copy = copy.named.engine.clone();
+                return Err(match is_marked {
+                    true => LogError::MoveLacksEngineAndCopy { copy, absent: name },
+                    false => LogError::MoveLacksEngine { copy, absent: name },
+                });
             }
             (Some(failure), _) if !is_given_up => return Err(failure),
             _ => {}
@@ -148,10 +167,15 @@ impl Engines {
             return Err(EngineError::NotFound(id).into());
         }
         if !is_given_up && (may_return || copy.is_some()) {
-            return Err(LogError::Incomplete { copy: copy.map(|copy| copy.named.engine), absent });
+            let copy = copy.filter(|_| !is_marked).map(|copy| copy.named.engine);
+            return Err(LogError::Incomplete { copy, absent });
         }
         let mut log = match copy {
-            Some(copy) => copy,
+            Some(copy) if is_marked => self.replace_incomplete(id, &copy.named.engine, options).await?,
+            Some(copy) => {
+                cut_progress(&*copy.named.log).await.map_err(|why| unmarked(id, why))?;
+                copy
+            }
             None => self.open_marked(name, id, options, unsynced).await?,
         };
         let Some((_, image)) = self.metadata() else { return Ok(log) };
@@ -163,6 +187,18 @@ impl Engines {
             tracing::warn!(log = %id, engine, log_end, "the remaining copy is served, and later records are given up");
         }
         Ok(log)
+    }
+
+    /// Puts an empty log in the place of a copy that has missed a compaction.
+    async fn replace_incomplete(&self, id: LogId, engine: &str, options: OpenOptions) -> Result<Found, LogError> {
+        self.engine(engine)?.set_aside(id).await?;
+        tracing::warn!(
+            log = %id,
+            engine,
+            "the copy has missed a compaction, so it could return deleted keys and aborted records: it was set aside, and an empty \
+             log is served"
+        );
+        self.open_marked(engine, id, options, Unsynced::BeforeOpening).await
     }
 
     /// Removes a log from its replica that has served before another one replaced it.

@@ -16,6 +16,14 @@ use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, Wal, WalError};
 
 const KEY: &str = "engine.mark";
+/// The value that a copy has while it may have missed a compaction. [`super::paired_log`] sets it. It is no [`Mark`], so that
+/// earlier releases can open the log.
+pub(super) const INCOMPLETE: &str = "engine.incomplete";
+
+/// Whether the log may have records, a checkpoint or a progress of compaction that do not fit each other.
+pub(crate) async fn is_incomplete(log: &dyn Wal) -> Result<bool, WalError> {
+    Ok(Pending::start(|done| log.meta_get(INCOMPLETE, done)).await?.is_some())
+}
 
 /// The role of a log among those of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

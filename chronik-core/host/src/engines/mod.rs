@@ -37,6 +37,7 @@ pub use absent::Orders;
 pub use later::{Changes, Processes};
 pub use logs::Unsynced;
 pub(crate) use lost_ends::LostEnd;
+pub(crate) use mark::is_incomplete;
 
 use crate::observer::LogObserver;
 use crate::runtime::lock;
@@ -92,6 +93,10 @@ pub enum LogError {
     /// Unlike [`Self::Incomplete`], its leader cannot fill the replica again, because the topic still names that engine.
     #[error("{}", incomplete(Some(.copy), std::slice::from_ref(.absent)))]
     MoveLacksEngine { copy: String, absent: String },
+    /// Like [`Self::MoveLacksEngine`], if the copy has missed a compaction, and is never served.
+    #[doc(hidden)]
+    #[error("{}. The copy in {copy} has missed a compaction, and is set aside then", incomplete(None, std::slice::from_ref(.absent)))]
+    MoveLacksEngineAndCopy { copy: String, absent: String },
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
@@ -124,6 +129,8 @@ struct Configured {
 /// The storage engines of a broker.
 pub struct Engines {
     default: String,
+    /// The engine of new internal topics, if it is not the default one.
+    internal: Option<String>,
     configured: BTreeMap<String, Configured>,
     /// Has priority over `configured`.
     added: Added<Configured>,
@@ -205,6 +212,7 @@ impl Engines {
         let configured = BTreeMap::from([(name.to_owned(), Configured::new(name.to_owned(), engine.clone()))]);
         Self {
             default: name.to_owned(),
+            internal: None,
             configured,
             added: Added::default(),
             added_traits: Added::default(),
@@ -231,6 +239,12 @@ impl Engines {
     /// Sets the engine of topics that do not name one.
     pub fn set_default(&mut self, name: &str) {
         self.default = name.to_owned();
+    }
+
+    /// Sets the engine of new internal topics. Without this call, it is the default one.
+    #[doc(hidden)]
+    pub fn set_internal(&mut self, name: &str) {
+        self.internal = Some(name.to_owned());
     }
 
     /// Adds an engine. `label` describes it to users.
@@ -308,7 +322,9 @@ impl Engines {
     /// The properties of the engines that the controller's decisions need.
     pub fn traits(&self) -> StorageEngines {
         let configured = self.configured.iter().map(|(name, configured)| (name.clone(), configured.traits())).collect();
-        StorageEngines::new(self.default.clone(), configured).with_added(self.added_traits.clone())
+        StorageEngines::new(self.default.clone(), configured)
+            .with_internal(self.internal.clone())
+            .with_added(self.added_traits.clone())
     }
 
     /// The engine for the metadata of a single broker.

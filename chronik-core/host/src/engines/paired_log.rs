@@ -1,6 +1,12 @@
 //! The log of a replica. It passes calls to the log that serves, and can also pass them to a log in a second engine.
 //!
-//! Without a second log, an append, a sync or a read costs one uncontended read lock more.
+//! Without a second log, an append, a sync or a read costs one uncontended read lock more. [`replacing`] has the rules for
+//! compactions.
+
+mod receiving;
+mod replacing;
+
+pub(crate) use replacing::{Announced, BetweenReplacements, joined};
 
 use super::pairing::{Call, Caller, Outcome, Pairing, Timings};
 use crate::runtime::{Runtime, lock};
@@ -10,8 +16,8 @@ use chronik_core::pending::{Done, Inbox, Pending, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::repair::Repairable;
 use chronik_core::wal::{
-    Appended, Cause, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Refused, Rejected, Replacement,
-    Run, SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
+    Appended, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Refused, Rejected, Replacement, Run,
+    SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
 };
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -40,7 +46,16 @@ struct Logs {
     second: Second,
 }
 
-/// The truncations, the received files and the changes of stored values. A copy that overlaps one of them may be wrong.
+/// What a call changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Values,
+    Prefix,
+    /// The records from this offset on.
+    Suffix(Offset),
+}
+
+/// The truncations, the received files, the replacements and the changes of stored values. A copy that overlaps one of them may be wrong.
 #[derive(Default)]
 struct Changes {
     begun: u64,
@@ -49,62 +64,17 @@ struct Changes {
     cut: Option<Offset>,
     /// The number of second logs so far.
     pairings: u64,
-}
-
-/// A received file, or compacted segments. The second log would lack their runs, so they are refused after a pairing, and prevent
-/// one as any change does.
-struct Unpaired<T> {
-    runs: T,
-    changes: Arc<Mutex<Changes>>,
-    pairings: u64,
-    /// The first offset that they replace.
-    cut: Option<Offset>,
-}
-
-fn has_second_engine() -> WalError {
-    WalError::Io(Cause::new("a log cannot receive files or be compacted while it has a second storage engine"))
-}
-
-impl<T> Unpaired<T> {
-    fn commit_with(self, commit: impl FnOnce(T) -> Result<(), WalError>) -> Result<(), WalError> {
-        {
-            let mut changes = lock(&self.changes);
-            if changes.pairings != self.pairings {
-                return Err(has_second_engine());
-            }
-            changes.begun += 1;
-            changes.cut = changes.cut.into_iter().chain(self.cut).min();
-        }
-        let committed = commit(self.runs);
-        lock(&self.changes).ended += 1;
-        committed
-    }
-}
-
-impl IncomingFile for Unpaired<Box<dyn IncomingFile>> {
-    fn write(&mut self, bytes: &[u8], each_run: &mut dyn FnMut(&[u8])) -> Result<(), WalError> {
-        self.runs.write(bytes, each_run)
-    }
-
-    fn commit(self: Box<Self>) -> Result<(), WalError> {
-        self.commit_with(IncomingFile::commit)
-    }
-}
-
-impl Replacement for Unpaired<Box<dyn Replacement>> {
-    fn append(&mut self, run: Run) -> Result<(), WalError> {
-        self.runs.append(run)
-    }
-
-    fn commit(self: Box<Self>) -> Result<(), WalError> {
-        self.commit_with(Replacement::commit)
-    }
+    /// The number of truncations of either end that have begun.
+    truncations: u64,
+    replacements: replacing::Replacements,
 }
 
 /// The log of a replica.
 pub struct PairedLog {
     logs: RwLock<Logs>,
     changes: Arc<Mutex<Changes>>,
+    /// Locked while a replacement is committed, and during a handover.
+    copy: Arc<tokio::sync::Mutex<Option<replacing::CopyLog>>>,
 }
 
 /// Passes the result of one call to a function.
@@ -149,7 +119,11 @@ fn call_both<T: 'static>(
 
 impl PairedLog {
     pub(super) fn new(serving: NamedLog) -> Self {
-        Self { logs: RwLock::new(Logs { serving, second: Second::None }), changes: Arc::default() }
+        Self {
+            logs: RwLock::new(Logs { serving, second: Second::None }),
+            changes: Arc::default(),
+            copy: Arc::default(),
+        }
     }
 
     fn logs(&self) -> RwLockReadGuard<'_, Logs> {
@@ -188,12 +162,18 @@ impl PairedLog {
             Second::None | Second::Collecting(_) => {}
         }
         logs.second = Second::Retired(state, error);
+        lock(&self.changes).replacements.handovers += 1;
     }
 
     /// The number of changes so far; `None` while one is in progress.
     pub fn changes(&self) -> Option<u64> {
         let changes = lock(&self.changes);
         (changes.begun == changes.ended).then_some(changes.begun)
+    }
+
+    /// The number of truncations of either end that have begun.
+    pub(crate) fn truncations(&self) -> u64 {
+        lock(&self.changes).truncations
     }
 
     /// The lowest offset from which the suffix was removed since the last call.
@@ -253,13 +233,18 @@ impl PairedLog {
     /// Lets the second log serve. Returns `false` if it has missed a call.
     pub(super) fn swap(&self) -> bool {
         let Logs { serving, second: Second::Paired(second, pairing) } = &mut *self.logs_mut() else { return false };
-        pairing.swap().then(|| std::mem::swap(serving, second)).is_some()
+        if !pairing.swap() {
+            return false;
+        }
+        std::mem::swap(serving, second);
+        lock(&self.changes).replacements.handovers += 1;
+        true
     }
 
-    /// Truncates, or changes stored values. `cut` is the offset from which the suffix is removed.
+    /// Truncates, or changes stored values.
     fn change(
         &self,
-        cut: Option<Offset>,
+        change: Change,
         done: Done<Result<(), WalError>>,
         call: impl Fn(&dyn Wal, Done<Result<(), WalError>>) -> Started<Result<(), WalError>>,
     ) -> Started<Result<(), WalError>> {
@@ -267,10 +252,12 @@ impl PairedLog {
         if let Second::Retired(_, error) = &logs.second {
             return Started::Now(Err(error.clone()));
         }
+        let cut = if let Change::Suffix(from) = change { Some(from) } else { None };
         let changes = self.changes.clone();
         {
             let mut changes = lock(&changes);
             changes.begun += 1;
+            changes.truncations += u64::from(change != Change::Values);
             changes.cut = changes.cut.into_iter().chain(cut).min();
         }
         let ended = move |result| {
@@ -379,15 +366,15 @@ impl Wal for PairedLog {
     }
 
     fn truncate_suffix(&self, from: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        self.change(Some(from), done, |log, done| log.truncate_suffix(from, done))
+        self.change(Change::Suffix(from), done, |log, done| log.truncate_suffix(from, done))
     }
 
     fn truncate_prefix(&self, upto: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        self.change(None, done, |log, done| log.truncate_prefix(upto, done))
+        self.change(Change::Prefix, done, |log, done| log.truncate_prefix(upto, done))
     }
 
     fn reset(&self, start: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        self.change(Some(Offset::ZERO), done, |log, done| log.reset(start, done))
+        self.change(Change::Suffix(Offset::ZERO), done, |log, done| log.reset(start, done))
     }
 
     fn offset_for_timestamp(
@@ -412,7 +399,7 @@ impl Wal for PairedLog {
         entries: Vec<(String, Option<Bytes>)>,
         done: Done<Result<(), WalError>>,
     ) -> Started<Result<(), WalError>> {
-        self.change(None, done, |log, done| log.meta_put(entries.clone(), done))
+        self.change(Change::Values, done, |log, done| log.meta_put(entries.clone(), done))
     }
 
     fn meta_get(
@@ -464,15 +451,7 @@ impl Segmented for PairedLog {
     }
 
     fn replace(&self, range: Range<Offset>) -> Result<Box<dyn Replacement>, WalError> {
-        let pairings = lock(&self.changes).pairings;
-        let is_alone = matches!(self.logs().second, Second::None | Second::Retired(..));
-        match self.serving_log().segmented() {
-            Some(segmented) if is_alone => {
-                let cut = Some(range.start);
-                Ok(Box::new(Unpaired { runs: segmented.replace(range)?, changes: self.changes.clone(), pairings, cut }))
-            }
-            _ => Err(has_second_engine()),
-        }
+        self.begin_replacement(range)
     }
 
     fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {
@@ -489,14 +468,7 @@ impl Segmented for PairedLog {
     }
 
     fn receive_file(&self, file: FileInfo) -> Result<Box<dyn IncomingFile>, WalError> {
-        let pairings = lock(&self.changes).pairings;
-        match self.serving_log().segmented() {
-            Some(segmented) if self.receives_files() => {
-                let (file, changes) = (segmented.receive_file(file)?, self.changes.clone());
-                Ok(Box::new(Unpaired { runs: file, changes, pairings, cut: None }))
-            }
-            _ => Err(has_second_engine()),
-        }
+        self.begin_file(file)
     }
 }
 

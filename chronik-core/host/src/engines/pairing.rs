@@ -106,6 +106,11 @@ impl Pairing {
         lock(&self.state).ended.clone()
     }
 
+    /// Whether one of the logs has not yet answered a truncation, or a change of stored values.
+    pub(crate) fn is_changing(&self) -> bool {
+        lock(&self.state).waiting.values().any(|waiting| waiting.call == Call::Change)
+    }
+
     /// Registers a call. Returns its number, the index of the serving log, and whether the second log gets the call.
     pub(super) fn begin(&self, call: Call, caller: Caller) -> (u64, usize, bool) {
         let began = self.runtime.monotonic();

@@ -7,8 +7,13 @@ use chronik_core::ids::{LogId, Offset};
 use chronik_core::pending::{Done, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::*;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// A test that fails while it holds a replacement must still end.
+const HOLD_MAX: Duration = Duration::from_secs(120);
 
 /// The operations that fail.
 #[derive(Default)]
@@ -27,8 +32,12 @@ pub(crate) struct Failures {
     /// Deletions of logs.
     pub deletions: AtomicBool,
     /// Reads that may include these offsets, with `Corrupt`.
-    pub damaged: Mutex<Option<std::ops::Range<Offset>>>,
-    /// The number of further appends, syncs, truncations and writes of values. All later ones fail, as if the process had ended.
+    pub damaged: Mutex<Option<Range<Offset>>>,
+    /// The beginning of a replacement blocks while this is set.
+    pub holds_replacements: AtomicBool,
+    /// The commit of a replacement succeeds, and changes nothing.
+    pub loses_replacements: AtomicBool,
+    /// The number of further appends, syncs, truncations, replacements and writes of values. All later ones fail, as if the process had ended.
     pub writes_left: Mutex<Option<usize>>,
 }
 
@@ -117,10 +126,77 @@ impl Wal for Failing {
         self.inner.meta_get(key, done)
     }
     fn segmented(&self) -> Option<&dyn Segmented> {
-        self.inner.segmented()
+        self.inner.segmented().map(|_| self as &dyn Segmented)
     }
     fn close(&self, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
         self.inner.close(done)
+    }
+}
+
+impl Failing {
+    fn inner_segments(&self) -> &dyn Segmented {
+        self.inner.segmented().expect("the log has returned its segments before")
+    }
+}
+
+impl Segmented for Failing {
+    fn segments(&self) -> Vec<SegmentInfo> {
+        self.inner_segments().segments()
+    }
+    fn times(&self, base: Offset) -> SegmentTimes {
+        self.inner_segments().times(base)
+    }
+    fn roll(&self) {
+        self.inner_segments().roll();
+    }
+    fn set_segment_bytes(&self, segment_bytes: u64) {
+        self.inner_segments().set_segment_bytes(segment_bytes);
+    }
+    fn allow_format(&self, format: i16) {
+        self.inner_segments().allow_format(format);
+    }
+    fn start_of_last(&self, bytes: u64) -> Option<Offset> {
+        self.inner_segments().start_of_last(bytes)
+    }
+    fn replace(&self, range: Range<Offset>) -> Result<Box<dyn Replacement>, WalError> {
+        let began = Instant::now();
+        while self.failures.holds_replacements.load(Ordering::Relaxed) && began.elapsed() < HOLD_MAX {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let inner = self.inner_segments().replace(range)?;
+        Ok(Box::new(FailingReplacement { inner, failures: self.failures.clone() }))
+    }
+    fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {
+        self.inner_segments().sealed_file(from)
+    }
+    fn repairable(&self) -> Option<Arc<dyn repair::Repairable>> {
+        self.inner_segments().repairable()
+    }
+    fn receives_files(&self) -> bool {
+        self.inner_segments().receives_files()
+    }
+    fn receive_file(&self, file: FileInfo) -> Result<Box<dyn IncomingFile>, WalError> {
+        self.inner_segments().receive_file(file)
+    }
+}
+
+struct FailingReplacement {
+    inner: Box<dyn Replacement>,
+    failures: Arc<Failures>,
+}
+
+impl Replacement for FailingReplacement {
+    fn append(&mut self, run: Run) -> Result<(), WalError> {
+        self.inner.append(run)
+    }
+    fn commit(self: Box<Self>) -> Result<(), WalError> {
+        // It stays locked, so that the last write has ended when a test sees that none is left.
+        let mut left = lock(&self.failures.writes_left);
+        if *left == Some(0) {
+            return Err(WalError::Failed(Cause::new("the process has ended")));
+        }
+        *left = left.map(|left| left - 1);
+        if self.failures.loses_replacements.load(Ordering::Relaxed) { Ok(()) } else { self.inner.commit() }
     }
 }
 
@@ -144,6 +220,9 @@ impl FailingEngine {
 impl WalEngine for FailingEngine {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
+    }
+    fn replaces_segments(&self) -> bool {
+        self.inner.replaces_segments()
     }
     async fn open(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
         let inner = self.inner.open(id, options).await?;

@@ -2,6 +2,7 @@
 
 use super::Repairs;
 use super::inspecting::Stored;
+use crate::engines::is_incomplete;
 use chronik_client::operations::ReadCopy;
 use chronik_client::operations::repair::{Offer, Position};
 use chronik_core::batch::{Batch, batches};
@@ -136,9 +137,16 @@ impl Sources<'_> {
         }
         for log in &self.moved {
             let copy = Stored { log: log.clone(), ..self.own.clone() };
-            let read = copy.read(from..end.min(log.state().end));
-            let Ok(Ok(chunk)) = self.repairs.runtime.timeout(ANSWER_WITHIN, read).await else { continue };
-            let found = usable(damage, &chunk.bytes, self.epochs.as_ref().filter(|_| self.compacted_to.is_none()));
+            let read = async {
+                // The first compaction has no progress until it ends.
+                let has_missed_compaction = is_incomplete(&**log).await?;
+                Ok::<_, WalError>((has_missed_compaction, copy.read(from..end.min(log.state().end)).await?))
+            };
+            let Ok(Ok((has_missed_compaction, chunk))) = self.repairs.runtime.timeout(ANSWER_WITHIN, read).await else {
+                continue;
+            };
+            let epochs = self.epochs.as_ref().filter(|_| self.compacted_to.is_none() && !has_missed_compaction);
+            let found = usable(damage, &chunk.bytes, epochs);
             if !found.is_empty() {
                 return Found::Batches(found);
             }

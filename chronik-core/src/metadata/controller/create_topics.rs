@@ -244,7 +244,8 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
     if !configs.contains_key(STORAGE) {
         let compacts = topic_config::definition("cleanup.policy")
             .is_some_and(|def| topic_config::split_list(&text_of(&configs, def)).iter().any(|item| item == "compact"));
-        let engine = engines.for_new_topic(names::is_internal(&topic.name) && compacts);
+        let engine =
+            if names::is_internal(&topic.name) { engines.for_internal_topic(compacts) } else { engines.default_name() };
         if engine != BUILT_IN {
             configs.insert(STORAGE.to_owned(), engine.to_owned());
         }

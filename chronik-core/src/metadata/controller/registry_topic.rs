@@ -8,6 +8,7 @@ use crate::metadata::engines::{BUILT_IN, STORAGE};
 use crate::metadata::image::Image;
 use crate::metadata::moves::REPLICAS;
 use crate::metadata::names::{self, SCHEMAS};
+use crate::metadata::second_engine::{self, MOVE, SHADOW};
 use crate::metadata::topic_config::{InvalidConfig, MIN_INSYNC_REPLICAS};
 use crate::wal::Survives;
 use std::collections::BTreeMap;
@@ -20,6 +21,9 @@ const ALTERABLE: [&str; 5] = [
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
 ];
+
+/// The configurations that shadows and moves change. The other engine must keep the topic's durability, as for any topic.
+const OF_ENGINES: [&str; 3] = [STORAGE, MOVE, SHADOW];
 
 /// Creates the topic unless it exists. The error is the reason, with the remedy.
 pub fn create_registry_topic(
@@ -64,19 +68,25 @@ pub fn create_registry_topic(
     }
 }
 
-/// Refuses other changes of the topic's configurations than [`ALTERABLE`].
+/// Refuses other changes of the topic's configurations than [`ALTERABLE`] and [`OF_ENGINES`].
 pub(super) fn check_change(
     image: &Image,
     topic: &str,
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<(), InvalidConfig> {
-    let mut changed = before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name));
-    match changed.find(|name| !ALTERABLE.contains(&name.as_str())) {
-        Some(name) if topic == SCHEMAS && image.registry_topic().is_some() => Err(InvalidConfig::Conflict(format!(
-            "{name} cannot be changed for {SCHEMAS}, which stores the schema registry. These can: {}.",
-            ALTERABLE.join(", ")
-        ))),
-        _ => Ok(()),
+    if topic != SCHEMAS || image.registry_topic().is_none() {
+        return Ok(());
     }
+    for name in before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name)) {
+        if OF_ENGINES.contains(&name.as_str()) {
+            second_engine::require_release(image, SCHEMAS)?;
+        } else if !ALTERABLE.contains(&name.as_str()) {
+            return Err(InvalidConfig::Conflict(format!(
+                "{name} cannot be changed for {SCHEMAS}, which stores the schema registry. These can: {}.",
+                ALTERABLE.join(", ")
+            )));
+        }
+    }
+    Ok(())
 }

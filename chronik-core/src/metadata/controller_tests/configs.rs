@@ -394,12 +394,18 @@ fn defaults_that_a_moving_topic_does_not_support_are_refused() {
     cluster.create(configured("t", &[("chronik.storage", "memory")])).expect("created");
     cluster.alter(2, "t", &[("chronik.storage.move", set("memory,segment"))]).expect("the move begins");
     cluster.alter(2, "t", &[("chronik.storage", set("segment"))]).expect("the replicas may change their engine");
+    cluster.create(named("u")).expect("created");
+    cluster.alter(2, "u", &[("chronik.storage.move", set("segment,plain"))]).expect("the move begins");
     let defaults = [("chronik.durability", set("fsync")), ("log.cleanup.policy", set("compact"))];
-    for (default, reason) in defaults.iter().zip(["chronik.durability=fsync cannot", "A compacted topic cannot"]) {
+    for (default, reason) in
+        defaults.iter().zip(["t: chronik.durability=fsync cannot", "u: cleanup.policy=compact cannot"])
+    {
         let why = cluster.alter(4, "", std::slice::from_ref(default)).expect_err("refused").to_string();
-        assert!(why.starts_with(&format!("for topic t: {reason}")), "{why}");
+        assert!(why.starts_with(&format!("for topic {reason}")), "{why}");
     }
-    cluster.alter(2, "t", &[("chronik.storage.move", AlterOp::Delete)]).expect("the move ends");
+    for topic in ["t", "u"] {
+        cluster.alter(2, topic, &[("chronik.storage.move", AlterOp::Delete)]).expect("the move ends");
+    }
     cluster.alter(4, "", &defaults).expect("altered");
 }
 
@@ -507,7 +513,7 @@ fn the_storage_engine_changes_only_within_a_move() {
         (&[(MOVE, set("segment,plain"))], ""),
         (&[(shadow, set("memory"))], "cannot have both"),
         (&[(MOVE, set("plain,segment"))], "confirm or cancel that move first"),
-        (&[("cleanup.policy", set("compact"))], "A compacted topic cannot have"),
+        (&[("cleanup.policy", set("compact"))], "keeps no segments, which compaction needs"),
         (&[(storage, set("memory"))], "cannot be altered"),
         (&[(storage, set("plain")), (MOVE, AlterOp::Delete)], "cannot be altered"),
         (&[(storage, set("plain"))], ""),

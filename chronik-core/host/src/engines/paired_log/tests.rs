@@ -36,7 +36,9 @@ async fn truncated_offsets_do_not_count_as_held_by_both_logs() {
             let _started = log.sync(log.state().end, Done::ignored());
             one.truncate_suffix(Offset(from), done)
         };
-        Pending::start(|done| log.change(Some(Offset(from)), done, sync_and_truncate)).await.expect("truncated");
+        Pending::start(|done| log.change(Change::Suffix(Offset(from)), done, sync_and_truncate))
+            .await
+            .expect("truncated");
         assert_eq!(pairing.limit(before).durable_end, Offset(from));
         log.append(run(1), Done::ignored()).expect("accepted");
         assert_eq!(pairing.limit(before).durable_end, Offset(1), "from {from}");
@@ -75,7 +77,7 @@ async fn a_second_log_never_lacks_a_received_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_log_never_misses_a_compaction() {
+async fn a_second_log_never_misses_a_compaction_that_was_not_announced() {
     for commits_first in [true, false] {
         let home = tempfile::tempdir().expect("a directory");
         let engine = SegmentEngine::start(home.path().to_owned(), SegmentOptions::default()).expect("starts");
@@ -95,6 +97,6 @@ async fn a_second_log_never_misses_a_compaction() {
             true => (compacted.commit().is_ok(), pair().is_some()),
             false => (pair().is_some(), compacted.commit().is_ok()),
         };
-        assert_eq!((first, other, log.take_cut()), (true, false, commits_first.then_some(Offset(0))));
+        assert_eq!((first, other, log.take_missed()), (true, false, commits_first.then_some(Offset(0)..Offset(1))));
     }
 }

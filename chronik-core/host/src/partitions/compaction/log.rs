@@ -33,6 +33,9 @@ pub enum CompactError {
     /// Its offsets may belong to other records now.
     #[error("the log was truncated meanwhile")]
     Truncated,
+    /// Its segments are others than those that were chosen.
+    #[error("the log has moved to another storage engine meanwhile")]
+    HandedOver,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -155,9 +158,14 @@ async fn rewrite(
         return Err(CompactError::Truncated);
     }
     if removes || !is_one {
+        let announced = partition.announce_replacement().await?;
         // The last record of a key may have been truncated after these segments.
         check_truncations(partition, truncations)?;
-        runtime.background(move || output.replacement.commit()).await?;
+        let commit = move || {
+            let _until_committed = announced;
+            output.replacement.commit()
+        };
+        runtime.background(commit).await?;
     }
     Ok(rewriter)
 }

@@ -82,9 +82,10 @@ impl Default for Timing {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The replica, and [`Partition::truncations`], that `progress`, `requested` and `unreadable` belong to.
+    /// The replica, [`Partition::truncations`] and [`Partition::handovers`] that `progress`, `requested` and `unreadable` belong to.
     replica: Weak<Partition>,
     truncations: u64,
+    handovers: u64,
     /// `None` until it is read from the log.
     progress: Option<Progress>,
     sample: CompactionSample,
@@ -99,10 +100,12 @@ struct State {
 }
 
 impl State {
-    /// Forgets what may be wrong if the log was truncated or opened again since.
-    fn note_replica(&mut self, replica: &Arc<Partition>, truncations: u64) {
-        if self.truncations != truncations || !std::ptr::eq(self.replica.as_ptr(), Arc::as_ptr(replica)) {
+    /// Forgets what may be wrong if the log was truncated, handed over or opened again since.
+    fn note_replica(&mut self, replica: &Arc<Partition>, truncations: u64, handovers: u64) {
+        let is_same_replica = std::ptr::eq(self.replica.as_ptr(), Arc::as_ptr(replica));
+        if !is_same_replica || self.truncations != truncations || self.handovers != handovers {
             (self.replica, self.truncations) = (Arc::downgrade(replica), truncations);
+            self.handovers = handovers;
             (self.progress, self.requested, self.unreadable) = (None, None, None);
         }
     }
@@ -128,6 +131,8 @@ struct Chosen {
     is_urgent: bool,
     /// [`Partition::truncations`] when the log was chosen.
     truncations: u64,
+    /// [`Partition::handovers`] when the log was chosen.
+    handovers: u64,
 }
 
 impl Compactions {
@@ -270,7 +275,7 @@ impl Compactions {
                 topic = partition.topic(),
                 partition = partition.index(),
                 "cleanup.policy=compact has no effect here, because the topic's storage engine cannot replace segments: the log \
-                 keeps all records. Copy the topic to one with chronik.storage=segment, or set cleanup.policy=delete"
+                 keeps all records. Move the topic to segment with `chronik topic move-storage`, or set cleanup.policy=delete"
             );
         }
     }
@@ -278,8 +283,9 @@ impl Compactions {
     /// Returns the log if it is due.
     async fn assess(&self, partition: &Arc<Partition>, rules: Rules) -> Result<Option<Chosen>, WalError> {
         let (id, truncations) = (partition.id(), partition.truncations());
+        let handovers = partition.handovers();
         let known = self.with(id, |state| {
-            state.note_replica(partition, truncations);
+            state.note_replica(partition, truncations, handovers);
             state.progress
         });
         let mut progress = match known {
@@ -308,13 +314,18 @@ impl Compactions {
         let committed_end = partition.sparing_way_back(status.high_watermark.min(status.last_stable_offset));
         let reached = if rules.min_lag_ms > 0 { partition.runtime().expiry_time() } else { now.wall };
         let extent = Extent::of(&segments, status.log_start, committed_end, progress.upto, rules.min_lag_ms, reached);
+        // A request has rolled the last segment of the former log only.
+        if partition.handovers() != handovers {
+            return Ok(None);
+        }
+        let is_paused = partition.is_compaction_paused();
         let may_try = self.with(id, |state| {
             state.progress = Some(progress);
             state.sample.dirty_ratio = extent.dirty_ratio();
             if state.unreadable.is_some_and(|at| at < status.log_start) {
                 (state.unreadable, state.sample.obstacle) = (None, None);
             }
-            state.unreadable.is_none() && state.retry_at.is_none_or(|at| at <= now.monotonic)
+            !is_paused && state.unreadable.is_none() && state.retry_at.is_none_or(|at| at <= now.monotonic)
         });
         if requested_end.is_some_and(|end| committed_end >= end) && extent.dirty_bytes == 0 {
             let progress = Progress { request: rules.request, ..progress };
@@ -340,7 +351,7 @@ impl Compactions {
         if !is_due || !may_try {
             return Ok(None);
         }
-        Ok(Some(Chosen { partition: partition.clone(), extent, rules, progress, is_urgent, truncations }))
+        Ok(Some(Chosen { partition: partition.clone(), extent, rules, progress, is_urgent, truncations, handovers }))
     }
 
     async fn save(&self, partition: &Partition, progress: Progress, truncations: u64) -> Result<(), WalError> {
@@ -351,9 +362,11 @@ impl Compactions {
     }
 
     async fn compact(&self, chosen: Chosen, settings: &Settings, pace: &mut Pace<'_>) {
-        let Chosen { partition, extent, rules, progress, truncations, .. } = chosen;
+        let Chosen { partition, extent, rules, progress, truncations, handovers, .. } = chosen;
         let (id, since) = (partition.id(), partition.runtime().monotonic());
         let outcome = match log::compact(&partition, &extent, truncations, &rules, settings, pace).await {
+            // The new log may have a segment that reaches beyond the extent. It was not rewritten, and would count as compacted.
+            _ if partition.handovers() != handovers => Err(CompactError::HandedOver),
             Ok(compacted) => {
                 let progress = Progress { upto: compacted.upto, ..progress };
                 self.save(&partition, progress, truncations).await.map(|()| compacted).map_err(CompactError::from)
@@ -390,6 +403,8 @@ impl Compactions {
             return;
         }
         let unreadable = match why {
+            // The next search chooses the log again.
+            CompactError::HandedOver => return,
             CompactError::Unreadable(unreadable) => Some(unreadable.at),
             CompactError::NotBatches(_) => Some(partition.stored_status().log_start),
             CompactError::Log(WalError::Corrupt { offset }) => {

@@ -1,5 +1,7 @@
 //! Compactions of one log that is truncated, or fails.
 
+mod second_logs;
+
 use super::log::{CompactError, compact};
 use super::*;
 use crate::engines::Engines;

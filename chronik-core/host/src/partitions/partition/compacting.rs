@@ -1,12 +1,14 @@
 //! What compaction needs of a partition.
 
 use super::Partition;
+use crate::engines::paired_log::{Announced, PairedLog};
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::compaction::{ProducerHistory, Progress, progress};
 use chronik_core::ids::Offset;
 use chronik_core::pending::Pending;
 use chronik_core::wal::WalError;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Partition {
@@ -50,6 +52,28 @@ impl Partition {
     /// The number of truncations of the log's end since it was opened.
     pub fn truncations(&self) -> u64 {
         self.truncations.load(Ordering::Acquire)
+    }
+
+    fn paired_log(&self) -> Option<Arc<PairedLog>> {
+        self.engines()?.paired_log(self.id)
+    }
+
+    /// Changes when another storage engine begins to serve the log, whose segments end at other offsets.
+    pub(crate) fn handovers(&self) -> u64 {
+        self.paired_log().map_or(0, |log| log.handovers())
+    }
+
+    /// Whether no compaction may begin, because this replica is completing its copy in another storage engine.
+    pub(crate) fn is_compaction_paused(&self) -> bool {
+        self.paired_log().is_some_and(|log| log.is_compaction_paused())
+    }
+
+    /// Prepares the second log, if there is one, for a replacement. Keep the result until that is committed.
+    pub(crate) async fn announce_replacement(&self) -> Result<Option<Announced>, WalError> {
+        match self.paired_log() {
+            Some(log) => Ok(Some(log.announce_replacement(self.runtime()).await?)),
+            None => Ok(None),
+        }
     }
 
     /// `None` while the log is being truncated.

@@ -5,7 +5,7 @@ use crate::engines::paired_log::NamedLog;
 use crate::engines::pairing::{Timings, in_words};
 use crate::runtime::Runtime;
 use chronik_core::batch::batches;
-use chronik_core::compaction::progress;
+use chronik_core::compaction::{gaps, progress};
 use chronik_core::ids::Offset;
 use chronik_core::metadata::log_marks;
 use chronik_core::partition::{checkpoint, parts};
@@ -14,7 +14,7 @@ use chronik_core::wal::{Chunk, LogState, ReadRange, Refused, Run, Wal, WalError}
 use std::time::Duration;
 
 /// Bytes that are copied or compared at a time.
-const CHUNK_BYTES: usize = 1 << 20;
+pub(super) const CHUNK_BYTES: usize = 1 << 20;
 /// The longest wait for a call of the second log. A healthy engine on a busy disk needs a few seconds at most.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// The pause after the second log was too busy for an append.
@@ -70,8 +70,8 @@ impl Both<'_> {
     }
 
     /// Reads the serving log. `None` if it was truncated.
-    async fn read(&self, from: Offset, upto: Offset) -> Result<Option<Chunk>, Stopped> {
-        let range = ReadRange { from, upto, max_bytes: CHUNK_BYTES, min_one: true };
+    pub(super) async fn read(&self, from: Offset, upto: Offset, max_bytes: usize) -> Result<Option<Chunk>, Stopped> {
+        let range = ReadRange { from, upto, max_bytes, min_one: true };
         let mut read = Pending::start(|done| self.serving.read(range, done)).await;
         // Only after a failure: a truncation may have put other records in the place of the damaged ones.
         if let Err(WalError::Corrupt { .. } | WalError::Io(_)) = read
@@ -115,11 +115,13 @@ impl Both<'_> {
     /// Appends the next records below `upto` to the second log, and returns their size.
     pub(super) async fn copy(&self, upto: Offset) -> Result<u64, Stopped> {
         let log = &self.second.log;
-        let mut end = log.state().end;
-        let Some(chunk) = self.read(end, upto).await? else { return Ok(0) };
+        let LogState { start, mut end, .. } = log.state();
+        let Some(chunk) = self.read(end, upto, CHUNK_BYTES).await? else { return Ok(0) };
         let mut last = None;
         for batch in batches(&chunk.bytes) {
             let batch = batch.map_err(|why| Stopped::Failed(format!("the serving log cannot be read: {why}")))?;
+            // A compaction may have joined the last copied batch with the next ones. That range is replaced later.
+            let batch = if end > start { gaps::begin_at(batch, end) } else { batch };
             let header = &batch.header;
             let run = Run {
                 // A log may begin inside a batch.
@@ -172,7 +174,7 @@ impl Both<'_> {
     /// Compares the next records below `upto`.
     pub(super) async fn compare(&self, from: Offset, upto: Offset) -> Result<Compared, Stopped> {
         let began = self.runtime.monotonic();
-        let Some(right) = self.read(from, upto).await? else { return Ok(Compared::Equal(from, 0)) };
+        let Some(right) = self.read(from, upto, CHUNK_BYTES).await? else { return Ok(Compared::Equal(from, 0)) };
         if right.bytes.is_empty() {
             return Ok(Compared::Differs(from, format!("its batch does not end at offset {upto}")));
         }

@@ -6,11 +6,15 @@
 //! batches, deletes the damaged log, and moves the replica back. The replica stays in sync, and a crash loses none of its records.
 //!
 //! - [`task`]: what the task does next.
+//! - [`following`]: what it does while the logs are paired.
 //! - [`copying`]: copies and compares records.
+//! - [`replacing`]: repeats compactions in the second log.
 //! - [`report`]: the state of a topic's second logs on this broker.
 
 mod copying;
+mod following;
 mod patches;
+mod replacing;
 pub mod report;
 mod task;
 
@@ -21,10 +25,10 @@ use super::table::Assignment;
 use crate::engines::Engines;
 use crate::engines::pairing::Timings;
 use crate::runtime::{Runtime, lock};
-use chronik_core::ids::LogId;
+use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
 use report::Progress;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{Semaphore, oneshot};
@@ -65,6 +69,8 @@ pub struct SecondLogs {
     entries: Mutex<BTreeMap<LogId, Entry>>,
     /// One log at a time is copied or compared, which bounds memory and load.
     turn: Semaphore,
+    /// The topics whose [`replacing::Turn`] is taken.
+    replacing: Mutex<BTreeSet<TopicId>>,
     /// No second log is written while the disk has fewer free bytes.
     free_bytes_min: AtomicU64,
 }
@@ -72,7 +78,7 @@ pub struct SecondLogs {
 impl SecondLogs {
     pub(super) fn new(engines: Arc<Engines>, runtime: Runtime) -> Arc<Self> {
         let (entries, turn, free_bytes_min) = (Mutex::default(), Semaphore::new(1), AtomicU64::new(0));
-        Arc::new(Self { engines, runtime, entries, turn, free_bytes_min })
+        Arc::new(Self { engines, runtime, entries, turn, replacing: Mutex::default(), free_bytes_min })
     }
 
     /// `reserve` is the free space below which the serving logs refuse records. Second logs stop long before.

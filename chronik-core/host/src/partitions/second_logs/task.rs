@@ -1,14 +1,13 @@
 //! The task of a replica with a second log.
 //!
-//! It checks what the second log already holds, copies the rest, pairs the logs, and compares them from then on. If the topic's
-//! engine is that of the second log, it hands the replica over. A move is tried again after a failure. A shadow ends, until its
-//! next command.
+//! It checks what the second log already holds, copies the rest, pairs the logs, and is [`super::following`] from then on.
+//! A move is tried again after a failure. A shadow ends, until its next command.
 
 use super::copying::{ANSWER_WITHIN, Both, Compared, Stopped};
 use super::report::{Phase, Progress};
 use super::{Patches, Rebuild, SecondLogs, Wanted};
 use crate::engines::ShadowStore;
-use crate::engines::paired_log::{NamedLog, PairedLog};
+use crate::engines::paired_log::{NamedLog, PairedLog, joined};
 use crate::engines::pairing::{Pairing, Timings};
 use crate::partitions::Partition;
 use crate::runtime::lock;
@@ -17,36 +16,39 @@ use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::second_engine::{SecondEngine, Shadow};
 use chronik_core::wal::{OpenMode, OpenOptions, Survives, Wal, WalEngine};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How often an idle task looks for new records and for changes of the metadata.
-const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The pause after a failure during a move, and the time that reads get to leave a log before it is deleted.
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long the second log of a move may delay an acknowledgement. Then the replica continues without it, and copies again.
-const DELAY_MAX: Duration = Duration::from_secs(2);
+pub(super) const DELAY_MAX: Duration = Duration::from_secs(2);
 /// The time limit for starting a shadow's engine or opening its log, which includes the recovery after a kill.
 const OPEN_WITHIN: Duration = Duration::from_secs(90);
 /// A copy is synced after this many bytes, so that its sync does not delay those of other logs for long.
 const SYNC_EVERY_BYTES: u64 = 8 << 20;
 
 /// What a task keeps between the processes of a shadow.
-struct Shadowed {
+pub(super) struct Shadowed {
     name: String,
     store: Arc<dyn ShadowStore>,
-    engine: Option<Arc<dyn WalEngine>>,
+    pub engine: Option<Arc<dyn WalEngine>>,
 }
 
-struct Task {
-    all: Arc<SecondLogs>,
-    id: LogId,
-    shadowed: Option<Shadowed>,
+pub(super) struct Task {
+    pub all: Arc<SecondLogs>,
+    pub id: LogId,
+    pub shadowed: Option<Shadowed>,
     /// Set while the log is being rebuilt.
-    patches: Option<Patches>,
+    pub patches: Option<Patches>,
     /// The second log was found to have the records below this offset.
-    compared: Offset,
+    pub compared: Offset,
+    /// The offsets that the serving log has replaced, and the second log has not. Nothing counts as compared meanwhile.
+    pub missed: Option<Range<Offset>>,
     timings: Arc<Timings>,
 }
 
@@ -54,14 +56,15 @@ pub(super) async fn keep_running(all: Arc<SecondLogs>, id: LogId) {
     while let Err(panicked) = all.runtime.tasks().named("second logs").attempt(run(all.clone(), id)).await {
         // Appends must not wait for a second log that nothing watches.
         if let Some(log) = all.engines.paired_log(id) {
-            log.unpair();
+            log.leave_second().await;
         }
         panicked.wait().await;
     }
 }
 
 async fn run(all: Arc<SecondLogs>, id: LogId) {
-    let mut task = Task { all, id, shadowed: None, patches: None, compared: Offset::ZERO, timings: Arc::default() };
+    let mut task =
+        Task { all, id, shadowed: None, patches: None, compared: Offset::ZERO, missed: None, timings: Arc::default() };
     let mut served: Option<Arc<PairedLog>> = None;
     while let Some(wanted) = task.next_wanted() {
         let rebuild = lock(&task.all.entries).get_mut(&id).and_then(|entry| entry.rebuild.take());
@@ -78,7 +81,7 @@ async fn run(all: Arc<SecondLogs>, id: LogId) {
             continue;
         }
         let outcome = task.attempt(&wanted, &log).await;
-        log.unpair();
+        log.leave_second().await;
         if let Err(Stopped::Damaged(offset, _)) = &outcome
             && let Some(partition) = task.partition()
         {
@@ -120,21 +123,21 @@ impl Task {
         lock(&self.all.entries).get(&self.id)?.partition.upgrade()
     }
 
-    fn note(&self, change: impl FnOnce(&mut Progress)) {
+    pub(super) fn note(&self, change: impl FnOnce(&mut Progress)) {
         lock(&self.all.entries).entry(self.id).and_modify(|entry| change(&mut entry.progress));
     }
 
-    fn note_move_failure(&self, why: Option<String>) {
+    pub(super) fn note_move_failure(&self, why: Option<String>) {
         lock(&self.all.entries).entry(self.id).and_modify(|entry| entry.move_failure = why);
     }
 
     /// Checks that the work is still wanted, and returns the topic's engine. That may change without interrupting a move.
-    fn check(&self, wanted: &Wanted, log: &PairedLog) -> Result<String, Stopped> {
+    pub(super) fn check(&self, wanted: &Wanted, log: &PairedLog) -> Result<String, Stopped> {
         let now = self.wanted().filter(|now| now.second == wanted.second && !log.is_retired());
         now.map(|now| now.storage).ok_or(Stopped::Outdated)
     }
 
-    fn check_room(&self) -> Result<(), Stopped> {
+    pub(super) fn check_room(&self) -> Result<(), Stopped> {
         let min = self.all.free_bytes_min.load(Ordering::Relaxed);
         match self.all.engines.usage().device_free_bytes {
             Some(free) if free < min => Err(Stopped::Failed(format!(
@@ -191,7 +194,7 @@ impl Task {
         self.patches = Some(patches);
         let outcome = self.move_to_built_in(wanted, log).await;
         self.patches = None;
-        log.unpair();
+        log.leave_second().await;
         self.note(|progress| progress.phase = Phase::Copying);
         match outcome {
             Ok(()) => drop(done.send(Ok(()))),
@@ -228,6 +231,12 @@ impl Task {
 
     /// Brings the second log up to date, and keeps it so.
     async fn fill(&mut self, wanted: &Wanted, log: &PairedLog, second: NamedLog) -> Result<(), Stopped> {
+        // No shadow is ever served, so it needs no mark.
+        let copy = self.shadowed.is_none().then(|| second.log.clone());
+        log.between_replacements().await.set_copy(copy);
+        // The comparison of the leftovers finds the earlier replacements.
+        self.settled(wanted, log).await?;
+        self.missed = None;
         self.check_leftovers(wanted, log, &second).await?;
         let pairing = self.catch_up(wanted, log, &second).await?;
         let limit = if self.shadowed.is_some() { ANSWER_WITHIN } else { DELAY_MAX };
@@ -287,7 +296,7 @@ impl Task {
 
     /// Does one piece of work and then rests as long, so that second logs take at most half of a processor or disk. Work that
     /// waits for a slow engine gives up its turn, so that it does not stop the other logs.
-    async fn paced<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn paced<T>(&self, work: impl Future<Output = T>) -> T {
         let (runtime, mut work) = (&self.all.runtime, std::pin::pin!(work));
         let turn = self.all.turn.acquire().await;
         let began = runtime.monotonic();
@@ -299,20 +308,24 @@ impl Task {
         result
     }
 
-    /// Waits until no truncation is in progress. Returns the number of changes, and the truncation since the last call.
-    async fn settled(&mut self, wanted: &Wanted, log: &PairedLog) -> Result<(u64, Option<Offset>), Stopped> {
+    /// Waits until no change is in progress, and notes replacements. Returns the number of changes, and the truncation since the last call.
+    pub(super) async fn settled(&mut self, wanted: &Wanted, log: &PairedLog) -> Result<(u64, Option<Offset>), Stopped> {
         loop {
             self.check(wanted, log)?;
             if let Some(changes) = log.changes() {
                 let cut = log.take_cut();
                 self.compared = self.compared.min(cut.unwrap_or(self.compared));
+                if let Some(replaced) = log.take_missed() {
+                    self.missed = Some(joined(self.missed.take(), replaced));
+                    self.compared = Offset::ZERO;
+                }
                 return Ok((changes, cut));
             }
             self.all.runtime.sleep(TICK / 10).await;
         }
     }
 
-    fn both<'a>(&'a self, log: &'a PairedLog, second: &'a NamedLog) -> Both<'a> {
+    pub(super) fn both<'a>(&'a self, log: &'a PairedLog, second: &'a NamedLog) -> Both<'a> {
         Both {
             runtime: &self.all.runtime,
             serving: log,
@@ -347,7 +360,7 @@ impl Task {
         if self.shadowed.is_some() && from < self.compared {
             return Err(Stopped::Failed(format!("after its restart, it lacks the records from offset {from}: {why}")));
         }
-        self.compared = from;
+        self.compared = if self.missed.is_none() { from } else { Offset::ZERO };
         self.both(log, second).align(log.state(), Some(from)).await
     }
 
@@ -398,66 +411,6 @@ impl Task {
                 return Err(Stopped::Failed(format!("its log has not grown beyond offset {before} for too long")));
             } else {
                 self.all.runtime.sleep(TICK / 10).await;
-            }
-        }
-    }
-
-    /// Compares the paired logs, and hands the replica over when the metadata asks for it.
-    async fn follow(
-        &mut self,
-        wanted: &Wanted,
-        log: &PairedLog,
-        mut second: NamedLog,
-        pairing: &Pairing,
-    ) -> Result<(), Stopped> {
-        // The records below this offset were copied, and the later ones were appended to both logs.
-        let mut copied_end = log.state().end;
-        self.both(log, &second).call(|log, done| log.sync(copied_end, done)).await?;
-        if self.shadowed.is_none() {
-            log.converge().await?;
-        }
-        loop {
-            let (changes, cut) = self.settled(wanted, log).await?;
-            pairing.ended().map_or(Ok(()), |why| Err(Stopped::Failed(why)))?;
-            self.check_room()?;
-            let (serving, kept) = (log.state(), second.log.state());
-            copied_end = copied_end.min(cut.unwrap_or(copied_end));
-            let (from, upto) = (self.compared.max(serving.start), serving.end.min(kept.written_end));
-            let is_equal = from >= copied_end;
-            self.note(|progress| {
-                progress.phase = if is_equal { Phase::Equal } else { Phase::Comparing };
-                (progress.offsets_left, progress.bytes) =
-                    ((serving.end.0 - from.0).max(0), [serving.bytes, kept.bytes]);
-                if is_equal && self.shadowed.is_none() {
-                    progress.failure = None;
-                }
-            });
-            if self.shadowed.is_none()
-                && is_equal
-                && (self.check(wanted, log)? == second.engine || self.patches.is_some())
-            {
-                let (former, limit) = (log.serving(), (&self.all.runtime, DELAY_MAX));
-                self.all.engines.hand_over(self.id, (log, &second, pairing), limit).await.map_err(Stopped::Failed)?;
-                tracing::info!(topic = wanted.topic, partition = self.id.partition, "{} serves the log", second.engine);
-                self.note_move_failure(None);
-                second = former;
-                if self.patches.is_some() || !matches!(wanted.second, Some(SecondEngine::Move(_))) {
-                    return Ok(());
-                }
-                continue;
-            }
-            if from < upto {
-                match self.paced(self.both(log, &second).compare(from, upto)).await? {
-                    _ if log.changes() != Some(changes) || pairing.ended().is_some() => {}
-                    Compared::Equal(next, bytes) => {
-                        self.compared = next;
-                        self.note(|progress| progress.compared_bytes += bytes);
-                    }
-                    Compared::Differs(at, why) => return Err(Stopped::Failed(format!("at offset {at}, {why}"))),
-                }
-            }
-            if self.compared >= upto || from >= upto {
-                self.all.runtime.sleep(TICK).await;
             }
         }
     }

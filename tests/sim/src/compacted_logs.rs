@@ -2,6 +2,7 @@
 
 use crate::check::Violation;
 use crate::check::compaction::check_values;
+use crate::facts::{Fact, Replica};
 use crate::keyed::{KeyedRecord, keyed_records};
 use crate::simulation::Simulation;
 use chronik_core::pending::Pending;
@@ -24,7 +25,7 @@ async fn read_all(log: &dyn Wal) -> Option<Vec<KeyedRecord>> {
 }
 
 impl Simulation {
-    /// Checks that each replica still has the last value of each key.
+    /// Checks that each replica still has the last value of each key, and no record that it has removed.
     pub async fn read_compacted_logs(&self) -> Result<(), Violation> {
         let Some(image) = self.image() else { return Ok(()) };
         for node in self.running() {
@@ -35,6 +36,7 @@ impl Simulation {
                     continue;
                 }
                 let keeps_tombstones = topic.config.delete_retention_ms >= KEEPS_TOMBSTONES_MS;
+                let state = partition.log_state();
                 let Some(records) = read_all(&**partition.log()).await else {
                     if self.scenario.has_bad_disks() {
                         continue;
@@ -42,6 +44,13 @@ impl Simulation {
                     let what = format!("n{} cannot read {log}", node.context.node);
                     return Err(Violation { rule: "compacted logs can be read", what });
                 };
+                // A compaction during the read may have removed some of these records.
+                if partition.log_state() == state {
+                    let replica = Replica { node: node.context.node, life: node.context.reporter.life, log };
+                    let offsets = records.iter().map(|record| record.offset).collect();
+                    let holds = Fact::Holds { replica, from: state.start, upto: state.end, records: offsets };
+                    self.rules.borrow_mut().observe(&self.sim, &holds);
+                }
                 // A topic may get a remote tier after its compaction was turned off.
                 let records = [self.uploaded_records(log).unwrap_or_default(), records].concat();
                 let mut rules = self.rules.borrow_mut();

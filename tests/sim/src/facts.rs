@@ -83,6 +83,8 @@ pub enum Fact {
     Trimmed { replica: Replica, start: Offset },
     /// The log was compacted from `from` up to `upto`: these batches and records take the place of those before.
     Compacted { replica: Replica, from: Offset, upto: Offset, batches: Vec<Placed>, records: Vec<KeyedRecord> },
+    /// From `from` up to `upto`, the log durably has records at these offsets only, without markers.
+    Holds { replica: Replica, from: Offset, upto: Offset, records: Vec<Offset> },
     /// The log's durable end.
     Durable { replica: Replica, end: Offset },
     /// Maximum number of unsynced records that the replica reports as written (`flush.messages`).

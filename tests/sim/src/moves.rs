@@ -1,4 +1,5 @@
-//! Moves topics between two storage engines. Unlike the command, it does not wait for the replicas between the steps.
+//! Moves topics between two storage engines, also compacted and internal ones. Unlike the command, it does not wait for the
+//! replicas between the steps.
 
 use crate::node::{ENGINE, SECOND_ENGINE};
 use crate::rt::SIMULATION;
@@ -20,13 +21,16 @@ impl Simulation {
                 return;
             }
             let (Some(node), Some(image)) = (self.controller(), self.image()) else { continue };
-            let topics: Vec<_> = image.topics().filter(|topic| !topic.config.cleanup_policy.compact).collect();
+            let topics: Vec<_> = image.topics().collect();
             let Some(topic) = self.sim.roll(|rng| rng.pick(&topics)) else { continue };
             let from = topic.config.storage.clone();
             let to = if from == ENGINE { SECOND_ENGINE } else { ENGINE }.to_owned();
             let (what, change) = match &topic.config.second_engine {
                 None => ("move begun", (MOVE, AlterOp::Set(Some(Move { from, to }.to_string())))),
                 Some(_) if self.sim.roll(|rng| rng.once_in(4)) => ("move ended", (MOVE, AlterOp::Delete)),
+                Some(_) if topic.config.cleanup_policy.compact => {
+                    ("engine of a compacted topic changed", (STORAGE, AlterOp::Set(Some(to))))
+                }
                 Some(_) => ("engine changed", (STORAGE, AlterOp::Set(Some(to)))),
             };
             self.sim.log(|| format!("{what} for {}: {change:?}", topic.name));

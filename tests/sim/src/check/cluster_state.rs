@@ -383,6 +383,7 @@ impl ClusterState {
                 self.happened.push("offset of a group fetched");
             }
             Fact::Read { .. }
+            | Fact::Holds { .. }
             | Fact::PositionReset { .. }
             | Fact::WrongAnswer { .. }
             | Fact::Latest { .. }

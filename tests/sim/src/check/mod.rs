@@ -13,6 +13,7 @@ pub mod groups;
 pub mod leaders;
 pub mod metadata;
 pub mod procedures;
+pub mod returns;
 pub mod schemas;
 pub mod shares;
 
@@ -65,6 +66,7 @@ impl Default for Rules {
                 Box::new(committed::InSync),
                 Box::new(former_logs::NewReplicas::default()),
                 Box::new(compaction::Compactions),
+                Box::new(returns::NothingReturns::default()),
                 Box::new(clients::AcknowledgedBatches::default()),
                 Box::new(clients::Reads::default()),
                 Box::new(clients::EndOffsets::default()),
@@ -152,6 +154,7 @@ fn kind(fact: &Fact) -> (&'static str, u64) {
         Fact::Compacted { from, records, .. } => {
             ("compacted", of(25, from.0.unsigned_abs() ^ (records.len() as u64) << 32))
         }
+        Fact::Holds { records, .. } => ("holds", of(41, records.len() as u64)),
         Fact::Durable { end, .. } => ("durable", of(6, end.0.unsigned_abs())),
         Fact::Stands { status, .. } => {
             ("stands", of(7, status.high_watermark.0.unsigned_abs() ^ status.log_end.0.unsigned_abs().rotate_left(24)))

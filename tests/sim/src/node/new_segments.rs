@@ -34,8 +34,11 @@ impl Replacement for ObservedReplacement {
     /// log keeps the old ones, which the rules know too.
     fn commit(self: Box<Self>) -> Result<(), WalError> {
         let Self { inner, replica, reporter, range, batches, records } = *self;
+        let offsets = records.iter().map(|record| record.offset).collect();
         reporter.report(Fact::Compacted { replica, from: range.start, upto: range.end, batches, records });
-        inner.commit()
+        inner.commit()?;
+        reporter.report(Fact::Holds { replica, from: range.start, upto: range.end, records: offsets });
+        Ok(())
     }
 }
 

@@ -30,6 +30,7 @@ mod hostile;
 mod impaired;
 mod isolation;
 mod large_groups;
+mod leaving_engines;
 mod mirrors;
 mod mistakes;
 mod packaging;
@@ -47,6 +48,7 @@ mod schema_commands;
 mod secure_commands;
 mod shadows;
 mod share_limits;
+mod sqlite_template;
 mod stores;
 // They use `/proc`, and options that `env` and `script` have only on Linux.
 mod dev;

@@ -79,7 +79,13 @@ impl Cluster {
 
     /// As [`Cluster::start`], with the binary of another release.
     pub fn start_release(count: usize, program: &Path) -> Self {
-        let nodes = (0..count).map(|_| Node { program: program.to_owned(), ..Node::new(Vec::new()) }).collect();
+        Self::start_release_with(count, program, &[])
+    }
+
+    /// As [`Cluster::start_release`], with settings.
+    pub fn start_release_with(count: usize, program: &Path, settings: &[&str]) -> Self {
+        let settings: Vec<String> = settings.iter().map(ToString::to_string).collect();
+        let nodes = (0..count).map(|_| Node { program: program.to_owned(), ..Node::new(settings.clone()) }).collect();
         Self::start_nodes(nodes, |_| Ok(Vec::new()), false).expect("no disk is mounted")
     }
 

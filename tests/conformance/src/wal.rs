@@ -12,6 +12,8 @@ mod append;
 mod change;
 mod directory;
 mod driver;
+#[doc(hidden)]
+pub mod expect;
 mod lifecycle;
 mod model;
 mod read;
@@ -19,6 +21,8 @@ mod replace;
 mod survive;
 mod together;
 
+#[doc(hidden)]
+pub use directory::copy_tree_in_use;
 pub use directory::{Directory, StartIn, copy_tree};
 pub use driver::{Log, everything, id, run_of};
 pub use model::{Model, Rng};

@@ -2,6 +2,7 @@
 
 use super::declare_rules;
 use super::driver::{Log, everything, run_of};
+use super::expect::{Shown, at_least, chunk_is, fails, ok, same, same_bytes, same_state};
 use bytes::Bytes;
 use chronik_base::ids::{LeaderEpoch, Offset};
 use chronik_base::payload::Payload;
@@ -24,24 +25,24 @@ declare_rules! {
     a01_new_log_is_empty: "a new log is empty and begins at zero", |store| {
         let (_engine, log) = Log::fresh(store).await;
         let none = LogState { max_timestamp: Timestamp::NONE, ..LogState::default() };
-        assert_eq!(LogState { bytes: 0, ..log.state() }, none);
+        same_state(LogState { bytes: 0, ..log.state() }, none, "of a new log");
     }
 
     a02_readable_before_written: "a run is readable as soon as append has returned", |store| {
         let (_engine, log) = Log::fresh(store).await;
         let run = run_of(0, 3, 0, 5, 100);
-        let Ok(ordered) = log.order(run.clone()) else { panic!("refused") };
-        assert_eq!(log.state().end, Offset(3));
-        assert_eq!(log.read(everything(Offset(0))).await.bytes, run.bytes);
+        let ordered = ok(log.order(run.clone()), "append");
+        same(log.state().end.0, 3, "ck_state.end when append has returned");
+        same_bytes(&log.read(everything(Offset(0))).await.bytes, &run.bytes, "read when append has returned");
         log.wal.write_queued();
-        assert!(ordered.await.is_ok());
+        ok(ordered.await, "the completion of append");
     }
 
     a03_completes_when_written: "an append completes when it is written, and returns the written end", |store| {
         let (_engine, log) = Log::fresh(store).await;
         for base in 0..10 {
             log.append(run_of(base, 1, 0, 0, 50)).await;
-            assert!(log.state().written_end >= Offset(base + 1));
+            at_least(log.state().written_end.0, base + 1, "ck_state.written_end when append has completed");
         }
     }
 
@@ -49,7 +50,7 @@ declare_rules! {
         let (_engine, log) = Log::fresh(store).await;
         log.append(run_of(0, 5, 0, 0, 10)).await;
         for base in [0, 4] {
-            assert_eq!(log.refused(run_of(base, 9, 0, 0, 10)), Refused::OutOfOrder { expected: Offset(5) });
+            same(log.refused(run_of(base, 9, 0, 0, 10)), Refused::OutOfOrder { expected: Offset(5) }, "append");
         }
     }
 
@@ -59,18 +60,18 @@ declare_rules! {
         log.append(run_of(10, 2, 0, 0, 20)).await;
         for from in 2..10 {
             let chunk = log.read(everything(Offset(from))).await;
-            assert_eq!((chunk.base, chunk.next_offset, chunk.bytes.len()), (Offset(10), Offset(12), 20));
+            chunk_is(&chunk, 10..12, 20, format_args!("a read from {from}"));
         }
-        assert_eq!(log.read(everything(Offset(0))).await.bytes.len(), 30);
+        same(log.read(everything(Offset(0))).await.bytes.len(), 30, "the number of bytes of a read across the gap");
     }
 
     a06_fenced: "a run of an epoch before the last one is refused, with the last epoch", |store| {
         let (_engine, log) = Log::fresh(store).await;
         log.append(run_of(0, 1, 4, 0, 10)).await;
-        assert_eq!(log.refused(run_of(1, 1, 3, 0, 10)), Refused::Fenced { current: LeaderEpoch(4) });
+        same(log.refused(run_of(1, 1, 3, 0, 10)), Refused::Fenced { current: LeaderEpoch(4) }, "append");
         log.append(run_of(1, 1, 4, 0, 10)).await;
         log.append(run_of(2, 1, 9, 0, 10)).await;
-        assert_eq!(log.state().last_epoch, LeaderEpoch(9));
+        same(log.state().last_epoch.0, 9, "ck_state.last_epoch");
     }
 
     a07_empty_range: "a run of no offsets is refused", |store| {
@@ -78,7 +79,7 @@ declare_rules! {
         log.append(run_of(0, 3, 0, 0, 10)).await;
         for next_offset in [3, 2, 0] {
             let run = Run { next_offset: Offset(next_offset), ..run_of(3, 1, 0, 0, 10) };
-            assert_eq!(log.refused(run), Refused::OutOfOrder { expected: Offset(3) });
+            same(log.refused(run), Refused::OutOfOrder { expected: Offset(3) }, "append");
         }
     }
 
@@ -89,7 +90,7 @@ declare_rules! {
         let brick = Bytes::from(vec![7; 1 << 20]);
         let bytes: Payload = (0..=max >> 20).map(|_| brick.clone()).collect();
         let run = Run { bytes, ..run_of(0, 1, 0, 0, 0) };
-        assert_eq!(log.refused(run), Refused::TooLarge { max });
+        same(log.refused(run), Refused::TooLarge { max }, "append");
     }
 
     a09_refusal_changes_nothing: "a refused append changes nothing", |store| {
@@ -100,7 +101,7 @@ declare_rules! {
         log.refused(run_of(4, 9, 3, 0, 10));
         log.refused(run_of(5, 9, 2, 0, 10));
         log.wal.write_queued();
-        assert_eq!(log.state(), before);
+        same_state(log.state(), before, "after refused appends");
         log.append(run_of(5, 1, 3, 0, 10)).await;
     }
 
@@ -113,22 +114,22 @@ declare_rules! {
             all.append(many.clone());
             log.append(Run { bytes: many, ..run }).await;
         }
-        assert_eq!(log.read_all(Offset(0)).await, all);
-        assert_eq!(log.read(everything(Offset(0))).await.bytes, all);
+        same_bytes(&log.read_all(Offset(0)).await, &all, "the log in small reads");
+        same_bytes(&log.read(everything(Offset(0))).await.bytes, &all, "the log in large reads");
     }
 
     a11_write_carries_all: "write_queued also writes the appends of other callers", |store| {
         let (_engine, log) = Log::fresh(store).await;
         let ordered: Vec<_> = (0..1000).filter_map(|base| log.order(run_of(base, 1, 0, 0, 100)).ok()).collect();
-        assert_eq!(ordered.len(), 1000);
+        same(ordered.len(), 1000, "the number of small appends that are accepted before write_queued");
         log.wal.write_queued();
         for append in ordered {
-            assert!(append.await.is_ok());
+            ok(append.await, "the completion of append");
         }
-        assert_eq!(log.state().written_end, Offset(1000));
+        same(log.state().written_end.0, 1000, "ck_state.written_end");
     }
 
-    a12_every_done_once: "every Done is completed exactly once, unless the call returned its result", |store| {
+    a12_every_done_once: "a call that returns CK_PENDING is completed exactly once, and no other call is", |store| {
         let (engine, log) = Log::fresh(store).await;
         let counter = Arc::new(Counter::default());
         let mut later = 0;
@@ -138,7 +139,7 @@ declare_rules! {
             let done = Done::new(counter.clone(), 1);
             count(log.wal.append(run_of(base, 1, 0, 0, 100), done).is_ok_and(|call| started(&call)));
             let refused = log.wal.append(run_of(base, 1, 0, 0, 100), Done::new(counter.clone(), 2));
-            assert!(refused.is_err());
+            fails(refused.map_err(|rejected| rejected.why), "CK_OUT_OF_ORDER", "a second append of a run");
             count(matches!(log.wal.sync(Offset(base), Done::new(counter.clone(), 3)), Started::Later));
             count(matches!(log.wal.read(everything(Offset(0)), Done::new(counter.clone(), 4)), Started::Later));
             if base % 10 == 9 {
@@ -152,28 +153,28 @@ declare_rules! {
         }
         log.wal.write_queued();
         count(matches!(log.wal.sync(Offset(50), Done::new(counter.clone(), 10)), Started::Later));
-        assert!(engine.close().await.is_ok());
+        ok(engine.close().await, "engine_close");
         drop((engine, log));
         // A close waits for appends and changes. Pending reads may complete a little later.
         while Arc::strong_count(&counter) > 1 {
             std::thread::yield_now();
         }
         let delivered = counter.0.lock().unwrap_or_else(PoisonError::into_inner);
-        assert_eq!(delivered.len() as u64, later);
-        assert!(!delivered.contains(&2), "a refused append must not complete");
+        same(delivered.len() as u64, later, "the number of calls of complete()");
+        same(delivered.iter().filter(|token| **token == 2).count(), 0, "the number of completions of refused appends");
     }
 
-    a13_state_follows: "state has the end, the last epoch and the greatest timestamp", |store| {
+    a13_state_follows: "log_state has the end, the last epoch and the greatest timestamp", |store| {
         let (_engine, log) = Log::fresh(store).await;
         for (base, timestamp, greatest) in [(0, 50, 50), (1, -1, 50), (2, 70, 70), (3, 60, 70)] {
             log.append(run_of(base, 1, base as i32, timestamp, 10)).await;
             let state = log.state();
-            assert_eq!(state.end, Offset(base + 1));
-            assert_eq!(state.last_epoch, LeaderEpoch(base as i32));
-            assert_eq!(state.max_timestamp, Timestamp(greatest));
-            assert!(state.bytes >= 10 * (base as u64 + 1));
+            same(state.end.0, base + 1, "ck_state.end");
+            same(state.last_epoch.0, base as i32, "ck_state.last_epoch");
+            same(state.max_timestamp.0, greatest, "ck_state.max_timestamp");
+            at_least(state.bytes, 10 * (base as u64 + 1), "ck_state.bytes");
         }
         let range = ReadRange { from: Offset(4), upto: Offset(4), max_bytes: 0, min_one: false };
-        assert_eq!(log.read(range).await.bytes.len(), 0);
+        chunk_is(&log.read(range).await, 4..4, 0, range.shown());
     }
 }

@@ -35,17 +35,45 @@ impl Store for Directory {
     }
 
     fn after_kill(&self) -> Option<Box<dyn Store>> {
-        loop {
-            let left = Self::with(self.start.clone());
-            match copy_tree(&self.place.path().join("data"), &left.place.path().join("data")) {
-                Ok(()) => return Some(Box::new(left)),
-                // The engine may be replacing a file in the background. A copy with a missing file is no consistent
-                // state, so copy again.
-                Err(vanished) if vanished.kind() == io::ErrorKind::NotFound => {}
-                Err(failure) => panic!("the store cannot be copied: {failure}"),
-            }
+        let left = Self::with(self.start.clone());
+        let copied = copy_tree_in_use(&self.place.path().join("data"), &left.place.path().join("data"));
+        copied.unwrap_or_else(|failure| panic!("the store cannot be copied: {failure}"));
+        Some(Box::new(left))
+    }
+}
+
+/// Copies the directory of a running engine as a kill would leave it. The engine may change its files in the background, and a
+/// copy of files from different moments is no state that it must handle. So this copies until the copy equals the original.
+///
+/// # Errors
+/// Those of the system. `to` must not exist.
+pub fn copy_tree_in_use(from: &Path, to: &Path) -> io::Result<()> {
+    loop {
+        match copy_tree(from, to).and_then(|()| are_equal(from, to)) {
+            Ok(true) => return Ok(()),
+            Err(failure) if failure.kind() != io::ErrorKind::NotFound || !from.exists() => return Err(failure),
+            _ => fs::remove_dir_all(to)?,
         }
     }
+}
+
+/// Whether two directories have the same names and contents.
+fn are_equal(one: &Path, other: &Path) -> io::Result<bool> {
+    let mut count = 0;
+    for entry in fs::read_dir(one)? {
+        let entry = entry?;
+        let other = other.join(entry.file_name());
+        let is_equal = if entry.file_type()?.is_dir() {
+            are_equal(&entry.path(), &other)?
+        } else {
+            fs::read(entry.path())? == fs::read(other)?
+        };
+        if !is_equal {
+            return Ok(false);
+        }
+        count += 1;
+    }
+    Ok(count == fs::read_dir(other)?.count())
 }
 
 /// Copies a directory recursively.

@@ -1,6 +1,7 @@
 //! A log with an interface for tests: async functions that panic on unexpected errors.
 
 use super::Store;
+use super::expect::{Shown, at_least, below, holds, ok, wrong};
 use bytes::Bytes;
 use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};
 use chronik_base::payload::Payload;
@@ -52,10 +53,7 @@ impl Log {
 
     pub async fn open_with(engine: &dyn WalEngine, number: u8, segment_bytes: u64) -> Self {
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes };
-        match engine.open(id(number), options).await {
-            Ok(wal) => Self { wal },
-            Err(error) => panic!("opening log {number}: {error}"),
-        }
+        Self { wal: ok(engine.open(id(number), options).await, format_args!("log_open of log {number}")) }
     }
 
     /// Starts an engine and opens one log.
@@ -67,12 +65,9 @@ impl Log {
 
     pub fn state(&self) -> LogState {
         let state = self.wal.state();
-        assert!(
-            state.start <= state.durable_end
-                && state.durable_end <= state.written_end
-                && state.written_end <= state.end,
-            "the ends are out of order: {state:?}"
-        );
+        let LogState { start, durable_end, written_end, end, .. } = state;
+        let ends = vec![start, durable_end, written_end, end];
+        holds(ends.is_sorted(), ends, "start <= durable_end <= written_end <= end", "log_state");
         state
     }
 
@@ -82,7 +77,7 @@ impl Log {
         let pending = Pending::start(|done| match self.wal.append(run.clone(), done) {
             Ok(started) => started,
             Err(rejected) => {
-                assert_eq!(rejected.run, run, "a refused run must be returned unchanged");
+                holds(rejected.run == run, "another one", "the same", "the run that a refused append returns");
                 refused = Some(rejected.why);
                 chronik_base::pending::Started::Later
             }
@@ -93,22 +88,17 @@ impl Log {
     /// Appends a run that must be refused, and returns the reason.
     pub fn refused(&self, run: Run) -> Refused {
         match self.order(run) {
-            Ok(_) => panic!("the run was ordered"),
+            Ok(_) => wrong("that the run is accepted", "a refusal", "append"),
             Err(why) => why,
         }
     }
 
     pub async fn append(&self, run: Run) {
         let next_offset = run.next_offset;
-        let ordered = match self.order(run) {
-            Ok(ordered) => ordered,
-            Err(why) => panic!("refused: {why}"),
-        };
+        let ordered = ok(self.order(run), "append");
         self.wal.write_queued();
-        match ordered.await {
-            Ok(appended) => assert!(appended.written_end >= next_offset, "the append completed before it was written"),
-            Err(error) => panic!("appending: {error}"),
-        }
+        let appended = ok(ordered.await, "the completion of append");
+        at_least(appended.written_end, next_offset, "ck_result.offset of append, the written end");
     }
 
     /// Appends `count` contiguous runs with increasing sizes, timestamps and numbers of records.
@@ -127,16 +117,10 @@ impl Log {
     /// Makes everything durable.
     pub async fn sync(&self) -> Offset {
         let end = self.state().end;
-        match self.try_sync(end).await {
-            Ok(durable_end) => {
-                assert!(
-                    durable_end >= end && self.state().durable_end >= end,
-                    "the sync did not cover the requested range"
-                );
-                durable_end
-            }
-            Err(error) => panic!("syncing: {error}"),
-        }
+        let durable_end = ok(self.try_sync(end).await, "sync");
+        at_least(durable_end, end, "ck_result.offset of sync, the durable end");
+        at_least(self.state().durable_end, end, "ck_state.durable_end after sync");
+        durable_end
     }
 
     pub async fn try_read(&self, range: ReadRange) -> Result<Chunk, WalError> {
@@ -150,14 +134,15 @@ impl Log {
             let first = all.base == all.next_offset;
             let max_bytes = range.max_bytes.saturating_sub(all.bytes.len());
             let rest = ReadRange { from: all.next_offset, max_bytes, min_one: range.min_one && first, ..range };
-            let chunk = match self.try_read(rest).await {
-                Ok(chunk) => chunk,
-                Err(error) => panic!("reading {rest:?}: {error}"),
-            };
+            let chunk = ok(self.try_read(rest).await, rest.shown());
             if chunk.next_offset == rest.from {
                 return all;
             }
-            assert!(chunk.base < chunk.next_offset && chunk.next_offset > rest.from, "{rest:?} goes back");
+            below(
+                chunk.base.max(rest.from),
+                chunk.next_offset,
+                "`from` and ck_result.offset of read, beside its next_offset",
+            );
             all.base = if first { chunk.base } else { all.base };
             all.next_offset = chunk.next_offset;
             all.bytes.append(chunk.bytes);
@@ -170,7 +155,11 @@ impl Log {
         let (mut from, end) = (from, self.state().end);
         while from < end {
             let chunk = self.read(ReadRange { from, upto: end, max_bytes: 1000, min_one: true }).await;
-            assert!(chunk.next_offset > from, "a read below the end must return data");
+            at_least(
+                chunk.next_offset,
+                from + 1,
+                format_args!("ck_result.next_offset of a read from {from}, below the end"),
+            );
             from = chunk.next_offset;
             all.append(chunk.bytes);
         }
@@ -190,17 +179,13 @@ impl Log {
     }
 
     pub async fn offset_for_timestamp(&self, time: i64) -> Option<Offset> {
-        match Pending::start(|done| self.wal.offset_for_timestamp(Timestamp(time), done)).await {
-            Ok(offset) => offset,
-            Err(error) => panic!("looking up time {time}: {error}"),
-        }
+        let found = Pending::start(|done| self.wal.offset_for_timestamp(Timestamp(time), done)).await;
+        ok(found, format_args!("offset_for_timestamp(time={time})"))
     }
 
     pub async fn offset_for_timestamp_from(&self, from: Offset, time: i64) -> Option<Offset> {
-        match Pending::start(|done| self.wal.offset_for_timestamp_from(from, Timestamp(time), done)).await {
-            Ok(offset) => offset,
-            Err(error) => panic!("looking up time {time} from {from}: {error}"),
-        }
+        let found = Pending::start(|done| self.wal.offset_for_timestamp_from(from, Timestamp(time), done)).await;
+        ok(found, format_args!("offset_for_timestamp(time={time}) from {from}"))
     }
 
     pub async fn put(&self, entries: &[(&str, Option<&str>)]) -> Result<(), WalError> {
@@ -210,10 +195,8 @@ impl Log {
     }
 
     pub async fn get(&self, key: &str) -> Option<String> {
-        match Pending::start(|done| self.wal.meta_get(key, done)).await {
-            Ok(value) => value.map(|value| String::from_utf8_lossy(&value).into_owned()),
-            Err(error) => panic!("getting {key}: {error}"),
-        }
+        let value = ok(Pending::start(|done| self.wal.meta_get(key, done)).await, format_args!("meta_get({key:?})"));
+        value.map(|value| String::from_utf8_lossy(&value).into_owned())
     }
 
     pub async fn close(&self) -> Result<(), WalError> {
@@ -222,9 +205,7 @@ impl Log {
 
     /// Closes the log and opens it again.
     pub async fn reopen(&self, engine: &dyn WalEngine, number: u8) -> Self {
-        if let Err(error) = self.close().await {
-            panic!("closing: {error}");
-        }
+        ok(self.close().await, "log_close");
         Self::open(engine, number).await
     }
 

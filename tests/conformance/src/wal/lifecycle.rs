@@ -2,29 +2,30 @@
 
 use super::declare_rules;
 use super::driver::{Log, everything, id, options, run_of};
+use super::expect::{Shown, at_least, below, fails, ok, same, same_bytes, same_state, wrong};
 use chronik_base::ids::Offset;
-use chronik_base::wal::{EngineError, LogState, OpenMode, Survives, WalError};
+use chronik_base::wal::{EngineError, LogState, OpenMode, Survives};
 
 declare_rules! {
-    e01_missing_log: "opening a log that must exist and does not returns NotFound", |store| {
+    e01_missing_log: "opening a log that must exist and does not returns CK_NOT_FOUND", |store| {
         let engine = store.start();
         let opened = engine.open(id(1), options(OpenMode::Existing)).await;
-        assert!(matches!(opened.err(), Some(EngineError::NotFound(log)) if log == id(1)));
-        assert!(engine.list().await.is_ok_and(|logs| logs.is_empty()), "and the log must not be created");
+        fails(opened, "CK_NOT_FOUND, for log 1", "log_open with CK_OPEN_EXISTING");
+        same(ok(engine.list().await, "engine_list"), vec![], "engine_list");
     }
 
-    e02_create_twice: "opening a log that must not exist and does returns AlreadyExists", |store| {
+    e02_create_twice: "opening a log that must not exist and does returns CK_ALREADY_EXISTS", |store| {
         let engine = store.start();
-        assert!(engine.open(id(1), options(OpenMode::CreateNew)).await.is_ok());
+        ok(engine.open(id(1), options(OpenMode::CreateNew)).await, "log_open with CK_OPEN_CREATE_NEW");
         let again = engine.open(id(1), options(OpenMode::CreateNew)).await;
-        assert!(matches!(again.err(), Some(EngineError::AlreadyExists(log)) if log == id(1)));
+        fails(again, "CK_ALREADY_EXISTS, for log 1", "a second log_open with CK_OPEN_CREATE_NEW");
     }
 
-    e03_create_if_missing: "CreateIfMissing opens or creates a log", |store| {
+    e03_create_if_missing: "CK_OPEN_CREATE_IF_MISSING opens or creates a log", |store| {
         let (engine, log) = Log::fresh(store).await;
         log.fill(3).await;
         let again = log.reopen(&*engine, 1).await;
-        assert_eq!(again.state().end, log.state().end);
+        same(again.state().end, log.state().end, "ck_state.end after log_open");
     }
 
     e04_open_is_shared: "opening an open log returns the same one", |store| {
@@ -33,133 +34,134 @@ declare_rules! {
         log.append(run_of(0, 2, 0, 0, 10)).await;
         // The engine may also sync by itself, between the two readings.
         log.sync().await;
-        assert_eq!(other.state(), log.state());
+        same_state(other.state(), log.state(), "of a log that was opened twice");
         other.append(run_of(2, 1, 0, 0, 10)).await;
-        assert_eq!(log.state().end, Offset(3));
+        same(log.state().end.0, 3, "ck_state.end");
     }
 
-    e05_list_is_ordered: "list returns every log, in order", |store| {
+    e05_list_is_ordered: "engine_list returns every log, in order", |store| {
         let engine = store.start();
         for number in [7, 1, 200, 3] {
             Log::open(&*engine, number).await;
         }
-        let logs = engine.list().await.unwrap_or_default();
-        assert_eq!(logs, [1, 3, 7, 200].map(id));
+        let logs = ok(engine.list().await, "engine_list");
+        same(logs, [1, 3, 7, 200].map(id).to_vec(), "engine_list");
     }
 
     e06_delete_is_for_good: "a deleted log is closed and no longer exists, and its name may be used again", |store| {
         let (engine, log) = Log::fresh(store).await;
         log.fill(40).await;
-        assert!(log.put(&[("key", Some("value"))]).await.is_ok());
-        assert!(engine.delete(id(1)).await.is_ok());
-        assert!(matches!(log.try_read(everything(Offset(0))).await, Err(WalError::Closed)));
-        assert!(engine.list().await.is_ok_and(|logs| logs.is_empty()));
-        assert!(matches!(engine.open(id(1), options(OpenMode::Existing)).await.err(), Some(EngineError::NotFound(_))));
+        ok(log.put(&[("key", Some("value"))]).await, "meta_put");
+        ok(engine.delete(id(1)).await, "log_delete");
+        fails(log.try_read(everything(Offset(0))).await, "CK_CLOSED", "a read of the deleted log");
+        same(ok(engine.list().await, "engine_list"), vec![], "engine_list after log_delete");
+        fails(engine.open(id(1), options(OpenMode::Existing)).await, "CK_NOT_FOUND", "log_open of the deleted log");
         let fresh = Log::open(&*engine, 1).await;
-        assert_eq!(fresh.state().end, Offset(0));
-        assert_eq!(fresh.get("key").await, None);
+        same(fresh.state().end.0, 0, "ck_state.end of a log that was deleted and created again");
+        same(fresh.get("key").await, None, "meta_get in a log that was deleted and created again");
         fresh.fill(3).await;
-        assert_eq!(fresh.read_all(Offset(0)).await.len(), fresh.read(everything(Offset(0))).await.bytes.len());
+        let small = fresh.read_all(Offset(0)).await;
+        same_bytes(&fresh.read(everything(Offset(0))).await.bytes, &small, "a large read, compared with small ones");
     }
 
-    e07_delete_of_missing: "deleting a log that does not exist returns NotFound", |store| {
+    e07_delete_of_missing: "deleting a log that does not exist returns CK_NOT_FOUND", |store| {
         let engine = store.start();
-        assert!(matches!(engine.delete(id(9)).await, Err(EngineError::NotFound(log)) if log == id(9)));
+        fails(engine.delete(id(9)).await, "CK_NOT_FOUND, for log 9", "log_delete");
     }
 
-    e08_closed_engine: "a closed engine and its logs return Closed", |store| {
+    e08_closed_engine: "a closed engine and its logs return CK_CLOSED", |store| {
         let (engine, log) = Log::fresh(store).await;
         log.fill(2).await;
-        assert!(engine.close().await.is_ok());
-        assert!(matches!(engine.open(id(1), options(OpenMode::Existing)).await.err(), Some(EngineError::Closed)));
-        assert!(matches!(engine.list().await, Err(EngineError::Closed)));
-        assert!(matches!(engine.delete(id(1)).await, Err(EngineError::Closed)));
-        assert!(matches!(log.try_read(everything(Offset(0))).await, Err(WalError::Closed)));
+        ok(engine.close().await, "engine_close");
+        fails(engine.open(id(1), options(OpenMode::Existing)).await, "CK_CLOSED", "log_open");
+        fails(engine.list().await, "CK_CLOSED", "engine_list");
+        fails(engine.delete(id(1)).await, "CK_CLOSED", "log_delete");
+        fails(log.try_read(everything(Offset(0))).await, "CK_CLOSED", "read");
     }
 
-    e09_usage: "usage counts the logs and their size", |store| {
+    e09_usage: "engine_usage counts the logs and their size", |store| {
         let (engine, log) = Log::fresh(store).await;
-        assert_eq!(engine.usage().logs, 1);
+        same(engine.usage().logs, 1, "ck_usage.logs");
         log.fill(100).await;
         let full = engine.usage().bytes;
-        assert!(full >= log.read_all(Offset(0)).await.len() as u64);
-        assert_eq!(full, log.state().bytes);
-        assert!(log.truncate_suffix(0).await.is_ok());
-        assert!(engine.usage().bytes < full);
-        assert!(engine.delete(id(1)).await.is_ok());
-        assert_eq!((engine.usage().logs, engine.usage().bytes), (0, 0));
+        at_least(full, log.read_all(Offset(0)).await.len() as u64, "ck_usage.bytes");
+        same(full, log.state().bytes, "ck_usage.bytes, compared with ck_state.bytes of the only log");
+        ok(log.truncate_suffix(0).await, "truncate_suffix");
+        below(engine.usage().bytes, full, "ck_usage.bytes after truncate_suffix");
+        ok(engine.delete(id(1)).await, "log_delete");
+        same((engine.usage().logs, engine.usage().bytes), (0, 0), "ck_usage.logs and bytes after log_delete");
     }
 
     e10_capabilities: "capabilities say whether there are segments, and whether data survives the process", |store| {
         let (engine, log) = Log::fresh(store).await;
         let capabilities = engine.capabilities();
-        assert_eq!(log.segmented().is_some(), capabilities.segments);
-        assert!(capabilities.run_bytes_max >= 1 << 20, "Kafka's default batch size must fit");
+        same(log.segmented().is_some(), capabilities.segments, "whether a log has segments, by CK_CAP_SEGMENTS");
+        at_least(capabilities.run_bytes_max, 1 << 20, "ck_engine_info.run_bytes_max");
         if capabilities.survives == Survives::PowerLoss {
-            assert_eq!(log.state(), LogState { last_epoch: log.state().last_epoch, ..log.state() });
+            same_state(log.state(), LogState { last_epoch: log.state().last_epoch, ..log.state() }, "without a change");
         }
     }
 
     e11_close_waits_for_appends: "closing an engine writes all accepted appends", |store| {
         let (engine, log) = Log::fresh(store).await;
         let ordered: Vec<_> = (0..20).filter_map(|base| log.order(run_of(base, 1, 0, 0, 100)).ok()).collect();
-        assert!(engine.close().await.is_ok());
+        ok(engine.close().await, "engine_close");
         for append in ordered {
-            assert!(append.await.is_ok());
+            ok(append.await, "the completion of an append before log_close");
         }
     }
 
-    e12_set_aside: "a log that is set aside is closed and no longer exists, its name may be used again, and the engine never reads its \
+    e12_set_aside: "a log that is set aside is closed and no longer exists, its name may be used again, and the engine never reads \
         what it held; an engine that sets nothing aside says so and leaves the log as it is", |store| {
         let (engine, log) = Log::fresh(store).await;
         log.fill(40).await;
-        assert!(log.put(&[("key", Some("value"))]).await.is_ok());
+        ok(log.put(&[("key", Some("value"))]).await, "meta_put");
         log.sync().await;
         let (state, all) = (log.state(), log.read_all(Offset(0)).await);
         match engine.set_aside(id(1)).await {
             Ok(()) => {}
             Err(EngineError::CannotSetAside) => {
-                assert_eq!(log.state(), state);
-                assert_eq!(log.read_all(Offset(0)).await, all);
+                same_state(log.state(), state, "of a log that was not set aside");
+                same_bytes(&log.read_all(Offset(0)).await, &all, "a log that was not set aside");
                 return;
             }
-            Err(error) => panic!("setting a log aside: {error}"),
+            Err(error) => wrong(error.shown(), "CK_OK", "log_set_aside"),
         }
-        assert!(matches!(log.try_read(everything(Offset(0))).await, Err(WalError::Closed)));
-        assert!(matches!(engine.set_aside(id(1)).await, Err(EngineError::NotFound(log)) if log == id(1)));
+        fails(log.try_read(everything(Offset(0))).await, "CK_CLOSED", "a read of the log that was set aside");
+        fails(engine.set_aside(id(1)).await, "CK_NOT_FOUND, for log 1", "a second log_set_aside");
         // Twice, because data that was set aside before must not interfere.
         for round in 0..2 {
-            assert_eq!(engine.list().await.unwrap_or_default(), [], "it is listed");
-            assert_eq!((engine.usage().logs, engine.usage().bytes), (0, 0));
+            same(ok(engine.list().await, "engine_list"), vec![], "engine_list after log_set_aside");
+            same((engine.usage().logs, engine.usage().bytes), (0, 0), "ck_usage.logs and bytes after log_set_aside");
             let existing = engine.open(id(1), options(OpenMode::Existing)).await;
-            assert!(matches!(existing.err(), Some(EngineError::NotFound(_))));
-            assert!(engine.open(id(1), options(OpenMode::CreateNew)).await.is_ok());
+            fails(existing, "CK_NOT_FOUND", "log_open of the log that was set aside");
+            ok(engine.open(id(1), options(OpenMode::CreateNew)).await, "log_open with CK_OPEN_CREATE_NEW");
             let fresh = Log::open(&*engine, 1).await;
-            assert_eq!((fresh.state().end, fresh.state().last_epoch), (Offset(0), Default::default()));
-            assert_eq!(fresh.get("key").await, None);
+            same((fresh.state().end.0, fresh.state().last_epoch.0), (0, 0), "ck_state.end and last_epoch of the new log");
+            same(fresh.get("key").await, None, "meta_get in the new log");
             fresh.fill(3 + round).await;
-            assert!(fresh.put(&[("key", Some("another"))]).await.is_ok());
-            assert!(engine.set_aside(id(1)).await.is_ok());
+            ok(fresh.put(&[("key", Some("another"))]).await, "meta_put");
+            ok(engine.set_aside(id(1)).await, "log_set_aside");
         }
         let lasts = engine.capabilities().survives > Survives::Nothing;
         let fresh = Log::open(&*engine, 1).await;
         fresh.fill(7).await;
         let (state, all) = (fresh.state(), fresh.read_all(Offset(0)).await);
-        assert!(engine.close().await.is_ok());
+        ok(engine.close().await, "engine_close");
         let again = store.start();
         if lasts {
-            assert_eq!(again.list().await.unwrap_or_default(), [id(1)]);
+            same(ok(again.list().await, "engine_list"), vec![id(1)], "engine_list of the next engine");
             let log = Log::open(&*again, 1).await;
-            assert_eq!(log.state().end, state.end);
-            assert_eq!(log.read_all(Offset(0)).await, all);
+            same(log.state().end, state.end, "ck_state.end in the next engine");
+            same_bytes(&log.read_all(Offset(0)).await, &all, "the log in the next engine");
         }
         // Deletes the data that was set aside too, even if the log itself does not exist.
         if lasts {
-            assert!(again.delete(id(1)).await.is_ok());
+            ok(again.delete(id(1)).await, "log_delete");
         }
         Log::open(&*again, 2).await;
-        assert!(again.set_aside(id(2)).await.is_ok());
-        assert!(matches!(again.delete(id(2)).await, Err(EngineError::NotFound(log)) if log == id(2)));
-        assert_eq!(again.list().await.unwrap_or_default(), []);
+        ok(again.set_aside(id(2)).await, "log_set_aside");
+        fails(again.delete(id(2)).await, "CK_NOT_FOUND, for log 2", "log_delete of a log that was set aside");
+        same(ok(again.list().await, "engine_list"), vec![], "engine_list after log_delete");
     }
 }

@@ -1,7 +1,8 @@
 //! A simple and slow model of a log, a list of runs. Tests compare it with the log after every step of a history.
 
 use super::driver::{Log, everything, run_of};
-use chronik_base::ids::{LeaderEpoch, Offset};
+use super::expect::{Shown, fails, holds, ok, same, same_bytes, wrong};
+use chronik_base::ids::Offset;
 use chronik_base::payload::Payload;
 pub use chronik_base::rng::Rng;
 use chronik_base::time::Timestamp;
@@ -93,21 +94,21 @@ impl Model {
                 let outcome = log.truncate_suffix(from).await;
                 if self.is_boundary(from) {
                     self.truncate_suffix(from);
-                    assert!(outcome.is_ok(), "truncating at a boundary, {from}: {outcome:?}");
+                    ok(outcome, format_args!("truncate_suffix(offset={from}), between runs"));
                 } else {
-                    assert!(matches!(outcome, Err(WalError::OutOfRange { .. })), "inside a run, {from}: {outcome:?}");
+                    fails(outcome, "CK_OUT_OF_RANGE", format_args!("truncate_suffix(offset={from}), inside a run"));
                 }
             }
             1 => {
                 let upto = self.start + rng.below((self.end - self.start + 1) as u64) as i64;
                 let outcome = log.truncate_prefix(upto).await;
-                assert!(outcome.is_ok(), "moving the start to {upto}: {outcome:?}");
+                ok(outcome, format_args!("truncate_prefix(offset={upto})"));
                 self.truncate_prefix(upto);
             }
             2 if rng.below(10) == 0 => {
                 let start = rng.below(10_000) as i64;
                 let outcome = log.reset(start).await;
-                assert!(outcome.is_ok(), "resetting to {start}: {outcome:?}");
+                ok(outcome, format_args!("reset(offset={start})"));
                 self.reset(start);
             }
             3 => {
@@ -121,7 +122,7 @@ impl Model {
             5 if self.compacts => {
                 log.sync().await;
                 let outcome = self.compact(log, rng);
-                assert!(matches!(outcome, None | Some(Ok(()))), "replacing segments: {outcome:?}");
+                ok(outcome.transpose(), "the replacement of sealed and durable segments");
             }
             _ => {
                 let gap = if rng.below(8) == 0 { rng.below(50) as i64 } else { 0 };
@@ -154,21 +155,27 @@ impl Model {
         format!("the log returns {} bytes after its last run", rest.len())
     }
 
+    fn expect_all(&self, read: &Payload, all: &Payload, size: &str) {
+        if read != all {
+            panic!("the log in {size} reads: {}", self.difference(read));
+        }
+    }
+
     /// Compares the whole observable state.
     pub async fn compare(&self, log: &Log, rng: &mut Rng) {
         let state = log.state();
-        assert_eq!((state.start.0, state.end.0), (self.start, self.end), "start and end");
-        assert_eq!(state.last_epoch, LeaderEpoch(self.last_epoch()), "the last epoch");
+        same((state.start.0, state.end.0), (self.start, self.end), "ck_state.start and end");
+        same(state.last_epoch.0, self.last_epoch(), "ck_state.last_epoch");
         let greatest = self.live().map(|run| run.max_timestamp).max().unwrap_or(Timestamp::NONE);
-        assert_eq!(state.max_timestamp, greatest, "the greatest timestamp");
+        same(state.max_timestamp, greatest, "ck_state.max_timestamp");
 
         let all: Payload = self.live().flat_map(|run| run.bytes.clone()).collect();
         if self.start < self.end {
             let read = log.read(everything(Offset(self.start))).await.bytes;
-            assert!(read == all, "everything in large reads: {}", self.difference(&read));
+            self.expect_all(&read, &all, "large");
         }
         let read = log.read_all(Offset(self.start)).await;
-        assert!(read == all, "everything in small reads: {}", self.difference(&read));
+        self.expect_all(&read, &all, "small");
 
         let from = self.start + rng.below((self.end - self.start + 1) as u64) as i64;
         let range = ReadRange {
@@ -178,32 +185,34 @@ impl Model {
             min_one: rng.below(2) == 0,
         };
         let chunk = log.read(range).await;
+        let call = range.shown();
         let mut expected = self.live().filter(|run| run.next_offset.0 > from);
         let (mut at, mut bytes) = (Offset(from), Payload::new());
         while at < chunk.next_offset {
-            let run = expected.next().unwrap_or_else(|| panic!("{range:?} returns too many runs"));
+            let run = expected
+                .next()
+                .unwrap_or_else(|| wrong(chunk.next_offset, at, format_args!("ck_result.next_offset of {call}")));
             if bytes.is_empty() && at == range.from {
-                assert_eq!(chunk.base, run.base, "{range:?} must begin with the run that contains `from`");
+                same(chunk.base, run.base, format_args!("ck_result.offset of {call}"));
             }
             at = run.next_offset;
             bytes.append(run.bytes.clone());
         }
-        assert_eq!(chunk.bytes, bytes, "{range:?}");
-        assert!(chunk.next_offset <= range.upto || chunk.next_offset == range.from, "{range:?} reaches past `upto`");
+        same_bytes(&chunk.bytes, &bytes, &call);
+        let is_within = chunk.next_offset <= range.upto || chunk.next_offset == range.from;
+        holds(is_within, chunk.next_offset, "at most `upto`", format_args!("ck_result.next_offset of {call}"));
         if let Some(first) = self.live().find(|run| run.next_offset.0 > from) {
             let fits = first.next_offset <= range.upto && (range.min_one || first.bytes.len() <= range.max_bytes);
-            assert_eq!(chunk.next_offset > range.from, fits, "{range:?}: wrong decision about the first run");
+            same(chunk.next_offset > range.from, fits, format_args!("whether {call} returns a run"));
             let over = chunk.bytes.len() > range.max_bytes;
-            assert!(
-                // Runs without bytes may follow.
-                !over || range.min_one && chunk.bytes.len() == first.bytes.len(),
-                "{range:?} returns too many bytes"
-            );
+            // Runs without bytes may follow.
+            let is_first_alone = range.min_one && chunk.bytes.len() == first.bytes.len();
+            holds(!over || is_first_alone, chunk.bytes.len(), "at most max_bytes", format_args!("the bytes of {call}"));
         }
 
         let time = rng.below(1100) as i64;
         let found = self.live().find(|run| run.max_timestamp.0 >= time).map(|run| run.base);
-        assert_eq!(log.offset_for_timestamp(time).await, found, "the first run at time {time}");
+        same(log.offset_for_timestamp(time).await, found, format_args!("offset_for_timestamp(time={time})"));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Rules S: the state after a reopen, a killed process or a power failure.
 
 use super::driver::{Log, everything, id, run_of};
+use super::expect::{at_least, begins, below, ok, same, same_bytes, same_state};
 use super::model::{Model, Rng};
 use super::{Store, declare_rules};
 use chronik_base::ids::Offset;
@@ -30,26 +31,26 @@ declare_rules! {
             log.fill(37).await;
             let (state, all) = (log.state(), log.read_all(Offset(0)).await);
             log = log.reopen(&*engine, 1).await;
-            assert_eq!(log.state(), after_close(state));
-            assert_eq!(log.read_all(Offset(0)).await, all);
+            same_state(log.state(), after_close(state), "after log_close and log_open");
+            same_bytes(&log.read_all(Offset(0)).await, &all, "the log after log_close and log_open");
         }
     }
 
     s02_reopen_changed: "a log that was truncated or reset stays truncated or reset", |store| {
         let (engine, log) = Log::fresh(store).await;
         log.fill(100).await;
-        assert!(log.truncate_suffix(60).await.is_ok());
-        assert!(log.truncate_prefix(20).await.is_ok());
+        ok(log.truncate_suffix(60).await, "truncate_suffix");
+        ok(log.truncate_prefix(20).await, "truncate_prefix");
         let (state, all) = (log.state(), log.read_all(Offset(20)).await);
         let log = log.reopen(&*engine, 1).await;
-        assert_eq!(log.state(), after_close(state));
-        assert_eq!(log.read_all(Offset(20)).await, all);
-        assert!(log.truncate_prefix(60).await.is_ok());
+        same_state(log.state(), after_close(state), "after log_close and log_open");
+        same_bytes(&log.read_all(Offset(20)).await, &all, "the log after log_close and log_open");
+        ok(log.truncate_prefix(60).await, "truncate_prefix");
         let log = log.reopen(&*engine, 1).await;
-        assert_eq!((log.state().start, log.state().end), (Offset(60), Offset(60)));
-        assert!(log.reset(7).await.is_ok());
+        same((log.state().start.0, log.state().end.0), (60, 60), "ck_state.start and end after truncate_prefix and log_open");
+        ok(log.reset(7).await, "reset");
         let log = log.reopen(&*engine, 1).await;
-        assert_eq!((log.state().start, log.state().end), (Offset(7), Offset(7)));
+        same((log.state().start.0, log.state().end.0), (7, 7), "ck_state.start and end after reset and log_open");
         log.append(run_of(7, 1, 0, 0, 10)).await;
     }
 
@@ -60,13 +61,13 @@ declare_rules! {
         let other = Log::open(&*engine, 2).await;
         other.fill(3).await;
         let (state, all) = (log.state(), log.read_all(Offset(0)).await);
-        assert!(engine.close().await.is_ok());
+        ok(engine.close().await, "engine_close");
         let again = store.start();
         if promised {
-            assert_eq!(again.list().await.unwrap_or_default(), [id(1), id(2)]);
+            same(ok(again.list().await, "engine_list"), vec![id(1), id(2)], "engine_list of the next engine");
             let log = Log::open(&*again, 1).await;
-            assert_eq!(log.state(), after_close(state));
-            assert_eq!(log.read_all(Offset(0)).await, all);
+            same_state(log.state(), after_close(state), "in the next engine");
+            same_bytes(&log.read_all(Offset(0)).await, &all, "the log in the next engine");
             log.fill(10).await;
         }
     }
@@ -78,8 +79,8 @@ declare_rules! {
         let promised = engine.capabilities().survives >= Survives::Process;
         let Some((_left, again)) = after(store.after_kill(), promised) else { return };
         let log = Log::open(&*again, 1).await;
-        assert_eq!(log.state(), after_close(state));
-        assert_eq!(log.read_all(Offset(0)).await, all);
+        same_state(log.state(), after_close(state), "in an engine on a copy of the files");
+        same_bytes(&log.read_all(Offset(0)).await, &all, "the log in an engine on a copy of the files");
         log.fill(10).await;
     }
 
@@ -93,18 +94,19 @@ declare_rules! {
             }
             if round % 4 == 3 {
                 let end = log.state().end;
-                assert!(log.truncate_suffix(end.0 / 6 * 6 - 6).await.is_ok());
+                ok(log.truncate_suffix(end.0 / 6 * 6 - 6).await, "truncate_suffix");
             }
             if round == 8 {
-                assert!(log.truncate_prefix(20).await.is_ok());
+                ok(log.truncate_prefix(20).await, "truncate_prefix");
             }
-            let (state, all) = (log.state(), log.read_all(log.state().start).await.to_bytes());
+            let (state, all) = (log.state(), log.read_all(log.state().start).await);
             let Some((_left, again)) = after(store.after_power_cut(), promised) else { return };
             let found = Log::open(&*again, 1).await;
             let there = found.state();
-            assert_eq!(there.start, state.start);
-            assert!(there.end >= state.durable_end && there.end <= state.end, "{there:?} after {state:?}");
-            assert!(all.starts_with(&found.read_all(there.start).await.to_bytes()));
+            same(there.start, state.start, "ck_state.start after a power failure");
+            at_least(there.end, state.durable_end, "ck_state.end after a power failure");
+            below(there.end, state.end + 1, "ck_state.end after a power failure");
+            begins(&found.read_all(there.start).await, &all, "the log after a power failure");
             found.fill(3).await;
         }
     }
@@ -115,15 +117,15 @@ declare_rules! {
         for round in 0..10 {
             log.fill(5).await;
             if round % 2 == 0 {
-                assert!(log.sync().await >= durable_end);
+                at_least(log.sync().await, durable_end, "ck_result.offset of sync");
             }
             if round % 3 == 0 {
                 log = log.reopen(&*engine, 1).await;
             }
-            assert!(log.state().durable_end >= durable_end);
+            at_least(log.state().durable_end, durable_end, "ck_state.durable_end");
             durable_end = log.state().durable_end;
         }
-        assert_eq!(log.read(everything(log.state().end)).await.bytes.len(), 0);
+        same(log.read(everything(log.state().end)).await.bytes.len(), 0, "the number of bytes of a read at the end");
     }
 
     s07_any_history_reopened: "after a random history with reopens the log equals a model", |store| {

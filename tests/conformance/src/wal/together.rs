@@ -3,9 +3,10 @@
 
 use super::declare_rules;
 use super::driver::{Log, everything, options, run_of};
+use super::expect::{Shown, at_least, fails, ok, same, same_bytes, wrong};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
-use chronik_base::wal::{OpenMode, ReadRange, Refused, WalError};
+use chronik_base::wal::{OpenMode, ReadRange, Refused};
 use futures::executor::block_on;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +14,15 @@ use std::thread;
 
 const APPENDERS: usize = 4;
 const APPENDS: usize = 500;
+
+/// Sets a flag also after a panic, so that the threads that wait for it end.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Release);
+    }
+}
 
 /// Appends from several threads. As in the host, a lock serialises the appends but not the writes.
 fn append_from_many(log: &Log, payload_bytes: usize) {
@@ -28,11 +38,11 @@ fn append_from_many(log: &Log, payload_bytes: usize) {
                         match ordered {
                             Ok(ordered) => break ordered,
                             Err(Refused::Busy) => thread::yield_now(),
-                            Err(why) => panic!("refused: {why}"),
+                            Err(why) => wrong(why.shown(), "CK_OK", "append"),
                         }
                     };
                     log.wal.write_queued();
-                    assert!(block_on(ordered).is_ok());
+                    ok(block_on(ordered), "the completion of append");
                 }
             });
         }
@@ -44,10 +54,10 @@ declare_rules! {
         let (_engine, log) = Log::fresh(store).await;
         append_from_many(&log, 100);
         let count = (APPENDERS * APPENDS) as i64;
-        assert_eq!((log.state().end, log.state().written_end), (Offset(count), Offset(count)));
+        same((log.state().end.0, log.state().written_end.0), (count, count), "ck_state.end and written_end");
         for base in (0..count).step_by(97) {
             let range = ReadRange { max_bytes: 1, ..everything(Offset(base)) };
-            assert_eq!(log.read(range).await.bytes, run_of(base, 1, 0, 0, 100).bytes);
+            same_bytes(&log.read(range).await.bytes, &run_of(base, 1, 0, 0, 100).bytes, range.shown());
         }
     }
 
@@ -63,21 +73,19 @@ declare_rules! {
                         let was_over = over.load(Ordering::Acquire);
                         let range = ReadRange { max_bytes, ..everything(from) };
                         let outcome = block_on(log.try_read(range));
-                        let Ok(chunk) = outcome else { panic!("{outcome:?}") };
-                        let mut bytes = chunk.bytes.to_bytes();
-                        for base in chunk.base.0..chunk.next_offset.0 {
-                            assert_eq!(bytes.split_to(300), run_of(base, 1, 0, 0, 300).bytes.to_bytes());
-                        }
+                        let chunk = ok(outcome, range.shown());
+                        let runs = (chunk.base.0..chunk.next_offset.0).flat_map(|base| run_of(base, 1, 0, 0, 300).bytes);
+                        same_bytes(&chunk.bytes, &runs.collect(), range.shown());
                         if chunk.next_offset == from && was_over {
-                            assert_eq!(from, log.state().end);
+                            same(from, log.state().end, "the offset at which read returns no bytes");
                             return;
                         }
                         from = chunk.next_offset;
                     }
                 });
             }
+            let _ends_the_readers = SetOnDrop(&over);
             append_from_many(&log, 300);
-            over.store(true, Ordering::Release);
         });
     }
 
@@ -91,38 +99,38 @@ declare_rules! {
                     while !over.load(Ordering::Acquire) {
                         let end = log.state().end;
                         let outcome = block_on(log.try_sync(end));
-                        let Ok(durable_end) = outcome else { panic!("{outcome:?}") };
-                        assert!(durable_end >= end && durable_end >= last);
+                        let durable_end = ok(outcome, "sync");
+                        at_least(durable_end, end.max(last), "ck_result.offset of sync");
                         last = durable_end;
                     }
                 });
             }
+            let _ends_the_syncs = SetOnDrop(&over);
             append_from_many(&log, 100);
-            over.store(true, Ordering::Release);
         });
         log.sync().await;
     }
 
-    t04_closed_log: "a closed log has completed earlier appends and returns Closed afterwards", |store| {
+    t04_closed_log: "a closed log has completed earlier appends and returns CK_CLOSED afterwards", |store| {
         let (engine, log) = Log::fresh(store).await;
         let ordered: Vec<_> = (0..100).filter_map(|base| log.order(run_of(base, 1, 0, 0, 100)).ok()).collect();
         let sync = Pending::start(|done| log.wal.sync(Offset(100), done));
-        assert!(log.close().await.is_ok());
+        ok(log.close().await, "log_close");
         for append in ordered {
-            assert!(append.await.is_ok());
+            ok(append.await, "the completion of an append before log_close");
         }
-        assert!(sync.await.is_ok());
-        assert_eq!(log.refused(run_of(100, 1, 0, 0, 10)), Refused::Closed);
-        assert!(matches!(log.try_read(everything(Offset(0))).await, Err(WalError::Closed)));
-        assert!(matches!(log.try_sync(Offset(0)).await, Err(WalError::Closed)));
-        assert!(matches!(log.truncate_suffix(0).await, Err(WalError::Closed)));
-        assert!(matches!(log.truncate_prefix(0).await, Err(WalError::Closed)));
-        assert!(matches!(log.reset(0).await, Err(WalError::Closed)));
-        assert!(matches!(log.put(&[("key", None)]).await, Err(WalError::Closed)));
-        assert!(matches!(log.close().await, Err(WalError::Closed)));
+        ok(sync.await, "the completion of a sync before log_close");
+        same(log.refused(run_of(100, 1, 0, 0, 10)), Refused::Closed, "append after log_close");
+        fails(log.try_read(everything(Offset(0))).await, "CK_CLOSED", "read after log_close");
+        fails(log.try_sync(Offset(0)).await, "CK_CLOSED", "sync after log_close");
+        fails(log.truncate_suffix(0).await, "CK_CLOSED", "truncate_suffix after log_close");
+        fails(log.truncate_prefix(0).await, "CK_CLOSED", "truncate_prefix after log_close");
+        fails(log.reset(0).await, "CK_CLOSED", "reset after log_close");
+        fails(log.put(&[("key", None)]).await, "CK_CLOSED", "meta_put after log_close");
+        fails(log.close().await, "CK_CLOSED", "log_close after log_close");
         log.wal.write_queued();
         let again = engine.open(log_id(), options(OpenMode::Existing)).await;
-        assert!(again.is_ok_and(|again| again.state().end == Offset(100)));
+        same(ok(again, "log_open").state().end.0, 100, "ck_state.end after log_open");
     }
 
     t05_sync_writes: "a sync writes accepted appends, even without write_queued", |store| {
@@ -136,8 +144,8 @@ declare_rules! {
                         let base = log.state().end;
                         let ordered = log.order(run_of(base.0, 1, 0, 0, 100));
                         drop(turn);
-                        assert!(block_on(log.try_sync(base + 1)).is_ok_and(|durable_end| durable_end > base));
-                        assert!(block_on(ordered.unwrap_or_else(|why| panic!("refused: {why}"))).is_ok());
+                        at_least(ok(block_on(log.try_sync(base + 1)), "sync"), base + 1, "ck_result.offset of sync");
+                        ok(block_on(ok(ordered, "append")), "the completion of append");
                     }
                 });
             }

@@ -5,6 +5,7 @@
 //! Linux is the descriptor's path. Other systems load a copy of the checked bytes.
 
 use crate::platform::{self, FORMAT, LIBRARY, is_library};
+use crate::signals;
 use chronik_plugin_abi::{ENTRY_SYMBOL, ck_entry};
 use libloading::os::unix::{Library, RTLD_LOCAL, RTLD_NOW};
 use ring::digest::{SHA256, digest};
@@ -144,7 +145,8 @@ impl<'a> Verified<'a> {
         };
         // SAFETY: loading runs the library's initialisers. The file was checked to belong to the broker's user or root, and it is
         // trusted like the broker.
-        let library = unsafe { Library::open(Some(name.as_os_str()), RTLD_NOW | RTLD_LOCAL) }.map_err(loader)?;
+        let open = || unsafe { Library::open(Some(name.as_os_str()), RTLD_NOW | RTLD_LOCAL) };
+        let library = signals::blocked(open).map_err(loader)?;
         // SAFETY: only the address is used; no call is made through this type.
         let symbol = unsafe { library.get::<*const ()>(ENTRY_SYMBOL.as_bytes()) };
         let entry = symbol.map_or(std::ptr::null_mut(), |symbol| symbol.into_raw());

@@ -7,6 +7,7 @@
 //! and reads only what 1.0 defined.
 
 use crate::callbacks::{HOST, HOST_TABLE};
+use crate::recorded::{RECORDING_HOST, is_recording};
 use chronik_plugin_abi as abi;
 use chronik_plugin_abi::{ck_append_args, ck_host, ck_plugin};
 use std::mem::size_of;
@@ -67,6 +68,7 @@ impl HostMinor {
     /// The table that is passed to a plug-in's entry point.
     pub(crate) fn host(self) -> &'static ck_host {
         match self {
+            Self::Own if is_recording() => &RECORDING_HOST,
             Self::Own => &HOST,
             Self::Earliest => &EARLIEST,
             Self::Later => &LATER.known,

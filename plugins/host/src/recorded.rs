@@ -1,81 +1,48 @@
-//! Records which function of the plug-in each thread is in, in a file that outlives the process, so that a test can name the
-//! call after a crash. Nothing is recorded unless [`record_calls`] was called: a broker calls the plug-in directly.
+//! Records the calls into a plug-in, so that a check can name those that led to a wrong result or a crash. Nothing is
+//! recorded unless [`record_calls`] was called: a broker calls the plug-in directly.
 
+mod file;
+mod shown;
+
+pub(crate) use file::is_recording;
+pub use file::{interrupted_calls, keep_recent_calls, recent_calls, record_calls};
+
+use crate::callbacks::{HOST_TABLE, result_of};
 use crate::plugin::Functions;
 use chronik_plugin_abi::{
-    ck_append_args, ck_engine_info, ck_log_args, ck_log_id, ck_log_info, ck_meta, ck_read_args, ck_result, ck_segment,
-    ck_slice, ck_start_args, ck_state, ck_usage,
+    ck_append_args, ck_engine_info, ck_host, ck_log_args, ck_log_id, ck_log_info, ck_meta, ck_read_args, ck_result,
+    ck_segment, ck_slice, ck_start_args, ck_state, ck_usage,
 };
+use file::{Call, Kind};
 use std::ffi::c_void;
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::mem::MaybeUninit;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The file has one slot for each thread, with the name of the function that the thread is in, filled up with spaces.
-const SLOT_BYTES: usize = 32;
+/// The host's table while calls are recorded.
+pub(crate) static RECORDING_HOST: ck_host = ck_host { complete, ..HOST_TABLE };
 
-static FILE: OnceLock<File> = OnceLock::new();
-static THREADS: AtomicU64 = AtomicU64::new(0);
-
-thread_local! {
-    static SLOT: u64 = THREADS.fetch_add(1, Ordering::Relaxed);
-}
-
-/// Records all calls into plug-ins that this process enters from now on. A process can load only one plug-in then.
-///
-/// # Errors
-/// If the file cannot be created.
-pub fn record_calls(into: &Path) -> io::Result<()> {
-    let file = File::create(into)?;
-    let _the_first_file_stays = FILE.set(file);
-    Ok(())
-}
-
-/// The functions of the plug-in that threads were in when the process ended.
-///
-/// # Errors
-/// If the file cannot be read.
-pub fn interrupted_calls(file: &Path) -> io::Result<Vec<String>> {
-    let content = std::fs::read_to_string(file)?;
-    Ok(content.split([' ', '\0']).filter(|name| !name.is_empty()).map(str::to_owned).collect())
-}
-
-fn write_slot(name: &str) {
-    let mut slot = [b' '; SLOT_BYTES];
-    slot[..name.len()].copy_from_slice(name.as_bytes());
-    if let Some(file) = FILE.get() {
-        let _a_missing_name_is_no_failure = SLOT.with(|number| file.write_all_at(&slot, number * SLOT_BYTES as u64));
+unsafe extern "C" fn complete(context: u64, result: *const ck_result) {
+    let mut known = MaybeUninit::uninit();
+    // SAFETY: the contract requires a result that is valid until this function returns.
+    if let Some(result) = unsafe { result_of(result, &mut known) } {
+        file::completed(context, |function| shown::outcome(function, result.status, result));
     }
-}
-
-/// The current thread is in a function of the plug-in.
-struct Inside;
-
-impl Inside {
-    fn enter(name: &str) -> Self {
-        write_slot(name);
-        Self
-    }
-}
-
-impl Drop for Inside {
-    fn drop(&mut self) {
-        write_slot("");
-    }
+    // SAFETY: the arguments are the plug-in's.
+    unsafe { (HOST_TABLE.complete)(context, result) }
 }
 
 /// Declares a function for each one of the plug-in, which records the call and passes it on.
+///
+/// A row has the signature, the kind of the call, its context, its arguments as text, and its outcome as text. The
+/// outcome is `status(result)` for a function that returns a status.
 macro_rules! recorded {
-    ($($name:ident($($arg:ident: $type:ty),*) $(-> $returns:ty)?,)*; $($optional:ident($($oarg:ident: $otype:ty),*) $(-> $oreturns:ty)?,)*) => {
-        $(recorded!(@ $name($($arg: $type),*) $(-> $returns)?);)*
-        $(recorded!(@ $optional($($oarg: $otype),*) $(-> $oreturns)?);)*
+    ($($name:ident $row:tt)*; $($optional:ident $optional_row:tt)*) => {
+        $(recorded!(@ $name $row);)*
+        $(recorded!(@ $optional $optional_row);)*
 
         /// The same functions, recorded if [`record_calls`] was called.
         pub(crate) fn recorded(functions: Functions) -> Functions {
-            if FILE.get().is_none() {
+            if !is_recording() {
                 return functions;
             }
             Functions {
@@ -90,17 +57,32 @@ macro_rules! recorded {
             }
         }
     };
-    (@ $name:ident($($arg:ident: $type:ty),*) $(-> $returns:ty)?) => {
+    (@ $name:ident { $parameters:tt -> i32; $kind:ident, $context:expr, $arguments:expr, status($result:ident) }) => {
+        recorded!(@ $name {
+            $parameters -> i32;
+            $kind, $context, $arguments, |status| shown::outcome(stringify!($name), status, &*$result)
+        });
+    };
+    (@ $name:ident {
+        ($($arg:ident: $type:ty),*) $(-> $returns:ty)?;
+        $kind:ident, $context:expr, $arguments:expr, |$returned:pat_param| $outcome:expr
+    }) => {
         mod $name {
             use super::*;
 
             pub static PLUGIN: OnceLock<unsafe extern "C" fn($($type),*) $(-> $returns)?> = OnceLock::new();
 
             pub unsafe extern "C" fn call($($arg: $type),*) $(-> $returns)? {
-                let _inside = Inside::enter(stringify!($name));
                 let function = PLUGIN.get().expect("it is set before the first call");
-                // SAFETY: the arguments are the caller's, who follows the contract.
-                unsafe { function($($arg),*) }
+                // SAFETY: the arguments are the caller's, who follows the contract. Structs are valid until this function
+                // returns. The memory that they point to is read before the plug-in can complete the call.
+                unsafe {
+                    let call = Call::begin(Kind::$kind, stringify!($name), $context, &$arguments);
+                    let returned = (function($($arg),*),);
+                    let $returned = returned.0;
+                    call.returned(&$outcome);
+                    returned.0
+                }
             }
         }
     };
@@ -108,34 +90,89 @@ macro_rules! recorded {
 
 type Engine = *mut c_void;
 type Log = *mut c_void;
+type Replacement = *mut c_void;
 
 recorded! {
-    engine_start(args: *const ck_start_args, info: *mut ck_engine_info, result: *mut ck_result) -> i32,
-    engine_close(engine: Engine, result: *mut ck_result) -> i32,
-    engine_list(engine: Engine, result: *mut ck_result) -> i32,
-    engine_usage(engine: Engine, usage: *mut ck_usage),
-    log_open(engine: Engine, args: *const ck_log_args, info: *mut ck_log_info, result: *mut ck_result) -> i32,
-    log_delete(engine: Engine, id: *const ck_log_id, result: *mut ck_result) -> i32,
-    log_state(log: Log, state: *mut ck_state),
-    sync(log: Log, upto: i64, context: u64, result: *mut ck_result) -> i32,
-    read(log: Log, args: *const ck_read_args, context: u64, result: *mut ck_result) -> i32,
-    truncate_suffix(log: Log, offset: i64, context: u64, result: *mut ck_result) -> i32,
-    truncate_prefix(log: Log, offset: i64, context: u64, result: *mut ck_result) -> i32,
-    reset(log: Log, offset: i64, context: u64, result: *mut ck_result) -> i32,
-    offset_for_timestamp(log: Log, time: i64, context: u64, result: *mut ck_result) -> i32,
-    meta_put(log: Log, entries: *const ck_meta, len: u64, context: u64, result: *mut ck_result) -> i32,
-    meta_get(log: Log, key: *const ck_slice, context: u64, result: *mut ck_result) -> i32,
-    log_close(log: Log, context: u64, result: *mut ck_result) -> i32,
-    log_release(log: Log),
-    append(log: Log, args: *const ck_append_args, context: u64, result: *mut ck_result) -> i32,
+    engine_start {
+        (args: *const ck_start_args, info: *mut ck_engine_info, result: *mut ck_result) -> i32;
+        Change, None, "", status(result)
+    }
+    engine_close { (engine: Engine, result: *mut ck_result) -> i32; Change, None, "", status(result) }
+    engine_list { (engine: Engine, result: *mut ck_result) -> i32; Read, None, "", status(result) }
+    engine_usage {
+        (engine: Engine, usage: *mut ck_usage);
+        Read, None, "", |()| format!("{{logs={}, bytes={}}}", (*usage).logs, (*usage).bytes)
+    }
+    log_open {
+        (engine: Engine, args: *const ck_log_args, info: *mut ck_log_info, result: *mut ck_result) -> i32;
+        Change, None, shown::open_args(&*args), |status| shown::opened(&*args, (*info).log, status, &*result)
+    }
+    log_delete {
+        (engine: Engine, id: *const ck_log_id, result: *mut ck_result) -> i32;
+        Change, None, shown::id(&*id), status(result)
+    }
+    log_state { (log: Log, state: *mut ck_state); Read, None, shown::log(log), |()| shown::state(&*state) }
+    sync {
+        (log: Log, upto: i64, context: u64, result: *mut ck_result) -> i32;
+        Change, Some(context), format!("{}, upto={upto}", shown::log(log)), status(result)
+    }
+    read {
+        (log: Log, args: *const ck_read_args, context: u64, result: *mut ck_result) -> i32;
+        Read, Some(context), format!("{}, {}", shown::log(log), shown::read_args(&*args)), status(result)
+    }
+    truncate_suffix {
+        (log: Log, offset: i64, context: u64, result: *mut ck_result) -> i32;
+        Change, Some(context), format!("{}, offset={offset}", shown::log(log)), status(result)
+    }
+    truncate_prefix {
+        (log: Log, offset: i64, context: u64, result: *mut ck_result) -> i32;
+        Change, Some(context), format!("{}, offset={offset}", shown::log(log)), status(result)
+    }
+    reset {
+        (log: Log, offset: i64, context: u64, result: *mut ck_result) -> i32;
+        Change, Some(context), format!("{}, offset={offset}", shown::log(log)), status(result)
+    }
+    offset_for_timestamp {
+        (log: Log, time: i64, context: u64, result: *mut ck_result) -> i32;
+        Read, Some(context), format!("{}, time={time}", shown::log(log)), status(result)
+    }
+    meta_put {
+        (log: Log, entries: *const ck_meta, len: u64, context: u64, result: *mut ck_result) -> i32;
+        Change, Some(context), format!("{}, {}", shown::log(log), shown::entries(entries, len)), status(result)
+    }
+    meta_get {
+        (log: Log, key: *const ck_slice, context: u64, result: *mut ck_result) -> i32;
+        Read, Some(context), format!("{}, {}", shown::log(log), shown::text(&*key)), status(result)
+    }
+    log_close {
+        (log: Log, context: u64, result: *mut ck_result) -> i32;
+        Change, Some(context), shown::log(log), status(result)
+    }
+    log_release { (log: Log); Change, None, shown::released_log(log), |()| "" }
+    append {
+        (log: Log, args: *const ck_append_args, context: u64, result: *mut ck_result) -> i32;
+        Change, Some(context), format!("{}, {}", shown::log(log), shown::append_args(&*args)), status(result)
+    }
     ;
-    write_queued(log: Log),
-    segments(log: Log, into: *mut ck_segment, room: u64) -> u64,
-    roll(log: Log),
-    set_segment_bytes(log: Log, bytes: u64),
-    log_set_aside(engine: Engine, id: *const ck_log_id, result: *mut ck_result) -> i32,
-    replace_begin(log: Log, from: i64, upto: i64, replacement: *mut *mut c_void, result: *mut ck_result) -> i32,
-    replace_append(replacement: *mut c_void, args: *const ck_append_args, result: *mut ck_result) -> i32,
-    replace_commit(replacement: *mut c_void, result: *mut ck_result) -> i32,
-    replace_release(replacement: *mut c_void),
+    write_queued { (log: Log); Read, None, shown::log(log), |()| "" }
+    segments {
+        (log: Log, into: *mut ck_segment, room: u64) -> u64;
+        Read, None, format!("{}, room={room}", shown::log(log)), |count| count.to_string()
+    }
+    roll { (log: Log); Change, None, shown::log(log), |()| "" }
+    set_segment_bytes { (log: Log, bytes: u64); Change, None, format!("{}, {bytes}", shown::log(log)), |()| "" }
+    log_set_aside {
+        (engine: Engine, id: *const ck_log_id, result: *mut ck_result) -> i32;
+        Change, None, shown::id(&*id), status(result)
+    }
+    replace_begin {
+        (log: Log, from: i64, upto: i64, replacement: *mut Replacement, result: *mut ck_result) -> i32;
+        Change, None, format!("{}, from={from}, upto={upto}", shown::log(log)), status(result)
+    }
+    replace_append {
+        (replacement: Replacement, args: *const ck_append_args, result: *mut ck_result) -> i32;
+        Change, None, shown::append_args(&*args), status(result)
+    }
+    replace_commit { (replacement: Replacement, result: *mut ck_result) -> i32; Change, None, "", status(result) }
+    replace_release { (replacement: Replacement); Change, None, "", |()| "" }
 }

@@ -156,7 +156,10 @@ pub(crate) fn chunk(op: &Op, status: i32, result: &ck_result) -> Result<Chunk, W
         let bytes = chunk.bytes.len();
         return Err(impossible(
             op,
-            format!("answered a read of {range:?} with {bytes} bytes from {base} up to {next}"),
+            format!(
+                "answered a read from {} up to {} of at most {} bytes with {bytes} bytes from {base} up to {next}",
+                range.from, range.upto, range.max_bytes
+            ),
         ));
     }
     if let Some(verify) = &op.log.engine_context().verify

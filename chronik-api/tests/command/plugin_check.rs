@@ -1,6 +1,9 @@
 //! Tests of `chronik plugin new` and `check`: new projects pass all rules, and each kind of faulty plug-in fails a rule
 //! of the matching class.
 
+mod go;
+mod mutants;
+
 use crate::executable::optimised;
 use serde_json::Value;
 use std::fs;
@@ -16,7 +19,7 @@ static TURN: Mutex<()> = Mutex::new(());
 const UNCHECKED: &[&str] = if cfg!(all(target_os = "linux", not(feature = "portable"))) {
     &[]
 } else {
-    &["p04", "p05", "p06", "k06", "d05", "d07", "d08", "d09"]
+    &["p04", "p05", "p06", "k06", "k08", "k09", "d05", "d07", "d08", "d09", "d11"]
 };
 
 fn place() -> TempDir {
@@ -171,6 +174,7 @@ fn each_faulty_plugin_fails_a_rule_of_the_matching_class() {
         ("changes the umask", "p05_process", "the umask"),
         ("changes the locale", "p05_process", "the locale"),
         ("handles signals", "p05_process", "signals that are caught"),
+        ("lets SIGPIPE end the process", "p05_process", "signals that are ignored"),
         ("forks", "p05_process", "child processes"),
         ("forgets reads when many wait", "p08_cancelled", "have ended"),
         ("waits in calls", "p09_returns_soon", "\"sync\""),
@@ -199,7 +203,7 @@ fn each_faulty_plugin_fails_a_rule_of_the_matching_class() {
         ("ignores failed writes", "d03_failed_writes", "could not grow any more"),
         ("ignores failed writes", "d05_full_device", "device"),
         ("takes a full device for a failure", "d07_says_full", "return CK_FULL"),
-        ("tries a failed sync again", "d08_failed_sync", "but the call of `sync` returns Ok"),
+        ("tries a failed sync again", "d08_failed_sync", "but the call of `sync` returns CK_OK"),
         ("syncs in the call", "d09_slow_disk", "\"sync\""),
         ("syncs in every append", "d09_slow_disk", "\"append\""),
         ("completes appends after a sync", "d09_slow_disk", "complete an append when it is written"),
@@ -259,6 +263,33 @@ fn wrong_repairs_are_detected_by_the_rules_about_damage() {
 }
 
 #[test]
+fn a_broken_rule_names_its_values_its_calls_and_the_sentence_of_the_header() {
+    let (_, reported) = check(&WRONG.1, "{\"fault\": \"tells a wrong end\"}", &["a04"]);
+    let broken = with_verdict(&reported, "broken");
+    let [(_, why)] = broken.as_slice() else { panic!("{reported:#}") };
+    let header = fs::read_to_string(source("plugins/abi/include/chronik_plugin.h")).expect("the header is there");
+    let line = 1 + header.lines().position(|line| line.contains("Refuses with CK_OUT_OF_ORDER")).expect("it says so");
+    for part in [
+        "append: expected CK_OUT_OF_ORDER, offset=5, found CK_OUT_OF_ORDER, offset=6\n",
+        "log_open(log 1, CK_OPEN_CREATE_IF_MISSING, segment_bytes=4096) = CK_OK\n",
+        "append(log 1, base=0, next_offset=5, epoch=0, max_timestamp=0, bytes=10) = CK_OK, offset=5\n",
+        "append(log 1, base=0, next_offset=9, epoch=0, max_timestamp=0, bytes=10) = CK_OUT_OF_ORDER, offset=6\n",
+        &format!("chronik_plugin.h:{line}: Refuses with CK_OUT_OF_ORDER if base < end"),
+    ] {
+        assert!(why.contains(part), "{part:?} is not said:\n{why}");
+    }
+    assert!(!why.contains("engine_close"), "calls after the wrong result are left out:\n{why}");
+    let kind = reported["kinds"].as_array().and_then(|all| all.iter().find(|kind| kind["kind"] == "omitted syncs"));
+    let expected =
+        serde_json::json!({"kind": "omitted syncs", "verdict": "not checked", "rules_not_checked": ["k06", "k09"]});
+    assert_eq!(kind, Some(&expected));
+
+    let (_, reported) = check(&WRONG.1, "{\"fault\": \"crashes\"}", &["a03"]);
+    let crashed = "append(log 1, base=0, next_offset=1, epoch=0, max_timestamp=0, bytes=50) has not returned";
+    assert!(with_verdict(&reported, "broken").iter().any(|(_, why)| why.contains(crashed)), "{reported:#}");
+}
+
+#[test]
 fn invalid_libraries_are_reported_without_further_checks() {
     let place = place();
     let file = place.path().join("text.so");
@@ -276,7 +307,7 @@ fn guide() -> String {
     let text = fs::read_to_string(source("plugins/README.md")).expect("the guide is there");
     let from = text.find("## From nothing to a checked engine").expect("the guide has its section");
     let section = &text[from..];
-    let section = &section[..section.find("\n## Use a plug-in").expect("another section follows")];
+    let section = &section[..section.find("\n## ").expect("another section follows")];
     let blocks: Vec<_> = section.split("```sh\n").skip(1).filter_map(|rest| rest.split_once("```")).collect();
     assert!(blocks.len() >= 4, "the guide has its commands");
     blocks.into_iter().map(|(commands, _)| commands).collect()

@@ -12,7 +12,8 @@
  *   own. Both tables live as long as the process; a plug-in is never unloaded. The function may be called again and must
  *   then return the same table.
  *   An engine stores logs. A log is a sequence of runs: byte strings, each covering a range of offsets. The engine does
- *   not interpret the bytes.
+ *   not interpret the bytes. A new log is empty and starts at offset 0. A change of one log changes no other log.
+ *   Every number may use the whole range of its type: offsets and times exceed 32 bits, and partitions and epochs 16 bits.
  *
  * VERSIONS
  *   Tables and argument structs begin with their size and only grow at the end. If a struct is larger than you expect,
@@ -47,7 +48,11 @@
  *   write_queued, replace_*, and the lifecycle calls (engine_*, log_open, log_delete, log_set_aside), which the host makes
  *   on separate threads with a deadline. replace_* have no deadline.
  *   Threads that a plug-in starts must block all signals (pthread_sigmask before pthread_create): the broker handles them.
+ *   Threads that start while the library is loaded inherit such a mask.
  *   A plug-in must not fork or change the working directory, umask, locale or signal handlers.
+ *   The runtime of a language, such as Go's, may use the signals that the broker does not: SIGSEGV, SIGBUS, SIGFPE, SIGILL,
+ *   SIGTRAP, SIGSYS, SIGSTKFLT, SIGURG, SIGPROF, SIGCHLD and SIGPIPE. Its threads need not block them, and it may install
+ *   their handlers while the library is loaded. SIGPIPE must not end the process.
  *   No exception, panic or longjmp may cross the interface.
  *
  * DURABILITY
@@ -56,6 +61,9 @@
  *   written_end  runs below it are written to the operating system and survive the end of the process (SIGKILL).
  *   durable_end  runs below it survive a power failure. It never decreases, not even when the log is reopened, except by a
  *                truncation or a reset.
+ *   A log that is closed and opened again is unchanged.
+ *   Where a call is durable or atomic, this holds at whichever system call the process or the power fails, and whichever
+ *   of them returns an error. A log whose creation or deletion is interrupted is whole or does not exist.
  *   After a failed write or sync, return CK_FAILED until the log is opened again. Do not retry fsync: after a failure the
  *   kernel may discard the unwritten pages and report success for the next fsync.
  */
@@ -169,7 +177,8 @@ typedef struct ck_state {
     int64_t max_timestamp; /* the maximum over the runs that reach past start; CK_NONE if none */
 } ck_state;
 
-/* A part of a log that is stored and deleted as a unit. */
+/* A part of a log that is stored and deleted as a unit. Segments follow each other, and their bytes add up to those of
+ * the log. Only the last one is not sealed; it may be empty. An engine may seal it when it opens the log. */
 typedef struct ck_segment {
     int64_t base;
     int64_t end;
@@ -182,8 +191,8 @@ typedef struct ck_segment {
 typedef struct ck_usage {
     uint32_t struct_size;
     uint32_t has_device; /* 1: the device_* fields are valid */
-    uint64_t logs;
-    uint64_t bytes;
+    uint64_t logs;         /* the number of logs */
+    uint64_t bytes;        /* the sum of their ck_state.bytes */
     uint64_t memory_bytes; /* allocated for logs, without buffers returned in a ck_buf */
     uint64_t device_total_bytes;
     uint64_t device_free_bytes;
@@ -304,8 +313,8 @@ typedef struct ck_plugin {
     /* Appends a run at the end of the log; it is readable on return. Completes when the run is written (not
      * durable), with offset: the written end. Refuses with CK_OUT_OF_ORDER if base < end or next_offset <= base;
      * with CK_FENCED if epoch is less than the log's last_epoch; with CK_TOO_LARGE, CK_FULL, CK_BUSY, CK_FAILED or
-     * CK_CLOSED. base > end leaves a gap in the offsets. An accepted run may not be refused later: if it cannot be
-     * written, the log has failed. */
+     * CK_CLOSED. A refused append changes nothing. base > end leaves a gap in the offsets. An accepted run may not be
+     * refused later: if it cannot be written, the log has failed. */
     int32_t (*append)(void *log, const ck_append_args *args, uint64_t context, ck_result *result);
     /* With CK_CAP_WRITE_QUEUED: writes the accepted runs on the caller's thread. May block. Since 1.3, with
      * CK_CAP_WRITE_UNTIL_RELEASE: may also be called during log_close and after it, when there is nothing left to
@@ -319,7 +328,8 @@ typedef struct ck_plugin {
      * CK_OUT_OF_RANGE. */
     int32_t (*read)(void *log, const ck_read_args *args, uint64_t context, ck_result *result);
     /* Removes every run that reaches past `offset`. The new end is that of the last remaining run, or start. Durable
-     * on completion; atomic if interrupted. If `offset` is inside a run or outside the log: CK_OUT_OF_RANGE. */
+     * on completion; atomic if interrupted. If `offset` is inside a run or outside the log: CK_OUT_OF_RANGE.
+     * But `offset` may always be start, also if start is inside a run: the log is then empty. */
     int32_t (*truncate_suffix)(void *log, int64_t offset, uint64_t context, ck_result *result);
     /* Moves start to `offset`, which may be inside a run; durable on completion. Below start: returns CK_OK and
      * changes nothing. Above end: CK_OUT_OF_RANGE. */
@@ -328,7 +338,8 @@ typedef struct ck_plugin {
     int32_t (*reset)(void *log, int64_t offset, uint64_t context, ck_result *result);
     /* offset: base of the first run that reaches past start and has max_timestamp >= time, or CK_NONE. */
     int32_t (*offset_for_timestamp)(void *log, int64_t time, uint64_t context, ck_result *result);
-    /* Sets or removes small values stored beside the log: atomic, and durable on completion. A reset keeps them. */
+    /* Sets or removes small values stored beside the log: atomic, and durable on completion. A reset keeps them.
+     * Keys and values are any bytes; together they have at most 1 MiB for each log. */
     int32_t (*meta_put)(void *log, const ck_meta *entries, uint64_t entries_len, uint64_t context, ck_result *result);
     /* If the key exists: value == 1 and its value in buf. Otherwise value == 0. */
     int32_t (*meta_get)(void *log, const ck_slice *key, uint64_t context, ck_result *result);
@@ -368,7 +379,8 @@ typedef struct ck_plugin {
     /* Puts the new segment in the place of the old ones: atomic, also if interrupted and for reads, and durable on return.
      * The last run must end at `upto` and have the epoch of the last run that it replaces, otherwise CK_OUT_OF_RANGE. If
      * the segments were truncated or deleted since replace_begin, or the log was closed, returns an error other than
-     * CK_FAILED and changes nothing. */
+     * CK_FAILED and changes nothing. If start has only moved into the first of them, or a truncation has left them
+     * whole, it may do the same or succeed; runs below start stay removed. Appends do not make it fail. */
     int32_t (*replace_commit)(void *replacement, ck_result *result);
     /* Frees the handle, and the new segment if it was not committed. Called once, before log_release, possibly after
      * log_close. */

@@ -5,10 +5,10 @@ use crate::damage::files_of;
 use crate::judge::{Judge, skip};
 use crate::killed::{Writer, writer_of};
 use crate::process::{closed, started, temp_dir};
-use crate::subject;
-use crate::writer::Step;
+use crate::step::{Shape, Step};
 use chronik_base::ids::Offset;
 use chronik_base::wal::{ReadRange, Run};
+use chronik_conformance::wal::expect::{Shown, chunk_is, ok, same, same_bytes};
 use chronik_conformance::wal::{Log, run_of};
 use futures::executor::block_on;
 use std::path::Path;
@@ -35,7 +35,9 @@ fn fill_files(judge: &Judge, directory: &Path) -> (i64, Vec<i64>) {
     let mut writer = Writer::start(&mut judge.again.command(&writer_of(directory)));
     let (mut files, mut borders) = (0, Vec::new());
     for offset in 0..RUNS_MAX {
-        for step in [Step::Order(offset, 1, 0, offset, RUN_BYTES), Step::Wait] {
+        for step in
+            [Step::Order(Shape { base: offset, records: 1, epoch: 0, time: offset, bytes: RUN_BYTES }), Step::Wait]
+        {
             if !writer.does(&step) {
                 panic!("the engine failed after {offset} runs of 1 MB: {}", writer.wait().1);
             }
@@ -57,16 +59,11 @@ fn fill_files(judge: &Judge, directory: &Path) -> (i64, Vec<i64>) {
 async fn check(log: &Log, runs: impl Iterator<Item = i64>, when: &str) {
     for offset in runs {
         let at = Offset(offset);
-        let read = log.try_read(ReadRange { from: at, upto: at + 1, max_bytes: RUN_BYTES, min_one: true }).await;
-        let chunk = read.unwrap_or_else(|why| {
-            panic!("{when}: reading the run with offset {offset} fails: {}", subject::whole(&why))
-        });
-        let (base, next) = (chunk.base, chunk.next_offset);
-        assert!(
-            base == at && next == at + 1 && chunk.bytes == run(offset).bytes,
-            "{when}: reading the run with offset {offset} returns {} bytes for the offsets from {base} up to {next}",
-            chunk.bytes.len()
-        );
+        let range = ReadRange { from: at, upto: at + 1, max_bytes: RUN_BYTES, min_one: true };
+        let call = format!("{when}: reading the run with offset {offset}, {}", range.shown());
+        let chunk = ok(log.try_read(range).await, &call);
+        chunk_is(&chunk, offset..offset + 1, RUN_BYTES, &call);
+        same_bytes(&chunk.bytes, &run(offset).bytes, &call);
     }
 }
 
@@ -86,26 +83,22 @@ pub(crate) fn whole(judge: &Judge) {
     block_on(async {
         let log = Log::open(&engine, 1).await;
         let state = log.state();
-        assert!(
-            (state.start.0, state.end.0) == (0, end),
-            "{}: after a kill the log has {state:?}",
-            when("all runs were written")
-        );
+        same((state.start.0, state.end.0), (0, end), when("after a kill, ck_state.start and end"));
         check(&log, 0..end, &when("after a kill")).await;
         let truncated = log.truncate_suffix(from).await;
-        assert!(truncated.is_ok(), "{}: {truncated:?}", when("truncating the last file away"));
+        ok(truncated, when("truncate_suffix before the last file"));
         for offset in from..upto {
             log.append(run(offset)).await;
         }
         check(&log, 0..upto, &when("after a truncation and more appends")).await;
         let log = log.reopen(&engine, 1).await;
-        assert!(log.state().end.0 == upto, "{}: the log ends at {}", when("truncated and reopened"), log.state().end);
+        same(log.state().end.0, upto, when("truncated and reopened, ck_state.end"));
         check(&log, from..upto, &when("truncated and reopened")).await;
         let trimmed = log.truncate_prefix(border).await;
-        assert!(trimmed.is_ok(), "{}: {trimmed:?}", when("moving the start to the last file"));
+        ok(trimmed, when("truncate_prefix to the last file"));
         let log = log.reopen(&engine, 1).await;
         let state = log.state();
-        assert!((state.start.0, state.end.0) == (border, upto), "{}: the log has {state:?}", when("with a new start"));
+        same((state.start.0, state.end.0), (border, upto), when("with a new start, ck_state.start and end"));
         check(&log, border..upto, &when("with a new start")).await;
     });
     closed(&engine);

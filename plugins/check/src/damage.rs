@@ -1,13 +1,17 @@
 //! Rules D: damaged files, and files and devices that are full.
 
-use crate::judge::Judge;
-use crate::killed::{find_state, run_and_kill, run_to_end, writer_of};
+pub(crate) mod fields;
+
+use crate::judge::{Judge, situation};
+use crate::killed::{run_and_kill, run_to_end, writer_of};
 use crate::process::{started, temp_dir};
-use crate::snapshot::{Expected, Snapshot};
+use crate::snapshot::{Expected, Snapshot, find_state};
+use crate::step::{Shape, Step};
 use crate::subject::whole;
-use crate::writer::Step;
+use crate::system_calls;
 use chronik_base::ids::Offset;
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, ReadRange, WalEngine, WalError};
+use chronik_conformance::wal::expect::{Shown, at_least, bytes_mismatch, ok, same, same_bytes};
 use chronik_conformance::wal::{Log, Rng, copy_tree, id, run_of};
 use futures::executor::block_on;
 use std::collections::BTreeSet;
@@ -74,7 +78,7 @@ fn blank(file: &Path, rng: &mut Rng) -> io::Result<()> {
 
 /// Starts an append of the log that is damaged.
 fn order(number: i64) -> Step {
-    Step::Order(number * 2, 2, 0, number, 100 + number as usize % 7 * 40)
+    Step::Order(Shape { base: number * 2, records: 2, epoch: 0, time: number, bytes: 100 + number as usize % 7 * 40 })
 }
 
 /// Writes the runs of the log that is damaged and its values, does the `last` steps, and closes it. Returns all steps.
@@ -82,7 +86,7 @@ fn write_log(judge: &Judge, directory: &Path, last: &[Step]) -> Vec<Step> {
     let values = [Step::Wait, Step::Put("value".into(), "another".into())];
     let steps: Vec<_> = (0..RUNS).map(order).chain(values).chain(last.iter().cloned()).collect();
     let (done, why) = run_to_end(&mut judge.again.command(&writer_of(directory)), &steps);
-    assert!(done == steps.len(), "{:?} failed: {why}", steps[done].to_string());
+    assert!(done == steps.len(), "{why}");
     steps
 }
 
@@ -92,45 +96,45 @@ fn io_failure(error: io::Error) -> ! {
 
 /// Writes a log, closes it, and damages its files one at a time, each in a copy.
 fn damaged(judge: &Judge, how: &str, damage: fn(&Path, &mut Rng) -> io::Result<()>) {
+    system_calls::skip_syncs();
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
     let (mut expected, mut moments) = (Expected::default(), Vec::new());
     for step in write_log(judge, &directory, &[Step::Prefix(21), Step::Sync]) {
         expected.step(&step);
-        moments.push(expected.snapshot());
+        moments.push(expected.snapshot().first().clone());
     }
-    let whole = expected.snapshot();
+    let whole = expected.snapshot().first().clone();
 
     for number in 0..DAMAGES {
         let (copy, what) = damaged_copy(&directory, number, damage);
         let Some(found) = found_in(judge, copy.path()) else { continue };
+        situation(&format!("No call has returned CK_CORRUPT, although {what}: it was {how}."));
+        let found = found.first();
         // The content must be a prefix of the log. The latest start and values may be missing.
-        let given = |value: &Option<String>, right: &Option<String>| value.is_none() || value == right;
-        let values = given(&found.values.0, &whole.values.0) && given(&found.values.1, &whole.values.1);
-        assert!(values, "{what}, {how}: the small values are now {:?}", found.values);
+        for (value, right) in found.values.iter().zip(&whole.values).filter(|(value, _)| value.is_some()) {
+            same(value, right, "meta_get");
+        }
         let known = moments
             .iter()
             .any(|moment| found.end == moment.end && (found.bytes.is_empty() || moment.bytes.ends_with(&found.bytes)));
         let prefix = whole.bytes.starts_with(&found.bytes) || known;
-        assert!(
-            prefix && found.end <= whole.end && found.start <= found.end,
-            "{what}, {how}: expected {}, found {}; the first wrong byte \
-             stored there is number {}",
-            whole.summary(),
-            found.summary(),
-            found.bytes.iter().zip(&whole.bytes).take_while(|(found, right)| found == right).count()
-        );
+        if !prefix || found.end > whole.end {
+            let bytes = bytes_mismatch(&found.bytes, &whole.bytes, "the runs of the log");
+            panic!("{}", bytes.unwrap_or_else(|| format!("ck_state.end: expected {}, found {}", whole.end, found.end)));
+        }
     }
 }
 
 /// Damages the files of a log that was synced several times and not closed. What stands before the data of the last sync
 /// must not be lost without an error: later data shows that it had been synced.
 pub(crate) fn before_synced(judge: &Judge) {
+    system_calls::skip_syncs();
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
     let (mut expected, mut steps, mut synced) = (Expected::default(), Vec::new(), 0);
     for sync in 0..SYNCS {
-        synced = expected.model.end;
+        synced = expected.model().end;
         for number in sync * RUNS / SYNCS..(sync + 1) * RUNS / SYNCS {
             steps.push(order(number));
             expected.step(&order(number));
@@ -138,10 +142,11 @@ pub(crate) fn before_synced(judge: &Judge) {
         steps.extend([Step::Wait, Step::Sync]);
     }
     run_and_kill(&mut judge.again.command(&writer_of(&directory)), &steps);
-    let whole = expected.snapshot();
+    let whole = expected.snapshot().first().clone();
     for number in 0..DAMAGES {
         let (copy, what) = damaged_copy(&directory, number, if number % 4 == 0 { blank } else { flip });
         let Some(found) = found_in(judge, copy.path()) else { continue };
+        let found = found.first();
         assert!(
             found.end >= synced && whole.bytes.starts_with(&found.bytes),
             "{what}: no call reports the damage, but the log ends at {} instead of {}. Only an incomplete write that was never \
@@ -166,6 +171,7 @@ fn damaged_copy(directory: &Path, number: u64, damage: fn(&Path, &mut Rng) -> io
 
 /// The state of a damaged store, or `None` if a call reports the damage.
 fn found_in(judge: &Judge, directory: &Path) -> Option<Snapshot> {
+    situation("");
     let quiet = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let found = catch_unwind(AssertUnwindSafe(|| Snapshot::of(&judge.subject, directory)));
@@ -175,6 +181,7 @@ fn found_in(judge: &Judge, directory: &Path) -> Option<Snapshot> {
 
 /// Damages a log in many ways until the engine reports it, and sets the log aside.
 pub(crate) fn set_aside(judge: &Judge) {
+    system_calls::skip_syncs();
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
     write_log(judge, &directory, &[Step::Sync]);
@@ -197,16 +204,15 @@ pub(crate) fn set_aside(judge: &Judge) {
         if let Err(why) = block_on(engine.set_aside(id(1))) {
             panic!("{}: what is left is not set aside: {}", what(), whole(&why));
         }
-        let listed = block_on(engine.list()).map_err(|error| whole(&error));
-        assert!(listed == Ok(Vec::new()), "{}: set aside, but still listed: {listed:?}", what());
+        same(
+            ok(block_on(engine.list()), "engine_list"),
+            vec![],
+            format_args!("{}: engine_list after log_set_aside", what()),
+        );
         block_on(async {
             let log = Log::open(&engine, 1).await;
-            let (state, value) = (log.state(), log.get("one").await);
-            assert!(
-                state.end == Offset(0) && value.is_none(),
-                "{}: set aside, but the new log is not empty: {state:?}",
-                what()
-            );
+            same(log.state().end.0, 0, format_args!("{}: ck_state.end of the new log", what()));
+            same(log.get("one").await, None, format_args!("{}: meta_get in the new log", what()));
             log.fill(5).await;
             log.sync().await;
         });
@@ -214,7 +220,8 @@ pub(crate) fn set_aside(judge: &Judge) {
             panic!("{}: the engine does not close: {}", what(), whole(&why));
         }
         let again = Snapshot::of(&judge.subject, &copy).unwrap_or_else(|why| panic!("{}: the new log: {why}", what()));
-        assert!(again.end > 0 && again.start == 0, "{}: the new log was lost: {}", what(), again.summary());
+        same(again.first().start, 0, format_args!("{}: ck_state.start of the new log in the next engine", what()));
+        at_least(again.first().end, 1, format_args!("{}: ck_state.end of the new log in the next engine", what()));
         let kept = runs_in(&copy).unwrap_or_else(|error| io_failure(error));
         let gone: Vec<_> = left.difference(&kept).collect();
         assert!(gone.is_empty(), "{}: set aside, but runs are gone that its files had still held: {gone:?}", what());
@@ -286,7 +293,9 @@ pub(crate) fn failed_writes(judge: &Judge) {
     let mut expected = Expected::default();
     let (mut steps, mut moments) = (Vec::new(), vec![expected.clone()]);
     for number in 0..LARGE_RUNS {
-        for step in [Step::Order(number, 1, 0, number, LARGE_BYTES), Step::Wait] {
+        for step in
+            [Step::Order(Shape { base: number, records: 1, epoch: 0, time: number, bytes: LARGE_BYTES }), Step::Wait]
+        {
             expected.step(&step);
             moments.push(expected.clone());
             steps.push(step);
@@ -295,7 +304,7 @@ pub(crate) fn failed_writes(judge: &Judge) {
     let (done, _why) = run_to_end(&mut judge.again.limited(&writer_of(&directory), FILE_BLOCKS), &steps);
     let found = Snapshot::of(&judge.subject, &directory)
         .unwrap_or_else(|why| panic!("after {done} steps, what is left cannot be opened: {why}"));
-    if let Err(why) = find_state(&moments, done / 2 * 2, &found) {
+    if let Err(why) = find_state(&moments[done / 2 * 2..], &found) {
         panic!("files could not grow any more after {done} steps: {why}");
     }
 }
@@ -409,7 +418,7 @@ pub(crate) fn full_device(judge: &Judge) {
         while from < state.end {
             let range = ReadRange { from, upto: from + 1, max_bytes: 1, min_one: true };
             let read = log.read(range).await;
-            assert!(read.bytes == run(from).bytes, "the device was full: wrong data at offset {from}");
+            same_bytes(&read.bytes, &run(from).bytes, format_args!("the device was full: {}", range.shown()));
             from = read.next_offset;
         }
         log.append(run(state.end)).await;

@@ -1,17 +1,39 @@
 //! Checks one rule in this process.
 
 use crate::rules::{Check, rules};
+use crate::step::Step;
 use crate::trial::{KEPT, SKIPPED, calls_file};
 use crate::{Again, Subject};
 use chronik_conformance::wal;
-use chronik_plugin_host::record_calls;
+use chronik_plugin_host::{keep_recent_calls, record_calls};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 /// The deadline for a rule. It is longer than any rule takes on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
+
+/// So many steps of a history are shown.
+const STEPS_SHOWN: usize = 10;
+
+/// What the rule has done to the store that it examines. The panic hook reads it, on any thread.
+static SITUATION: Mutex<String> = Mutex::new(String::new());
+
+/// Sets the text that follows the message if the rule is broken from now on.
+pub(crate) fn situation(text: &str) {
+    text.clone_into(&mut SITUATION.lock().unwrap_or_else(PoisonError::into_inner));
+}
+
+/// The calls of the last steps, one in each line.
+pub(crate) fn steps_in_words(steps: &[Step]) -> String {
+    let hidden = steps.len().saturating_sub(STEPS_SHOWN);
+    let first =
+        if hidden == 0 { "engine_start, log_open(log 1)".to_owned() } else { format!("{hidden} earlier steps") };
+    let calls = std::iter::once(first).chain(steps[hidden..].iter().map(Step::call));
+    calls.map(|call| format!("  {call}")).collect::<Vec<_>>().join("\n")
+}
 
 /// The plug-in to check, and how to start this program again.
 #[derive(Clone, Debug)]
@@ -41,7 +63,9 @@ pub fn one(subject: &Subject, again: &Again, name: &str) -> Option<String> {
     }
     std::panic::set_hook(Box::new(|why| {
         if !why.payload().is::<Skipped>() {
-            eprintln!("{}", why.payload_as_str().unwrap_or("it panics"));
+            keep_recent_calls();
+            let situation = std::mem::take(&mut *SITUATION.lock().unwrap_or_else(PoisonError::into_inner));
+            eprintln!("{}\n{situation}", why.payload_as_str().unwrap_or("it panics"));
         }
     }));
     match rule.check {
@@ -63,7 +87,8 @@ pub fn one(subject: &Subject, again: &Again, name: &str) -> Option<String> {
             checking.inspect_err(|why| eprintln!("no thread for the rule: {why}")).ok()?;
             let answer = wait.recv_timeout(PATIENCE);
             if answer == Err(RecvTimeoutError::Timeout) {
-                eprintln!("the rule has not ended within {PATIENCE:?}");
+                let situation = SITUATION.lock().unwrap_or_else(PoisonError::into_inner);
+                eprintln!("the rule has not ended within {PATIENCE:?}\n{situation}");
             }
             answer.ok().flatten()
         }

@@ -10,22 +10,34 @@
 //! A program calls [`trial::all`] to check a plug-in. This starts the same program again to check one rule
 //! ([`judge::one`]) and to run a writer that will be killed ([`writer::serve`]); [`Again`] has the command line.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
+mod actor;
 pub mod bench;
 mod borders;
+mod contract;
 mod damage;
 mod device;
+mod examine;
+mod history;
+mod interrupted;
 pub mod judge;
 mod killed;
+#[doc(hidden)]
+pub mod kinds;
+mod lifetimes;
 mod platform;
 mod process;
+mod ranges;
 pub mod rules;
 mod slow_disk;
 mod snapshot;
+mod step;
 mod subject;
+mod system_calls;
 pub mod trial;
 mod upgrade;
+mod watch;
 pub mod writer;
 
 pub use rules::{Needs, Rule, rules};
@@ -35,6 +47,7 @@ pub use subject::{Again, Subject, whole};
 pub const NOT_CHECKED: &[&str] = &[
     "Whether every call returns within a millisecond: rule p09 finds those that never do.",
     "Whether memory leaks: no rule runs long enough.",
+    "Positions and sizes beyond 32 bits: no rule writes a file of 2 GiB.",
     "Wrong accesses to memory that do not crash: build the plug-in with AddressSanitizer and check it again.",
     "The engine in a cluster whose processes fail: chronik-sim --engine runs one.",
 ];

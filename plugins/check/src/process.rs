@@ -7,8 +7,9 @@ use chronik_base::ids::Offset;
 use chronik_base::pending::{Done, Inbox, Pending, Started};
 use chronik_base::time::Timestamp;
 use chronik_base::wal::{Run, Survives, WalEngine, WalError};
+use chronik_conformance::wal::expect::{ok, same, same_bytes};
 use chronik_conformance::wal::{Log, everything, run_of};
-use chronik_plugin_host::{HostMinor, PluginEngine, kept_appends};
+use chronik_plugin_host::{HostMinor, PluginEngine, PluginOptions, kept_appends};
 use futures::executor::block_on;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,6 +29,22 @@ const RETURNS_OF: usize = 20;
 const ROUNDS: u8 = 40;
 /// Number of additional open files and threads that are tolerated over all logs, because pools may grow a little.
 const SLACK: usize = 8;
+/// The signals that the broker does not use, and that the runtime of a language may: those of faults, and those with which
+/// Go interrupts its own threads. Only Linux checks them, so these are its numbers.
+const RUNTIME_SIGNALS: [i32; 11] = [
+    libc::SIGILL,
+    libc::SIGTRAP,
+    libc::SIGBUS,
+    libc::SIGFPE,
+    libc::SIGSEGV,
+    libc::SIGPIPE,
+    SIGSTKFLT,
+    libc::SIGCHLD,
+    libc::SIGURG,
+    libc::SIGPROF,
+    libc::SIGSYS,
+];
+const SIGSTKFLT: i32 = 16;
 
 pub(crate) fn temp_dir() -> TempDir {
     tempfile::tempdir().unwrap_or_else(|error| panic!("no directory for temporary files: {error}"))
@@ -50,12 +67,9 @@ fn work(engine: &PluginEngine, number: u8) {
         log.fill(20).await;
         log.sync().await;
         log.read_all(log.state().start).await;
-        let put = log.put(&[("key", Some("value"))]).await;
-        assert!(put.is_ok(), "setting a value: {put:?}");
-        let truncated = log.truncate_prefix(log.state().start.0 + 3).await;
-        assert!(truncated.is_ok(), "moving the start: {truncated:?}");
-        let closed = log.close().await;
-        assert!(closed.is_ok(), "closing a log: {closed:?}");
+        ok(log.put(&[("key", Some("value"))]).await, "meta_put");
+        ok(log.truncate_prefix(log.state().start.0 + 3).await, "truncate_prefix");
+        ok(log.close().await, "log_close");
     });
 }
 
@@ -86,7 +100,7 @@ fn use_in_turns(judge: &Judge, other: HostMinor) {
         block_on(async {
             let log = Log::open(&engine, 2).await;
             let there = log.read_all(log.state().start).await.len();
-            assert!(there == kept, "turn {turn}: the log has {there} of {kept} bytes");
+            same(there, kept, format_args!("the number of bytes that host {turn} finds in the log"));
             log.fill(10).await;
             kept = log.read_all(log.state().start).await.len();
         });
@@ -104,26 +118,29 @@ pub(crate) fn buffers_stay(judge: &Judge) {
         let log = Log::open(&engine, 1).await;
         log.fill(50).await;
         let all = log.read_all(Offset(0)).await.to_bytes().to_vec();
-        (log, all)
+        (log, bytes::Bytes::from(all).into())
     });
     let held = block_on(log.read(everything(Offset(0)))).bytes;
     block_on(async {
         log.fill(50).await;
-        let reset = log.reset(0).await;
-        assert!(reset.is_ok(), "resetting: {reset:?}");
+        ok(log.reset(0).await, "reset");
         log.append(run_of(0, 1, 0, 0, 20_000)).await;
-        let closed = log.close().await;
-        assert!(closed.is_ok(), "closing a log: {closed:?}");
+        ok(log.close().await, "log_close");
     });
-    assert!(held.to_bytes() == all, "a buffer has changed after its log was reset and closed");
+    same_bytes(&held, &all, "the buffer of a read that was not released before reset and log_close");
     drop(log);
     closed(&engine);
     drop(engine);
-    assert!(held.to_bytes() == all, "a buffer has changed after its engine was closed");
+    same_bytes(&held, &all, "the buffer of a read that was not released before engine_close");
 }
 
 fn number_in(status: &BTreeMap<String, String>, name: &str) -> u64 {
     status.get(name).and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0)
+}
+
+/// The signals of a mask in a `status` file. Real-time signals (above 31) are not checked.
+fn signals_in(mask: u64) -> Vec<i32> {
+    (1..32).filter(|signal| mask >> (signal - 1) & 1 == 1).collect()
 }
 
 /// Waits until `holds` succeeds. Panics with its error after [`SETTLED_WITHIN`].
@@ -140,8 +157,7 @@ fn wait_until_ok(mut holds: impl FnMut() -> Result<(), String>) {
 
 pub(crate) fn signals(judge: &Judge) {
     platform::skip_if_hidden("the signals that threads block");
-    // SIGKILL and SIGSTOP cannot be blocked. Real-time signals (above 31) are not checked.
-    const BLOCKED: u64 = 0x7fff_ffff & !(1 << 8) & !(1 << 18);
+    let may_pass = |signal: &i32| [libc::SIGKILL, libc::SIGSTOP].contains(signal) || RUNTIME_SIGNALS.contains(signal);
     // The host's own thread is excluded by name. A thread of a plug-in may inherit the name of the thread that started
     // it, but the host's threads for calls end soon.
     let temp_dir = temp_dir();
@@ -154,9 +170,10 @@ pub(crate) fn signals(judge: &Judge) {
         for thread in threads().into_iter().filter(|thread| !before.contains(thread)) {
             let is = status(&thread);
             let name = is.get("Name").cloned().unwrap_or_default();
-            let open = BLOCKED & !number_in(&is, "SigBlk");
-            if !is.is_empty() && name != "plugin-reaper" && open != 0 {
-                return Err(format!("a thread named {name:?} lets signals through (bits {open:#x})"));
+            let mut open = signals_in(!number_in(&is, "SigBlk"));
+            open.retain(|signal| !may_pass(signal));
+            if !is.is_empty() && name != "plugin-reaper" && !open.is_empty() {
+                return Err(format!("a thread named {name:?} lets signals through: expected none, found {open:?}"));
             }
         }
         Ok(())
@@ -164,32 +181,43 @@ pub(crate) fn signals(judge: &Judge) {
     closed(&engine);
 }
 
+/// What a plug-in must not change, without the signals that are exempt.
+fn process_state(exempt: &[i32]) -> [(&'static str, String); 7] {
+    let is = platform::own_status();
+    let signals = |field: &str| signals_in(number_in(&is, field));
+    let checked =
+        |field: &str| format!("{:?}", Vec::from_iter(signals(field).iter().filter(|it| !exempt.contains(it))));
+    let survives_sigpipe = ["SigIgn", "SigCgt"].iter().any(|field| signals(field).contains(&libc::SIGPIPE));
+    let directory = std::env::current_dir().map(|path| path.display().to_string()).unwrap_or_default();
+    [
+        ("the working directory", directory),
+        ("the umask", is.get("Umask").cloned().unwrap_or_default()),
+        ("the locale", chronik_plugin_host::locale()),
+        ("signals that are ignored", checked("SigIgn")),
+        ("signals that are caught", checked("SigCgt")),
+        ("whether the process survives SIGPIPE", survives_sigpipe.to_string()),
+        ("child processes", platform::children()),
+    ]
+}
+
+fn is_unchanged(before: &[(&str, String)], exempt: &[i32], when: &str) {
+    for ((what, before), (_, now)) in before.iter().zip(process_state(exempt)) {
+        same(&now, before, format_args!("{what} {when}"));
+    }
+}
+
 pub(crate) fn process_is_unchanged(judge: &Judge) {
-    let process_state = || {
-        let is = platform::own_status();
-        let of = |name: &str| is.get(name).cloned().unwrap_or_default();
-        let directory = std::env::current_dir().map(|path| path.display().to_string()).unwrap_or_default();
-        [
-            ("the working directory", directory),
-            ("the umask", of("Umask")),
-            ("the locale", chronik_plugin_host::locale()),
-            ("signals that are ignored", of("SigIgn")),
-            ("signals that are caught", of("SigCgt")),
-            ("child processes", platform::children()),
-        ]
-    };
     let temp_dir = temp_dir();
-    // Loading may change the process, for example when a language runtime installs signal handlers. Only later changes
-    // count.
-    let before = process_state();
+    let before = process_state(&RUNTIME_SIGNALS);
+    let options = PluginOptions::new(judge.subject.library.clone(), temp_dir.path().to_owned());
+    PluginEngine::inspect(options).unwrap_or_else(|error| panic!("{}", whole(&error)));
+    is_unchanged(&before, &RUNTIME_SIGNALS, "after the library was loaded");
+    let before = process_state(&[]);
     let engine = started(judge, &temp_dir.path().join("data"));
     work(&engine, 1);
-    let during = process_state();
+    is_unchanged(&before, &[], "while the engine runs");
     closed(&engine);
-    let after = process_state();
-    for (((what, before), (_, now)), (_, then)) in before.iter().zip(&during).zip(&after) {
-        assert!(before == now && before == then, "{what}: {before:?} before, {now:?} at work, {then:?} after");
-    }
+    is_unchanged(&before, &[], "after engine_close");
     platform::skip_if_hidden("the umask, signal handlers and child processes");
 }
 
@@ -236,12 +264,12 @@ pub(crate) fn engines_apart(judge: &Judge) {
     block_on(async {
         let (log, another) = (Log::open(&one, 1).await, Log::open(&other, 1).await);
         log.fill(30).await;
-        assert_eq!(another.state().end, Offset(0), "an append to one engine's log has changed another engine's log");
+        same(another.state().end.0, 0, "ck_state.end of a log after appends to that of another engine");
         another.fill(7).await;
-        assert_eq!(another.read_all(Offset(0)).await.len(), another.read(everything(Offset(0))).await.bytes.len());
+        let small = another.read_all(Offset(0)).await;
+        same_bytes(&another.read(everything(Offset(0))).await.bytes, &small, "a large read, compared with small ones");
         Log::open(&other, 9).await;
-        let listed = one.list().await.map(|logs| logs.len());
-        assert!(matches!(listed, Ok(1)), "an engine with one log lists {listed:?}");
+        same(ok(one.list().await, "engine_list").len(), 1, "the number of logs of engine_list");
     });
     closed(&one);
     block_on(async {
@@ -274,8 +302,7 @@ pub(crate) fn calls_return(log: &Log, calls: usize, within: Duration) {
         let append = log.order(run);
         inside("append", began);
         log.wal.write_queued();
-        let appended = append.map(|append| block_on(append).is_ok());
-        assert!(appended.is_ok_and(|done| done), "an append was not written");
+        ok(block_on(ok(append, "append")), "the completion of append");
         let range = everything(state.start);
         macro_rules! inside {
             ($($name:literal: $call:expr;)*) => {$(
@@ -351,20 +378,20 @@ pub(crate) fn cancelled(judge: &Judge) {
         log.wal.write_queued();
         log.sync().await;
         let end = log.state().end;
-        assert_eq!(end, Offset(200), "the log's end");
+        same(end.0, 200, "ck_state.end");
         for _ in 0..50 {
             calls.begin(|done| log.wal.read(everything(Offset(100)), done));
         }
         let closed = log.close().await;
         let of = |count: &AtomicUsize| count.load(Ordering::SeqCst);
         let (begun, ended, failed) = (of(&calls.begun), of(&calls.ended), of(&calls.failed));
-        assert!(closed.is_ok(), "closing a log: {closed:?}");
+        ok(closed, "log_close");
         assert!(
             ended == begun && failed == 0,
             "the log is closed; of {begun} calls {ended} have ended, {failed} failed"
         );
         let log = Log::open(&engine, 1).await;
-        assert_eq!(log.state().end, end, "the log's end after reopening");
+        same(log.state().end, end, "ck_state.end after log_open");
         log.read_all(log.state().start).await;
     });
     closed(&engine);

@@ -1,6 +1,6 @@
 //! All rules in the order of the report.
 
-use crate::{borders, damage, judge, killed, process, slow_disk};
+use crate::{borders, damage, interrupted, judge, killed, lifetimes, process, ranges, slow_disk};
 use chronik_conformance::wal;
 
 /// The capability that an engine or the test environment needs for a rule to apply.
@@ -23,6 +23,12 @@ pub enum Needs {
     PowerCut,
     /// Synced data survives a power failure, and a C compiler builds the library that makes syncs slow or fail.
     SlowDisk,
+    /// Synced data survives a power failure.
+    #[doc(hidden)]
+    PowerLoss,
+    /// `CK_CAP_REPLACE`, and written data survives the process.
+    #[doc(hidden)]
+    ReplaceProcess,
 }
 
 /// One requirement of the contract.
@@ -63,9 +69,9 @@ const OWN: &[Rule] = own_rules! {
         the data that others have stored", process::newer_host;
     p03_buffers_stay, Nothing: "buffers returned by a read do not change until they are released, even after log and engine are \
         closed", process::buffers_stay;
-    p04_signals, Nothing: "threads of the plug-in block all signals", process::signals;
-    p05_process, Nothing: "working directory, umask, locale and signal handlers of the process are not changed, and no process is \
-        forked",
+    p04_signals, Nothing: "threads of the plug-in block all signals, except those that the runtime of a language may use", process::signals;
+    p05_process, Nothing: "working directory, umask, locale and signal handlers of the process are not changed, except for the \
+        handlers that the runtime of a language installs at loading, and no process is forked",
         process::process_is_unchanged;
     p06_leaks, Nothing: "a log that is closed and released keeps no file open, no thread and no buffer, and a closed \
         engine keeps no bytes of appends",
@@ -77,6 +83,16 @@ const OWN: &[Rule] = own_rules! {
         the plug-in", process::returns_soon;
     p10_older_host, Nothing: "a host of an earlier minor version, which knows fewer functions, can use the plug-in and finds the \
         data that others have stored", process::older_host;
+    n01_large_numbers, Nothing: "offsets, epochs and timestamps may use the whole range of their types, also after a restart",
+        ranges::numbers;
+    n02_similar_ids, Nothing: "logs whose ids differ in any byte are separate, and there may be many of them", ranges::names;
+    n03_sizes, Nothing: "runs, keys and values may be large or many, and have any bytes", ranges::sizes;
+    b01_lent_memory, Nothing: "the memory of a call is not used after its completion, and each change concerns only its log",
+        lifetimes::lent_memory;
+    b02_pending_calls, Nothing: "arguments are not used after their call has returned, and later calls do not change earlier \
+        results", lifetimes::pending_calls;
+    b03_removed_while_read, Nothing: "a read of a run that is being removed returns it whole, or does not return it",
+        lifetimes::removed_while_read;
     k01_killed_appending, Process: "completed appends survive SIGKILL, and pending ones survive up to \
         the end of some run", killed::appending;
     k02_killed_changing, Process: "a truncation or reset that SIGKILL interrupts has taken effect completely or not at all",
@@ -86,8 +102,15 @@ const OWN: &[Rule] = own_rules! {
         killed::creating;
     k05_killed_setting_aside, SetAsideProcess: "a log that SIGKILL interrupts while it is set aside either is unchanged or no longer \
         exists; once the call has returned it stays set aside", killed::setting_aside;
-    k06_power_cut, PowerCut: "completed syncs, truncations and changes of small values survive a power failure, and data that was \
-        not synced survives up to the end of some run", killed::power;
+    k06_power_cut, PowerCut: "on a real file system, completed syncs, truncations, resets, changes of small values, \
+        replacements, creations and deletions survive a power failure, and data that was not synced survives up to the end of \
+        some run", killed::power;
+    k07_killed_replacing, ReplaceProcess: "a replacement that SIGKILL interrupts has taken effect completely or not at all",
+        killed::replacing;
+    k08_killed_in_each_call, Process: "every call that changes a log takes effect completely or not at all, at whichever of its \
+        system calls the process is killed", interrupted::killed;
+    k09_power_cut_in_each_call, PowerLoss: "every call that changes a log is atomic and durable, at whichever of its syncs the \
+        power fails, and whatever is left of unsynced data", interrupted::power;
     d01_cut_files, Process: "truncated files yield a prefix of the log or an error, never wrong data", damage::cut;
     d02_flipped_bytes, Process: "a changed byte in a file is detected: reads never return wrong data",
         damage::flipped;
@@ -105,6 +128,10 @@ const OWN: &[Rule] = own_rules! {
     d09_slow_disk, SlowDisk: "calls on a log return quickly on a slow disk, too, and an append completes without a sync",
         slow_disk::returns_soon;
     d10_file_borders, Process: "runs stay whole where one file of the engine ends and the next one begins", borders::whole;
+    d11_failed_system_calls, Process: "a change in which a system call fails reports that, or is complete; the log can be opened \
+        again", interrupted::failed_calls;
+    d12_flipped_fields, Process: "a changed bit in a stored value, offset, epoch or timestamp is detected",
+        damage::fields::flipped;
 };
 
 /// Returns all rules: those of the conformance suite and those of this crate.
@@ -116,7 +143,7 @@ pub fn rules() -> Vec<Rule> {
         _ if name.starts_with('g') => Needs::Replace,
         _ => Needs::Nothing,
     };
-    let (first, rest) = OWN.split_at(10);
+    let (first, rest) = OWN.split_at(OWN.partition_point(|rule| rule.name.starts_with('p')));
     // The suite's rule needs a simulated disk that cuts the power at a chosen write. Rule k06 replaces it here.
     let suite = wal::rules().filter(|rule| rule.name != "s05_power_cut").map(|rule| Rule {
         name: rule.name,

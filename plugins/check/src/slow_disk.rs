@@ -5,6 +5,7 @@ use crate::judge::{Judge, skip};
 use crate::process::{self, started, temp_dir};
 use crate::subject::whole;
 use chronik_base::wal::{WalEngine, WalError};
+use chronik_conformance::wal::expect::Shown;
 use chronik_conformance::wal::{Log, run_of};
 use futures::executor::block_on;
 use std::fs::File;
@@ -113,9 +114,10 @@ pub(crate) fn failed_sync(judge: &Judge) {
         syncs.fail(1);
         let failed = log.try_sync(log.state().end).await;
         let advice = "return CK_FAILED, and refuse everything else until the log is opened again";
+        let status = failed.as_ref().map_or_else(Shown::shown, |_| "CK_OK".to_owned());
         assert!(
             matches!(failed, Err(WalError::Failed(_))),
-            "a sync of the disk has failed, but the call of `sync` returns {failed:?}: {advice}"
+            "a sync of the disk has failed, but the call of `sync` returns {status}: {advice}"
         );
         syncs.fail(0);
         let refused = log.order(run_of(2, 1, 0, 0, 100));

@@ -1,5 +1,6 @@
 //! Runs all rules, each in its own process, several at a time.
 
+use crate::contract;
 use crate::platform;
 use crate::rules::{Needs, Rule, rules};
 use crate::slow_disk::SlowDisk;
@@ -7,7 +8,7 @@ use crate::subject::{Apart, may_mount, whole};
 use crate::upgrade;
 use crate::{Again, Subject};
 use chronik_base::wal::{Survives, WalEngine};
-use chronik_plugin_host::{CAP_REPLACE, CAP_SET_ASIDE, PluginInfo, interrupted_calls};
+use chronik_plugin_host::{CAP_REPLACE, CAP_SET_ASIDE, PluginInfo, interrupted_calls, recent_calls};
 use std::io::{self, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -86,10 +87,11 @@ impl Introduced {
         let (sets_aside, lasts) = (self.info.capabilities & CAP_SET_ASIDE != 0, self.survives != Survives::Nothing);
         match needs {
             Needs::Nothing => true,
-            Needs::PowerCut | Needs::SlowDisk => self.survives == Survives::PowerLoss,
+            Needs::PowerCut | Needs::SlowDisk | Needs::PowerLoss => self.survives == Survives::PowerLoss,
             Needs::Process | Needs::Device => lasts,
             Needs::Segments => self.segments,
             Needs::Replace => self.segments && self.info.capabilities & CAP_REPLACE != 0,
+            Needs::ReplaceProcess => self.promises(Needs::Replace) && lasts,
             Needs::SetAside => sets_aside,
             Needs::SetAsideProcess => sets_aside && lasts,
         }
@@ -145,6 +147,19 @@ pub(crate) fn last_calls(temp_dir: &Path, process: u32) -> String {
         [] => "while no call was running: look at the plug-in's own threads".to_owned(),
         calls => format!("during the call of {}", calls.join(", ")),
     }
+}
+
+/// The last calls of a process into the plug-in, as lines of a message.
+pub(crate) fn recent_calls_in_words(temp_dir: &Path, process: u32) -> Vec<String> {
+    let calls = recent_calls(&calls_file(temp_dir, process)).unwrap_or_default();
+    let mut lines: Vec<_> = calls.iter().map(|(number, call)| format!("  {number:>5}  {call}")).collect();
+    if !lines.is_empty() {
+        lines.insert(
+            0,
+            "The last calls that change something and the last ones that read, by their numbers:".to_owned(),
+        );
+    }
+    lines
 }
 
 /// Like [`introduce`], in a separate process, so that the plug-in cannot affect this one.
@@ -221,14 +236,30 @@ fn apart(needs: Needs) -> Option<Apart> {
     }
 }
 
-/// Checks one rule in a separate process.
+/// Checks one rule in a separate process. A broken one is explained with the header's sentences.
 fn judged(again: &Again, rule: &Rule, disk: Option<&SlowDisk>) -> Result<Verdict, TrialError> {
+    Ok(match verdict(again, rule, disk)? {
+        Verdict::Broken(why) => Verdict::Broken([vec![why], contract::quotes(rule.number())].concat().join("\n")),
+        verdict => verdict,
+    })
+}
+
+/// Makes the C library overwrite freed memory, so that a plug-in that still uses it returns wrong data or crashes.
+fn overwrite_freed_memory(command: &mut Command) {
+    // Small blocks are not overwritten while a thread caches them.
+    let glibc = ("GLIBC_TUNABLES", "glibc.malloc.perturb=165:glibc.malloc.tcache_count=0");
+    let macos = ("MallocScribble", "1");
+    command.envs([glibc, macos].into_iter().filter(|(name, _)| std::env::var_os(name).is_none()));
+}
+
+fn verdict(again: &Again, rule: &Rule, disk: Option<&SlowDisk>) -> Result<Verdict, TrialError> {
     let part = format!("rule {}", rule.name);
     let mut command = apart(rule.needs).map_or_else(|| again.command(&part), |apart| again.apart(apart, &part));
     if let Some(disk) = disk {
         disk.put_under(&mut command);
     }
-    let Some(Ended { status, said, words, calls }) = ended(command.stdin(Stdio::null()))? else {
+    overwrite_freed_memory(&mut command);
+    let Some(Ended { status, said, words, calls, recent_calls }) = ended(command.stdin(Stdio::null()))? else {
         return Ok(Verdict::Broken(format!("the process has not ended within {JUDGE_TIMEOUT:?}, and was killed")));
     };
     if status.success() && said.ends_with(KEPT) {
@@ -238,14 +269,19 @@ fn judged(again: &Again, rule: &Rule, disk: Option<&SlowDisk>) -> Result<Verdict
         return Ok(Verdict::NotChecked(why.to_owned()));
     }
     let sentence = format!("broken: {}", rule.says);
-    let mut words: Vec<_> =
-        words.lines().map(str::trim).filter(|line| !line.is_empty() && *line != sentence).map(str::to_owned).collect();
+    let mut words: Vec<_> = words
+        .lines()
+        .map(str::trim_end)
+        .filter(|line| !line.is_empty() && *line != sentence)
+        .map(str::to_owned)
+        .collect();
     match status.signal() {
         Some(signal) => words.push(format!("the process was ended by signal {signal} {calls}")),
         None if status.success() => words.push(format!("the plug-in has ended the process {calls}")),
         None => {}
     }
     words.dedup();
+    words.extend(recent_calls);
     Ok(Verdict::Broken(words.join("\n")))
 }
 
@@ -256,6 +292,8 @@ struct Ended {
     words: String,
     /// See [`last_calls`].
     calls: String,
+    /// See [`recent_calls_in_words`].
+    recent_calls: Vec<String>,
 }
 
 /// Runs a command until it ends and returns its output, or `None` if it had to be killed. Then deletes its temporary
@@ -291,5 +329,6 @@ fn ended(command: &mut Command) -> io::Result<Option<Ended>> {
     let status = child.wait()?;
     let text = |listener: thread::JoinHandle<String>| listener.join().unwrap_or_default();
     let calls = last_calls(place.path(), child.id());
-    Ok(Some(Ended { status, said: text(out), words: text(err), calls }))
+    let recent_calls = recent_calls_in_words(place.path(), child.id());
+    Ok(Some(Ended { status, said: text(out), words: text(err), calls, recent_calls }))
 }

@@ -1,13 +1,13 @@
 //! The rule for `--from`: a new version continues with the data of an earlier one.
 
+use crate::history::History;
 use crate::judge::Judge;
-use crate::killed::{add_appends, run_and_kill, writer_of};
+use crate::killed::{run_and_kill, writer_of};
 use crate::process::temp_dir;
 use crate::rules::{Check, Needs, Rule};
 use crate::snapshot::{Expected, Snapshot};
+use crate::step::Step;
 use crate::subject::Subject;
-use crate::writer::Step;
-use chronik_conformance::wal::Rng;
 
 /// The option in [`crate::Again::arguments`] that names the file of the earlier version.
 const OPTION: &str = "--from";
@@ -28,10 +28,11 @@ fn check(judge: &Judge) {
     let (earlier, mut as_earlier) = (Subject { library: file.into(), ..judge.subject.clone() }, judge.again.clone());
     as_earlier.arguments.iter_mut().filter(|it| **it == judge.subject.library).for_each(|it| it.clone_from(file));
     for is_closed in [false, true] {
-        let (place, mut expected, mut rng) = (temp_dir(), Expected::default(), Rng(1));
+        let place = temp_dir();
+        let mut history = History::after(Expected::default(), 1);
         let directory = place.path().join("data");
         for (number, writer) in [(2, &as_earlier), (3, &judge.again)] {
-            run_and_kill(&mut writer.command(&writer_of(&directory)), &steps(&mut expected, &mut rng, number));
+            run_and_kill(&mut writer.command(&writer_of(&directory)), &steps(&mut history, number));
             if is_closed
                 && number == 2
                 && let Err(why) = Snapshot::of(&earlier, &directory)
@@ -40,31 +41,25 @@ fn check(judge: &Judge) {
             }
             let found = Snapshot::of(&judge.subject, &directory)
                 .unwrap_or_else(|why| panic!("the data cannot be opened: {why}"));
-            assert!(
-                found == expected.snapshot(),
-                "stored {}; found {}",
-                expected.snapshot().summary(),
-                found.summary()
-            );
+            if let Some(difference) = found.difference(&history.expected.snapshot()) {
+                panic!("{difference}");
+            }
         }
     }
 }
 
 /// Fills several segments, truncates both ends, and creates the log with this number.
-fn steps(expected: &mut Expected, rng: &mut Rng, number: u8) -> Vec<Step> {
-    let mut all = Vec::new();
+fn steps(history: &mut History, number: u8) -> Vec<Step> {
     for round in 0..30 {
-        let (mut steps, model) = (Vec::new(), &expected.model);
-        add_appends(expected, rng, &mut steps);
-        steps.push(match round {
+        let end = history.model().end;
+        history.random_appends();
+        history.add([match round {
             5 => Step::Create(number),
-            10 => Step::Prefix(model.start + 3),
-            15 => Step::Suffix(model.end),
+            10 => Step::Prefix(history.model().start + 3),
+            15 => Step::Suffix(end),
             20 => Step::Put(number.to_string(), "value".into()),
             _ => Step::Sync,
-        });
-        steps.iter().for_each(|step| expected.step(step));
-        all.extend(steps);
+        }]);
     }
-    all
+    std::mem::take(&mut history.steps)
 }

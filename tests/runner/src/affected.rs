@@ -94,7 +94,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-core/src/txn", &[SIMULATED, TRANSACTIONS, LOG_KINDS]),
     ("chronik-core/src/vitals", &[SIMULATED, CLUSTERS]),
 
-    ("plugins", &[ENGINES, PLATFORMS, &["fuzzing", "sqlite-template", "sqlite-seeds"], LOG_KINDS]),
+    ("plugins", &[ENGINES, PLATFORMS, &["fuzzing", "plugin-mutants", "plugin-in-go", "sqlite-template", "sqlite-seeds"], LOG_KINDS]),
     ("proto/cluster", &[SIMULATED, CLUSTERS, LINKS, &["grpc", "dependent"]]),
     ("proto/kafka", &[CLIENTS, GROUPS, TRANSACTIONS, &["share-groups", "logins"], LOG_KINDS]),
     ("proto/raft", &[SIMULATED, CLUSTERS, &["fuzzing"]]),
@@ -110,7 +110,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("transports/tcp", &[CLUSTERS, LINKS]),
 
     ("tests/bench", &[&["without-librdkafka", "bench-cluster", "changing-transports", "transport-limits", "full-load"]]),
-    ("tests/conformance", &[ENGINES]),
+    ("tests/conformance", &[ENGINES, &["plugin-mutants"]]),
     ("tests/e2e", &[ALL]),
     // Modules of tests that other modules use.
     ("tests/e2e/tests/e2e/changing_engines.rs", &[&["browser", "log-kinds"]]),

@@ -20,7 +20,7 @@ pub const PROGRAMS_OF_TESTS: &[(&str, &[&str])] =
 
 /// What the tests of a package read outside their own sources and those of their dependencies. See [`Part::reads`].
 pub const READ_BY_TESTS: &[(&str, &[&str])] = &[
-    ("chronik", &["plugins/check/tests/wrong", "plugins/host/tests/wrong", SQLITE]),
+    ("chronik", &["plugins/check/mutants", "plugins/check/tests", "plugins/host/tests/wrong", SQLITE]),
     ("chronik-e2e", &["chronik-api/packaging/helm/files"]),
 ];
 
@@ -167,6 +167,9 @@ pub const PARTS: &[Part] = &[
         "chronik plugin_check::the_",
         "chronik plugin_check::wrong_repairs",
     ])) },
+    Part { optimised: true, together: true, load: PerProcessor(1), needs: &["sqlite"], ..long("plugin-mutants", Full,
+        Tests(&["chronik plugin_check::mutants::each_"])) },
+    Part { clients: &["go"], ..real("plugin-in-go", Full, 1, Tests(&["chronik plugin_check::go::"])) },
     Part { optimised: true, together: true, load: PerProcessor(1), needs: &["sqlite"], ..long("sqlite-template", Full,
         Tests(&["chronik sqlite_template::"])) },
     long("long-simulations", Full, Tests(&[

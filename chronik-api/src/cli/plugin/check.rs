@@ -6,6 +6,7 @@
 
 use chronik_commands::output::{self, Failure, Table, printable};
 use chronik_core::wal::Survives;
+use chronik_plugin_check::kinds::{Kind, kinds};
 use chronik_plugin_check::trial::{self, Introduced, Verdict};
 use chronik_plugin_check::{Again, NOT_CHECKED, Rule, Subject, bench, judge, writer};
 use chronik_plugin_host::CAP_REPLACE;
@@ -183,10 +184,13 @@ fn as_json(Checked { subject, introduced, results, measured, .. }: &Checked) -> 
         };
         all.iter().map(one).collect::<Vec<_>>()
     });
+    let kind =
+        |kind: &Kind| json!({"kind": kind.name, "verdict": kind.verdict(), "rules_not_checked": kind.not_checked});
     json!({
         "file": subject.library.display().to_string(),
         "engine": engine,
         "rules": rules.collect::<Vec<_>>(),
+        "kinds": kinds(results).iter().map(kind).collect::<Vec<_>>(),
         "bench": bench,
         "not_checked": NOT_CHECKED,
     })
@@ -234,6 +238,12 @@ fn print(Checked { subject, introduced, results, broken, measured }: &Checked) -
         }
         table.print(out)?;
     }
+    writeln!(out)?;
+    let mut table = Table::new(&["KIND OF MISTAKE", "THIS CHECK", "RULES THAT DID NOT RUN"]);
+    for kind in kinds(results) {
+        table.row([&kind.name, &kind.verdict(), &kind.not_checked.join(" ")]);
+    }
+    table.print(out)?;
     writeln!(out, "\nNot checked:")?;
     for (rule, verdict) in results {
         if let Verdict::NotChecked(why) = verdict {

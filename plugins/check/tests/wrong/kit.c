@@ -53,6 +53,7 @@ static int32_t wrong_start(const ck_start_args *args, ck_engine_info *info, ck_r
     if (is("changes the umask")) umask(0);
     if (is("changes the locale")) setlocale(LC_ALL, "C.UTF-8");
     if (is("handles signals")) signal(SIGUSR1, handles);
+    if (is("lets SIGPIPE end the process")) signal(SIGPIPE, SIG_DFL);
     if (is("forks")) {
         pid_t child = fork();
         /* Long enough for the rule to notice the process. */

@@ -1,0 +1,179 @@
+//! Executes steps on an engine in this process.
+
+use crate::snapshot::{FIRST_LOG, KEYS};
+use crate::step::{Shape, Step, lent};
+use crate::subject::{Subject, whole};
+use chronik_base::ids::Offset;
+use chronik_base::pending::Pending;
+use chronik_base::wal::{Appended, OpenMode, OpenOptions, Refused, WalEngine, WalError};
+use chronik_conformance::wal::expect::{Shown, mismatch};
+use chronik_conformance::wal::{Log, id};
+use chronik_plugin_host::PluginEngine;
+use futures::FutureExt;
+use futures::executor::block_on;
+use futures::future::{BoxFuture, Shared};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// Segment size of the logs, small enough that a few dozen runs fill several segments.
+const SEGMENT_BYTES: u64 = 4096;
+
+/// A step that has failed.
+pub(crate) struct Failure {
+    pub why: String,
+    /// An append was refused with `CK_FULL`, so the log is intact.
+    pub may_retry: bool,
+}
+
+impl<E: Shown> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self { why: error.shown(), may_retry: false }
+    }
+}
+
+fn failure(why: impl Into<String>) -> Failure {
+    Failure { why: why.into(), may_retry: false }
+}
+
+/// An engine with its open logs and pending calls.
+pub(crate) struct Actor {
+    subject: Subject,
+    directory: PathBuf,
+    pub engine: PluginEngine,
+    logs: BTreeMap<u8, Log>,
+    used: u8,
+    appends: Vec<Pending<Result<Appended, WalError>>>,
+    begun: Option<Shared<BoxFuture<'static, Result<(), WalError>>>>,
+}
+
+impl Actor {
+    /// Starts an engine, and opens or creates its first log.
+    pub fn try_start(subject: &Subject, directory: &Path) -> Result<Self, String> {
+        let mut actor = Self {
+            subject: subject.clone(),
+            directory: directory.to_owned(),
+            engine: subject.start(directory).map_err(|error| mismatch(whole(&error), "CK_OK", "engine_start"))?,
+            logs: BTreeMap::new(),
+            used: FIRST_LOG,
+            appends: Vec::new(),
+            begun: None,
+        };
+        let opened = actor.open(FIRST_LOG, OpenMode::CreateIfMissing);
+        opened.map_err(|failure| mismatch(failure.why, "CK_OK", format_args!("log_open of log {FIRST_LOG}")))?;
+        Ok(actor)
+    }
+
+    pub fn start(subject: &Subject, directory: &Path) -> Self {
+        Self::try_start(subject, directory).unwrap_or_else(|why| panic!("{why}"))
+    }
+
+    fn open(&mut self, number: u8, mode: OpenMode) -> Result<Log, Failure> {
+        let options = OpenOptions { mode, segment_bytes: SEGMENT_BYTES };
+        let log = Log { wal: block_on(self.engine.open(id(number), options))? };
+        self.logs.insert(number, log.clone());
+        Ok(log)
+    }
+
+    fn log(&mut self) -> Result<Log, Failure> {
+        match self.logs.get(&self.used) {
+            Some(log) => Ok(log.clone()),
+            None => self.open(self.used, OpenMode::Existing),
+        }
+    }
+
+    /// The durable end that the engine reports for each open log.
+    pub fn durable_ends(&self) -> impl Iterator<Item = (u8, i64)> {
+        self.logs.iter().map(|(number, log)| (*number, log.state().durable_end.0))
+    }
+
+    /// Whether the call of [`Step::Begin`] has not completed yet.
+    pub fn is_waiting(&self) -> bool {
+        self.begun.clone().is_some_and(|call| call.now_or_never().is_none())
+    }
+
+    /// Starts the call of a step that has only one.
+    fn begin(&mut self, step: &Step) -> Result<BoxFuture<'static, Result<(), WalError>>, Failure> {
+        let log = self.log()?;
+        let put = |values: [Option<&String>; 2]| {
+            let values = values.map(|value| value.map(|value| lent(value.as_bytes())));
+            let entries = KEYS.map(str::to_owned).into_iter().zip(values).collect();
+            Pending::start(|done| log.wal.meta_put(entries, done)).boxed()
+        };
+        Ok(match step {
+            Step::Sync => {
+                let end = log.state().end;
+                Pending::start(|done| log.wal.sync(end, done)).map(|synced| synced.map(drop)).boxed()
+            }
+            Step::Suffix(at) => Pending::start(|done| log.wal.truncate_suffix(Offset(*at), done)).boxed(),
+            Step::Prefix(at) => Pending::start(|done| log.wal.truncate_prefix(Offset(*at), done)).boxed(),
+            Step::Reset(at) => Pending::start(|done| log.wal.reset(Offset(*at), done)).boxed(),
+            Step::Put(one, other) => put([Some(one), Some(other)]),
+            Step::Unset => put([None, None]),
+            _ => return Err(failure(format!("the step \"{step}\" cannot be begun"))),
+        })
+    }
+
+    fn replace(&mut self, from: i64, upto: i64, shapes: &[Shape]) -> Result<(), Failure> {
+        let log = self.log()?;
+        let segmented = log.segmented().ok_or_else(|| failure("a log without segments"))?;
+        let mut replacement = segmented.replace(Offset(from)..Offset(upto))?;
+        for shape in shapes {
+            replacement.append(shape.lent_run())?;
+        }
+        Ok(replacement.commit()?)
+    }
+
+    pub fn try_to(&mut self, step: &Step) -> Result<(), Failure> {
+        match step {
+            Step::Order(shape) => {
+                let refused = |why: Refused| Failure { why: why.shown(), may_retry: why == Refused::Full };
+                let append = self.log()?.order(shape.lent_run()).map_err(refused)?;
+                self.appends.push(append);
+            }
+            Step::Wait => {
+                self.log()?.wal.write_queued();
+                for append in self.appends.drain(..) {
+                    block_on(append)?;
+                }
+            }
+            Step::Sync | Step::Suffix(_) | Step::Prefix(_) | Step::Reset(_) | Step::Put(..) | Step::Unset => {
+                block_on(self.begin(step)?)?;
+            }
+            Step::Roll => self.log()?.segmented().ok_or_else(|| failure("a log without segments"))?.roll(),
+            Step::Replace(from, upto, shapes) => self.replace(*from, *upto, shapes)?,
+            Step::Begin(step) => self.begun = Some(self.begin(step)?.shared()),
+            Step::Finish => self.begun.take().map_or(Ok(()), block_on)?,
+            Step::Reopen => {
+                block_on(self.log()?.close())?;
+                self.open(self.used, OpenMode::Existing)?;
+            }
+            Step::Restart => {
+                block_on(self.engine.close())?;
+                self.logs.clear();
+                self.engine = self.subject.start(&self.directory).map_err(|error| failure(whole(&error)))?;
+                self.log()?;
+            }
+            Step::Create(number) => drop(self.open(*number, OpenMode::CreateNew)?),
+            Step::Use(number) => {
+                self.used = *number;
+                self.log()?;
+            }
+            Step::Delete(number) => {
+                self.logs.remove(number);
+                block_on(self.engine.delete(id(*number)))?;
+            }
+            Step::Aside(number) => {
+                self.logs.remove(number);
+                block_on(self.engine.set_aside(id(*number)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes a step that must succeed.
+    pub fn must(&mut self, step: &Step) {
+        if let Err(failure) = self.try_to(step) {
+            panic!("{}", mismatch(failure.why, "CK_OK", step.call()));
+        }
+    }
+}

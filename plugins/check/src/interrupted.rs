@@ -1,0 +1,304 @@
+//! Rules that interrupt every call which changes a log, at its system calls.
+//!
+//! An engine executes a history once, while a [`Watch`] notes its files. Then a new engine is started on what a kill or a
+//! power failure would have left at each point. It must find a state that the contract allows, and go on from there.
+
+use crate::actor::Actor;
+use crate::examine;
+use crate::history::{Abilities, CHANGED_LOG, History};
+use crate::judge::{Judge, situation, steps_in_words};
+use crate::process::{closed, temp_dir};
+use crate::snapshot::{Expected, FIRST_LOG, Snapshot, find_state};
+use crate::step::{Shape, Step};
+use crate::system_calls::Effect;
+use crate::watch::{Crash, Fault, Files, Image, Point, Progress, SystemCall, Watch, is_sync};
+use chronik_base::wal::{Survives, WalEngine};
+use chronik_conformance::wal::expect::mismatch;
+use futures::executor::block_on;
+use std::thread;
+use std::time::Duration;
+
+/// The most system calls of one step at which it is interrupted. A database makes two writes for each page, so its state
+/// between two transactions is seen at many of them.
+const CALLS_OF_A_STEP_MAX: usize = 16;
+/// The same for appends, which the history has many of.
+const CALLS_OF_AN_APPEND_MAX: usize = 4;
+/// The most writes of one change that fail. All its other system calls do.
+const FAILED_WRITES_MAX: usize = 3;
+/// An image is compared with so many earlier ones, so that an engine is started only once on equal ones.
+const IMAGES_COMPARED: usize = 8;
+
+/// A history as an engine has executed it.
+struct Executed {
+    steps: Vec<Step>,
+    /// The expected state before the steps, and after each one.
+    moments: Vec<Expected>,
+    points: Vec<Point>,
+    /// The system call that has had the planned fault.
+    failed: Option<SystemCall>,
+}
+
+/// Executes steps on an engine that starts on these files. With a fault, a step may fail, which ends the history. The
+/// fault is planned after the first step. The last two points are those before and after the engine is closed.
+fn execute(
+    judge: &Judge,
+    watch: &Watch,
+    from: (&Files, &Expected),
+    steps: &[Step],
+    fault: Option<(usize, Fault)>,
+) -> Executed {
+    let (files, expected) = from;
+    let place = temp_dir();
+    watch.begin(place.path(), files);
+    let mut actor = Actor::start(&judge.subject, place.path());
+    let mut moments = vec![expected.clone()];
+    let mut progress = Progress::default();
+    let mut is_overlapping = false;
+    for step in steps {
+        let mut moment = moments[progress.begun].clone();
+        moment.step(step);
+        moments.push(moment);
+        progress.begun += 1;
+        watch.begin_step(progress);
+        match step {
+            Step::Begin(_) => watch.delay_next_sync(),
+            Step::Finish => watch.end_delay(),
+            _ => {}
+        }
+        let mut outcome = actor.try_to(step);
+        if outcome.as_ref().is_err_and(|failure| failure.may_retry) {
+            outcome = actor.try_to(step);
+        }
+        match outcome {
+            Ok(()) => {}
+            Err(_) if fault.is_some() => break,
+            Err(failure) => panic!("{}", mismatch(failure.why, "CK_OK", step.call())),
+        }
+        match step {
+            Step::Order(_) => continue,
+            Step::Begin(_) => {
+                is_overlapping = true;
+                while actor.is_waiting() && !watch.has_delayed_sync() {
+                    thread::sleep(Duration::from_millis(1));
+                }
+                continue;
+            }
+            Step::Finish => is_overlapping = false,
+            _ => {}
+        }
+        progress.written = progress.begun;
+        if !is_overlapping {
+            // What the engine calls durable must survive, too.
+            for (number, reported) in actor.durable_ends() {
+                let log = moments[progress.begun].logs.entry(number).or_default();
+                log.durable_end = log.durable_end.max(reported);
+            }
+            progress.durable = progress.begun;
+        }
+        watch.end_step(progress);
+        if let (1, Some((calls_before, fault))) = (progress.begun, fault) {
+            watch.plan_fault(calls_before, fault);
+        }
+    }
+    let failed = watch.end_fault();
+    watch.end_step(progress);
+    if failed.is_some() {
+        let _it_may_report_the_fault = block_on(actor.engine.close());
+    } else {
+        closed(&actor.engine);
+    }
+    watch.end_step(progress);
+    Executed { steps: steps.to_vec(), moments, points: watch.end(), failed }
+}
+
+/// At most `max` items, evenly spread, with the first and the last one.
+fn spread<T>(items: Vec<T>, max: usize) -> impl Iterator<Item = T> {
+    let last = items.len().saturating_sub(1);
+    let chosen: Vec<_> = (0..max).map(|number| number * last / (max - 1)).collect();
+    items.into_iter().enumerate().filter(move |(at, _)| chosen.contains(at)).map(|(_, item)| item)
+}
+
+impl Executed {
+    fn last_files(&self, before_close: bool) -> &Point {
+        let mut between_steps = self.points.iter().rev().filter(|point| point.call.is_none());
+        between_steps.nth(usize::from(before_close)).expect("there are points before and after the close")
+    }
+
+    /// The points between steps, and those of the chosen system calls up to the limit for each step.
+    fn chosen_points(&self, is_chosen: impl Fn(&SystemCall) -> bool) -> Vec<&Point> {
+        let mut chosen = Vec::new();
+        for points in self.points.chunk_by(|one, next| one.progress == next.progress) {
+            let step = points[0].progress.begun.checked_sub(1).map(|at| &self.steps[at]);
+            let is_append = matches!(step, Some(Step::Order(_) | Step::Wait));
+            let max = if is_append { CALLS_OF_AN_APPEND_MAX } else { CALLS_OF_A_STEP_MAX };
+            chosen.extend(spread(
+                points.iter().filter(|point| point.call.as_ref().is_none_or(&is_chosen)).collect(),
+                max,
+            ));
+        }
+        chosen
+    }
+
+    fn describe(&self, point: &Point, crash: Crash) -> String {
+        let Progress { begun, written, .. } = point.progress;
+        let when = match (&point.call, written == begun && begun > 0) {
+            (Some(call), false) => format!("during the last of these calls, before its {}", call.in_words),
+            (Some(call), true) => format!("after these calls, before the engine's {}", call.in_words),
+            (None, false) => "after the last of these calls had failed".to_owned(),
+            (None, true) => "after these calls had completed".to_owned(),
+        };
+        format!("{} {when}:\n{}", crash.in_words(), steps_in_words(&self.steps[..begun]))
+    }
+
+    /// The state that the contract allows after this crash and that matches `found`.
+    fn allowed(&self, point: &Point, crash: Crash, found: &Snapshot) -> Result<Expected, String> {
+        let Progress { begun, written, durable } = point.progress;
+        if crash == Crash::Kill {
+            return find_state(&self.moments[written..=begun], found);
+        }
+        let possible: Vec<_> = self.moments[durable..=begun].iter().map(|it| it.without_lost_runs(found)).collect();
+        find_state(&possible, found)
+    }
+
+    /// Starts an engine on what each crash leaves. `cause` is said first in a message.
+    fn check<'a>(&self, judge: &Judge, cause: &str, crashes: impl IntoIterator<Item = (&'a Point, Crash)>) {
+        let mut checked: Vec<(Image, Snapshot)> = Vec::new();
+        for (point, crash) in crashes {
+            situation(&format!("{cause}{}", self.describe(point, crash)));
+            let allowed = |found: &Snapshot| self.allowed(point, crash, found).unwrap_or_else(|why| panic!("{why}"));
+            let image = point.files.after(crash);
+            if let Some((_, found)) = checked.iter().rev().take(IMAGES_COMPARED).find(|(other, _)| *other == image) {
+                allowed(found);
+                continue;
+            }
+            let place = temp_dir();
+            image.write(place.path()).unwrap_or_else(|error| panic!("the files cannot be written: {error}"));
+            let mut actor = Actor::start(&judge.subject, place.path());
+            let found = Snapshot::taken(&actor.engine);
+            go_on(&mut actor, allowed(&found));
+            closed(&actor.engine);
+            checked.push((image, found));
+        }
+        situation("");
+    }
+}
+
+/// Remains of an interrupted call may only show when the log is created again, or appended to and opened again.
+fn go_on(actor: &mut Actor, expected: Expected) {
+    let mut history = History::after(expected, 2);
+    if !history.expected.logs.contains_key(&CHANGED_LOG) {
+        history.add([Step::Create(CHANGED_LOG)]);
+    }
+    history.add([Step::Use(CHANGED_LOG)]);
+    history.appends(1);
+    history.add([Step::Reopen]);
+    history.steps.iter().for_each(|step| actor.must(step));
+    examine::one_log(&actor.engine, &history.expected, CHANGED_LOG);
+}
+
+fn execute_new(judge: &Judge, watch: &Watch, history: &History) -> Executed {
+    execute(judge, watch, (&Files::default(), &Expected::default()), &history.steps, None)
+}
+
+pub(crate) fn killed(judge: &Judge) {
+    let watch = Watch::install();
+    let executed = execute_new(judge, &watch, &History::every_change(Abilities::of(&judge.subject)));
+    // A sync changes nothing that a kill leaves, so the next point has the same files.
+    let points = executed.chosen_points(|call| !is_sync(&call.effect));
+    executed.check(judge, "", points.into_iter().map(|point| (point, Crash::Kill)));
+}
+
+/// The most is lost just before a sync.
+fn check_power_failures(judge: &Judge, cause: &str, executed: &Executed) {
+    let points = executed.chosen_points(|call| is_sync(&call.effect));
+    let crashes = points.into_iter().flat_map(|point| Crash::POWER_FAILURES.map(|crash| (point, crash)));
+    executed.check(judge, cause, crashes);
+}
+
+pub(crate) fn power(judge: &Judge) {
+    let watch = Watch::install();
+    let executed = execute_new(judge, &watch, &History::every_change(Abilities::of(&judge.subject)));
+    check_power_failures(judge, "", &executed);
+
+    // After a kill, the engine finds runs that are only in the system's cache.
+    let mut history = History::two_logs();
+    history.appends(2);
+    let killed = execute_new(judge, &watch, &history);
+    let from = (&killed.last_files(true).files, &Expected { used: FIRST_LOG, ..history.expected });
+    let executed = execute(judge, &watch, from, &[Step::Use(CHANGED_LOG), Step::Sync], None);
+    check_power_failures(judge, "The process was killed after appends without a sync, and started again. ", &executed);
+}
+
+/// A store with sealed segments, and each kind of change of it. The first step of a change only opens the log.
+fn changes(abilities: Abilities) -> (History, Vec<Vec<Step>>) {
+    let mut history = History::two_logs();
+    let replacement = abilities.replaces.then(|| history.replacement());
+    history.appends(2);
+    let small = history.next_run();
+    let large = Shape { bytes: 5000, ..small };
+    let mut changes = vec![
+        vec![Step::Order(small), Step::Wait, Step::Sync],
+        vec![Step::Order(large), Step::Wait, Step::Reopen],
+        vec![Step::Suffix(history.model().runs[1].base.0)],
+        vec![Step::Prefix(history.base_of_last(1) + 1)],
+        vec![Step::Reset(500)],
+        vec![Step::Put("a".to_owned(), "b".to_owned())],
+        vec![Step::Create(CHANGED_LOG + 1)],
+        vec![Step::Delete(CHANGED_LOG)],
+    ];
+    changes.extend(replacement.map(|step| vec![step]));
+    changes.extend(abilities.sets_aside.then(|| vec![Step::Aside(CHANGED_LOG)]));
+    changes.iter_mut().for_each(|steps| steps.insert(0, Step::Use(CHANGED_LOG)));
+    history.add([Step::Restart, Step::Use(FIRST_LOG)]);
+    (history, changes)
+}
+
+/// The faults for the system calls that a change makes after its first step.
+fn faults(executed: &Executed) -> Vec<(usize, Fault)> {
+    let of_change = executed.points.iter().filter(|point| point.progress.written > 0);
+    let until_the_close = of_change.take_while(|point| point.progress.written < executed.steps.len());
+    let calls = until_the_close.filter_map(|point| point.call.as_ref()).enumerate();
+    let (writes, others): (Vec<_>, Vec<_>) = calls.partition(|(_, call)| matches!(call.effect, Effect::Write { .. }));
+    let writes = spread(writes, FAILED_WRITES_MAX).flat_map(|(at, _)| [(at, Fault::Error), (at, Fault::FullDevice)]);
+    writes.chain(spread(others, CALLS_OF_A_STEP_MAX).map(|(at, _)| (at, Fault::Error))).collect()
+}
+
+pub(crate) fn failed_calls(judge: &Judge) {
+    let watch = Watch::install();
+    let abilities = Abilities::of(&judge.subject);
+    let (history, changes) = changes(abilities);
+    let filled = execute_new(judge, &watch, &history);
+    let from = (&filled.last_files(false).files, &history.expected);
+    for steps in changes {
+        for (calls_before, fault) in faults(&execute(judge, &watch, from, &steps, None)) {
+            situation(&format!("A system call was made to fail during these calls:\n{}", steps_in_words(&steps)));
+            let executed = execute(judge, &watch, from, &steps, Some((calls_before, fault)));
+            let Some(SystemCall { in_words, .. }) = &executed.failed else { continue };
+            let cause = match fault {
+                Fault::Error => format!("The engine's {in_words} failed with EIO. "),
+                Fault::FullDevice => {
+                    format!("The engine's {in_words} was short, and its next write failed with ENOSPC. ")
+                }
+            };
+            let last = executed.last_files(true);
+            let mut crashes = vec![(last, Crash::Kill), (executed.last_files(false), Crash::Kill)];
+            if abilities.survives == Survives::PowerLoss {
+                crashes.push((last, Crash::OnlySynced));
+            }
+            executed.check(judge, &cause, crashes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::spread;
+
+    #[test]
+    fn spread_items_include_both_ends() {
+        let spread = |count: usize, max| spread((0..count).collect(), max).collect::<Vec<_>>();
+        assert_eq!(spread(0, 4), [0; 0]);
+        assert_eq!(spread(3, 4), [0, 1, 2]);
+        assert_eq!(spread(10, 4), [0, 3, 6, 9]);
+    }
+}

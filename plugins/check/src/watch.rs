@@ -1,0 +1,259 @@
+//! Watches an engine in this process. Before each of its system calls that changes a file, it notes what a crash would
+//! leave. It can also delay a sync, and let a call fail.
+//!
+//! Syncs are only noted and never made, so these rules do not wait for a disk.
+
+mod files;
+mod scan;
+
+pub(crate) use files::{Crash, Files, Image};
+
+use crate::judge::skip;
+use crate::system_calls::{self, Answer, Effect, Stopped};
+use rustix::io::Errno;
+use scan::Scanner;
+use std::path::Path;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+/// A sync is delayed for at most this time, because the calls that are made meanwhile may wait for it.
+const DELAY_MAX: Duration = Duration::from_millis(200);
+/// Many times the calls of any history.
+const POINTS_MAX: usize = 20_000;
+
+/// How far a history has come, in numbers of steps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub begun: usize,
+    /// The steps whose effects must survive a kill.
+    pub written: usize,
+    /// The steps whose effects must survive a power failure, except for appends that were not synced.
+    pub durable: usize,
+}
+
+/// A moment at which the engine can be interrupted.
+#[derive(Clone)]
+pub(crate) struct Point {
+    pub files: Files,
+    pub progress: Progress,
+    /// The system call that comes next. `None` between two steps.
+    pub call: Option<SystemCall>,
+}
+
+#[derive(Clone)]
+pub(crate) struct SystemCall {
+    pub effect: Effect,
+    /// Its name and its file.
+    pub in_words: String,
+}
+
+/// What happens to one of the engine's system calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// It fails with `EIO`.
+    Error,
+    /// It writes half of its bytes, and the next write fails with `ENOSPC`.
+    FullDevice,
+}
+
+struct Watched {
+    scanner: Scanner,
+    progress: Progress,
+    points: Vec<Point>,
+    /// The fault, and the number of calls before it.
+    fault: Option<(usize, Fault)>,
+    /// The call that has had the fault.
+    failed: Option<SystemCall>,
+    is_full: bool,
+    delays_next_sync: bool,
+    /// Dropping it ends the delay.
+    delayed_sync: Option<Sender<()>>,
+    /// Why the points do not describe the engine.
+    obstacle: Option<String>,
+}
+
+impl Watched {
+    fn note(&mut self, call: Option<SystemCall>) {
+        if self.points.len() >= POINTS_MAX {
+            self.obstacle = Some(format!("the engine makes more than {POINTS_MAX} system calls for a few changes"));
+        }
+        if self.obstacle.is_some() {
+            return;
+        }
+        match self.scanner.scan() {
+            Ok(()) => self.points.push(Point { files: self.scanner.files.clone(), progress: self.progress, call }),
+            Err(error) => self.obstacle = Some(format!("the engine's files cannot be read at each call: {error}")),
+        }
+    }
+
+    /// The answer that the planned fault requires for this call, if any.
+    fn fault_of(&mut self, call: &SystemCall) -> Option<Answer> {
+        let is_write = matches!(call.effect, Effect::Write { .. });
+        if is_write && std::mem::take(&mut self.is_full) {
+            return Some(Answer::Fail(Errno::NOSPC.raw_os_error()));
+        }
+        let (calls_before, fault) = self.fault.take()?;
+        if calls_before > 0 {
+            self.fault = Some((calls_before - 1, fault));
+            return None;
+        }
+        match fault {
+            Fault::FullDevice if !is_write => None,
+            Fault::FullDevice => {
+                self.failed = Some(call.clone());
+                self.is_full = true;
+                Some(Answer::WriteHalf)
+            }
+            Fault::Error => {
+                self.failed = Some(call.clone());
+                Some(Answer::Fail(Errno::IO.raw_os_error()))
+            }
+        }
+    }
+
+    fn handle(&mut self, stopped: Stopped) {
+        let effect = stopped.effect();
+        let in_words = match &effect {
+            Effect::Write { file, .. } | Effect::Resize(file) | Effect::Sync(file) => {
+                match self.scanner.name_of(file) {
+                    Some(name) if name.as_os_str().is_empty() => {
+                        format!("{} of the engine's directory", stopped.name())
+                    }
+                    Some(name) => format!("{} of {}", stopped.name(), name.display()),
+                    None => return pass(stopped),
+                }
+            }
+            Effect::Rename | Effect::SyncAll => stopped.name().to_owned(),
+            Effect::Hidden => {
+                self.obstacle = Some(format!("the engine uses {}, whose writes cannot be seen", stopped.name()));
+                return pass(stopped);
+            }
+        };
+        let call = SystemCall { effect, in_words };
+        self.note(Some(call.clone()));
+        if let Some(answer) = self.fault_of(&call) {
+            return stopped.answer(answer);
+        }
+        match &call.effect {
+            Effect::Write { file, is_durable: true } => self.scanner.sync_always(file),
+            Effect::Sync(file) => self.scanner.sync(file),
+            Effect::SyncAll => self.scanner.files.sync_all(),
+            _ => {}
+        }
+        if is_sync(&call.effect) && std::mem::take(&mut self.delays_next_sync) {
+            let (delayed_sync, ended) = channel();
+            self.delayed_sync = Some(delayed_sync);
+            thread::spawn(move || {
+                let _either_ends_the_delay = ended.recv_timeout(DELAY_MAX);
+                pass(stopped);
+            });
+        } else {
+            pass(stopped);
+        }
+    }
+}
+
+pub(crate) fn is_sync(effect: &Effect) -> bool {
+    matches!(effect, Effect::Sync(_) | Effect::SyncAll)
+}
+
+fn pass(stopped: Stopped) {
+    let answer = if is_sync(&stopped.effect()) { Answer::Succeed } else { Answer::Continue };
+    stopped.answer(answer);
+}
+
+/// Shared with the thread that handles the stopped calls. A watched thread must neither write nor panic while it holds the
+/// lock, because its call would wait for that thread.
+#[derive(Clone)]
+pub(crate) struct Watch(Arc<Mutex<Option<Watched>>>);
+
+impl Watch {
+    /// Watches this thread and those that it starts. Ends the rule as not checked if this system cannot do so.
+    pub fn install() -> Self {
+        let watch = Self(Arc::default());
+        let shared = watch.clone();
+        let handle = move |stopped| match &mut *shared.lock() {
+            Some(watched) => watched.handle(stopped),
+            None => pass(stopped),
+        };
+        system_calls::supervise(handle).unwrap_or_else(|why| skip(why));
+        watch
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Watched>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with<T: Default>(&self, work: impl FnOnce(&mut Watched) -> T) -> T {
+        self.lock().as_mut().map(work).unwrap_or_default()
+    }
+
+    /// Writes the files to an empty directory, and watches it.
+    pub fn begin(&self, directory: &Path, files: &Files) {
+        let scanner = Scanner::resume(directory, files);
+        let scanner = scanner.unwrap_or_else(|error| panic!("the files cannot be written: {error}"));
+        *self.lock() = Some(Watched {
+            scanner,
+            progress: Progress::default(),
+            points: Vec::new(),
+            fault: None,
+            failed: None,
+            is_full: false,
+            delays_next_sync: false,
+            delayed_sync: None,
+            obstacle: None,
+        });
+    }
+
+    pub fn begin_step(&self, progress: Progress) {
+        self.with(|watched| watched.progress = progress);
+    }
+
+    /// Notes a point between two steps.
+    pub fn end_step(&self, progress: Progress) {
+        self.with(|watched| {
+            watched.progress = progress;
+            watched.note(None);
+        });
+    }
+
+    pub fn plan_fault(&self, calls_before: usize, fault: Fault) {
+        self.with(|watched| watched.fault = Some((calls_before, fault)));
+    }
+
+    /// Lets no further call fail. Returns the one that has had the fault.
+    pub fn end_fault(&self) -> Option<SystemCall> {
+        self.with(|watched| {
+            watched.fault = None;
+            watched.is_full = false;
+            watched.failed.take()
+        })
+    }
+
+    pub fn delay_next_sync(&self) {
+        self.with(|watched| watched.delays_next_sync = true);
+    }
+
+    pub fn has_delayed_sync(&self) -> bool {
+        self.with(|watched| watched.delayed_sync.is_some())
+    }
+
+    pub fn end_delay(&self) {
+        self.with(|watched| {
+            watched.delays_next_sync = false;
+            watched.delayed_sync = None;
+        });
+    }
+
+    /// Stops watching, and returns the points. Ends the rule as not checked if they do not describe the engine.
+    pub fn end(&self) -> Vec<Point> {
+        let watched = self.lock().take();
+        match watched {
+            Some(Watched { obstacle: Some(why), .. }) => skip(why),
+            Some(Watched { points, .. }) => points,
+            None => Vec::new(),
+        }
+    }
+}

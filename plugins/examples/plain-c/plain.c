@@ -1274,7 +1274,7 @@ static int32_t log_delete(void *of, const ck_log_id *id, ck_result *result) {
     int error = 0;
     if (gone) {
         if (unlinkat(engine->directory_fd, meta, 0) && errno != ENOENT) error = errno;
-        remove_data(engine, name, UINT64_MAX);
+        if (!error) remove_data(engine, name, UINT64_MAX);
         free(gone);
     }
     int aside = remove_aside(engine, name);

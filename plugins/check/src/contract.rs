@@ -10,7 +10,7 @@ const SENTENCES: &[(&str, &str)] = &[
     ("Every number may use", "n01 n02 n03"),
     ("If a struct is larger", "p02"),
     ("They are optional for a plug-in", "p10"),
-    ("the plug-in calls host->complete", "a12 p08"),
+    ("the plug-in calls", "a12 p08"),
     ("The argument struct is valid", "b02"),
     ("The memory it points to", "b01 b02"),
     ("The plug-in owns the buffers", "p03 b02"),

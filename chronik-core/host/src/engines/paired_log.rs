@@ -191,12 +191,13 @@ impl PairedLog {
     }
 
     /// Passes the collected appends and all further changes to a log that has the state of [`Self::collect`]. Returns `None`
-    /// if it has missed something: the number of `changes` is higher now, or there were too many appends.
+    /// if it has missed something: the number of `changes` is higher now, there were too many appends, or it lacks a mark.
     pub fn pair(&self, second: NamedLog, changes: u64, how: (Runtime, bool, Arc<Timings>)) -> Option<Arc<Pairing>> {
         let mut logs = self.logs_mut();
         let Second::Collecting(collected) = &logs.second else { return None };
         let (runs, _) = lock(collected).take()?;
         match &mut *lock(&self.changes) {
+            now if now.replacements.mark_failure.is_some() => return None,
             now if (now.begun, now.ended) == (changes, changes) => now.pairings += 1,
             _ => return None,
         }

@@ -11,8 +11,9 @@
 //! | 3. The copy replaces its segments | A marked one |
 //! | 4. The mark is removed | A marked one, or the state of the serving log |
 //!
-//! If step 1 fails, the pairing ends first, so the copy stays an earlier state with its own values. After any start, a copy is
-//! compared from its beginning before it serves. Only `--serve-copy` serves one without that, and never a marked one.
+//! If step 1 fails, the copy gets nothing more, so it stays an earlier state with its own values. A copy that has fallen behind
+//! for another reason is still marked. After any start, a copy is compared from its beginning before it serves. Only
+//! `--serve-copy` serves one without that, and never a marked one.
 //!
 //! Steps 1 and 2 together, step 4, and a handover exclude each other.
 
@@ -31,6 +32,8 @@ use tokio::sync::{MutexGuard, OwnedMutexGuard};
 
 /// How long the copy may take to store its mark. The compaction of all logs waits meanwhile.
 const MARK_WITHIN: Duration = Duration::from_secs(2);
+/// How long a replacement waits for a handover, which writes four marks. The compaction of all logs waits meanwhile.
+const HANDOVER_WITHIN: Duration = Duration::from_secs(10);
 
 /// What compactions and the task of the second log tell each other.
 #[derive(Default)]
@@ -43,6 +46,8 @@ pub(super) struct Replacements {
     is_announced: bool,
     /// No new compaction begins.
     is_paused: bool,
+    /// Why the copy could not be marked. Nothing that is read from now on may be written to it.
+    pub mark_failure: Option<String>,
 }
 
 /// The smallest range that includes both.
@@ -53,7 +58,7 @@ pub(crate) fn joined(earlier: Option<Range<Offset>>, range: Range<Offset>) -> Ra
     }
 }
 
-/// The second log of a move, while it may be written.
+/// The second log of a move, from its opening until its deletion.
 pub(super) struct CopyLog {
     log: Arc<dyn Wal>,
     /// `None` if that is unknown.
@@ -99,6 +104,7 @@ impl BetweenReplacements<'_> {
     /// Sets the log that is marked before each replacement. No other second log of a move may be written.
     pub fn set_copy(&mut self, log: Option<Arc<dyn Wal>>) {
         *self.copy = log.map(|log| CopyLog { log, is_marked: None });
+        lock(self.changes).replacements.mark_failure = None;
     }
 
     /// Whether [`PairedLog::take_missed`] would return offsets.
@@ -106,7 +112,7 @@ impl BetweenReplacements<'_> {
         lock(self.changes).replacements.missed.is_some()
     }
 
-    /// Removes the mark of a copy that has repeated all replacements.
+    /// Removes the mark of a copy that was compared after its last replacement.
     pub async fn mark_complete(&mut self, runtime: &Runtime) -> Result<(), String> {
         match &mut *self.copy {
             Some(copy) => copy.set_mark(false, runtime).await,
@@ -171,14 +177,17 @@ impl PairedLog {
 
     /// Marks the copy, if there is one. Keep the result until the replacement is committed.
     pub(crate) async fn announce_replacement(&self, runtime: &Runtime) -> Result<Announced, WalError> {
-        let mut copy = self.copy.clone().lock_owned().await;
+        let Ok(mut copy) = runtime.timeout(HANDOVER_WITHIN, self.copy.clone().lock_owned()).await else {
+            let seconds = HANDOVER_WITHIN.as_secs();
+            return Err(WalError::Io(Cause::new(format!("its change of engines has not ended within {seconds} s"))));
+        };
         if let Some(written) = &mut *copy
             && let Err(why) = written.set_mark(true, runtime).await
         {
-            match &self.logs().second {
-                Second::Paired(_, pairing) => pairing.end(why),
-                // Records are being copied to it, and some would be from after the replacement.
-                _ => return Err(WalError::Io(Cause::new(format!("the second log of a move has failed: {why}")))),
+            // First, so that no pairing begins after the next step.
+            lock(&self.changes).replacements.mark_failure = Some(why.clone());
+            if let Second::Paired(_, pairing) = &self.logs().second {
+                pairing.end(why);
             }
             *copy = None;
         }
@@ -188,6 +197,11 @@ impl PairedLog {
 
     pub(crate) async fn between_replacements(&self) -> BetweenReplacements<'_> {
         BetweenReplacements { changes: &self.changes, copy: self.copy.lock().await }
+    }
+
+    /// Why the copy could not be marked. Ask after reading this log, and before writing the result to the copy.
+    pub(crate) fn mark_failure(&self) -> Option<String> {
+        lock(&self.changes).replacements.mark_failure.clone()
     }
 
     /// A range with all offsets that were replaced since the last call.
@@ -218,10 +232,14 @@ impl PairedLog {
         }
     }
 
-    /// Like [`Self::unpair`], when nothing writes to the second log any more.
-    pub(crate) async fn leave_second(&self) {
+    /// Like [`Self::unpair`], when no records are copied any more. A copy is still marked before each replacement.
+    pub(crate) fn leave_second(&self) {
         self.unpair();
         self.pause_compaction(false);
+    }
+
+    /// Ends the marking of a copy that will be deleted.
+    pub(crate) async fn forget_copy(&self) {
         self.between_replacements().await.set_copy(None);
     }
 }

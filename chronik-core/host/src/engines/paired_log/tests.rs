@@ -1,11 +1,13 @@
 //! Received files and truncations that overlap other calls of a paired log.
 
 use super::*;
+use crate::partitions::failing::FailingEngine;
 use crate::runtime::clock::Clock;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
 use chronik_core::wal::{OpenMode, OpenOptions, WalEngine};
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
+use std::sync::atomic::Ordering;
 
 async fn open(engine: &dyn WalEngine) -> NamedLog {
     let id = LogId { topic: TopicId([7; 16]), partition: 0 };
@@ -99,4 +101,25 @@ async fn a_second_log_never_misses_a_compaction_that_was_not_announced() {
         };
         assert_eq!((first, other, log.take_missed()), (true, false, commits_first.then_some(Offset(0)..Offset(1))));
     }
+}
+
+#[tokio::test]
+async fn a_copy_that_cannot_be_marked_during_its_copying_is_not_paired() {
+    let runtime = Runtime::tokio_without_writes(Clock::start());
+    let log = PairedLog::new(open(&MemoryEngine::new(1 << 20)).await);
+    let engine = FailingEngine::new(Arc::new(MemoryEngine::new(1 << 20)));
+    let copy = open(&engine).await;
+    log.between_replacements().await.set_copy(Some(copy.log.clone()));
+    engine.failures.writes_of_values.store(true, Ordering::Relaxed);
+    log.collect();
+    let _announced = log.announce_replacement(&runtime).await.expect("the compaction continues");
+    assert!(log.mark_failure().is_some());
+    assert!(log.pair(copy, 0, (runtime, true, Arc::default())).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handover_that_hangs_does_not_stop_the_compaction_of_other_logs() {
+    let log = PairedLog::new(open(&MemoryEngine::new(1 << 20)).await);
+    let _handover = log.between_replacements().await;
+    assert!(log.announce_replacement(&Runtime::tokio_without_writes(Clock::start())).await.is_err());
 }

@@ -105,7 +105,11 @@ impl State {
         let is_same_replica = std::ptr::eq(self.replica.as_ptr(), Arc::as_ptr(replica));
         if !is_same_replica || self.truncations != truncations || self.handovers != handovers {
             (self.replica, self.truncations) = (Arc::downgrade(replica), truncations);
-            self.handovers = handovers;
+            if std::mem::replace(&mut self.handovers, handovers) != handovers {
+                // A failure may have been that of the former engine.
+                self.retry_at = None;
+                self.sample.obstacle = None;
+            }
             (self.progress, self.requested, self.unreadable) = (None, None, None);
         }
     }

@@ -1,7 +1,7 @@
 //! Copies records to a second log, and compares them. The second log is not trusted: each wait for it has a limit.
 
 use super::Patches;
-use crate::engines::paired_log::NamedLog;
+use crate::engines::paired_log::{NamedLog, PairedLog};
 use crate::engines::pairing::{Timings, in_words};
 use crate::runtime::Runtime;
 use chronik_core::batch::batches;
@@ -49,7 +49,7 @@ pub(super) enum Compared {
 /// The two logs of a replica.
 pub(super) struct Both<'a> {
     pub runtime: &'a Runtime,
-    pub serving: &'a dyn Wal,
+    pub serving: &'a PairedLog,
     pub patches: Option<&'a Patches>,
     pub second: &'a NamedLog,
     pub timings: &'a Timings,
@@ -67,6 +67,11 @@ impl Both<'_> {
         call: impl FnOnce(&dyn Wal, Done<Result<T, WalError>>) -> Started<Result<T, WalError>>,
     ) -> Result<T, Stopped> {
         self.within_limit(Pending::start(|done| call(&*self.second.log, done))).await
+    }
+
+    /// Checks that what was just read from the serving log may be written to the second one.
+    pub(super) fn check_mark(&self) -> Result<(), Stopped> {
+        self.serving.mark_failure().map_or(Ok(()), |why| Err(Stopped::Failed(why)))
     }
 
     /// Reads the serving log. `None` if it was truncated.
@@ -117,6 +122,7 @@ impl Both<'_> {
         let log = &self.second.log;
         let LogState { start, mut end, .. } = log.state();
         let Some(chunk) = self.read(end, upto, CHUNK_BYTES).await? else { return Ok(0) };
+        self.check_mark()?;
         let mut last = None;
         for batch in batches(&chunk.bytes) {
             let batch = batch.map_err(|why| Stopped::Failed(format!("the serving log cannot be read: {why}")))?;
@@ -168,7 +174,38 @@ impl Both<'_> {
         for key in KEYS {
             entries.push((key.to_owned(), Pending::start(|done| self.serving.meta_get(key, done)).await?));
         }
+        self.check_mark()?;
         self.call(|log, done| log.meta_put(entries, done)).await
+    }
+
+    /// Checks that the second log has intact batches for the next offsets from this one, whichever records they have.
+    pub(super) async fn read_back(&self, from: Offset) -> Result<Compared, Stopped> {
+        let range = ReadRange { from, upto: self.second.log.state().end, max_bytes: CHUNK_BYTES, min_one: true };
+        let found = match self.read_second(range).await? {
+            Ok(found) => found,
+            Err(why) => return Ok(Compared::Differs(from, why)),
+        };
+        let mut next = from;
+        for batch in batches(&found.bytes) {
+            match batch {
+                Ok(batch) if batch.is_intact() && batch.header.base_offset <= next => next = batch.header.next_offset(),
+                _ => return Ok(Compared::Differs(next, "it returns no intact batch with that offset".into())),
+            }
+        }
+        if next <= from {
+            return Ok(Compared::Differs(from, "it returns no records".into()));
+        }
+        Ok(Compared::Equal(next, found.bytes.len() as u64))
+    }
+
+    /// The inner error says why the second log lacks these records.
+    async fn read_second(&self, range: ReadRange) -> Result<Result<Chunk, String>, Stopped> {
+        let read = async { Ok(Pending::start(|done| self.second.log.read(range, done)).await) };
+        match self.within_limit(read).await? {
+            Ok(found) => Ok(Ok(found)),
+            Err(why @ (WalError::Corrupt { .. } | WalError::OutOfRange { .. })) => Ok(Err(in_words(&why))),
+            Err(why) => Err(why.into()),
+        }
     }
 
     /// Compares the next records below `upto`.
@@ -180,13 +217,9 @@ impl Both<'_> {
         }
         let between = self.runtime.monotonic();
         let range = ReadRange { from, upto: right.next_offset, max_bytes: right.bytes.len(), min_one: true };
-        let read = async { Ok(Pending::start(|done| self.second.log.read(range, done)).await) };
-        let found = match self.within_limit(read).await? {
+        let found = match self.read_second(range).await? {
             Ok(found) => found,
-            Err(why @ (WalError::Corrupt { .. } | WalError::OutOfRange { .. })) => {
-                return Ok(Compared::Differs(from, in_words(&why)));
-            }
-            Err(why) => return Err(why.into()),
+            Err(why) => return Ok(Compared::Differs(from, why)),
         };
         self.timings.read[0].observe(between.0.saturating_sub(began.0));
         self.timings.read[1].observe(self.runtime.monotonic().0.saturating_sub(between.0));

@@ -5,7 +5,7 @@
 
 use super::Wanted;
 use super::copying::{Compared, Stopped};
-use super::replacing::{Piece, Turn};
+use super::replacing::Piece;
 use super::report::Phase;
 use super::task::{DELAY_MAX, TICK, Task};
 use crate::engines::paired_log::{BetweenReplacements, NamedLog, PairedLog};
@@ -32,6 +32,8 @@ impl Task {
         }
         // The report stays "equal" during later compactions. With many partitions, one is always being compacted.
         let mut was_equal = false;
+        // A shadow is not clean while its first replacement is unchecked.
+        let mut has_replaced = false;
         // The missed offsets that are being replaced. Further ones wait in `self.missed`, so that the end is reached.
         let mut replacing: Option<Range<Offset>> = None;
         loop {
@@ -46,6 +48,10 @@ impl Task {
             let upto = serving.end.min(kept.written_end);
             let is_equal = replacing.is_none() && from >= copied_end;
             was_equal |= is_equal;
+            if is_shadow && replacing.is_some() && !has_replaced {
+                has_replaced = true;
+                was_equal = false;
+            }
             self.note(|progress| {
                 progress.phase = if was_equal { Phase::Equal } else { Phase::Comparing };
                 progress.offsets_left = (serving.end.0 - from.0).max(0);
@@ -54,18 +60,16 @@ impl Task {
                     progress.failure = None;
                 }
             });
-            // With each compaction the work begins again, so it might never end.
+            // Each compaction makes the comparison begin again. So it is paused, or the logs might never become equal.
             let pauses = self.is_handover_wanted(wanted, log, &second)? || !is_shadow && !was_equal;
 
             if let Some(missed) = replacing.clone() {
                 self.check_replaces(&second)?;
-                let turn = Turn::take(&self.all, self.id.topic);
-                log.pause_compaction(pauses && turn.is_some());
-                let mut replaced_end = None;
-                if let Some(turn) = turn {
-                    let piece = Piece { task: self, wanted, log, second: &second, pairing, turn };
-                    replaced_end = piece.replace_first(missed.clone()).await?;
-                }
+                let turn = self.wait_for_turn(wanted, log, pairing).await?;
+                log.pause_compaction(pauses);
+                let piece = Piece { task: self, wanted, log, second: &second, pairing, turn };
+                let replaced_end = piece.replace_first(missed.clone()).await?;
+                drop(piece);
                 match replaced_end {
                     Some(end) => replacing = Some(end..missed.end).filter(|rest| !rest.is_empty()),
                     None => self.all.runtime.sleep(TICK).await,
@@ -75,13 +79,13 @@ impl Task {
             }
             log.pause_compaction(pauses);
 
-            if !is_shadow {
+            if !is_shadow && is_equal {
                 let mut between = log.between_replacements().await;
                 if between.has_missed() {
                     continue;
                 }
                 between.mark_complete(&self.all.runtime).await.map_err(Stopped::Failed)?;
-                if is_equal && self.is_handover_wanted(wanted, log, &second)? {
+                if self.is_handover_wanted(wanted, log, &second)? {
                     second = self.hand_over(wanted, log, &second, pairing, between).await?;
                     if self.patches.is_some() || !matches!(wanted.second, Some(SecondEngine::Move(_))) {
                         return Ok(());

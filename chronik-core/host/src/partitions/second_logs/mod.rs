@@ -6,6 +6,7 @@
 //! batches, deletes the damaged log, and moves the replica back. The replica stays in sync, and a crash loses none of its records.
 //!
 //! - [`task`]: what the task does next.
+//! - [`leftovers`]: what it checks in a second log that has records.
 //! - [`following`]: what it does while the logs are paired.
 //! - [`copying`]: copies and compares records.
 //! - [`replacing`]: repeats compactions in the second log.
@@ -13,6 +14,7 @@
 
 mod copying;
 mod following;
+mod leftovers;
 mod patches;
 mod replacing;
 pub mod report;
@@ -28,7 +30,7 @@ use crate::runtime::{Runtime, lock};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
 use report::Progress;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{Semaphore, oneshot};
@@ -69,8 +71,8 @@ pub struct SecondLogs {
     entries: Mutex<BTreeMap<LogId, Entry>>,
     /// One log at a time is copied or compared, which bounds memory and load.
     turn: Semaphore,
-    /// The topics whose [`replacing::Turn`] is taken.
-    replacing: Mutex<BTreeSet<TopicId>>,
+    /// The queues of the topics whose [`replacing::Turn`] is taken.
+    replacing: Mutex<BTreeMap<TopicId, Weak<Semaphore>>>,
     /// No second log is written while the disk has fewer free bytes.
     free_bytes_min: AtomicU64,
 }

@@ -1,7 +1,8 @@
 //! Repeats in a second log the replacements that it has missed, with the batches that the serving log has now.
 //!
 //! The segments of the two logs end at different offsets, and a log replaces only whole segments of its own. So a *piece* is a
-//! range of the second log's segments that begins and ends where a batch of the serving log does.
+//! range of the second log's segments that begins and ends where a batch of the serving log does. It becomes one
+//! segment. If that would be too large, the rest of the log is copied again instead.
 
 use super::copying::{Both, CHUNK_BYTES, Stopped};
 use super::task::{TICK, Task};
@@ -13,30 +14,52 @@ use chronik_core::batch::batches;
 use chronik_core::ids::{Offset, TopicId};
 use chronik_core::wal::{Cause, Run, SegmentInfo, Segmented, Wal, WalError};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The time limit for one call of a replacement. Its commit makes a whole segment durable.
 const CALL_WITHIN: Duration = Duration::from_secs(300);
+/// A piece may be this many times as large as a serving segment. It overlaps two of them, unless fillers hide its borders.
+const PIECE_SEGMENTS_MAX: u64 = 3;
+/// A piece may always be this large, so that logs with small segments are rarely copied again.
+const PIECE_BYTES_ALLOWED: u64 = if cfg!(test) { 0 } else { 64 << 20 };
 
 /// The right to replace segments in a second log of a topic. These calls block a thread, and the engine may never answer. So
 /// each topic has one turn, which ends when its last call has returned.
-pub(super) struct Turn {
-    all: Arc<SecondLogs>,
-    topic: TopicId,
-}
+pub(super) type Turn = OwnedSemaphorePermit;
 
-impl Turn {
-    /// `None` while another replica has it.
-    pub fn take(all: &Arc<SecondLogs>, topic: TopicId) -> Option<Arc<Self>> {
-        let is_free = lock(&all.replacing).insert(topic);
-        is_free.then(|| Arc::new(Self { all: all.clone(), topic }))
+impl SecondLogs {
+    /// Waits for the topic's turn. Replicas get it in the order in which they ask.
+    async fn turn_to_replace(&self, topic: TopicId) -> Turn {
+        let queue = {
+            let mut queues = lock(&self.replacing);
+            queues.retain(|_, queue| queue.strong_count() > 0);
+            let queue = queues.get(&topic).and_then(Weak::upgrade).unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+            queues.insert(topic, Arc::downgrade(&queue));
+            queue
+        };
+        queue.acquire_owned().await.expect("the semaphore is never closed")
     }
 }
 
-impl Drop for Turn {
-    fn drop(&mut self) {
-        lock(&self.all.replacing).remove(&self.topic);
+impl Task {
+    /// The replica's compaction continues while it waits for other replicas.
+    pub(super) async fn wait_for_turn(
+        &self,
+        wanted: &Wanted,
+        log: &PairedLog,
+        pairing: &Pairing,
+    ) -> Result<Arc<Turn>, Stopped> {
+        let mut turn = std::pin::pin!(self.all.turn_to_replace(self.id.topic));
+        loop {
+            if let Ok(turn) = self.all.runtime.timeout(TICK, &mut turn).await {
+                return Ok(Arc::new(turn));
+            }
+            log.pause_compaction(false);
+            self.check(wanted, log)?;
+            pairing.ended().map_or(Ok(()), |why| Err(Stopped::Failed(why)))?;
+        }
     }
 }
 
@@ -159,8 +182,9 @@ impl Piece<'_> {
         };
         let mut replacement = self.call(&range, begin).await?;
         let mut end = range.start;
+        let mut bytes_left = self.bytes_max();
         while end < range.end {
-            let runs = match self.task.paced(self.next_runs(end..range.end, start)).await {
+            let runs = match self.task.paced(self.next_runs(end..range.end, start, &mut bytes_left)).await {
                 Ok(Some(runs)) => runs,
                 failed_or_changed => {
                     let release = move || {
@@ -182,11 +206,23 @@ impl Piece<'_> {
         Ok(Some(range.end))
     }
 
-    /// The serving log's first runs in this range: at least one.
-    async fn next_runs(&self, range: Range<Offset>, start: Offset) -> Result<Option<Vec<Run>>, Stopped> {
+    fn bytes_max(&self) -> u64 {
+        let largest = self.log.segments().iter().map(|segment| segment.bytes).max().unwrap_or(0);
+        largest.max(self.wanted.segment_bytes).saturating_mul(PIECE_SEGMENTS_MAX).max(PIECE_BYTES_ALLOWED)
+    }
+
+    /// The serving log's first runs in this range: at least one. Their size is taken from `bytes_left`.
+    async fn next_runs(
+        &self,
+        range: Range<Offset>,
+        start: Offset,
+        bytes_left: &mut u64,
+    ) -> Result<Option<Vec<Run>>, Stopped> {
         self.check()?;
         let from = range.start.max(start);
         let Some(chunk) = self.both().read(from, range.end, CHUNK_BYTES).await? else { return Ok(None) };
+        // The next attempt copies the log again from the first difference, into segments of the usual size.
+        *bytes_left = bytes_left.checked_sub(chunk.bytes.len() as u64).ok_or(Stopped::Outdated)?;
         let mut runs = Vec::new();
         let mut end = range.start;
         for batch in batches(&chunk.bytes) {

@@ -3,7 +3,7 @@
 //! It checks what the second log already holds, copies the rest, pairs the logs, and is [`super::following`] from then on.
 //! A move is tried again after a failure. A shadow ends, until its next command.
 
-use super::copying::{ANSWER_WITHIN, Both, Compared, Stopped};
+use super::copying::{ANSWER_WITHIN, Both, Stopped};
 use super::report::{Phase, Progress};
 use super::{Patches, Rebuild, SecondLogs, Wanted};
 use crate::engines::ShadowStore;
@@ -47,6 +47,8 @@ pub(super) struct Task {
     pub patches: Option<Patches>,
     /// The second log was found to have the records below this offset.
     pub compared: Offset,
+    /// The highest `compared` before a replacement. A shadow must keep batches up to here, the old or the new ones.
+    pub once_compared: Offset,
     /// The offsets that the serving log has replaced, and the second log has not. Nothing counts as compared meanwhile.
     pub missed: Option<Range<Offset>>,
     timings: Arc<Timings>,
@@ -56,15 +58,23 @@ pub(super) async fn keep_running(all: Arc<SecondLogs>, id: LogId) {
     while let Err(panicked) = all.runtime.tasks().named("second logs").attempt(run(all.clone(), id)).await {
         // Appends must not wait for a second log that nothing watches.
         if let Some(log) = all.engines.paired_log(id) {
-            log.leave_second().await;
+            log.leave_second();
         }
         panicked.wait().await;
     }
 }
 
 async fn run(all: Arc<SecondLogs>, id: LogId) {
-    let mut task =
-        Task { all, id, shadowed: None, patches: None, compared: Offset::ZERO, missed: None, timings: Arc::default() };
+    let mut task = Task {
+        all,
+        id,
+        shadowed: None,
+        patches: None,
+        compared: Offset::ZERO,
+        once_compared: Offset::ZERO,
+        missed: None,
+        timings: Arc::default(),
+    };
     let mut served: Option<Arc<PairedLog>> = None;
     while let Some(wanted) = task.next_wanted() {
         let rebuild = lock(&task.all.entries).get_mut(&id).and_then(|entry| entry.rebuild.take());
@@ -74,14 +84,14 @@ async fn run(all: Arc<SecondLogs>, id: LogId) {
         };
         if served.replace(log.clone()).is_some_and(|before| !Arc::ptr_eq(&before, &log)) {
             // A log that was opened again may have lost its end.
-            task.compared = Offset::ZERO;
+            task.forget_compared_from(Offset::ZERO);
         }
         if let Some(rebuild) = rebuild {
             task.rebuild(&wanted, &log, rebuild).await;
             continue;
         }
         let outcome = task.attempt(&wanted, &log).await;
-        log.leave_second().await;
+        log.leave_second();
         if let Err(Stopped::Damaged(offset, _)) = &outcome
             && let Some(partition) = task.partition()
         {
@@ -165,16 +175,20 @@ impl Task {
             self.all.runtime.sleep(PAUSE).await;
             self.check(wanted, log)?;
             // That log may have the only intact copy of damaged records.
-            while self.partition().is_some_and(|partition| partition.damage_list().holds(self.id)) {
+            while self.has_damage() {
                 self.all.runtime.sleep(TICK).await;
                 self.check(wanted, log)?;
             }
+            log.forget_copy().await;
             engines.delete_copy(other, self.id, log).await.map_err(failed)?;
             tracing::info!(topic = wanted.topic, partition = self.id.partition, "the log in {other} was deleted");
         }
         let second = match (target, shadow) {
             (Some(target), _) => {
-                self.check_room()?;
+                // An existing copy is opened without room too, so that it can be marked.
+                if !engines.others_with(self.id, &serving).iter().any(|other| other == target) {
+                    self.check_room()?;
+                }
                 engines.open_copy(target, self.id, log, wanted.segment_bytes).await.map_err(failed)?
             }
             (None, Some(shadow)) => self.open_shadow(shadow, wanted.segment_bytes).await?,
@@ -194,7 +208,7 @@ impl Task {
         self.patches = Some(patches);
         let outcome = self.move_to_built_in(wanted, log).await;
         self.patches = None;
-        log.leave_second().await;
+        log.leave_second();
         self.note(|progress| progress.phase = Phase::Copying);
         match outcome {
             Ok(()) => drop(done.send(Ok(()))),
@@ -210,6 +224,7 @@ impl Task {
         };
         self.all.runtime.sleep(PAUSE).await;
         if self.all.engines.others_with(self.id, &log.serving().engine).iter().any(|engine| engine == unused) {
+            log.forget_copy().await;
             let _next_attempt_checks_it = self.all.engines.delete_copy(unused, self.id, log).await;
         }
     }
@@ -234,6 +249,7 @@ impl Task {
         // No shadow is ever served, so it needs no mark.
         let copy = self.shadowed.is_none().then(|| second.log.clone());
         log.between_replacements().await.set_copy(copy);
+        self.check_room()?;
         // The comparison of the leftovers finds the earlier replacements.
         self.settled(wanted, log).await?;
         self.missed = None;
@@ -260,13 +276,13 @@ impl Task {
     /// Starts the report again, unless the same shadow or move continues.
     fn begin(&mut self, wanted: &Wanted, shadow: Option<&Shadow>) {
         self.shadowed.take_if(|shadowed| shadow.is_none_or(|shadow| shadow.engine != shadowed.name));
+        if self.shadowed.is_none() {
+            self.forget_compared_from(Offset::ZERO);
+        }
         let mut entries = lock(&self.all.entries);
         let Some(entry) = entries.get_mut(&self.id) else { return };
-        if self.shadowed.is_none() {
-            self.compared = Offset::ZERO;
-            if entry.progress.of != wanted.second {
-                (entry.progress, entry.timings) = Default::default();
-            }
+        if self.shadowed.is_none() && entry.progress.of != wanted.second {
+            (entry.progress, entry.timings) = Default::default();
         }
         (entry.progress.of, entry.progress.phase) = (wanted.second.clone(), Phase::Copying);
         self.timings = entry.timings.clone();
@@ -289,7 +305,7 @@ impl Task {
         let (log, survives) =
             self.all.runtime.timeout(OPEN_WITHIN, opened).await.unwrap_or_else(late).map_err(Stopped::Failed)?;
         if survives == Survives::Nothing {
-            self.compared = Offset::ZERO;
+            self.forget_compared_from(Offset::ZERO);
         }
         Ok(NamedLog { engine: name, log })
     }
@@ -314,8 +330,11 @@ impl Task {
             self.check(wanted, log)?;
             if let Some(changes) = log.changes() {
                 let cut = log.take_cut();
-                self.compared = self.compared.min(cut.unwrap_or(self.compared));
+                if let Some(cut) = cut {
+                    self.forget_compared_from(cut);
+                }
                 if let Some(replaced) = log.take_missed() {
+                    self.once_compared = self.once_compared.max(self.compared);
                     self.missed = Some(joined(self.missed.take(), replaced));
                     self.compared = Offset::ZERO;
                 }
@@ -323,6 +342,15 @@ impl Task {
             }
             self.all.runtime.sleep(TICK / 10).await;
         }
+    }
+
+    pub(super) fn forget_compared_from(&mut self, offset: Offset) {
+        self.compared = self.compared.min(offset);
+        self.once_compared = self.once_compared.min(offset);
+    }
+
+    pub(super) fn has_damage(&self) -> bool {
+        self.partition().is_some_and(|partition| partition.damage_list().holds(self.id))
     }
 
     pub(super) fn both<'a>(&'a self, log: &'a PairedLog, second: &'a NamedLog) -> Both<'a> {
@@ -335,35 +363,6 @@ impl Task {
         }
     }
 
-    /// Keeps the records that the second log has from earlier, as far as they are right. A shadow must still have those that were
-    /// compared before it was restarted or killed.
-    async fn check_leftovers(&mut self, wanted: &Wanted, log: &PairedLog, second: &NamedLog) -> Result<(), Stopped> {
-        let mut from = Offset::ZERO;
-        let why = loop {
-            let (changes, cut) = self.settled(wanted, log).await?;
-            let (serving, kept) = (log.state(), second.log.state());
-            from = from.min(cut.unwrap_or(from)).max(serving.start);
-            let upto = serving.end.min(kept.end);
-            if kept.start > serving.start || from >= upto {
-                break format!("it holds the offsets from {} up to {}", kept.start, kept.end);
-            }
-            self.note(|progress| (progress.phase, progress.offsets_left) = (Phase::Comparing, upto.0 - from.0));
-            match self.paced(self.both(log, second).compare(from, upto)).await? {
-                _ if log.changes() != Some(changes) => {}
-                Compared::Equal(next, _) => from = next,
-                Compared::Differs(at, why) => {
-                    from = at;
-                    break why;
-                }
-            }
-        };
-        if self.shadowed.is_some() && from < self.compared {
-            return Err(Stopped::Failed(format!("after its restart, it lacks the records from offset {from}: {why}")));
-        }
-        self.compared = if self.missed.is_none() { from } else { Offset::ZERO };
-        self.both(log, second).align(log.state(), Some(from)).await
-    }
-
     /// Copies records until the second log has all, and pairs the logs.
     async fn catch_up(&mut self, wanted: &Wanted, log: &PairedLog, second: &NamedLog) -> Result<Arc<Pairing>, Stopped> {
         let (mut unsynced, mut moved_at) = (0, self.all.runtime.monotonic());
@@ -372,6 +371,7 @@ impl Task {
             let (changes, cut) = self.settled(wanted, log).await?;
             self.check_room()?;
             let both = self.both(log, second);
+            both.check_mark()?;
             let before = second.log.state().end;
             let round = async {
                 both.align(log.state(), cut).await?;

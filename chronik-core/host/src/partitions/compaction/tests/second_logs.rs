@@ -1,5 +1,7 @@
 //! Compactions of a log that has a shadow, or moves between the engines "one" and "two".
 
+mod faults;
+
 use super::*;
 use crate::engines::paired_log::PairedLog;
 use crate::engines::{ShadowStore, Shadows, is_incomplete};
@@ -249,6 +251,7 @@ async fn a_move_back_returns_nothing_after_tombstones_and_markers_have_expired()
     assert!(is_marked(&*former).await);
 
     node.set("one", moving()).await;
+    wait_until(|| node.log.partition.is_compaction_paused()).await;
     node.log.put("a").await;
     assert_eq!(node.paired().serving().engine, "two", "the former log has missed replacements");
     node.one.holds_replacements.store(false, Ordering::Relaxed);

@@ -50,7 +50,7 @@ fn new_internal_topics_stay_in_segment_if_a_plugin_is_the_default() {
 #[test]
 fn an_engine_that_cannot_compact_is_refused_for_internal_topics() {
     let mut nodes = Nodes::new(1);
-    let library = nodes.compile(&[]);
+    let library = nodes.compile(&["-DVERSION=1"]);
     nodes.configure("storage.internal_engine = 'cold'", Some((&library, "")));
     nodes.start(1);
     nodes.wait("the broker ends", || !nodes.is_running(1));
@@ -120,7 +120,7 @@ fn a_shadow_gets_the_replacements_of_a_compacted_topic() {
 #[test]
 fn a_shadow_that_cannot_replace_segments_fails_at_the_first_compaction() {
     let mut nodes = Nodes::new(1);
-    let library = nodes.compile(&[]);
+    let library = nodes.compile(&["-DVERSION=1"]);
     nodes.configure("", Some((&library, "shadow_only = true")));
     nodes.start_all();
     create_compacted(&nodes);

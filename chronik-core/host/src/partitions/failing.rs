@@ -37,6 +37,8 @@ pub(crate) struct Failures {
     pub holds_replacements: AtomicBool,
     /// The commit of a replacement succeeds, and changes nothing.
     pub loses_replacements: AtomicBool,
+    /// The engine says that its logs survive the process. Those of a memory engine do, if a test keeps it.
+    pub survives_process: AtomicBool,
     /// The number of further appends, syncs, truncations, replacements and writes of values. All later ones fail, as if the process had ended.
     pub writes_left: Mutex<Option<usize>>,
 }
@@ -219,7 +221,11 @@ impl FailingEngine {
 #[async_trait]
 impl WalEngine for FailingEngine {
     fn capabilities(&self) -> Capabilities {
-        self.inner.capabilities()
+        let mut capabilities = self.inner.capabilities();
+        if self.failures.survives_process.load(Ordering::Relaxed) {
+            capabilities.survives = Survives::Process;
+        }
+        capabilities
     }
     fn replaces_segments(&self) -> bool {
         self.inner.replaces_segments()

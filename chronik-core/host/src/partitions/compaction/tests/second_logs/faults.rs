@@ -47,6 +47,7 @@ async fn a_copy_is_not_truncated_while_the_serving_log_is_damaged() {
     let copy = node.disks.log("two").await.expect("it exists");
     let before = batches_of(&*copy).await;
     node.two.loses_replacements.store(true, Ordering::Relaxed);
+    node.log.partition.damage_list().serve();
     node.log.partition.report_unreadable(Offset(copy.state().end.0 - 1));
     node.compact_three_times().await;
     node.wait_for_failure("before the damage of the serving log is repaired").await;
@@ -74,6 +75,7 @@ async fn a_shadow_that_is_killed_in_a_replacement_must_keep_its_offsets() {
             let shadow = node.disks.log("two").await.expect("it exists");
             Pending::start(|done| shadow.truncate_suffix(Offset(3), done)).await.expect("truncated");
         }
+        node.two.survives_process.store(true, Ordering::Relaxed);
         node.set("one", Shadow::parse("two,kill,1").map(SecondEngine::Shadow)).await;
         if loses_records {
             node.wait_for_failure("after its restart, it lacks the records from offset 3").await;

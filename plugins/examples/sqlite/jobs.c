@@ -65,17 +65,21 @@ void pool_stop(pool *workers) {
 
 /* ---- Queues. The caller holds the log's lock. ---- */
 
-void queue_schedule(queue *jobs) {
-    if (jobs->is_scheduled) return;
-    jobs->is_scheduled = true;
-    pool *workers = jobs->pool;
+static void pool_add(pool *workers, queue *jobs) {
     pthread_mutex_lock(&workers->lock);
     jobs->next_in_pool = NULL;
     if (workers->first) workers->last->next_in_pool = jobs;
     else workers->first = jobs;
     workers->last = jobs;
-    pthread_cond_signal(&workers->changed);
     pthread_mutex_unlock(&workers->lock);
+}
+
+void queue_schedule(queue *jobs) {
+    if (jobs->is_scheduled) return;
+    jobs->is_scheduled = true;
+    pool_add(jobs->pool, jobs);
+    /* Without the pool's lock, which the woken thread needs at once. */
+    pthread_cond_signal(&jobs->pool->changed);
 }
 
 void queue_push(queue *jobs, job *added) {
@@ -92,10 +96,11 @@ static job *queue_take(queue *jobs) {
     return first;
 }
 
-/* A queue with more work goes to the end of the pool, so that other logs get their turns. */
+/* A queue with more work goes to the end of the pool, so that other logs get their turns. No thread is woken, because
+ * the caller returns to the pool. */
 static void queue_end_turn(queue *jobs, bool has_other_work) {
-    jobs->is_scheduled = false;
-    if (jobs->first || has_other_work) queue_schedule(jobs);
+    jobs->is_scheduled = jobs->first || has_other_work;
+    if (jobs->is_scheduled) pool_add(jobs->pool, jobs);
 }
 
 /* ---- Completion ---- */

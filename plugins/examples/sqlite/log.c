@@ -75,7 +75,9 @@ void log_update_share(open_log *log) {
 static void enqueue(open_log *log, job *added) {
     if (added->kind == JOB_ADD_RUN) log->queued_bytes += RUN_OVERHEAD_BYTES + added->add.run.bytes;
     log_update_share(log);
-    queue_push(&log->to_write, added);
+    /* A sync needs no writer if everything is written. */
+    bool is_written = !log->to_write.is_scheduled && !log->index.has_changed;
+    queue_push(added->kind == JOB_SYNC && is_written ? &log->to_sync : &log->to_write, added);
 }
 
 /* Queues a job that completes with a callback. */

@@ -6,7 +6,9 @@
  *   log.c     the calls on an open log
  *   index.c   a log's runs and segments in memory; no locks and no I/O
  *   jobs.c    the threads that write, read and sync
- *   store.c   a log's database; all SQL is here
+ *   store.h   the files of a log, and how damage in them is found
+ *   store.c   reads and changes a log's database; all SQL is here
+ *   open.c    creates and opens a log's database, and loads the index from it
  *   files.c   checksums, syncs, and the texts and buffers of results
  *
  * Each log has a directory with a database of its own. So damage concerns one log, and one rename creates, deletes or
@@ -135,7 +137,7 @@ void index_replace(run_index *index, size_t first, size_t last, segment *fresh);
 bool index_snapshot(run_index *index, snapshot *into);
 void index_free(run_index *index);
 
-/* ---- store.c ---- */
+/* ---- open.c ---- */
 
 typedef struct store store;
 
@@ -143,6 +145,10 @@ typedef struct store store;
 int32_t store_create(const char *directory, ck_result *result);
 int32_t store_open(const char *directory, store **opened, run_index *index, ck_result *result);
 void store_close(store *db);
+void store_mark_damaged(store *db);
+
+/* ---- store.c ---- */
+
 int64_t store_noted_bytes(const char *directory);
 int32_t store_begin(store *db, ck_result *result);
 int32_t store_add_run(store *db, const run *added, const ck_slice *slices, uint64_t slices_len, ck_result *result);
@@ -157,7 +163,6 @@ bool store_needs_sweep(const store *db);
 int32_t store_sweep(store *db, ck_result *result);
 uint64_t store_wal_bytes(const store *db);
 int32_t store_checkpoint(store *db, bool shrinks_wal, ck_result *result);
-void store_mark_damaged(store *db);
 
 /* ---- jobs.c ---- */
 

@@ -1,43 +1,22 @@
-/*
- * A log's database. The log's directory has these files:
- *
- *   log.db      the tables of SCHEMA
- *   log.db-wal  SQLite's write-ahead log. A commit only writes to it, and store_sync syncs it.
- *   synced      the number of commits that were synced, with a checksum
- *   damaged     exists if a write has found the database damaged
- *
- * SQLite makes transactions atomic, but does not detect all damage. This file adds two things:
- *   - SQLite has no checksums in its database. So everything that is read is compared with a checksum.
- *   - SQLite takes damage in its write-ahead log for a torn write, and drops all commits behind it. So store_open
- *     refuses a database with fewer commits than `synced` names. That file is written after each sync, and not synced
- *     itself: after a power failure it may name too few commits, but never too many.
- */
-#include "engine.h"
+/* Reads and changes a log's database. All SQL is here. */
+#include "store.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <inttypes.h>
-#include <sqlite3.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
-#define FORMAT 1
-#define PAGE_BYTES 4096 /* as in SCHEMA */
-#define COUNT(array) ((int)(sizeof(array) / sizeof *(array)))
-
-/* The database is built in a directory that is no log yet, so it needs no journal. */
+/* The database is built in a directory that is no log yet, so it needs no journal and no syncs. These settings come
+ * first, because auto_vacuum already writes. */
 static const char SCHEMA[] =
-    "PRAGMA page_size = 4096; PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;"
+    "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA page_size = 4096; PRAGMA auto_vacuum = INCREMENTAL;"
     /* One row: the snapshot without its sealed segments, and the checksums of the next two tables. */
     "CREATE TABLE head(format, commits, start, start_epoch, open_number, open_base, open_runs, sealed_crc, meta_crc, crc);"
     "CREATE TABLE sealed(number, base, runs);"
     "CREATE TABLE meta(key, value);"
     /* The bytes come last, so that SQLite can read the other columns without them. */
     "CREATE TABLE runs(id INTEGER PRIMARY KEY, base, next, epoch, max_timestamp, head_crc, bytes_crc, bytes);";
-
-enum { H_FORMAT, H_COMMITS, H_START, H_START_EPOCH, H_NUMBER, H_BASE, H_RUNS, H_SEALED_CRC, H_META_CRC, H_CRC, H_COLUMNS };
 
 static const char SETTINGS[] =
     "PRAGMA locking_mode = EXCLUSIVE;" /* one connection needs no shared memory */
@@ -49,11 +28,6 @@ static const char SETTINGS[] =
     "PRAGMA temp_store = MEMORY;"
     "PRAGMA secure_delete = OFF;" /* some systems overwrite deleted rows by default */
     "PRAGMA cell_size_check = ON;";
-
-typedef enum statement {
-    BEGIN, COMMIT, GET_HEAD, PUT_HEAD, ALL_SEALED, CLEAR_SEALED, ADD_SEALED, ALL_META, GET_META, DELETE_META, ADD_META,
-    ADD_RUN, GET_RUN, LIST_RUNS, UNLISTED, SWEEP_RUNS, SWEEP_PAGES, FREE_PAGES, STATEMENTS
-} statement;
 
 static const char *const SQL[STATEMENTS] = {
     [BEGIN] = "BEGIN",
@@ -80,18 +54,6 @@ static const char *const SQL[STATEMENTS] = {
     [FREE_PAGES] = "PRAGMA freelist_count",
 };
 
-struct store {
-    char directory[PATH_BYTES];
-    sqlite3 *connection;
-    sqlite3_stmt *statements[STATEMENTS];
-    int wal_fd;
-    int synced_fd;
-    int64_t head[H_COLUMNS];
-    uint64_t wal_bytes; /* since the last checkpoint */
-    segment *garbage;   /* no stored snapshot lists these segments, but they may have rows */
-    bool has_free_pages;
-};
-
 /* ---- Statements ---- */
 
 /* Converts a result code of SQLite. A lack of memory, descriptors or permissions may pass, and is no damage. */
@@ -106,12 +68,12 @@ static int32_t status_of(store *db, int code, ck_result *result) {
     return report(result, status, "SQLite: %s, in %s", cause, db->directory);
 }
 
-static int32_t damaged(store *db, const char *what, ck_result *result) {
+int32_t damaged(store *db, const char *what, ck_result *result) {
     return report(result, CK_CORRUPT, "%s is damaged, in %s", what, db->directory);
 }
 
 /* Returns a statement whose first parameters are these numbers. */
-static sqlite3_stmt *with_numbers(store *db, statement which, const int64_t *numbers, int count) {
+sqlite3_stmt *with_numbers(store *db, statement which, const int64_t *numbers, int count) {
     for (int n = 0; n < count; n++) sqlite3_bind_int64(db->statements[which], n + 1, numbers[n]);
     return db->statements[which];
 }
@@ -122,7 +84,7 @@ static int bind_slice(sqlite3_stmt *to, int parameter, ck_slice bytes) {
 }
 
 /* Ends the use of a statement. Returns the status of its last step. */
-static int32_t end_statement(store *db, sqlite3_stmt *used, ck_result *result) {
+int32_t end_statement(store *db, sqlite3_stmt *used, ck_result *result) {
     int32_t status = status_of(db, sqlite3_reset(used), result);
     sqlite3_clear_bindings(used);
     return status;
@@ -151,7 +113,7 @@ static int32_t rows_crc(store *db, statement query, int64_t *into, ck_result *re
     return end_statement(db, rows, result);
 }
 
-static int32_t verify_rows(store *db, statement query, int64_t expected, const char *what, ck_result *result) {
+int32_t verify_rows(store *db, statement query, int64_t expected, const char *what, ck_result *result) {
     int64_t crc;
     int32_t status = rows_crc(db, query, &crc, result);
     return status == CK_OK && crc != expected ? damaged(db, what, result) : status;
@@ -160,7 +122,7 @@ static int32_t verify_rows(store *db, statement query, int64_t expected, const c
 /* ---- Runs ---- */
 
 /* Covers the id too, so a row in the wrong place is damaged. The checksum of the run's bytes continues this one. */
-static uint32_t head_crc(const run *of) {
+uint32_t head_crc(const run *of) {
     int64_t numbers[] = {of->id, of->base, of->next, of->epoch, of->max_timestamp, of->bytes};
     return crc_add(0, numbers, sizeof numbers);
 }
@@ -199,7 +161,7 @@ int32_t store_read_run(store *db, const run *wanted, uint8_t *into, ck_result *r
 
 /* ---- Values. They are few and small, so each use verifies all of them. ---- */
 
-static int32_t verify_values(store *db, ck_result *result) {
+int32_t verify_values(store *db, ck_result *result) {
     return verify_rows(db, ALL_META, db->head[H_META_CRC], "the table meta", result);
 }
 
@@ -253,7 +215,7 @@ static int32_t write_sealed(store *db, const snapshot *of, ck_result *result) {
     return status == CK_OK ? rows_crc(db, ALL_SEALED, &db->head[H_SEALED_CRC], result) : status;
 }
 
-static uint32_t crc_of_head(const store *db) { return crc_add(0, db->head, H_CRC * sizeof *db->head); }
+uint32_t crc_of_head(const store *db) { return crc_add(0, db->head, H_CRC * sizeof *db->head); }
 
 int32_t store_commit(store *db, const snapshot *of, ck_result *result) {
     int32_t status = of->sealed ? write_sealed(db, of, result) : CK_OK;
@@ -281,7 +243,7 @@ typedef struct note {
     int64_t crc;
 } note;
 
-static int32_t write_note(store *db, int64_t commits, uint64_t bytes, ck_result *result) {
+int32_t write_note(store *db, int64_t commits, uint64_t bytes, ck_result *result) {
     note synced = {.commits = commits, .bytes = (int64_t)bytes};
     synced.crc = crc_add(0, &synced, offsetof(note, crc));
     if (pwrite(db->synced_fd, &synced, sizeof synced, 0) == sizeof synced) return CK_OK;
@@ -292,6 +254,14 @@ static int32_t read_note(int fd, note *into) {
     ssize_t len = pread(fd, into, sizeof *into, 0);
     if (len < 0) return CK_IO;
     return len == sizeof *into && into->crc == crc_add(0, into, offsetof(note, crc)) ? CK_OK : CK_CORRUPT;
+}
+
+int32_t verify_commits(store *db, ck_result *result) {
+    note synced;
+    int32_t status = read_note(db->synced_fd, &synced);
+    if (status == CK_IO) return report_errno(result, "read the file synced in", db->directory);
+    if (status == CK_CORRUPT) return damaged(db, "the file synced", result);
+    return db->head[H_COMMITS] < synced.commits ? damaged(db, "the synced part of log.db-wal", result) : CK_OK;
 }
 
 /* The size of a log at its last sync, or 0 if that cannot be read. */
@@ -327,7 +297,7 @@ void store_discard(store *db, segment *dropped) {
 
 bool store_needs_sweep(const store *db) { return db->garbage || db->has_free_pages; }
 
-static int32_t find_free_pages(store *db, ck_result *result) {
+int32_t find_free_pages(store *db, ck_result *result) {
     sqlite3_stmt *row = db->statements[FREE_PAGES];
     db->has_free_pages = sqlite3_step(row) == SQLITE_ROW && sqlite3_column_int64(row, 0) > 0;
     return end_statement(db, row, result);
@@ -369,125 +339,7 @@ int32_t store_checkpoint(store *db, bool shrinks_wal, ck_result *result) {
     return status;
 }
 
-/* ---- Loading the index ---- */
-
-static int32_t load_head(store *db, ck_result *result) {
-    sqlite3_stmt *row = db->statements[GET_HEAD];
-    bool exists = sqlite3_step(row) == SQLITE_ROW;
-    for (int column = 0; exists && column < H_COLUMNS; column++) db->head[column] = sqlite3_column_int64(row, column);
-    int32_t status = end_statement(db, row, result);
-    if (status != CK_OK) return status;
-    if (!exists || db->head[H_CRC] != crc_of_head(db)) return damaged(db, "the table head", result);
-    if (db->head[H_FORMAT] != FORMAT) {
-        return report(result, CK_IO, "format %" PRId64 " needs a later version of the plug-in, in %s",
-                      db->head[H_FORMAT], db->directory);
-    }
-    note synced;
-    status = read_note(db->synced_fd, &synced);
-    if (status == CK_IO) return report_errno(result, "read the file synced in", db->directory);
-    if (status == CK_CORRUPT) return damaged(db, "the file synced", result);
-    return db->head[H_COMMITS] < synced.commits ? damaged(db, "the synced part of log.db-wal", result) : CK_OK;
-}
-
-static int32_t load_runs(store *db, segment *into, int64_t count, ck_result *result) {
-    int64_t ids[] = {into->number * IDS_PER_SEGMENT, into->number * IDS_PER_SEGMENT + count};
-    sqlite3_stmt *rows = with_numbers(db, LIST_RUNS, ids, COUNT(ids));
-    bool has_memory = true;
-    bool is_intact = true;
-    while (has_memory && is_intact && sqlite3_step(rows) == SQLITE_ROW) {
-        run loaded = {.base = sqlite3_column_int64(rows, 0),
-                      .next = sqlite3_column_int64(rows, 1),
-                      .epoch = sqlite3_column_int(rows, 2),
-                      .max_timestamp = sqlite3_column_int64(rows, 3),
-                      .bytes = (uint32_t)sqlite3_column_int64(rows, 4)};
-        has_memory = segment_add(into, &loaded);
-        is_intact = head_crc(&loaded) == sqlite3_column_int64(rows, 5);
-    }
-    int32_t status = end_statement(db, rows, result);
-    if (status != CK_OK) return status;
-    if (!has_memory) return report_no_memory(result);
-    return is_intact && (int64_t)into->count == count ? CK_OK : damaged(db, "the table runs", result);
-}
-
-/* A segment that has rows. New segments get higher numbers. */
-static segment *stored_segment(run_index *index, int64_t number, int64_t base) {
-    segment *found = malloc(sizeof *found);
-    if (found) *found = (segment){.number = number, .base = base, .max_timestamp = CK_NONE};
-    if (number >= index->next_number) index->next_number = number + 1;
-    return found;
-}
-
-static int32_t load_segment(store *db, run_index *index, listed_segment listed, bool is_sealed, ck_result *result) {
-    segment *loaded = stored_segment(index, listed.number, listed.base);
-    if (!loaded) return report_no_memory(result);
-    loaded->is_sealed = is_sealed;
-    int32_t status = load_runs(db, loaded, listed.runs, result);
-    if (status == CK_OK && !index_add_segment(index, loaded)) status = report_no_memory(result);
-    if (status != CK_OK) segments_free(loaded);
-    else result->offset = segment_last(loaded)->next; /* where damage in the next segment is reported */
-    return status;
-}
-
-static int32_t load_sealed(store *db, run_index *index, ck_result *result) {
-    int32_t status = verify_rows(db, ALL_SEALED, db->head[H_SEALED_CRC], "the table sealed", result);
-    sqlite3_stmt *rows = db->statements[ALL_SEALED];
-    while (status == CK_OK && sqlite3_step(rows) == SQLITE_ROW) {
-        listed_segment listed = {.number = sqlite3_column_int64(rows, 0),
-                                 .base = sqlite3_column_int64(rows, 1),
-                                 .runs = sqlite3_column_int64(rows, 2)};
-        status = load_segment(db, index, listed, true, result);
-    }
-    return status == CK_OK ? end_statement(db, rows, result) : status;
-}
-
-/* Finds the rows of dropped segments and of unfinished replacements. */
-static int32_t load_garbage(store *db, run_index *index, ck_result *result) {
-    int64_t numbers[] = {IDS_PER_SEGMENT, db->head[H_RUNS] > 0 ? db->head[H_NUMBER] : -1};
-    sqlite3_stmt *rows = with_numbers(db, UNLISTED, numbers, COUNT(numbers));
-    while (sqlite3_step(rows) == SQLITE_ROW) {
-        int64_t number = sqlite3_column_int64(rows, 0);
-        if (number < 0 || number >= SEGMENT_NUMBERS) return damaged(db, "the table runs", result);
-        segment *unlisted = stored_segment(index, number, 0);
-        if (!unlisted) return report_no_memory(result);
-        store_discard(db, unlisted);
-    }
-    int32_t status = end_statement(db, rows, result);
-    return status == CK_OK ? find_free_pages(db, result) : status;
-}
-
-static int32_t load(store *db, run_index *index, ck_result *result) {
-    int32_t status = load_head(db, result);
-    if (status != CK_OK) return status;
-    index->start = db->head[H_START];
-    index->start_epoch = (int32_t)db->head[H_START_EPOCH];
-    result->offset = index->start;
-    status = verify_values(db, result);
-    if (status == CK_OK) status = load_sealed(db, index, result);
-    listed_segment open = {db->head[H_NUMBER], db->head[H_BASE], db->head[H_RUNS]};
-    if (status == CK_OK && open.runs > 0) status = load_segment(db, index, open, false, result);
-    if (status == CK_OK) status = load_garbage(db, index, result);
-    index_recount(index);
-    return status;
-}
-
-/* ---- Creating, opening and closing ---- */
-
-static store *store_new(const char *directory) {
-    store *db = malloc(sizeof *db);
-    if (!db) return NULL;
-    *db = (store){.wal_fd = -1, .synced_fd = -1};
-    path_join(db->directory, directory, "");
-    return db;
-}
-
-void store_close(store *db) {
-    for (int s = 0; s < STATEMENTS; s++) sqlite3_finalize(db->statements[s]);
-    sqlite3_close(db->connection);
-    if (db->wal_fd >= 0) close(db->wal_fd);
-    if (db->synced_fd >= 0) close(db->synced_fd);
-    segments_free(db->garbage);
-    free(db);
-}
+/* ---- Connecting ---- */
 
 static int32_t connect_to(store *db, int flags, const char *first_statements, ck_result *result) {
     char path[PATH_BYTES];
@@ -502,75 +354,17 @@ static int32_t connect_to(store *db, int flags, const char *first_statements, ck
     return status_of(db, code, result);
 }
 
-static int32_t open_file(store *db, const char *name, int flags, int *fd, ck_result *result) {
-    char path[PATH_BYTES];
-    path_join(path, db->directory, name);
-    *fd = open(path, O_RDWR | O_CLOEXEC | flags, 0640);
-    if (*fd >= 0) return CK_OK;
-    return errno == ENOENT ? report(result, CK_CORRUPT, "%s is missing", path) : report_errno(result, "open", path);
-}
-
-/* Creates an empty log in an empty directory, and syncs it. */
-int32_t store_create(const char *directory, ck_result *result) {
-    store *db = store_new(directory);
-    if (!db) return report_no_memory(result);
+/* Creates log.db with an empty log. Nothing is synced. */
+int32_t create_database(store *db, ck_result *result) {
     int32_t status = connect_to(db, SQLITE_OPEN_CREATE, SCHEMA, result);
     if (status == CK_OK) status = store_begin(db, result);
     if (status == CK_OK) status = store_commit(db, &(snapshot){0}, result);
-    if (status == CK_OK) {
-        status = status_of(db, sqlite3_exec(db->connection, "PRAGMA journal_mode = WAL", NULL, NULL, NULL), result);
-    }
-    if (status == CK_OK) status = open_file(db, "/synced", O_CREAT, &db->synced_fd, result);
-    if (status == CK_OK) status = write_note(db, store_commits(db), 0, result);
-    store_close(db);
-    const char *names[] = {"/log.db", "/synced", ""};
-    for (int n = 0; n < COUNT(names) && status == CK_OK; n++) {
-        char path[PATH_BYTES];
-        path_join(path, directory, names[n]);
-        status = sync_path(path, result);
-    }
-    return status;
-}
-
-/* Returns the size of a file of a log, or -1 with errno. */
-static int64_t size_of(const char *directory, const char *name) {
-    char path[PATH_BYTES];
-    path_join(path, directory, name);
-    struct stat file;
-    return stat(path, &file) == 0 ? file.st_size : -1;
-}
-
-/* store_open does not read all pages. Without this mark the log would open again, and fail at the same write. */
-void store_mark_damaged(store *db) {
-    int fd;
-    if (open_file(db, "/damaged", O_CREAT, &fd, &(ck_result){0}) == CK_OK) close(fd);
-}
-
-/* Fills the index, and makes its content durable. A damaged log is left as it is. */
-static int32_t open_and_load(store *db, run_index *index, ck_result *result) {
-    if (size_of(db->directory, "/damaged") >= 0) return damaged(db, "log.db", result);
-    /* SQLite would take an empty file for a new database, and delete its write-ahead log. */
-    int64_t bytes = size_of(db->directory, "/log.db");
-    if (bytes < 0 && errno != ENOENT) return report_errno(result, "examine log.db in", db->directory);
-    if (bytes < PAGE_BYTES) return damaged(db, "log.db", result);
-    int32_t status = open_file(db, "/synced", 0, &db->synced_fd, result);
-    if (status == CK_OK) status = connect_to(db, 0, SETTINGS, result);
-    if (status == CK_OK) status = load(db, index, result);
-    if (status == CK_OK) status = open_file(db, "/log.db-wal", 0, &db->wal_fd, result);
     if (status != CK_OK) return status;
-    sqlite3_wal_hook(db->connection, count_wal_pages, db);
-    /* After a failed sync the kernel may have pages that it will never write. A checkpoint writes them again. */
-    status = store_checkpoint(db, true, result);
-    if (status == CK_OK || status == CK_FULL) status = store_sync(db, store_commits(db), index->bytes, result);
-    /* SQLite may just have created log.db-wal. */
-    return status == CK_OK ? sync_path(db->directory, result) : status;
+    return status_of(db, sqlite3_exec(db->connection, "PRAGMA journal_mode = WAL", NULL, NULL, NULL), result);
 }
 
-int32_t store_open(const char *directory, store **opened, run_index *index, ck_result *result) {
-    store *db = store_new(directory);
-    if (!db) return report_no_memory(result);
-    int32_t status = open_and_load(db, index, result);
-    if (status == CK_OK) *opened = db;
-    else store_close(db);
+int32_t open_database(store *db, ck_result *result) {
+    int32_t status = connect_to(db, 0, SETTINGS, result);
+    if (status == CK_OK) sqlite3_wal_hook(db->connection, count_wal_pages, db);
     return status;
 }

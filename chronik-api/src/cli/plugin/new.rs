@@ -19,13 +19,15 @@ const PLAIN_C: &str = include_str!("../../../../plugins/examples/plain-c/plain.c
 /// The name in `plain.c`, which is replaced.
 const PLAIN_C_NAME: &str = "{(const uint8_t *)\"plain-c\", 7}";
 /// The files of the engine on SQLite. The broker only includes their text, so its build does not need SQLite.
-const SQLITE_FILES: [(&str, &str); 7] = [
+const SQLITE_FILES: [(&str, &str); 9] = [
     ("engine.h", include_str!("../../../../plugins/examples/sqlite/engine.h")),
     ("engine.c", include_str!("../../../../plugins/examples/sqlite/engine.c")),
     ("files.c", include_str!("../../../../plugins/examples/sqlite/files.c")),
     ("index.c", include_str!("../../../../plugins/examples/sqlite/index.c")),
     ("jobs.c", include_str!("../../../../plugins/examples/sqlite/jobs.c")),
     ("log.c", include_str!("../../../../plugins/examples/sqlite/log.c")),
+    ("open.c", include_str!("../../../../plugins/examples/sqlite/open.c")),
+    ("store.h", include_str!("../../../../plugins/examples/sqlite/store.h")),
     ("store.c", include_str!("../../../../plugins/examples/sqlite/store.c")),
 ];
 /// The name in `engine.c`, which is replaced.

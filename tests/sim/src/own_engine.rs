@@ -2,7 +2,8 @@
 //!
 //! The engine keeps its data in real files or in memory, and may have threads. To make runs repeatable, the simulation
 //! waits for every call in real time, and reports its completion after a simulated delay. The ends of a log that others
-//! see change only with these completions.
+//! see change only with these completions. Appends and syncs are waited for when that delay ends, so they overlap with later
+//! calls. All other calls are waited for at once, because a later call could change their results.
 //!
 //! **Limits.** The files are not simulated, so there are no power failures and no disk errors. When a process is killed, the
 //! engine is closed before it is started again. `chronik plugin check` kills real processes.
@@ -141,7 +142,7 @@ impl Drop for EngineDirectory {
     }
 }
 
-/// An engine whose calls have completed when they return.
+/// An engine whose lifecycle calls have completed when they return.
 struct WaitedEngine {
     inner: Arc<dyn WalEngine>,
     lanes: Arc<Lanes>,
@@ -160,7 +161,7 @@ impl WalEngine for WaitedEngine {
     async fn open(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
         let inner = block_on(self.inner.open(id, options))?;
         let LogState { written_end, durable_end, .. } = inner.state();
-        let ends = Arc::new(Mutex::new(Ends { written: written_end, durable: durable_end }));
+        let ends = Arc::new(Mutex::new(Ends { written: written_end, durable: durable_end, truncations: 0 }));
         Ok(Arc::new(WaitedLog { inner, lanes: self.lanes.clone(), ends }))
     }
 
@@ -191,6 +192,16 @@ impl WalEngine for WaitedEngine {
 struct Ends {
     written: Offset,
     durable: Offset,
+    /// Counts the calls of `truncate_suffix` and `reset`.
+    truncations: u64,
+}
+
+impl Ends {
+    /// The end that an append or a sync has reached, if it began at these ends. The engine's threads decide how much more
+    /// they have done, and whether a later truncation has lowered the result. So neither counts.
+    fn reached(&self, before: &Ends, requested: Offset, reported: Offset) -> Offset {
+        if self.truncations == before.truncations { requested.min(reported) } else { requested }
+    }
 }
 
 /// A log whose calls complete at simulated times.
@@ -227,17 +238,23 @@ impl<T> Slot<T> {
 }
 
 impl WaitedLog {
-    /// Starts a call that cannot be refused.
-    fn start<T: Send + 'static>(
+    /// Makes a call and waits for its result. Completes `done` at a simulated time.
+    fn wait_for<T: Send + 'static>(
         &self,
         lane: Lane,
         done: Done<T>,
         call: impl FnOnce(Done<T>) -> Started<T>,
-        note: impl FnOnce(&mut Ends, &mut T) + Send + 'static,
     ) -> Started<T> {
-        let slot = Slot::new();
-        let started = call(Done::new(slot.clone(), 0));
-        self.complete(lane, slot, started, done, note)
+        let slot = Slot::<T>::new();
+        let outcome = match call(Done::new(slot.clone(), 0)) {
+            Started::Now(outcome) => outcome,
+            Started::Later => {
+                self.inner.write_queued();
+                slot.wait()
+            }
+        };
+        self.lanes.run(lane, Box::new(move || done.complete(outcome)));
+        Started::Later
     }
 
     /// Completes `done` at a simulated time, even if the result is there at once: whether it is may depend on the engine's
@@ -269,6 +286,7 @@ impl WaitedLog {
         let mut ends = lock(&self.ends);
         ends.written = ends.written.min(end);
         ends.durable = ends.durable.min(end);
+        ends.truncations += 1;
     }
 }
 
@@ -285,11 +303,14 @@ impl Wal for WaitedLog {
         done: Done<Result<Appended, WalError>>,
     ) -> Result<Started<Result<Appended, WalError>>, Box<Rejected>> {
         let (slot, next_offset) = (Slot::new(), run.next_offset);
+        let before = *lock(&self.ends);
+        // Dropping the last reference returns a request's memory, and may wake a task. The engine's threads must not do that.
+        let bytes = run.bytes.clone();
         let started = self.inner.append(run, Done::new(slot.clone(), 0))?;
         Ok(self.complete(Lane::Work, slot, started, done, move |ends, outcome| {
+            drop(bytes);
             if let Ok(Appended { written_end }) = outcome {
-                // How much more was written depends on the engine's threads.
-                ends.written = ends.written.max(next_offset.min(*written_end));
+                ends.written = ends.written.max(ends.reached(&before, next_offset, *written_end));
                 *written_end = ends.written;
             }
         }))
@@ -301,34 +322,36 @@ impl Wal for WaitedLog {
 
     fn sync(&self, upto: Offset, done: Done<Result<Offset, WalError>>) -> Started<Result<Offset, WalError>> {
         let requested = upto.min(self.inner.state().end);
-        let note = move |ends: &mut Ends, outcome: &mut Result<Offset, WalError>| {
+        let before = *lock(&self.ends);
+        let slot = Slot::<Result<Offset, WalError>>::new();
+        let started = self.inner.sync(upto, Done::new(slot.clone(), 0));
+        self.complete(Lane::Sync, slot, started, done, move |ends, outcome| {
             if let Ok(durable) = outcome {
-                // How much more was synced depends on the engine's threads.
-                ends.durable = ends.durable.max(requested.min(*durable));
+                ends.durable = ends.durable.max(ends.reached(&before, requested, *durable));
                 ends.written = ends.written.max(ends.durable);
                 *durable = ends.durable;
             }
-        };
-        self.start(Lane::Sync, done, |done| self.inner.sync(upto, done), note)
+        })
     }
 
     fn read(&self, range: ReadRange, done: Done<Result<Chunk, WalError>>) -> Started<Result<Chunk, WalError>> {
-        self.start(Lane::Read, done, |done| self.inner.read(range, done), |_, _| {})
+        self.wait_for(Lane::Read, done, |done| self.inner.read(range, done))
     }
 
     fn truncate_suffix(&self, from: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        let started = self.start(Lane::Work, done, |done| self.inner.truncate_suffix(from, done), |_, _| {});
+        let started = self.wait_for(Lane::Work, done, |done| self.inner.truncate_suffix(from, done));
         self.now_ends_at(from);
         started
     }
 
     fn truncate_prefix(&self, upto: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        self.start(Lane::Work, done, |done| self.inner.truncate_prefix(upto, done), |_, _| {})
+        self.wait_for(Lane::Work, done, |done| self.inner.truncate_prefix(upto, done))
     }
 
     fn reset(&self, start: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        let started = self.start(Lane::Work, done, |done| self.inner.reset(start, done), |_, _| {});
-        *lock(&self.ends) = Ends { written: start, durable: start };
+        let started = self.wait_for(Lane::Work, done, |done| self.inner.reset(start, done));
+        let mut ends = lock(&self.ends);
+        *ends = Ends { written: start, durable: start, truncations: ends.truncations + 1 };
         started
     }
 
@@ -337,7 +360,7 @@ impl Wal for WaitedLog {
         time: Timestamp,
         done: Done<Result<Option<Offset>, WalError>>,
     ) -> Started<Result<Option<Offset>, WalError>> {
-        self.start(Lane::Read, done, |done| self.inner.offset_for_timestamp(time, done), |_, _| {})
+        self.wait_for(Lane::Read, done, |done| self.inner.offset_for_timestamp(time, done))
     }
 
     fn offset_for_timestamp_from(
@@ -346,7 +369,7 @@ impl Wal for WaitedLog {
         time: Timestamp,
         done: Done<Result<Option<Offset>, WalError>>,
     ) -> Started<Result<Option<Offset>, WalError>> {
-        self.start(Lane::Read, done, |done| self.inner.offset_for_timestamp_from(from, time, done), |_, _| {})
+        self.wait_for(Lane::Read, done, |done| self.inner.offset_for_timestamp_from(from, time, done))
     }
 
     fn meta_put(
@@ -354,7 +377,7 @@ impl Wal for WaitedLog {
         entries: Vec<(String, Option<Bytes>)>,
         done: Done<Result<(), WalError>>,
     ) -> Started<Result<(), WalError>> {
-        self.start(Lane::Work, done, |done| self.inner.meta_put(entries, done), |_, _| {})
+        self.wait_for(Lane::Work, done, |done| self.inner.meta_put(entries, done))
     }
 
     fn meta_get(
@@ -362,7 +385,7 @@ impl Wal for WaitedLog {
         key: &str,
         done: Done<Result<Option<Bytes>, WalError>>,
     ) -> Started<Result<Option<Bytes>, WalError>> {
-        self.start(Lane::Read, done, |done| self.inner.meta_get(key, done), |_, _| {})
+        self.wait_for(Lane::Read, done, |done| self.inner.meta_get(key, done))
     }
 
     fn segmented(&self) -> Option<&dyn Segmented> {
@@ -370,6 +393,22 @@ impl Wal for WaitedLog {
     }
 
     fn close(&self, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        self.start(Lane::Work, done, |done| self.inner.close(done), |_, _| {})
+        self.wait_for(Lane::Work, done, |done| self.inner.close(done))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reached_end_does_not_depend_on_the_threads_of_the_engine() {
+        let before = Ends { written: Offset(5), durable: Offset(5), truncations: 0 };
+        assert_eq!(before.reached(&before, Offset(10), Offset(12)), Offset(10));
+        assert_eq!(before.reached(&before, Offset(10), Offset(8)), Offset(8), "an engine that does too little is seen");
+        let truncated = Ends { truncations: 1, ..before };
+        for reported in [Offset(7), Offset(10)] {
+            assert_eq!(truncated.reached(&before, Offset(10), reported), Offset(10));
+        }
     }
 }

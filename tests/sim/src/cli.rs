@@ -349,8 +349,12 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
             if outcome.violation.is_some() && arguments.terse.is_none() {
                 // Repeat the run to get its trace, and reduce it. Other threads continue meanwhile.
                 let _one_at_a_time = lock(&speaker);
-                let outcome = attempt(seed, TraceOutput::KeepTail, &left_out, engine);
-                print_violation(seed, &outcome, &left_out, !arguments.no_reduction, engine);
+                let again = attempt(seed, TraceOutput::KeepTail, &left_out, engine);
+                if again.violation != outcome.violation {
+                    print_violation(seed, &outcome, &left_out, false, engine);
+                    println!("  a repetition of this run has another result, so the events are not known");
+                }
+                print_violation(seed, &again, &left_out, !arguments.no_reduction, engine);
             }
             let mut sum = lock(&sum);
             if outcome.violation.is_some() {

@@ -19,7 +19,7 @@ static TURN: Mutex<()> = Mutex::new(());
 const UNCHECKED: &[&str] = if cfg!(all(target_os = "linux", not(feature = "portable"))) {
     &[]
 } else {
-    &["p04", "p05", "p06", "k06", "k08", "k09", "d05", "d07", "d08", "d09", "d11"]
+    &["p04", "p05", "p06", "k06", "k08", "k09", "d05", "d07", "d08", "d09", "d11", "d13"]
 };
 
 fn place() -> TempDir {

@@ -5,7 +5,7 @@ use crate::step::{Shape, Step, lent};
 use crate::subject::{Subject, whole};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
-use chronik_base::wal::{Appended, OpenMode, OpenOptions, Refused, WalEngine, WalError};
+use chronik_base::wal::{Appended, LogState, OpenMode, OpenOptions, Refused, WalEngine, WalError};
 use chronik_conformance::wal::expect::{Shown, mismatch};
 use chronik_conformance::wal::{Log, id};
 use chronik_plugin_host::PluginEngine;
@@ -81,9 +81,9 @@ impl Actor {
         }
     }
 
-    /// The durable end that the engine reports for each open log.
-    pub fn durable_ends(&self) -> impl Iterator<Item = (u8, i64)> {
-        self.logs.iter().map(|(number, log)| (*number, log.state().durable_end.0))
+    /// The state that the engine reports for each open log.
+    pub fn states(&self) -> impl Iterator<Item = (u8, LogState)> {
+        self.logs.iter().map(|(number, log)| (*number, log.state()))
     }
 
     /// Whether the call of [`Step::Begin`] has not completed yet.

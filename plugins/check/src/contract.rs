@@ -42,6 +42,7 @@ const SENTENCES: &[(&str, &str)] = &[
     ("The host has closed all of its logs", "e08"),
     ("Lists all logs", "e05 n02"),
     ("An incomplete run at the end", "d01 d06"),
+    ("An error of the system", "d13"),
     ("Damage before that", "d01 d02 d06 d12"),
     ("The host opens a log only while", "e04"),
     ("Deletes a log permanently", "e06 k04"),

@@ -3,28 +3,32 @@
 //! An engine executes a history once, while a [`Watch`] notes its files. Then a new engine is started on what a kill or a
 //! power failure would have left at each point. It must find a state that the contract allows, and go on from there.
 
+pub(crate) mod faults;
+
 use crate::actor::Actor;
 use crate::examine;
 use crate::history::{Abilities, CHANGED_LOG, History};
 use crate::judge::{Judge, situation, steps_in_words};
 use crate::process::{closed, temp_dir};
 use crate::snapshot::{Expected, FIRST_LOG, Snapshot, find_state};
-use crate::step::{Shape, Step};
-use crate::system_calls::Effect;
+use crate::step::Step;
+use crate::system_calls::Stops;
 use crate::watch::{Crash, Fault, Files, Image, Point, Progress, SystemCall, Watch, is_sync};
-use chronik_base::wal::{Survives, WalEngine};
-use chronik_conformance::wal::expect::mismatch;
+use chronik_base::wal::WalEngine;
+use chronik_conformance::wal::expect::{mismatch, same};
 use futures::executor::block_on;
+use std::collections::HashSet;
+use std::mem::discriminant;
 use std::thread;
 use std::time::Duration;
 
-/// The most system calls of one step at which it is interrupted. A database makes two writes for each page, so its state
-/// between two transactions is seen at many of them.
+/// The most system calls of one step at which it is interrupted.
 const CALLS_OF_A_STEP_MAX: usize = 16;
 /// The same for appends, which the history has many of.
-const CALLS_OF_AN_APPEND_MAX: usize = 4;
-/// The most writes of one change that fail. All its other system calls do.
-const FAILED_WRITES_MAX: usize = 3;
+const CALLS_OF_AN_APPEND_MAX: usize = 2;
+/// The same for successive calls of one kind on one file. A database makes two writes for each page, so its state between
+/// two transactions is seen at many of them.
+const EQUAL_CALLS_MAX: usize = 4;
 /// An image is compared with so many earlier ones, so that an engine is started only once on equal ones.
 const IMAGES_COMPARED: usize = 8;
 
@@ -49,7 +53,7 @@ fn execute(
 ) -> Executed {
     let (files, expected) = from;
     let place = temp_dir();
-    watch.begin(place.path(), files);
+    watch.begin(place.path(), files, fault.is_none());
     let mut actor = Actor::start(&judge.subject, place.path());
     let mut moments = vec![expected.clone()];
     let mut progress = Progress::default();
@@ -88,10 +92,12 @@ fn execute(
         }
         progress.written = progress.begun;
         if !is_overlapping {
-            // What the engine calls durable must survive, too.
-            for (number, reported) in actor.durable_ends() {
+            for (number, state) in actor.states() {
                 let log = moments[progress.begun].logs.entry(number).or_default();
-                log.durable_end = log.durable_end.max(reported);
+                let what = format_args!("ck_state.start and end of log {number} after {}", step.call());
+                same((state.start.0, state.end.0), (log.model.start, log.model.end), what);
+                // What the engine calls durable must survive, too.
+                log.durable_end = log.durable_end.max(state.durable_end.0);
             }
             progress.durable = progress.begun;
         }
@@ -124,17 +130,25 @@ impl Executed {
         between_steps.nth(usize::from(before_close)).expect("there are points before and after the close")
     }
 
-    /// The points between steps, and those of the chosen system calls up to the limit for each step.
+    /// The points between steps, and those of the chosen system calls up to the limits. A step is not interrupted if an
+    /// earlier one of its kind has made the same calls.
     fn chosen_points(&self, is_chosen: impl Fn(&SystemCall) -> bool) -> Vec<&Point> {
         let mut chosen = Vec::new();
+        let mut seen = HashSet::new();
         for points in self.points.chunk_by(|one, next| one.progress == next.progress) {
+            chosen.extend(points.iter().filter(|point| point.call.is_none()));
             let step = points[0].progress.begun.checked_sub(1).map(|at| &self.steps[at]);
+            let calls: Vec<_> = points.iter().filter_map(Point::call_in_words).collect();
+            if !seen.insert((step.map(discriminant), calls)) {
+                continue;
+            }
+            let mut of_step = Vec::new();
+            for equal in points.chunk_by(|one, next| one.call_in_words() == next.call_in_words()) {
+                let wanted = equal.iter().filter(|point| point.call.as_ref().is_some_and(&is_chosen));
+                of_step.extend(spread(wanted.collect(), EQUAL_CALLS_MAX));
+            }
             let is_append = matches!(step, Some(Step::Order(_) | Step::Wait));
-            let max = if is_append { CALLS_OF_AN_APPEND_MAX } else { CALLS_OF_A_STEP_MAX };
-            chosen.extend(spread(
-                points.iter().filter(|point| point.call.as_ref().is_none_or(&is_chosen)).collect(),
-                max,
-            ));
+            chosen.extend(spread(of_step, if is_append { CALLS_OF_AN_APPEND_MAX } else { CALLS_OF_A_STEP_MAX }));
         }
         chosen
     }
@@ -200,94 +214,41 @@ fn execute_new(judge: &Judge, watch: &Watch, history: &History) -> Executed {
     execute(judge, watch, (&Files::default(), &Expected::default()), &history.steps, None)
 }
 
+fn execute_every_change(judge: &Judge, watch: &Watch) -> Executed {
+    execute_new(judge, watch, &History::every_change(Abilities::of(&judge.subject)))
+}
+
 pub(crate) fn killed(judge: &Judge) {
-    let watch = Watch::install();
-    let executed = execute_new(judge, &watch, &History::every_change(Abilities::of(&judge.subject)));
+    let executed = Watch::during(Stops::Changes, |watch| execute_every_change(judge, watch));
     // A sync changes nothing that a kill leaves, so the next point has the same files.
     let points = executed.chosen_points(|call| !is_sync(&call.effect));
     executed.check(judge, "", points.into_iter().map(|point| (point, Crash::Kill)));
 }
 
-/// The most is lost just before a sync.
+/// The most is lost just before a sync. A power failure that loses nothing is left to the rule about kills.
 fn check_power_failures(judge: &Judge, cause: &str, executed: &Executed) {
     let points = executed.chosen_points(|call| is_sync(&call.effect));
     let crashes = points.into_iter().flat_map(|point| Crash::POWER_FAILURES.map(|crash| (point, crash)));
-    executed.check(judge, cause, crashes);
+    let losses = crashes.filter(|(point, crash)| point.files.after(*crash) != point.files.after(Crash::Kill));
+    executed.check(judge, cause, losses);
 }
 
 pub(crate) fn power(judge: &Judge) {
-    let watch = Watch::install();
-    let executed = execute_new(judge, &watch, &History::every_change(Abilities::of(&judge.subject)));
-    check_power_failures(judge, "", &executed);
-
-    // After a kill, the engine finds runs that are only in the system's cache.
-    let mut history = History::two_logs();
-    history.appends(2);
-    let killed = execute_new(judge, &watch, &history);
-    let from = (&killed.last_files(true).files, &Expected { used: FIRST_LOG, ..history.expected });
-    let executed = execute(judge, &watch, from, &[Step::Use(CHANGED_LOG), Step::Sync], None);
-    check_power_failures(judge, "The process was killed after appends without a sync, and started again. ", &executed);
-}
-
-/// A store with sealed segments, and each kind of change of it. The first step of a change only opens the log.
-fn changes(abilities: Abilities) -> (History, Vec<Vec<Step>>) {
-    let mut history = History::two_logs();
-    let replacement = abilities.replaces.then(|| history.replacement());
-    history.appends(2);
-    let small = history.next_run();
-    let large = Shape { bytes: 5000, ..small };
-    let mut changes = vec![
-        vec![Step::Order(small), Step::Wait, Step::Sync],
-        vec![Step::Order(large), Step::Wait, Step::Reopen],
-        vec![Step::Suffix(history.model().runs[1].base.0)],
-        vec![Step::Prefix(history.base_of_last(1) + 1)],
-        vec![Step::Reset(500)],
-        vec![Step::Put("a".to_owned(), "b".to_owned())],
-        vec![Step::Create(CHANGED_LOG + 1)],
-        vec![Step::Delete(CHANGED_LOG)],
-    ];
-    changes.extend(replacement.map(|step| vec![step]));
-    changes.extend(abilities.sets_aside.then(|| vec![Step::Aside(CHANGED_LOG)]));
-    changes.iter_mut().for_each(|steps| steps.insert(0, Step::Use(CHANGED_LOG)));
-    history.add([Step::Restart, Step::Use(FIRST_LOG)]);
-    (history, changes)
-}
-
-/// The faults for the system calls that a change makes after its first step.
-fn faults(executed: &Executed) -> Vec<(usize, Fault)> {
-    let of_change = executed.points.iter().filter(|point| point.progress.written > 0);
-    let until_the_close = of_change.take_while(|point| point.progress.written < executed.steps.len());
-    let calls = until_the_close.filter_map(|point| point.call.as_ref()).enumerate();
-    let (writes, others): (Vec<_>, Vec<_>) = calls.partition(|(_, call)| matches!(call.effect, Effect::Write { .. }));
-    let writes = spread(writes, FAILED_WRITES_MAX).flat_map(|(at, _)| [(at, Fault::Error), (at, Fault::FullDevice)]);
-    writes.chain(spread(others, CALLS_OF_A_STEP_MAX).map(|(at, _)| (at, Fault::Error))).collect()
-}
-
-pub(crate) fn failed_calls(judge: &Judge) {
-    let watch = Watch::install();
-    let abilities = Abilities::of(&judge.subject);
-    let (history, changes) = changes(abilities);
-    let filled = execute_new(judge, &watch, &history);
-    let from = (&filled.last_files(false).files, &history.expected);
-    for steps in changes {
-        for (calls_before, fault) in faults(&execute(judge, &watch, from, &steps, None)) {
-            situation(&format!("A system call was made to fail during these calls:\n{}", steps_in_words(&steps)));
-            let executed = execute(judge, &watch, from, &steps, Some((calls_before, fault)));
-            let Some(SystemCall { in_words, .. }) = &executed.failed else { continue };
-            let cause = match fault {
-                Fault::Error => format!("The engine's {in_words} failed with EIO. "),
-                Fault::FullDevice => {
-                    format!("The engine's {in_words} was short, and its next write failed with ENOSPC. ")
-                }
-            };
-            let last = executed.last_files(true);
-            let mut crashes = vec![(last, Crash::Kill), (executed.last_files(false), Crash::Kill)];
-            if abilities.survives == Survives::PowerLoss {
-                crashes.push((last, Crash::OnlySynced));
-            }
-            executed.check(judge, &cause, crashes);
-        }
-    }
+    let (every_change, after_kill) = Watch::during(Stops::Changes, |watch| {
+        let every_change = execute_every_change(judge, watch);
+        // After a kill, the engine finds runs that are only in the system's cache.
+        let mut history = History::two_logs();
+        history.appends(2);
+        let killed = execute_new(judge, watch, &history);
+        let from = (&killed.last_files(true).files, &Expected { used: FIRST_LOG, ..history.expected });
+        (every_change, execute(judge, watch, from, &[Step::Use(CHANGED_LOG), Step::Sync], None))
+    });
+    check_power_failures(judge, "", &every_change);
+    check_power_failures(
+        judge,
+        "The process was killed after appends without a sync, and started again. ",
+        &after_kill,
+    );
 }
 
 #[cfg(test)]

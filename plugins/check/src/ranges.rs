@@ -30,8 +30,10 @@ const BEGINNINGS: [(i64, i32, i64); 4] = [
 const PARTITIONS: [i32; 12] = [0, 1, 10, 11, 128, 256, 257, 1 << 15, 1 << 16, (1 << 16) + 1, (1 << 24) + 1, i32::MAX];
 /// More logs than a list of a usual fixed size holds.
 const MANY_LOGS: i32 = 260;
-/// More runs than an index or a query of a usual fixed size holds.
-const MANY_RUNS: i64 = 4200;
+/// More runs than 16 bits can count.
+const MANY_RUNS: i64 = (1 << 16) + 9;
+/// So many of the first and of the last of them are read: more than a query of a usual fixed size returns.
+const RUNS_READ: usize = 4200;
 
 /// Closes the engine and starts another one, if the data survives that.
 fn restarted(judge: &Judge, engine: PluginEngine, directory: &Path) -> PluginEngine {
@@ -226,8 +228,11 @@ async fn examine_sizes(engine: &PluginEngine, large: &Model, many: &Model, value
     }
     let log = Log::open(engine, 2).await;
     same(log.state().end.0, many.end, "ck_state.end of log 2");
-    let all = many.live().flat_map(|run| run.bytes.clone()).collect();
-    same_bytes(&log.read(everything(Offset(0))).await.bytes, &all, "the runs of log 2");
+    for runs in [&many.runs[..RUNS_READ], &many.runs[many.runs.len() - RUNS_READ..]] {
+        let range = ReadRange { upto: runs[0].base + RUNS_READ as i64, ..everything(runs[0].base) };
+        let expected = runs.iter().flat_map(|run| run.bytes.clone()).collect();
+        same_bytes(&log.read(range).await.bytes, &expected, format_args!("{} of log 2", range.shown()));
+    }
     let last = many.end - 1;
     same(log.offset_for_timestamp(last).await, Some(Offset(last)), "offset_for_timestamp of the last run of log 2");
 }
@@ -251,7 +256,7 @@ pub(crate) fn sizes(judge: &Judge) {
         ok(Pending::start(|done| log.wal.meta_put(entries, done)).await, "meta_put");
 
         let log = Log::open_with(&engine, 2, 1 << 30).await;
-        for runs in many.runs.chunks(100) {
+        for runs in many.runs.chunks(500) {
             let appends: Vec<_> = runs.iter().map(|run| ok(log.order(run.clone()), "append")).collect();
             log.wal.write_queued();
             for append in appends {

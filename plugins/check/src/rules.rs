@@ -129,9 +129,11 @@ const OWN: &[Rule] = own_rules! {
         slow_disk::returns_soon;
     d10_file_borders, Process: "runs stay whole where one file of the engine ends and the next one begins", borders::whole;
     d11_failed_system_calls, Process: "a change in which a system call fails reports that, or is complete; the log can be opened \
-        again", interrupted::failed_calls;
+        again", interrupted::faults::in_changes;
     d12_flipped_fields, Process: "a changed bit in a stored value, offset, epoch or timestamp is detected",
         damage::fields::flipped;
+    d13_failed_opening, Process: "a system call that fails while a log is opened, such as a read, does not cost it any data",
+        interrupted::faults::in_opening;
 };
 
 /// Returns all rules: those of the conformance suite and those of this crate.

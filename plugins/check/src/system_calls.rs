@@ -25,8 +25,11 @@ pub(crate) use system::{Stopped, skip_syncs, supervise};
 /// What a system call does. A path is that of its descriptor in `/proc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Writes bytes, which are durable at once if the descriptor or the call has a flag for that.
-    Write { file: PathBuf, is_durable: bool },
+    /// Writes bytes, which are durable at once if the descriptor or the call has a flag for that. `extends` is set if they
+    /// begin at the end of the file or after it.
+    Write { file: PathBuf, is_durable: bool, extends: bool },
+    /// Reads a file or a directory, or opens it. The path may be its own.
+    Read(PathBuf),
     /// Changes the length of a file or its allocated space.
     Resize(PathBuf),
     /// Creates, removes or changes a name, or names its file by a path.
@@ -37,6 +40,13 @@ pub(crate) enum Effect {
     SyncAll,
     /// Starts operations that no filter sees.
     Hidden,
+}
+
+/// Which system calls are stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stops {
+    Changes,
+    ChangesAndReads,
 }
 
 /// How a stopped call goes on.

@@ -9,7 +9,7 @@ mod scan;
 pub(crate) use files::{Crash, Files, Image};
 
 use crate::judge::skip;
-use crate::system_calls::{self, Answer, Effect, Stopped};
+use crate::system_calls::{self, Answer, Effect, Stopped, Stops};
 use rustix::io::Errno;
 use scan::Scanner;
 use std::path::Path;
@@ -42,6 +42,12 @@ pub(crate) struct Point {
     pub call: Option<SystemCall>,
 }
 
+impl Point {
+    pub fn call_in_words(&self) -> Option<&str> {
+        self.call.as_ref().map(|call| call.in_words.as_str())
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct SystemCall {
     pub effect: Effect,
@@ -54,7 +60,7 @@ pub(crate) struct SystemCall {
 pub(crate) enum Fault {
     /// It fails with `EIO`.
     Error,
-    /// It writes half of its bytes, and the next write fails with `ENOSPC`.
+    /// It extends a file by half of its bytes, and the next write fails with `ENOSPC`.
     FullDevice,
 }
 
@@ -62,6 +68,8 @@ struct Watched {
     scanner: Scanner,
     progress: Progress,
     points: Vec<Point>,
+    /// Whether each system call is a point. If not, the files are only read for syncs and between steps.
+    notes_calls: bool,
     /// The fault, and the number of calls before it.
     fault: Option<(usize, Fault)>,
     /// The call that has had the fault.
@@ -82,7 +90,9 @@ impl Watched {
         if self.obstacle.is_some() {
             return;
         }
-        match self.scanner.scan() {
+        let is_read = matches!(call, Some(SystemCall { effect: Effect::Read(_), .. }));
+        let scanned = if is_read { Ok(()) } else { self.scanner.scan() };
+        match scanned {
             Ok(()) => self.points.push(Point { files: self.scanner.files.clone(), progress: self.progress, call }),
             Err(error) => self.obstacle = Some(format!("the engine's files cannot be read at each call: {error}")),
         }
@@ -100,7 +110,7 @@ impl Watched {
             return None;
         }
         match fault {
-            Fault::FullDevice if !is_write => None,
+            Fault::FullDevice if !matches!(call.effect, Effect::Write { extends: true, .. }) => None,
             Fault::FullDevice => {
                 self.failed = Some(call.clone());
                 self.is_full = true;
@@ -116,28 +126,30 @@ impl Watched {
     fn handle(&mut self, stopped: Stopped) {
         let effect = stopped.effect();
         let in_words = match &effect {
-            Effect::Write { file, .. } | Effect::Resize(file) | Effect::Sync(file) => {
+            Effect::Write { file, .. } | Effect::Read(file) | Effect::Resize(file) | Effect::Sync(file) => {
                 match self.scanner.name_of(file) {
                     Some(name) if name.as_os_str().is_empty() => {
                         format!("{} of the engine's directory", stopped.name())
                     }
                     Some(name) => format!("{} of {}", stopped.name(), name.display()),
-                    None => return pass(stopped),
+                    None => return pass(stopped, &effect),
                 }
             }
             Effect::Rename | Effect::SyncAll => stopped.name().to_owned(),
             Effect::Hidden => {
                 self.obstacle = Some(format!("the engine uses {}, whose writes cannot be seen", stopped.name()));
-                return pass(stopped);
+                return pass(stopped, &effect);
             }
         };
         let call = SystemCall { effect, in_words };
-        self.note(Some(call.clone()));
+        if self.notes_calls || is_sync(&call.effect) || matches!(call.effect, Effect::Write { is_durable: true, .. }) {
+            self.note(Some(call.clone()));
+        }
         if let Some(answer) = self.fault_of(&call) {
             return stopped.answer(answer);
         }
         match &call.effect {
-            Effect::Write { file, is_durable: true } => self.scanner.sync_always(file),
+            Effect::Write { file, is_durable: true, .. } => self.scanner.sync_always(file),
             Effect::Sync(file) => self.scanner.sync(file),
             Effect::SyncAll => self.scanner.files.sync_all(),
             _ => {}
@@ -147,10 +159,10 @@ impl Watched {
             self.delayed_sync = Some(delayed_sync);
             thread::spawn(move || {
                 let _either_ends_the_delay = ended.recv_timeout(DELAY_MAX);
-                pass(stopped);
+                stopped.answer(Answer::Succeed);
             });
         } else {
-            pass(stopped);
+            pass(stopped, &call.effect);
         }
     }
 }
@@ -159,45 +171,67 @@ pub(crate) fn is_sync(effect: &Effect) -> bool {
     matches!(effect, Effect::Sync(_) | Effect::SyncAll)
 }
 
-fn pass(stopped: Stopped) {
-    let answer = if is_sync(&stopped.effect()) { Answer::Succeed } else { Answer::Continue };
-    stopped.answer(answer);
+fn pass(stopped: Stopped, effect: &Effect) {
+    stopped.answer(if is_sync(effect) { Answer::Succeed } else { Answer::Continue });
 }
 
-/// Shared with the thread that handles the stopped calls. A watched thread must neither write nor panic while it holds the
-/// lock, because its call would wait for that thread.
-#[derive(Clone)]
-pub(crate) struct Watch(Arc<Mutex<Option<Watched>>>);
+fn locked(watched: &Mutex<Option<Watched>>) -> MutexGuard<'_, Option<Watched>> {
+    watched.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Shared with the thread that handles the stopped calls. A watched thread must neither use files nor panic while it holds
+/// the lock, because its call would wait for that thread.
+pub(crate) struct Watch {
+    watched: Arc<Mutex<Option<Watched>>>,
+    /// Asks a thread that is not watched for a point between two steps. It drops the sender when it has noted it.
+    step_ends: Sender<Sender<()>>,
+}
 
 impl Watch {
-    /// Watches this thread and those that it starts. Ends the rule as not checked if this system cannot do so.
-    pub fn install() -> Self {
-        let watch = Self(Arc::default());
-        let shared = watch.clone();
-        let handle = move |stopped| match &mut *shared.lock() {
+    /// Does the work on a thread that is watched, with all threads that it starts. That must be the first to load the
+    /// plug-in. Ends the rule as not checked if this system cannot watch.
+    ///
+    /// The caller's own system calls are not stopped, which would make them slow. Its later syncs are skipped.
+    pub fn during<T: Send>(stops: Stops, work: impl FnOnce(&Self) -> T + Send) -> T {
+        let outcome = thread::scope(|scope| scope.spawn(|| work(&Self::install(stops))).join());
+        system_calls::skip_syncs();
+        outcome.unwrap_or_else(|why| std::panic::resume_unwind(why))
+    }
+
+    fn install(stops: Stops) -> Self {
+        let (step_ends, requests) = channel();
+        let watch = Self { watched: Arc::default(), step_ends };
+        let shared = watch.watched.clone();
+        thread::spawn(move || {
+            for _noted in requests {
+                locked(&shared).iter_mut().for_each(|watched| watched.note(None));
+            }
+        });
+        let shared = watch.watched.clone();
+        let handle = move |stopped: Stopped| match &mut *locked(&shared) {
             Some(watched) => watched.handle(stopped),
-            None => pass(stopped),
+            None => {
+                let effect = stopped.effect();
+                pass(stopped, &effect);
+            }
         };
-        system_calls::supervise(handle).unwrap_or_else(|why| skip(why));
+        system_calls::supervise(stops, handle).unwrap_or_else(|why| skip(why));
         watch
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Watched>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn with<T: Default>(&self, work: impl FnOnce(&mut Watched) -> T) -> T {
-        self.lock().as_mut().map(work).unwrap_or_default()
+        locked(&self.watched).as_mut().map(work).unwrap_or_default()
     }
 
     /// Writes the files to an empty directory, and watches it.
-    pub fn begin(&self, directory: &Path, files: &Files) {
+    pub fn begin(&self, directory: &Path, files: &Files, notes_calls: bool) {
         let scanner = Scanner::resume(directory, files);
         let scanner = scanner.unwrap_or_else(|error| panic!("the files cannot be written: {error}"));
-        *self.lock() = Some(Watched {
+        *locked(&self.watched) = Some(Watched {
             scanner,
             progress: Progress::default(),
             points: Vec::new(),
+            notes_calls,
             fault: None,
             failed: None,
             is_full: false,
@@ -213,10 +247,10 @@ impl Watch {
 
     /// Notes a point between two steps.
     pub fn end_step(&self, progress: Progress) {
-        self.with(|watched| {
-            watched.progress = progress;
-            watched.note(None);
-        });
+        self.begin_step(progress);
+        let (noted, wait) = channel();
+        let _the_thread_ends_with_the_watch = self.step_ends.send(noted);
+        let _it_is_dropped = wait.recv();
     }
 
     pub fn plan_fault(&self, calls_before: usize, fault: Fault) {
@@ -249,7 +283,7 @@ impl Watch {
 
     /// Stops watching, and returns the points. Ends the rule as not checked if they do not describe the engine.
     pub fn end(&self) -> Vec<Point> {
-        let watched = self.lock().take();
+        let watched = locked(&self.watched).take();
         match watched {
             Some(Watched { obstacle: Some(why), .. }) => skip(why),
             Some(Watched { points, .. }) => points,

@@ -2,16 +2,24 @@
 
 #![allow(unsafe_code, reason = "no dependency wraps these calls")]
 
-use super::{Answer, Effect};
+use super::{Answer, Effect, Stops};
+use std::ffi::OsStr;
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread;
+
+const PATH_BYTES: usize = libc::PATH_MAX as usize;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
     Write,
+    Read,
+    Open,
     Resize,
     Rename,
     Sync,
@@ -26,6 +34,12 @@ const CALLS: &[(libc::c_long, &str, Class)] = &[
     (libc::SYS_pwrite64, "pwrite", Class::Write),
     (libc::SYS_pwritev, "pwritev", Class::Write),
     (libc::SYS_pwritev2, "pwritev2", Class::Write),
+    (libc::SYS_read, "read", Class::Read),
+    (libc::SYS_readv, "readv", Class::Read),
+    (libc::SYS_pread64, "pread", Class::Read),
+    (libc::SYS_preadv, "preadv", Class::Read),
+    (libc::SYS_preadv2, "preadv2", Class::Read),
+    (libc::SYS_openat, "openat", Class::Open),
     (libc::SYS_ftruncate, "ftruncate", Class::Resize),
     (libc::SYS_fallocate, "fallocate", Class::Resize),
     (libc::SYS_truncate, "truncate", Class::Rename),
@@ -108,13 +122,37 @@ impl Stopped {
                 let flags = unsafe { libc::fcntl(descriptor, libc::F_GETFL) };
                 let call_flags = if name == "pwritev2" { self.call.data.args[5] as i32 } else { 0 };
                 let is_durable = flags & libc::O_DSYNC != 0 || call_flags & (libc::RWF_DSYNC | libc::RWF_SYNC) != 0;
-                Effect::Write { file, is_durable }
+                let position = match self.call.data.args[3] as i64 {
+                    position if name.starts_with('p') && position >= 0 => position,
+                    // SAFETY: this call only reads the position of a descriptor, and fails if there is none.
+                    _ => unsafe { libc::lseek(descriptor, 0, libc::SEEK_CUR) },
+                };
+                let is_at_the_end = fs::metadata(&file).is_ok_and(|is| position as u64 >= is.len());
+                Effect::Write { file, is_durable, extends: is_at_the_end || flags & libc::O_APPEND != 0 }
             }
+            (_, Class::Read) => Effect::Read(file),
+            // An absolute path takes the place of the directory.
+            (_, Class::Open) => Effect::Read(file.join(path_at(self.call.data.args[1], &mut [0; PATH_BYTES]))),
             (_, Class::Resize) => Effect::Resize(file),
             (_, Class::Rename) => Effect::Rename,
             (_, Class::Sync) => Effect::Sync(file),
             (_, Class::SyncAll) => Effect::SyncAll,
             (_, Class::Hidden) => Effect::Hidden,
+        }
+    }
+
+    /// Whether the call opens a file in `/proc`, or reads one without a size. `malloc` does so while it holds its locks, so
+    /// this function does not allocate.
+    fn reads_no_data(&self) -> bool {
+        match self.row().1 {
+            Class::Open => path_at(self.call.data.args[1], &mut [0; PATH_BYTES]).starts_with("/proc"),
+            // SAFETY: the struct has only integers, and outlives the call. That fails if there is no such descriptor.
+            Class::Read => unsafe {
+                let mut file: libc::stat = std::mem::zeroed();
+                libc::fstat(self.call.data.args[0] as i32, &raw mut file);
+                file.st_size == 0
+            },
+            _ => false,
         }
     }
 
@@ -151,6 +189,21 @@ impl Stopped {
     }
 }
 
+/// Reads the path at an address of this process. It is empty if the address is wrong.
+fn path_at(address: u64, bytes: &mut [u8; PATH_BYTES]) -> &Path {
+    // The read ends where the memory does.
+    let len = File::open("/proc/self/mem").and_then(|memory| memory.read_at(bytes, address)).unwrap_or(0);
+    OsStr::from_bytes(bytes[..len].split(|byte| *byte == 0).next().unwrap_or_default()).as_ref()
+}
+
+/// Whether all threads with the filter have ended.
+fn is_unused(listener: &OwnedFd) -> bool {
+    let mut wanted = libc::pollfd { fd: listener.as_raw_fd(), events: 0, revents: 0 };
+    // SAFETY: the call writes only to this one struct, which outlives it.
+    unsafe { libc::poll(&raw mut wanted, 1, 0) };
+    wanted.revents & libc::POLLHUP != 0
+}
+
 fn receive(listener: &Arc<OwnedFd>) -> io::Result<Stopped> {
     // SAFETY: the struct has only integers. The kernel requires them to be zero.
     let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
@@ -162,11 +215,11 @@ fn receive(listener: &Arc<OwnedFd>) -> io::Result<Stopped> {
 }
 
 /// From now on, passes the calls of this thread and of the threads that it starts to `handle`. That runs on a thread
-/// without the filter, until the process ends.
+/// without the filter.
 ///
 /// # Errors
 /// Why this system cannot stop calls.
-pub(crate) fn supervise(mut handle: impl FnMut(Stopped) + Send + 'static) -> Result<(), String> {
+pub(crate) fn supervise(stops: Stops, mut handle: impl FnMut(Stopped) + Send + 'static) -> Result<(), String> {
     let cannot = |error: io::Error| {
         format!("it needs seccomp notifications of Linux 5.5 or later, to stop the engine at each system call: {error}")
     };
@@ -175,16 +228,22 @@ pub(crate) fn supervise(mut handle: impl FnMut(Stopped) + Send + 'static) -> Res
         let Ok(listener) = listener.recv() else { return };
         loop {
             match receive(&listener) {
+                Ok(stopped) if stopped.reads_no_data() => stopped.answer(Answer::Continue),
                 Ok(stopped) => handle(stopped),
-                // A signal has interrupted this thread or the stopped one, or the stopped threads have ended.
+                Err(_) if is_unused(&listener) => return,
+                // A signal has interrupted this thread or the stopped one.
                 Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::ENOENT)) => {}
                 Err(_) => return,
             }
         }
     };
     thread::Builder::new().name("supervisor".to_owned()).spawn(supervisor).map_err(cannot)?;
-    let listener = install(|_| true, libc::SECCOMP_RET_USER_NOTIF, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER);
-    // SAFETY: with this flag, the result is a new descriptor.
+    let is_chosen = |class| stops == Stops::ChangesAndReads || !matches!(class, Class::Read | Class::Open);
+    let install =
+        |flags| install(is_chosen, libc::SECCOMP_RET_USER_NOTIF, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | flags);
+    // With this flag of Linux 5.19, a signal does not start a call again while it is handled.
+    let listener = install(libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV).or_else(|_| install(0));
+    // SAFETY: the result of a filter with a listener is a new descriptor.
     let listener = unsafe { OwnedFd::from_raw_fd(listener.map_err(cannot)? as i32) };
     let _the_probe_fails_without_a_supervisor = installed.send(Arc::new(listener));
     // SAFETY: the call has no pointers. It fails because of its descriptor if it is continued.

@@ -1,6 +1,6 @@
 //! Other systems cannot stop system calls.
 
-use super::{Answer, Effect};
+use super::{Answer, Effect, Stops};
 
 pub(crate) enum Stopped {}
 
@@ -20,6 +20,6 @@ impl Stopped {
 
 pub(crate) fn skip_syncs() {}
 
-pub(crate) fn supervise(_handle: impl FnMut(Stopped) + Send + 'static) -> Result<(), String> {
+pub(crate) fn supervise(_stops: Stops, _handle: impl FnMut(Stopped) + Send + 'static) -> Result<(), String> {
     Err("it needs Linux, to stop the engine at each system call".to_owned())
 }

@@ -34,7 +34,8 @@ impl Content {
         self.blocks.get(&at).map_or(&ZEROS, |block| block)
     }
 
-    /// This content with the first half of the sectors that differ in `later`.
+    /// This content with the length of `later`, and the first half of the sectors that differ there. A journal changes a
+    /// length at once, so what was cut off does not return in part.
     fn torn_towards(&self, later: &Self) -> Self {
         let blocks: BTreeSet<u64> = self.blocks.keys().chain(later.blocks.keys()).copied().collect();
         let mut changed = Vec::new();
@@ -43,7 +44,8 @@ impl Content {
             let differ = sectors.filter(|sector| self.block(at)[sector.clone()] != later.block(at)[sector.clone()]);
             changed.extend(differ.map(|sector| (at, sector)));
         }
-        let mut torn = Self { len: self.len.max(later.len), blocks: self.blocks.clone() };
+        let mut torn = Self { len: later.len, blocks: self.blocks.clone() };
+        torn.blocks.retain(|at, _| *at < later.len);
         changed.truncate(changed.len() / 2);
         for (at, sector) in changed {
             let mut block = torn.block(at).to_vec();
@@ -164,7 +166,7 @@ impl Files {
         self.sync_names(|name, _| name == directory || name.parent() == Some(directory));
     }
 
-    pub(super) fn sync_all(&mut self) {
+    pub fn sync_all(&mut self) {
         self.synced = self.written.clone();
     }
 
@@ -238,5 +240,8 @@ mod tests {
         files.sync_file(0);
         files.written.contents.insert(0, content(&[1; 1500]));
         assert_eq!(left(&files, Crash::Torn), [&[1; 1024][..], &[0; 476]].concat());
+        files.sync_file(0);
+        files.written.contents.insert(0, content(&[1; 100]));
+        assert_eq!(left(&files, Crash::Torn), [1; 100]);
     }
 }

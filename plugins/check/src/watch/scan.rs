@@ -38,9 +38,9 @@ impl Scanner {
         Ok(Self { directory: directory.canonicalize()?, files: files.clone(), known, durable: BTreeSet::new() })
     }
 
-    /// The path in the directory of a descriptor's file, if it is there.
-    pub fn name_of(&self, descriptor: &Path) -> Option<PathBuf> {
-        Some(fs::read_link(descriptor).ok()?.strip_prefix(&self.directory).ok()?.to_owned())
+    /// The path in the directory of a file or a descriptor's file, if it is there.
+    pub fn name_of(&self, file: &Path) -> Option<PathBuf> {
+        Some(fs::read_link(file).or_else(|_| file.canonicalize()).ok()?.strip_prefix(&self.directory).ok()?.to_owned())
     }
 
     fn number_of(&self, descriptor: &Path) -> Option<FileNumber> {

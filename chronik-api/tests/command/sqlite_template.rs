@@ -157,6 +157,21 @@ async fn the_rows_of_an_interrupted_replacement_are_deleted() {
     engine.close().await.expect("closed");
 }
 
+/// SQLite's shell deletes that file when it ends.
+#[tokio::test]
+async fn a_closed_log_opens_without_its_write_ahead_log() {
+    let place = place();
+    let engine = start(place.path());
+    append(&open(&engine).await.expect("created"), 2).await;
+    engine.close().await.expect("closed");
+    fs::remove_file(file_of_log(place.path(), "log.db-wal")).expect("removed");
+
+    let engine = start(place.path());
+    let log = open(&engine).await.expect("opened");
+    assert_eq!(log.read_all(Offset(0)).await.len(), 2 * RUN_BYTES);
+    engine.close().await.expect("closed");
+}
+
 #[tokio::test]
 async fn damage_in_the_write_ahead_log_is_refused_if_it_was_synced_and_removed_otherwise() {
     let place = place();

@@ -6,7 +6,7 @@ use crate::subject::{Subject, whole};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
 use chronik_base::wal::{Appended, LogState, OpenMode, OpenOptions, Refused, WalEngine, WalError};
-use chronik_conformance::wal::expect::{Shown, mismatch};
+use chronik_conformance::wal::expect::{Shown, at_least, mismatch};
 use chronik_conformance::wal::{Log, id};
 use chronik_plugin_host::PluginEngine;
 use futures::FutureExt;
@@ -42,8 +42,9 @@ pub(crate) struct Actor {
     pub engine: PluginEngine,
     logs: BTreeMap<u8, Log>,
     used: u8,
-    appends: Vec<Pending<Result<Appended, WalError>>>,
-    begun: Option<Shared<BoxFuture<'static, Result<(), WalError>>>>,
+    /// Each with its `next_offset`.
+    appends: Vec<(i64, Pending<Result<Appended, WalError>>)>,
+    begun: Vec<Shared<BoxFuture<'static, Result<(), WalError>>>>,
 }
 
 impl Actor {
@@ -56,7 +57,7 @@ impl Actor {
             logs: BTreeMap::new(),
             used: FIRST_LOG,
             appends: Vec::new(),
-            begun: None,
+            begun: Vec::new(),
         };
         let opened = actor.open(FIRST_LOG, OpenMode::CreateIfMissing);
         opened.map_err(|failure| mismatch(failure.why, "CK_OK", format_args!("log_open of log {FIRST_LOG}")))?;
@@ -86,9 +87,9 @@ impl Actor {
         self.logs.iter().map(|(number, log)| (*number, log.state()))
     }
 
-    /// Whether the call of [`Step::Begin`] has not completed yet.
+    /// Whether a call of [`Step::Begin`] has not completed yet.
     pub fn is_waiting(&self) -> bool {
-        self.begun.clone().is_some_and(|call| call.now_or_never().is_none())
+        self.begun.iter().any(|call| call.clone().now_or_never().is_none())
     }
 
     /// Starts the call of a step that has only one.
@@ -128,21 +129,33 @@ impl Actor {
             Step::Order(shape) => {
                 let refused = |why: Refused| Failure { why: why.shown(), may_retry: why == Refused::Full };
                 let append = self.log()?.order(shape.lent_run()).map_err(refused)?;
-                self.appends.push(append);
+                self.appends.push((shape.base + shape.records, append));
             }
             Step::Wait => {
                 self.log()?.wal.write_queued();
-                for append in self.appends.drain(..) {
-                    block_on(append)?;
+                for (next_offset, append) in self.appends.drain(..) {
+                    at_least(
+                        block_on(append)?.written_end.0,
+                        next_offset,
+                        "ck_result.offset of append, the written end",
+                    );
                 }
             }
-            Step::Sync | Step::Suffix(_) | Step::Prefix(_) | Step::Reset(_) | Step::Put(..) | Step::Unset => {
+            Step::Sync => {
+                let log = self.log()?;
+                let end = log.state().end;
+                at_least(block_on(log.try_sync(end))?, end, "ck_result.offset of sync, the durable end");
+            }
+            Step::Suffix(_) | Step::Prefix(_) | Step::Reset(_) | Step::Put(..) | Step::Unset => {
                 block_on(self.begin(step)?)?;
             }
             Step::Roll => self.log()?.segmented().ok_or_else(|| failure("a log without segments"))?.roll(),
             Step::Replace(from, upto, shapes) => self.replace(*from, *upto, shapes)?,
-            Step::Begin(step) => self.begun = Some(self.begin(step)?.shared()),
-            Step::Finish => self.begun.take().map_or(Ok(()), block_on)?,
+            Step::Begin(step) => {
+                let call = self.begin(step)?;
+                self.begun.push(call.shared());
+            }
+            Step::Finish => self.begun.drain(..).try_for_each(block_on)?,
             Step::Reopen => {
                 block_on(self.log()?.close())?;
                 self.open(self.used, OpenMode::Existing)?;

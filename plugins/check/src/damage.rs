@@ -8,7 +8,6 @@ use crate::process::{started, temp_dir};
 use crate::snapshot::{Expected, Snapshot, find_state};
 use crate::step::{Shape, Step};
 use crate::subject::whole;
-use crate::system_calls;
 use chronik_base::ids::Offset;
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, ReadRange, WalEngine, WalError};
 use chronik_conformance::wal::expect::{Shown, at_least, bytes_mismatch, ok, same, same_bytes};
@@ -96,7 +95,6 @@ fn io_failure(error: io::Error) -> ! {
 
 /// Writes a log, closes it, and damages its files one at a time, each in a copy.
 fn damaged(judge: &Judge, how: &str, damage: fn(&Path, &mut Rng) -> io::Result<()>) {
-    system_calls::skip_syncs();
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
     let (mut expected, mut moments) = (Expected::default(), Vec::new());
@@ -129,7 +127,6 @@ fn damaged(judge: &Judge, how: &str, damage: fn(&Path, &mut Rng) -> io::Result<(
 /// Damages the files of a log that was synced several times and not closed. What stands before the data of the last sync
 /// must not be lost without an error: later data shows that it had been synced.
 pub(crate) fn before_synced(judge: &Judge) {
-    system_calls::skip_syncs();
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
     let (mut expected, mut steps, mut synced) = (Expected::default(), Vec::new(), 0);
@@ -181,7 +178,6 @@ fn found_in(judge: &Judge, directory: &Path) -> Option<Snapshot> {
 
 /// Damages a log in many ways until the engine reports it, and sets the log aside.
 pub(crate) fn set_aside(judge: &Judge) {
-    system_calls::skip_syncs();
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
     write_log(judge, &directory, &[Step::Sync]);

@@ -203,6 +203,10 @@ impl History {
         self.add([Step::Sync]);
         self.append_during(Step::Suffix(self.base_of_last(2)));
         self.append_during(Step::Reset(40));
+        // The sync covers the removed runs, and not the one that gets their offsets.
+        self.appends(4);
+        self.add([Step::Begin(Box::new(Step::Sync))]);
+        self.append_during(Step::Suffix(self.base_of_last(3)));
     }
 
     fn append_during(&mut self, step: Step) {

@@ -2,6 +2,7 @@
 
 use crate::rules::{Check, rules};
 use crate::step::Step;
+use crate::system_calls;
 use crate::trial::{KEPT, SKIPPED, calls_file};
 use crate::{Again, Subject};
 use chronik_conformance::wal;
@@ -14,6 +15,9 @@ use std::time::Duration;
 
 /// The deadline for a rule. It is longer than any rule takes on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The rules that sync often, and depend neither on a sync's effect nor on its duration. Their syncs are skipped.
+const WITHOUT_SYNCS: &str = "p06 c15 g01 g02 g03 g05 s07 n01 n02 n03 n04 b01 k10 d01 d02 d04 d06 d10 d12";
 
 /// So many steps of a history are shown.
 const STEPS_SHOWN: usize = 10;
@@ -68,6 +72,9 @@ pub fn one(subject: &Subject, again: &Again, name: &str) -> Option<String> {
             eprintln!("{}\n{situation}", why.payload_as_str().unwrap_or("it panics"));
         }
     }));
+    if WITHOUT_SYNCS.split(' ').any(|number| number == rule.number()) {
+        system_calls::skip_syncs();
+    }
     match rule.check {
         Check::Suite => {
             let subject = subject.clone();

@@ -7,9 +7,9 @@ use crate::trial::Verdict;
 const KINDS: [(&str, &[&str]); 9] = [
     ("narrow integers", &["n01", "n02", "n03"]),
     ("omitted syncs", &["k06", "k09"]),
-    ("changes in two steps", &["k02", "k03", "k04", "k05", "k07", "k08"]),
+    ("changes in two steps", &["k02", "k03", "k04", "k05", "k07", "k08", "k10"]),
     ("state that is not read back", &["n01", "s01", "s02", "s03", "s04", "s07", "k01"]),
-    ("wrong borders", &["c02", "c05", "c15", "g01", "g02", "g03", "r05", "r06", "r07"]),
+    ("wrong borders", &["c02", "c05", "c15", "g01", "g02", "g03", "r05", "r06", "r07", "n04"]),
     ("memory that is used too long", &["b01", "b02", "b03", "p03"]),
     ("ignored errors of the system", &["d03", "d05", "d07", "d08", "d11", "d13"]),
     ("unnoticed damage", &["d01", "d02", "d06", "d12"]),

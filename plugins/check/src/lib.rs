@@ -36,6 +36,7 @@ mod step;
 mod subject;
 mod system_calls;
 pub mod trial;
+mod unfinished;
 mod upgrade;
 mod watch;
 pub mod writer;

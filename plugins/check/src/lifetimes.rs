@@ -18,7 +18,7 @@ use futures::executor::block_on;
 /// So many calls of each kind are pending together.
 const CALLS: i64 = 64;
 /// So often the runs that are being read are removed.
-const REMOVALS: i32 = 12;
+const REMOVALS: i32 = 16;
 
 /// Steps overwrite their memory after each completion. So this only has to read everything after each of them.
 pub(crate) fn lent_memory(judge: &Judge) {
@@ -101,19 +101,23 @@ pub(crate) fn removed_while_read(judge: &Judge) {
     let run = |base, epoch| run_of(base, 1, epoch, base, 300);
     block_on(async {
         let log = Log::open(&engine, 1).await;
-        let fill = |epoch| (0..CALLS).map(|base| ok(log.order(run(base, epoch)), "append")).collect::<Vec<_>>();
-        let mut appends = fill(0);
+        let fill =
+            |from, epoch| (from..CALLS).map(|base| ok(log.order(run(base, epoch)), "append")).collect::<Vec<_>>();
+        let mut appends = fill(0, 0);
+        let mut epochs = [0; CALLS as usize];
         for epoch in 1..=REMOVALS {
             log.wal.write_queued();
             for append in appends {
                 ok(append.await, "the completion of append");
             }
             let reads: Vec<_> = (0..CALLS).map(|at| Pending::start(|done| log.wal.read(one_run(at), done))).collect();
-            let removal = Pending::start(|done| match epoch % 2 {
-                0 => log.wal.reset(Offset(0), done),
-                _ => log.wal.truncate_suffix(Offset(0), done),
+            // A truncation near the end leaves a part of the last segment, whose space the new runs get.
+            let from = if epoch % 4 < 2 { 0 } else { CALLS - 2 };
+            let removal = Pending::start(|done| match epoch % 4 {
+                0 => log.wal.reset(Offset(from), done),
+                _ => log.wal.truncate_suffix(Offset(from), done),
             });
-            appends = fill(epoch);
+            appends = fill(from, epoch);
             log.wal.write_queued();
             for (at, read) in (0..).zip(reads) {
                 let call = format!("{}, while its run is removed and another one is appended", one_run(at).shown());
@@ -122,11 +126,12 @@ pub(crate) fn removed_while_read(judge: &Judge) {
                     outcome => ok(outcome, &call),
                 };
                 let is_empty = chunk.next_offset == Offset(at);
-                let is_whole = [epoch - 1, epoch].iter().any(|epoch| chunk.bytes == run(at, *epoch).bytes);
+                let is_whole = [epochs[at as usize], epoch].iter().any(|epoch| chunk.bytes == run(at, *epoch).bytes);
                 let found = String::from_utf8_lossy(&chunk.bytes.to_bytes()).into_owned();
                 holds(is_empty || is_whole, found, "the old run, the new one, or none", call);
             }
             ok(removal.await, "truncate_suffix or reset");
+            epochs[from as usize..].fill(epoch);
         }
     });
     closed(&engine);

@@ -1,4 +1,4 @@
-//! Rules N: numbers, names and sizes beyond those that small types can hold.
+//! Rules N: numbers, names and sizes beyond those that small types can hold, and the offsets at borders.
 
 use crate::actor::Actor;
 use crate::examine;
@@ -7,7 +7,6 @@ use crate::judge::{Judge, situation};
 use crate::process::{closed, started, temp_dir};
 use crate::snapshot::{Expected, FIRST_LOG};
 use crate::step::{Shape, Step};
-use crate::system_calls;
 use bytes::Bytes;
 use chronik_base::ids::{LogId, Offset, TopicId};
 use chronik_base::pending::Pending;
@@ -30,6 +29,7 @@ const BEGINNINGS: [(i64, i32, i64); 4] = [
 const PARTITIONS: [i32; 12] = [0, 1, 10, 11, 128, 256, 257, 1 << 15, 1 << 16, (1 << 16) + 1, (1 << 24) + 1, i32::MAX];
 /// More logs than a list of a usual fixed size holds.
 const MANY_LOGS: i32 = 260;
+const MANY_SEGMENTS: i64 = 260;
 /// More runs than 16 bits can count.
 const MANY_RUNS: i64 = (1 << 16) + 9;
 /// So many of the first and of the last of them are read: more than a query of a usual fixed size returns.
@@ -61,7 +61,6 @@ fn examine_copy(judge: &Judge, directory: &Path, expected: &Expected) {
 }
 
 pub(crate) fn numbers(judge: &Judge) {
-    system_calls::skip_syncs();
     let abilities = Abilities::of(&judge.subject);
     let lasts = abilities.survives != Survives::Nothing;
     for (offset, epoch, time) in BEGINNINGS {
@@ -85,6 +84,7 @@ pub(crate) fn numbers(judge: &Judge) {
         let after_gap = Shape { base: history.model().end + (1 << 33), ..history.next_run() };
         history.append(after_gap);
         history.appends(2);
+        history.add([Step::Sync]);
         check(&mut history, false);
 
         if abilities.replaces {
@@ -102,6 +102,46 @@ pub(crate) fn numbers(judge: &Judge) {
         check(&mut history, false);
         closed(&actor.engine);
     }
+}
+
+/// Runs with epochs of their own in three segments, with a gap inside a segment and one between two.
+fn short_log(has_segments: bool) -> History {
+    let mut history = History::after(Expected::default(), 1);
+    history.add([Step::Reset(10)]);
+    for (epoch, (base, time)) in (1..).zip([(10, 5), (12, 9), (14, 3), (17, 8), (20, 2), (22, 6)]) {
+        history.add([Step::Order(Shape { base, records: 2, epoch, time, bytes: 40 })]);
+        if has_segments && [2, 4].contains(&epoch) {
+            history.add([Step::Wait, Step::Roll]);
+        }
+    }
+    history.add([Step::Wait]);
+    history
+}
+
+/// Truncates a short log at each of its offsets, at either end, and goes on from there.
+pub(crate) fn borders(judge: &Judge) {
+    let has_segments = Abilities::of(&judge.subject).segments;
+    let place = temp_dir();
+    let mut actor = Actor::start(&judge.subject, place.path());
+    let whole = short_log(has_segments).model().clone();
+    let prefixes = (whole.start + 1..=whole.end).map(Step::Prefix);
+    let suffixes = (whole.start..whole.end).filter(|at| whole.is_boundary(*at)).map(Step::Suffix);
+    for truncation in prefixes.chain(suffixes) {
+        let mut history = short_log(has_segments);
+        let mut check = |history: &mut History| {
+            history.steps.drain(..).for_each(|step| actor.must(&step));
+            examine::one_log(&actor.engine, &history.expected, FIRST_LOG);
+        };
+        history.add([truncation]);
+        check(&mut history);
+        history.appends(1);
+        history.add([Step::Reopen]);
+        check(&mut history);
+        block_on(async {
+            examine::epochs(&Log::open(&actor.engine, FIRST_LOG).await, history.model().clone(), "log 1").await;
+        });
+    }
+    closed(&actor.engine);
 }
 
 /// Logs whose ids differ in little: in the partition, or in one byte of the topic.
@@ -136,7 +176,6 @@ async fn examine_all(engine: &PluginEngine, models: &BTreeMap<LogId, Model>, emp
 }
 
 pub(crate) fn names(judge: &Judge) {
-    system_calls::skip_syncs();
     let sets_aside = Abilities::of(&judge.subject).sets_aside;
     let place = temp_dir();
     let directory = place.path().join("data");
@@ -189,7 +228,7 @@ pub(crate) fn names(judge: &Judge) {
 fn large_runs(run_bytes_max: usize) -> Vec<Run> {
     // The length is a prime number, so that a part at a wrong position has other bytes.
     let pattern = Rng(1).bytes(65_521);
-    let sizes = [255, 256, 1 << 15, (1 << 16) - 1, 1 << 16, 1 << 20, run_bytes_max.min((1 << 24) + 1), 300_000, 1];
+    let sizes = [255, 256, 1 << 15, (1 << 16) - 1, 1 << 20, 1 << 16, run_bytes_max.min((1 << 24) + 1), 300_000, 1];
     let run = |(base, size): (i64, usize)| {
         let content = Bytes::from(pattern.repeat(size / pattern.len() + 2)).slice(base as usize..).slice(..size);
         let slice_bytes = if size == 300_000 { 200 } else { size };
@@ -215,9 +254,9 @@ fn odd_values() -> Vec<(String, Bytes)> {
 async fn examine_sizes(engine: &PluginEngine, large: &Model, many: &Model, values: &[(String, Bytes)]) {
     let log = Log::open(engine, 1).await;
     examine::log(&log, large, "log 1").await;
-    let range = ReadRange { max_bytes: (1 << 32) + 1, min_one: false, ..everything(Offset(0)) };
+    let range = ReadRange { max_bytes: (1 << 32) + 1, min_one: false, ..everything(Offset(large.start)) };
     let chunk = ok(log.try_read(range).await, range.shown());
-    at_least(chunk.next_offset.0, 1, format_args!("ck_result.next_offset of {}", range.shown()));
+    at_least(chunk.next_offset.0, large.start + 1, format_args!("ck_result.next_offset of {}", range.shown()));
     for (key, value) in values {
         let call = format!("meta_get({})", key.shown());
         let found = ok(Pending::start(|done| log.wal.meta_get(key, done)).await, &call);
@@ -237,8 +276,19 @@ async fn examine_sizes(engine: &PluginEngine, large: &Model, many: &Model, value
     same(log.offset_for_timestamp(last).await, Some(Offset(last)), "offset_for_timestamp of the last run of log 2");
 }
 
+/// Small runs in more segments than 8 bits can count, or in one file if the engine has no segments.
+async fn many_segments(engine: &PluginEngine) -> Model {
+    let log = Log::open(engine, 3).await;
+    let mut model = Model::default();
+    for base in 0..MANY_SEGMENTS {
+        model.append(run_of(base, 1, 0, base, 12));
+        log.append(run_of(base, 1, 0, base, 12)).await;
+        log.segmented().inspect(|segmented| segmented.roll());
+    }
+    model
+}
+
 pub(crate) fn sizes(judge: &Judge) {
-    system_calls::skip_syncs();
     let place = temp_dir();
     let directory = place.path().join("data");
     let engine = started(judge, &directory);
@@ -247,6 +297,7 @@ pub(crate) fn sizes(judge: &Judge) {
     let mut many = Model::default();
     (0..MANY_RUNS).for_each(|base| many.append(run_of(base, 1, 0, base, 12)));
     let values = odd_values();
+    let segmented = block_on(many_segments(&engine));
     block_on(async {
         let log = Log::open_with(&engine, 1, 1 << 20).await;
         for run in &large.runs {
@@ -264,8 +315,18 @@ pub(crate) fn sizes(judge: &Judge) {
             }
         }
         examine_sizes(&engine, &large, &many, &values).await;
+
+        // Both ends are now far from the beginning of the files.
+        let log = Log::open(&engine, 1).await;
+        ok(log.truncate_prefix(5).await, "truncate_prefix");
+        ok(log.truncate_suffix(8).await, "truncate_suffix");
+        large.truncate_prefix(5);
+        large.truncate_suffix(8);
     });
     let engine = restarted(judge, engine, &directory);
-    block_on(examine_sizes(&engine, &large, &many, &values));
+    block_on(async {
+        examine_sizes(&engine, &large, &many, &values).await;
+        examine::log(&Log::open(&engine, 3).await, &segmented, "log 3").await;
+    });
     closed(&engine);
 }

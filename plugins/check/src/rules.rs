@@ -1,6 +1,6 @@
 //! All rules in the order of the report.
 
-use crate::{borders, damage, interrupted, judge, killed, lifetimes, process, ranges, slow_disk};
+use crate::{borders, damage, interrupted, judge, killed, lifetimes, process, ranges, slow_disk, unfinished};
 use chronik_conformance::wal;
 
 /// The capability that an engine or the test environment needs for a rule to apply.
@@ -87,6 +87,8 @@ const OWN: &[Rule] = own_rules! {
         ranges::numbers;
     n02_similar_ids, Nothing: "logs whose ids differ in any byte are separate, and there may be many of them", ranges::names;
     n03_sizes, Nothing: "runs, keys and values may be large or many, and have any bytes", ranges::sizes;
+    n04_every_offset, Nothing: "a truncation at any offset, at or beside the border of a run, a gap or a segment, leaves the \
+        right runs, epoch and timestamp", ranges::borders;
     b01_lent_memory, Nothing: "the memory of a call is not used after its completion, and each change concerns only its log",
         lifetimes::lent_memory;
     b02_pending_calls, Nothing: "arguments are not used after their call has returned, and later calls do not change earlier \
@@ -111,6 +113,8 @@ const OWN: &[Rule] = own_rules! {
         system calls the process is killed", interrupted::killed;
     k09_power_cut_in_each_call, PowerLoss: "every call that changes a log is atomic and durable, at whichever of its syncs the \
         power fails, and whatever is left of unsynced data", interrupted::power;
+    k10_unfinished_replacement, ReplaceProcess: "what a kill leaves of an unfinished replacement does not affect later \
+        appends and replacements", unfinished::replacement;
     d01_cut_files, Process: "truncated files yield a prefix of the log or an error, never wrong data", damage::cut;
     d02_flipped_bytes, Process: "a changed byte in a file is detected: reads never return wrong data",
         damage::flipped;

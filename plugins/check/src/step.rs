@@ -100,7 +100,7 @@ pub(crate) enum Step {
     Replace(i64, i64, Vec<Shape>),
     /// Starts a sync, a truncation of the suffix or a reset without waiting for it.
     Begin(Box<Step>),
-    /// Waits for the call of [`Step::Begin`].
+    /// Waits for the calls of [`Step::Begin`].
     Finish,
     /// Closes the log and opens it again.
     Reopen,
@@ -190,7 +190,7 @@ impl Step {
                 )
             }
             Step::Begin(step) => format!("{}, without waiting for its completion", step.call()),
-            Step::Finish => "the completion of the pending call".to_owned(),
+            Step::Finish => "the completion of the pending calls".to_owned(),
             Step::Reopen => "log_close, log_open".to_owned(),
             Step::Restart => "log_close, engine_close, engine_start, log_open".to_owned(),
             Step::Create(number) => format!("log_open(log {number}, CK_OPEN_CREATE_NEW)"),

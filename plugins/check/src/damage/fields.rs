@@ -5,15 +5,15 @@ use crate::actor::Actor;
 use crate::history::History;
 use crate::judge::Judge;
 use crate::process::{closed, temp_dir};
-use crate::snapshot::Expected;
+use crate::snapshot::{Expected, KEYS};
 use crate::step::{Shape, Step};
-use crate::system_calls;
 use chronik_conformance::wal::copy_tree;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Numbers and texts that occur nowhere else in the files.
 const BASE: i64 = 0x41_a7_c3_d9_10;
+const RECORDS: i64 = 1 << 20;
 const START: i64 = 0x41_a7_c5_e2_b7;
 const EPOCH: i32 = 0x2b_9d_e1_c7;
 const TIME: i64 = 0x01_a3_f4_b8_96_d5;
@@ -24,8 +24,14 @@ const PLACES_MAX: usize = 4;
 /// What is damaged, and the bytes by which it is found.
 fn patterns() -> Vec<(&'static str, Vec<u8>)> {
     let mut patterns = vec![("a value", VALUE.into()), ("the bytes of a run", format!("<{BASE}+").into_bytes())];
-    let numbers =
-        [("the base of a run", BASE), ("the start", START), ("an epoch", EPOCH.into()), ("a timestamp", TIME)];
+    patterns.push(("a key", KEYS[1].into()));
+    let numbers = [
+        ("the base of a run", BASE),
+        ("the end of a run", BASE + RECORDS),
+        ("the start", START),
+        ("an epoch", EPOCH.into()),
+        ("a timestamp", TIME),
+    ];
     for (what, number) in numbers {
         // The low four bytes, which every width has.
         patterns.extend([(what, (number as u32).to_le_bytes().into()), (what, (number as u32).to_be_bytes().into())]);
@@ -37,7 +43,7 @@ fn patterns() -> Vec<(&'static str, Vec<u8>)> {
 fn history() -> (History, usize) {
     let mut history = History::after(Expected::default(), 1);
     history.add([Step::Reset(BASE), Step::Put(VALUE.to_owned(), "another".to_owned())]);
-    history.append(Shape { base: BASE, records: 1 << 20, epoch: EPOCH, time: TIME, bytes: 30 });
+    history.append(Shape { base: BASE, records: RECORDS, epoch: EPOCH, time: TIME, bytes: 30 });
     history.add([Step::Sync, Step::Prefix(START)]);
     history.appends(2);
     history.add([Step::Sync]);
@@ -73,7 +79,6 @@ fn contents(directory: &Path) -> std::io::Result<Vec<(PathBuf, Vec<u8>)>> {
 }
 
 pub(crate) fn flipped(judge: &Judge) {
-    system_calls::skip_syncs();
     let place = temp_dir();
     let (history, kept) = history();
     let mut actor = Actor::start(&judge.subject, place.path());

@@ -4,6 +4,7 @@
 //! * The content of a file is durable once the file was synced.
 //! * Changes of names become durable in their order. A sync of a file or a directory whose own names have changed makes all
 //!   earlier changes of names durable. A sync of anything else makes none durable.
+//! * A rename needs a sync of the directory around it. Before that, syncs of what was renamed make no names durable.
 //! * Names and contents that are not durable may survive or not, independently of each other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,15 +156,37 @@ impl Files {
         }
     }
 
+    /// Whether a chosen file has another name than its durable one.
+    fn has_renamed(&self, is_chosen: impl Fn(&Path, &Entry) -> bool) -> bool {
+        let synced = &self.synced.names;
+        let mut files = self.written.names.iter().filter(|(_, entry)| matches!(entry, Entry::File(_)));
+        files.any(|(name, file)| {
+            is_chosen(name, file) && synced.get(name) != Some(file) && synced.values().any(|other| other == file)
+        })
+    }
+
     pub(super) fn sync_file(&mut self, number: FileNumber) {
         if let Some(content) = self.written.contents.get(&number) {
             self.synced.contents.insert(number, content.clone());
         }
-        self.sync_names(|_, entry| *entry == Entry::File(number));
+        let is_this = |_: &Path, entry: &Entry| *entry == Entry::File(number);
+        let name = self.written.names.iter().find(|(name, entry)| is_this(name, entry)).map(|(name, _)| name);
+        let is_in_renamed = name.and_then(|name| name.parent()).is_some_and(|directory| self.is_renamed(directory));
+        if !is_in_renamed && !self.has_renamed(is_this) {
+            self.sync_names(is_this);
+        }
+    }
+
+    /// Whether the name of a directory is not durable, but one of its files had a durable name before.
+    fn is_renamed(&self, directory: &Path) -> bool {
+        let is_durable = directory.as_os_str().is_empty() || self.synced.names.contains_key(directory);
+        !is_durable && self.has_renamed(|name, _| name.starts_with(directory))
     }
 
     pub(super) fn sync_directory(&mut self, directory: &Path) {
-        self.sync_names(|name, _| name == directory || name.parent() == Some(directory));
+        if !self.is_renamed(directory) {
+            self.sync_names(|name, _| name == directory || name.parent() == Some(directory));
+        }
     }
 
     pub fn sync_all(&mut self) {
@@ -230,6 +253,21 @@ mod tests {
         assert_eq!(left(&files, Crash::OnlySynced), b"");
         files.sync_file(1);
         assert_eq!(left(&files, Crash::OnlySynced), b"new");
+    }
+
+    #[test]
+    fn a_rename_needs_a_sync_of_the_directory_around_it() {
+        let mut files = Files::default();
+        name(&mut files, &[("new/state", 0)]);
+        files.sync_file(0);
+        let before = files.written.names.clone();
+        name(&mut files, &[("log/state", 0), ("log/runs", 1), ("log", 2)]);
+        files.sync_file(0);
+        files.sync_file(1);
+        files.sync_directory(Path::new("log"));
+        assert_eq!(files.after(Crash::OnlySynced).names, before);
+        files.sync_directory(Path::new(""));
+        assert_eq!(files.after(Crash::OnlySynced).names, files.written.names);
     }
 
     #[test]

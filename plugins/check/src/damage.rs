@@ -307,7 +307,14 @@ pub(crate) fn failed_writes(judge: &Judge) {
 
 /// Writes until the device is full.
 fn fill_up(ballast: &Path) -> io::Result<()> {
-    let mut file = fs::File::create(ballast)?;
+    let mut file = fs::File::options().create(true).append(true).open(ballast)?;
+    // This is faster than writing.
+    #[cfg(target_os = "linux")]
+    for at in (0..DEVICE_BYTES).step_by(1 << 20) {
+        if rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), at, 1 << 20).is_err() {
+            break;
+        }
+    }
     for bytes in [1 << 20, 4096, 1] {
         let some = vec![1; bytes];
         while file.write(&some).is_ok_and(|written| written > 0) {}

@@ -196,7 +196,7 @@ impl History {
         self.add([Step::Prefix(self.base_of_last(2) + 1)]);
     }
 
-    /// Appends while a sync, a truncation and a reset are pending.
+    /// Appends and truncates while a sync, a truncation and a reset are pending.
     fn overlapping_calls(&mut self) {
         self.appends(2);
         self.append_during(Step::Sync);
@@ -207,6 +207,12 @@ impl History {
         self.appends(4);
         self.add([Step::Begin(Box::new(Step::Sync))]);
         self.append_during(Step::Suffix(self.base_of_last(3)));
+        // The first truncation must remove nothing for the second one, which is not stored yet.
+        self.appends(2);
+        let starts = [self.base_of_last(3), self.base_of_last(1)];
+        self.add([Step::Sync]);
+        self.add(starts.map(|start| Step::Begin(Box::new(Step::Prefix(start)))));
+        self.add([Step::Finish]);
     }
 
     fn append_during(&mut self, step: Step) {

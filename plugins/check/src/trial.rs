@@ -258,8 +258,8 @@ fn verdict(again: &Again, rule: &Rule, disk: Option<&SlowDisk>) -> Result<Verdic
     if let Some(disk) = disk {
         disk.put_under(&mut command);
     }
-    // The rules about kills and damage start hundreds of engines, which this would slow down.
-    if !rule.name.starts_with(['k', 'd']) {
+    // These rules start hundreds of engines or use much memory, so this would slow them down.
+    if !rule.name.starts_with(['n', 'k', 'd']) {
         overwrite_freed_memory(&mut command);
     }
     let Some(Ended { status, said, words, calls, recent_calls }) = ended(command.stdin(Stdio::null()))? else {

@@ -508,7 +508,8 @@ static void do_commit(job *of) {
     if (error) log_fail(log, "committing a change", error);
     if (of->is_reset) log->uncommitted_resets--;
     int status = log->failed ? failed(log, &result) : CK_OK;
-    uint64_t first_at = log->first_at;
+    /* A later truncate_prefix may have moved first_at beyond that of .meta. Its own job returns the space then. */
+    uint64_t first_at = log->meta_committed == log->meta_wanted ? log->first_at : 0;
     fd = log->fd;
     pthread_mutex_unlock(&log->lock);
     if (of->old_fd >= 0) {

@@ -4,7 +4,7 @@ use crate::snapshot::{Expected, ExpectedLog, KEYS};
 use chronik_base::ids::Offset;
 use chronik_base::wal::{ReadRange, WalEngine};
 use chronik_conformance::wal::expect::{Shown, at_least, chunk_is, holds, ok, same, same_bytes};
-use chronik_conformance::wal::{Log, Model, id};
+use chronik_conformance::wal::{Log, Model, everything, id};
 use futures::executor::block_on;
 
 /// Compares all logs of an engine.
@@ -21,6 +21,10 @@ pub(crate) fn one_log(engine: &dyn WalEngine, expected: &Expected, number: u8) {
     block_on(async {
         let opened = Log::open(engine, number).await;
         log(&opened, model, &name).await;
+        // Without a limit, a read also shows runs that were removed.
+        let all = everything(Offset(model.start));
+        let expected = model.live().flat_map(|run| run.bytes.clone()).collect();
+        same_bytes(&opened.read(all).await.bytes, &expected, format_args!("{} of {name}", all.shown()));
         for (key, value) in KEYS.iter().zip(values) {
             same(&opened.get(key).await, value, format_args!("meta_get({key:?}) of {name}"));
         }
@@ -67,6 +71,13 @@ fn segments(log: &Log, model: &Model, name: &str) {
         segments.last().map(|last| last.end.0),
         Some(model.end),
         format_args!("the end of the last segment of {name}"),
+    );
+    let do_follow = segments.windows(2).all(|pair| pair[0].end <= pair[1].base);
+    holds(
+        do_follow,
+        &segments,
+        "that each begins at or after the end of the one before",
+        format_args!("the segments of {name}"),
     );
     for run in model.live() {
         let base = run.base.max(Offset(model.start));

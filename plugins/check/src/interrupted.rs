@@ -14,7 +14,7 @@ use crate::snapshot::{Expected, FIRST_LOG, Snapshot, find_state};
 use crate::step::Step;
 use crate::system_calls::Stops;
 use crate::watch::{Crash, Fault, Files, Image, Point, Progress, SystemCall, Watch, is_sync};
-use chronik_base::wal::WalEngine;
+use chronik_base::wal::{LogState, WalEngine};
 use chronik_conformance::wal::expect::{mismatch, same};
 use futures::executor::block_on;
 use std::collections::HashSet;
@@ -66,7 +66,19 @@ fn execute(
         watch.begin_step(progress);
         match step {
             Step::Begin(_) => watch.delay_next_sync(),
-            Step::Finish => watch.end_delay(),
+            Step::Finish => {
+                // An engine may take the runs that were appended during one sync for durable, until the next one.
+                watch.move_delay();
+                wait_for_delay(&actor, watch);
+                let moment = &mut moments[progress.begun];
+                let is_durable =
+                    |(number, state): (u8, LogState)| number == moment.used && state.durable_end == state.end;
+                if steps[progress.begun - 2] == Step::Wait && actor.states().any(is_durable) {
+                    moment.step(&Step::Sync);
+                    watch.note_reported(Progress { written: progress.begun, durable: progress.begun, ..progress });
+                }
+                watch.end_delay();
+            }
             _ => {}
         }
         let mut outcome = actor.try_to(step);
@@ -82,9 +94,7 @@ fn execute(
             Step::Order(_) => continue,
             Step::Begin(_) => {
                 is_overlapping = true;
-                while actor.is_waiting() && !watch.has_delayed_sync() {
-                    thread::sleep(Duration::from_millis(1));
-                }
+                wait_for_delay(&actor, watch);
                 continue;
             }
             Step::Finish => is_overlapping = false,
@@ -115,6 +125,13 @@ fn execute(
     }
     watch.end_step(progress);
     Executed { steps: steps.to_vec(), moments, points: watch.end(), failed }
+}
+
+/// Waits until a sync is delayed, or the calls that were begun have completed.
+fn wait_for_delay(actor: &Actor, watch: &Watch) {
+    while actor.is_waiting() && !watch.has_delayed_sync() {
+        thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// At most `max` items, evenly spread, with the first and the last one.
@@ -156,6 +173,9 @@ impl Executed {
     fn describe(&self, point: &Point, crash: Crash) -> String {
         let Progress { begun, written, .. } = point.progress;
         let when = match (&point.call, written == begun && begun > 0) {
+            _ if point.is_reported => {
+                "during a sync of these calls, when ck_state.durable_end was the end already".to_owned()
+            }
             (Some(call), false) => format!("during the last of these calls, before its {}", call.in_words),
             (Some(call), true) => format!("after these calls, before the engine's {}", call.in_words),
             (None, false) => "after the last of these calls had failed".to_owned(),
@@ -228,7 +248,7 @@ pub(crate) fn killed(judge: &Judge) {
 /// The most is lost just before a sync. A power failure that loses nothing is left to the rule about kills.
 fn check_power_failures(judge: &Judge, cause: &str, executed: &Executed) {
     let points = executed.chosen_points(|call| is_sync(&call.effect));
-    let crashes = points.into_iter().flat_map(|point| Crash::POWER_FAILURES.map(|crash| (point, crash)));
+    let crashes = points.into_iter().flat_map(|point| point.power_failures().map(move |crash| (point, crash)));
     let losses = crashes.filter(|(point, crash)| point.files.after(*crash) != point.files.after(Crash::Kill));
     executed.check(judge, cause, losses);
 }

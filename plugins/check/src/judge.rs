@@ -14,7 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 /// The deadline for a rule. It is longer than any rule takes on a slow machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// The rules that sync often, and depend neither on a sync's effect nor on its duration. Their syncs are skipped.
 const WITHOUT_SYNCS: &str = "p06 c15 g01 g02 g03 g05 s07 n01 n02 n03 n04 b01 k10 d01 d02 d04 d06 d10 d12";

@@ -29,6 +29,8 @@ const BEGINNINGS: [(i64, i32, i64); 4] = [
 const PARTITIONS: [i32; 12] = [0, 1, 10, 11, 128, 256, 257, 1 << 15, 1 << 16, (1 << 16) + 1, (1 << 24) + 1, i32::MAX];
 /// More logs than a list of a usual fixed size holds.
 const MANY_LOGS: i32 = 260;
+/// A run has the size of the engine's limit, unless that is larger than this.
+const LARGEST_RUN_BYTES: usize = 64 << 20;
 const MANY_SEGMENTS: i64 = 260;
 /// More runs than 16 bits can count.
 const MANY_RUNS: i64 = (1 << 16) + 9;
@@ -126,13 +128,19 @@ pub(crate) fn borders(judge: &Judge) {
     let whole = short_log(has_segments).model().clone();
     let prefixes = (whole.start + 1..=whole.end).map(Step::Prefix);
     let suffixes = (whole.start..whole.end).filter(|at| whole.is_boundary(*at)).map(Step::Suffix);
-    for truncation in prefixes.chain(suffixes) {
+    for (truncation, is_opened) in prefixes.chain(suffixes).flat_map(|step| [(step.clone(), false), (step, true)]) {
         let mut history = short_log(has_segments);
         let mut check = |history: &mut History| {
             history.steps.drain(..).for_each(|step| actor.must(&step));
             examine::one_log(&actor.engine, &history.expected, FIRST_LOG);
         };
-        history.add([truncation]);
+        // The second time, all segments are sealed and stored, and no later change stores the truncation.
+        if is_opened {
+            history.add(has_segments.then_some(Step::Roll));
+            history.add([Step::Reopen, truncation, Step::Reopen]);
+        } else {
+            history.add([truncation]);
+        }
         check(&mut history);
         history.appends(1);
         history.add([Step::Reopen]);
@@ -228,7 +236,7 @@ pub(crate) fn names(judge: &Judge) {
 fn large_runs(run_bytes_max: usize) -> Vec<Run> {
     // The length is a prime number, so that a part at a wrong position has other bytes.
     let pattern = Rng(1).bytes(65_521);
-    let sizes = [255, 256, 1 << 15, (1 << 16) - 1, 1 << 20, 1 << 16, run_bytes_max.min((1 << 24) + 1), 300_000, 1];
+    let sizes = [255, 256, 1 << 15, (1 << 16) - 1, 1 << 20, 1 << 16, run_bytes_max.min(LARGEST_RUN_BYTES), 300_000, 1];
     let run = |(base, size): (i64, usize)| {
         let content = Bytes::from(pattern.repeat(size / pattern.len() + 2)).slice(base as usize..).slice(..size);
         let slice_bytes = if size == 300_000 { 200 } else { size };
@@ -314,7 +322,6 @@ pub(crate) fn sizes(judge: &Judge) {
                 ok(append.await, "the completion of append");
             }
         }
-        examine_sizes(&engine, &large, &many, &values).await;
 
         // Both ends are now far from the beginning of the files.
         let log = Log::open(&engine, 1).await;

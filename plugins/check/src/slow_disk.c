@@ -37,11 +37,11 @@ static int sync_slowly(const char *name, int fd) {
     *(void **)&real = dlsym(RTLD_NEXT, name);
     wanted *now = look();
     if (now) {
+        uint64_t left = __atomic_load_n(&now->failures, __ATOMIC_SEQ_CST);
+        while (left && !__atomic_compare_exchange_n(&now->failures, &left, left - 1, 0, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST)) {}
         __atomic_add_fetch(&now->begun, 1, __ATOMIC_SEQ_CST);
         uint64_t delay_us = __atomic_load_n(&now->delay_us, __ATOMIC_SEQ_CST);
         if (delay_us) usleep((useconds_t)delay_us);
-        uint64_t left = __atomic_load_n(&now->failures, __ATOMIC_SEQ_CST);
-        while (left && !__atomic_compare_exchange_n(&now->failures, &left, left - 1, 0, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST)) {}
         if (left) {
             errno = EIO;
             return -1;

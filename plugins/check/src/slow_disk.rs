@@ -4,9 +4,11 @@
 use crate::judge::{Judge, skip};
 use crate::process::{self, started, temp_dir};
 use crate::subject::whole;
+use chronik_base::pending::Pending;
 use chronik_base::wal::{WalEngine, WalError};
 use chronik_conformance::wal::expect::Shown;
 use chronik_conformance::wal::{Log, run_of};
+use futures::FutureExt;
 use futures::executor::block_on;
 use std::fs::File;
 use std::io;
@@ -112,12 +114,25 @@ pub(crate) fn failed_sync(judge: &Judge) {
     block_on(async {
         log.append(run_of(1, 1, 0, 0, 100)).await;
         syncs.fail(1);
-        let failed = log.try_sync(log.state().end).await;
+        syncs.delay(SYNC_TAKES);
+        // The host makes no calls after a failure, so the second call must be pending before.
+        let begun = syncs.begun();
+        let first = Pending::start(|done| log.wal.sync(log.state().end, done)).shared();
+        while syncs.begun() == begun && first.clone().now_or_never().is_none() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let second = log.try_sync(log.state().end).await;
+        let failed = first.await;
+        syncs.delay(Duration::ZERO);
         let advice = "return CK_FAILED, and refuse everything else until the log is opened again";
         let status = failed.as_ref().map_or_else(Shown::shown, |_| "CK_OK".to_owned());
         assert!(
             matches!(failed, Err(WalError::Failed(_))),
             "a sync of the disk has failed, but the call of `sync` returns {status}: {advice}"
+        );
+        assert!(
+            second.is_err(),
+            "a sync has failed, but a second call of `sync` that was pending returns CK_OK, although the data may be lost: {advice}"
         );
         syncs.fail(0);
         let refused = log.order(run_of(2, 1, 0, 0, 100));

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The deadline for calls. It is longer than any call of a rule takes on a slow machine.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// The same for lifecycle calls. An engine that starts may replay tens of thousands of runs.
+const LIFECYCLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A plug-in and its engines' options.
 #[derive(Clone, Debug)]
@@ -38,7 +40,7 @@ impl Subject {
     pub fn start_by(&self, minor: HostMinor, directory: &Path) -> Result<PluginEngine, StartError> {
         PluginEngine::start(PluginOptions {
             options: self.options.clone(),
-            lifecycle_timeout: CALL_TIMEOUT,
+            lifecycle_timeout: LIFECYCLE_TIMEOUT,
             call_timeout: CALL_TIMEOUT,
             minor,
             ..PluginOptions::new(self.library.clone(), directory.to_owned())

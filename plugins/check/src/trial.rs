@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// The process of a rule has its own deadline, which is shorter. This one applies if the plug-in blocks the whole
 /// process.
-const JUDGE_TIMEOUT: Duration = Duration::from_secs(180);
+const JUDGE_TIMEOUT: Duration = Duration::from_secs(360);
 /// More processes than this would slow each other down on the disk.
 const AT_A_TIME_MAX: usize = 8;
 /// Maximum length of a process's output that is kept.

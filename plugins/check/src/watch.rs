@@ -6,7 +6,7 @@
 mod files;
 mod scan;
 
-pub(crate) use files::{Crash, Files, Image};
+pub(crate) use files::{Crash, FileNumber, Files, Image};
 
 use crate::judge::skip;
 use crate::system_calls::{self, Answer, Effect, Stopped, Stops};
@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A sync is delayed for at most this time, because the calls that are made meanwhile may wait for it.
 const DELAY_MAX: Duration = Duration::from_millis(200);
@@ -40,9 +40,18 @@ pub(crate) struct Point {
     pub progress: Progress,
     /// The system call that comes next. `None` between two steps.
     pub call: Option<SystemCall>,
+    /// The file that this call syncs.
+    synced_next: Option<FileNumber>,
+    /// Whether `progress` is what the engine has reported during a sync, and not what has completed.
+    pub is_reported: bool,
 }
 
 impl Point {
+    /// What a power failure may leave here.
+    pub fn power_failures(&self) -> impl Iterator<Item = Crash> {
+        Crash::POWER_FAILURES.into_iter().chain(self.synced_next.map(Crash::WithoutFile))
+    }
+
     pub fn call_in_words(&self) -> Option<&str> {
         self.call.as_ref().map(|call| call.in_words.as_str())
     }
@@ -64,6 +73,14 @@ pub(crate) enum Fault {
     FullDevice,
 }
 
+struct DelayedSync {
+    /// Dropping it ends the delay.
+    _end: Sender<()>,
+    since: Instant,
+    /// The number of points, with its own.
+    points: usize,
+}
+
 struct Watched {
     scanner: Scanner,
     progress: Progress,
@@ -76,8 +93,7 @@ struct Watched {
     failed: Option<SystemCall>,
     is_full: bool,
     delays_next_sync: bool,
-    /// Dropping it ends the delay.
-    delayed_sync: Option<Sender<()>>,
+    delayed_sync: Option<DelayedSync>,
     /// Why the points do not describe the engine.
     obstacle: Option<String>,
 }
@@ -92,8 +108,18 @@ impl Watched {
         }
         let is_read = matches!(call, Some(SystemCall { effect: Effect::Read(_), .. }));
         let scanned = if is_read { Ok(()) } else { self.scanner.scan() };
+        let synced_next = match &call {
+            Some(SystemCall { effect: Effect::Sync(file), .. }) => self.scanner.number_of(file),
+            _ => None,
+        };
         match scanned {
-            Ok(()) => self.points.push(Point { files: self.scanner.files.clone(), progress: self.progress, call }),
+            Ok(()) => self.points.push(Point {
+                files: self.scanner.files.clone(),
+                progress: self.progress,
+                call,
+                synced_next,
+                is_reported: false,
+            }),
             Err(error) => self.obstacle = Some(format!("the engine's files cannot be read at each call: {error}")),
         }
     }
@@ -155,8 +181,8 @@ impl Watched {
             _ => {}
         }
         if is_sync(&call.effect) && std::mem::take(&mut self.delays_next_sync) {
-            let (delayed_sync, ended) = channel();
-            self.delayed_sync = Some(delayed_sync);
+            let (end, ended) = channel();
+            self.delayed_sync = Some(DelayedSync { _end: end, since: Instant::now(), points: self.points.len() });
             thread::spawn(move || {
                 let _either_ends_the_delay = ended.recv_timeout(DELAY_MAX);
                 stopped.answer(Answer::Succeed);
@@ -272,6 +298,25 @@ impl Watch {
 
     pub fn has_delayed_sync(&self) -> bool {
         self.with(|watched| watched.delayed_sync.is_some())
+    }
+
+    /// Ends the delay of a sync, and delays the next one.
+    pub fn move_delay(&self) {
+        self.with(|watched| {
+            watched.delays_next_sync = true;
+            watched.delayed_sync = None;
+        });
+    }
+
+    /// Notes that the engine has just reported this progress, without the delayed sync. Notes nothing if that may have
+    /// returned, or if other calls have followed it.
+    pub fn note_reported(&self, progress: Progress) {
+        self.with(|watched| {
+            let is_last = |sync: &DelayedSync| sync.since.elapsed() < DELAY_MAX && sync.points == watched.points.len();
+            if let Some(point) = watched.points.last().filter(|_| watched.delayed_sync.as_ref().is_some_and(is_last)) {
+                watched.points.push(Point { progress, call: None, is_reported: true, ..point.clone() });
+            }
+        });
     }
 
     pub fn end_delay(&self) {

@@ -21,7 +21,7 @@ pub(super) static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 const SECTOR_BYTES: usize = 512;
 
 /// Identifies a file, whatever its names are.
-pub(super) type FileNumber = usize;
+pub(crate) type FileNumber = usize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
@@ -118,6 +118,8 @@ pub(crate) enum Crash {
     NamesWithoutContents,
     ContentsWithoutNames,
     Torn,
+    /// Only this file loses its unsynced content.
+    WithoutFile(FileNumber),
 }
 
 impl Crash {
@@ -133,6 +135,9 @@ impl Crash {
             }
             Self::ContentsWithoutNames => {
                 "The power failed, and all bytes survived, but no change of a name whose directory was not synced,"
+            }
+            Self::WithoutFile(_) => {
+                "The power failed, and all bytes survived except those that were about to be synced,"
             }
             Self::Torn => "The power failed, and only the first half of each file's unsynced sectors survived,",
         }
@@ -195,7 +200,7 @@ impl Files {
 
     pub fn after(&self, crash: Crash) -> Image {
         let names = match crash {
-            Crash::Kill | Crash::NamesWithoutContents | Crash::Torn => &self.written.names,
+            Crash::Kill | Crash::NamesWithoutContents | Crash::Torn | Crash::WithoutFile(_) => &self.written.names,
             Crash::OnlySynced | Crash::ContentsWithoutNames => &self.synced.names,
         };
         let mut contents = Contents::new();
@@ -204,7 +209,8 @@ impl Files {
             let written = self.written.contents.get(number).cloned().unwrap_or_default();
             let synced = self.synced.contents.get(number).cloned().unwrap_or_default();
             let content = match crash {
-                Crash::Kill | Crash::ContentsWithoutNames => written,
+                Crash::WithoutFile(lost) if lost == *number => synced,
+                Crash::Kill | Crash::ContentsWithoutNames | Crash::WithoutFile(_) => written,
                 Crash::Torn if synced != written => Arc::new(synced.torn_towards(&written)),
                 Crash::OnlySynced | Crash::NamesWithoutContents | Crash::Torn => synced,
             };

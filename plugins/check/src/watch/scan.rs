@@ -43,7 +43,7 @@ impl Scanner {
         Some(fs::read_link(file).or_else(|_| file.canonicalize()).ok()?.strip_prefix(&self.directory).ok()?.to_owned())
     }
 
-    fn number_of(&self, descriptor: &Path) -> Option<FileNumber> {
+    pub fn number_of(&self, descriptor: &Path) -> Option<FileNumber> {
         Some(self.known.get(&fs::metadata(descriptor).ok()?.ino())?.0)
     }
 

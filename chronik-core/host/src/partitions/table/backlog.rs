@@ -120,7 +120,10 @@ impl PartitionTable {
     }
 
     fn apply(&self, partition: &Arc<Partition>, wanted: Assignment) {
-        self.second_logs.assign(&wanted, partition);
+        // The engines are closed at a stop, so a move would only fail.
+        if !self.is_stopping.load(Ordering::Relaxed) {
+            self.second_logs.assign(&wanted, partition);
+        }
         partition.set_marks(wanted.marks);
         partition.set_tier(wanted.tier);
         partition.set_mirrored(wanted.mirrored);

@@ -144,7 +144,8 @@ fn a_cluster_of_the_last_release_leaves_its_plugin_under_load() {
     create_topic(&cluster);
     let configs = "--config cleanup.policy=compact --config delete.retention.ms=0 --config min.insync.replicas=2";
     must(&cluster, &format!("topic create {KEYS} --partitions 1 --replication-factor 3 {configs}"));
-    let clients = Clients::start(&cluster);
+    // The test is long, and at the end all records are read again.
+    let clients = Clients::start_with_pause(&cluster, 4 * WRITER_PAUSE);
     let transactions = Transactions::start(&cluster);
     transactions.go_on("at the start");
     for id in cluster.ids() {

@@ -119,3 +119,11 @@ async fn a_failed_compaction_does_not_delay_that_in_the_next_engine() {
     assert!(node.choose().await.is_some());
     assert_eq!(node.log.obstacle(), None);
 }
+
+#[tokio::test]
+async fn a_move_does_not_begin_again_after_the_engines_are_closed() {
+    let node = Node::with_history_and(moving()).await;
+    node.log.table.shut_down().await.expect("closed");
+    node.set("two", moving()).await;
+    assert_eq!(node.report().of, None);
+}

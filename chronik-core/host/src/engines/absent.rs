@@ -191,12 +191,13 @@ impl Engines {
 
     /// Puts an empty log in the place of a copy that has missed a compaction.
     async fn replace_incomplete(&self, id: LogId, engine: &str, options: OpenOptions) -> Result<Found, LogError> {
-        self.discard(engine, id).await?;
+        // It is never deleted, because it may have the only remaining records.
+        self.engine(engine)?.set_aside(id).await?;
         tracing::warn!(
             log = %id,
             engine,
-            "the copy has missed a compaction, so it could return deleted keys and aborted records: an empty log is served in \
-             its place"
+            "the copy has missed a compaction, so it could return deleted keys and aborted records: it was set aside, and an empty \
+             log is served"
         );
         self.open_marked(engine, id, options, Unsynced::BeforeOpening).await
     }

@@ -229,7 +229,7 @@ impl Engines {
     }
 
     /// Sets a log aside, or deletes it if the engine cannot do that.
-    pub(super) async fn discard(&self, name: &str, id: LogId) -> Result<(), LogError> {
+    async fn discard(&self, name: &str, id: LogId) -> Result<(), LogError> {
         let engine = self.engine(name)?;
         match engine.set_aside(id).await {
             Err(EngineError::CannotSetAside) => {

@@ -36,6 +36,7 @@ impl Task {
         let mut has_replaced = false;
         // The missed offsets that are being replaced. Further ones wait in `self.missed`, so that the end is reached.
         let mut replacing: Option<Range<Offset>> = None;
+        let mut kept_turn = None;
         loop {
             let (changes, cut) = self.settled(wanted, log).await?;
             pairing.ended().map_or(Ok(()), |why| Err(Stopped::Failed(why)))?;
@@ -65,7 +66,12 @@ impl Task {
 
             if let Some(missed) = replacing.clone() {
                 self.check_replaces(&second)?;
-                let turn = self.wait_for_turn(wanted, log, pairing).await?;
+                let turn = match kept_turn.take() {
+                    Some(turn) => turn,
+                    None => self.wait_for_turn(wanted, log, pairing).await?,
+                };
+                // A replica whose compaction is paused does all its pieces in one turn. A wait would end the pause.
+                kept_turn = pauses.then(|| turn.clone());
                 log.pause_compaction(pauses);
                 let piece = Piece { task: self, wanted, log, second: &second, pairing, turn };
                 let replaced_end = piece.replace_first(missed.clone()).await?;
@@ -77,6 +83,7 @@ impl Task {
                 copied_end = log.state().end;
                 continue;
             }
+            kept_turn = None;
             log.pause_compaction(pauses);
 
             if !is_shadow && is_equal {

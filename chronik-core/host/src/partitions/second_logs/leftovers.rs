@@ -44,7 +44,7 @@ impl Task {
             return Err(lacks_after_restart(from, &why));
         }
         if self.shadowed.is_some() {
-            self.check_replaced_leftovers(wanted, log, second, from).await?;
+            from = self.check_replaced_leftovers(wanted, log, second, from).await?;
         } else if self.patches.is_none() && from < second.log.state().end && self.has_damage() {
             // It may have the only intact copy of the damaged records.
             return Err(Stopped::Failed("it is not truncated before the damage of the serving log is repaired".into()));
@@ -56,23 +56,26 @@ impl Task {
         self.both(log, second).align(log.state(), Some(from)).await
     }
 
-    /// Checks the batches from this offset of a shadow that was restarted or killed before a replacement was compared.
+    /// Checks the batches beyond `equal_end` of a shadow that was restarted or killed before a replacement was compared. Returns
+    /// `equal_end`, or a lower offset at which the serving log was truncated meanwhile.
     async fn check_replaced_leftovers(
         &mut self,
         wanted: &Wanted,
         log: &PairedLog,
         second: &NamedLog,
-        mut from: Offset,
-    ) -> Result<(), Stopped> {
+        mut equal_end: Offset,
+    ) -> Result<Offset, Stopped> {
+        let mut from = equal_end;
         loop {
-            self.settled(wanted, log).await?;
+            let (_, cut) = self.settled(wanted, log).await?;
+            equal_end = equal_end.min(cut.unwrap_or(equal_end));
             from = from.max(log.state().start);
             if from >= self.once_compared {
-                return Ok(());
+                return Ok(equal_end);
             }
             match self.paced(self.both(log, second).read_back(from)).await? {
                 Compared::Equal(next, _) => from = next,
-                Compared::Differs(at, _) if at >= self.once_compared => return Ok(()),
+                Compared::Differs(at, _) if at >= self.once_compared => return Ok(equal_end),
                 Compared::Differs(at, why) => return Err(lacks_after_restart(at, &why)),
             }
         }

@@ -58,6 +58,7 @@ impl Task {
             }
             log.pause_compaction(false);
             self.check(wanted, log)?;
+            self.check_room()?;
             pairing.ended().map_or(Ok(()), |why| Err(Stopped::Failed(why)))?;
         }
     }

@@ -56,7 +56,37 @@ static const char *const SQL[STATEMENTS] = {
 
 /* ---- Statements ---- */
 
-/* Converts a result code of SQLite. A lack of memory, descriptors or permissions may pass, and is no damage. */
+/* The error of a failed read of this file, if SQLite reports it as damage; otherwise 0. Forgets the error, so that it
+ * does not hide later damage. */
+static int take_read_error_of(store *db, int file_pointer) {
+    sqlite3_file *file = NULL;
+    sqlite3_file_control(db->connection, "main", file_pointer, &file);
+    if (!file || !file->pMethods || !file->pMethods->xFileControl) return 0;
+    int error = 0;
+    file->pMethods->xFileControl(file, SQLITE_FCNTL_LAST_ERRNO, &error);
+    bool is_of_device = error == EIO || error == ENXIO || error == ERANGE;
+#ifdef EDEVERR
+    is_of_device = is_of_device || error == EDEVERR;
+#endif
+    if (!is_of_device) return 0;
+    /* SQLite keeps the last error until a read ends early, as one behind the file's end does. */
+    sqlite3_int64 end;
+    uint8_t unused;
+    if (file->pMethods->xFileSize(file, &end) == SQLITE_OK) file->pMethods->xRead(file, &unused, 1, end);
+    return error;
+}
+
+/* Returns CK_IO if a read of the database or its write-ahead log has failed since the last call. */
+static int32_t verify_reads(store *db, ck_result *result) {
+    int of_database = take_read_error_of(db, SQLITE_FCNTL_FILE_POINTER);
+    int of_wal = take_read_error_of(db, SQLITE_FCNTL_JOURNAL_POINTER);
+    if (!of_database && !of_wal) return CK_OK;
+    errno = of_database ? of_database : of_wal;
+    return report_errno(result, of_database ? "read log.db in" : "read log.db-wal in", db->directory);
+}
+
+/* Converts a result code of SQLite. A failed read may pass, and is no damage. The same holds for a lack of memory,
+ * descriptors or permissions. */
 static int32_t status_of(store *db, int code, ck_result *result) {
     if (code == SQLITE_OK || code == SQLITE_ROW || code == SQLITE_DONE) return CK_OK;
     int error = code == SQLITE_CANTOPEN || code == SQLITE_IOERR ? sqlite3_system_errno(db->connection) : 0;
@@ -64,6 +94,7 @@ static int32_t status_of(store *db, int code, ck_result *result) {
     if (code == SQLITE_FULL || (code == SQLITE_CANTOPEN && error == ENOSPC)) status = CK_FULL;
     /* The statements are right, so SQLITE_ERROR means that the schema is not. */
     if (code == SQLITE_CORRUPT || code == SQLITE_NOTADB || code == SQLITE_ERROR) status = CK_CORRUPT;
+    if (status == CK_CORRUPT && verify_reads(db, result) != CK_OK) return CK_IO;
     const char *cause = error ? strerror(error) : sqlite3_errstr(code);
     return report(result, status, "SQLite: %s, in %s", cause, db->directory);
 }
@@ -365,6 +396,8 @@ int32_t create_database(store *db, ck_result *result) {
 
 int32_t open_database(store *db, ck_result *result) {
     int32_t status = connect_to(db, 0, SETTINGS, result);
+    /* SQLite may take a failed read in a long write-ahead log for its end. */
+    if (status == CK_OK) status = verify_reads(db, result);
     if (status == CK_OK) sqlite3_wal_hook(db->connection, count_wal_pages, db);
     return status;
 }

@@ -16,6 +16,7 @@ use crate::hints::explained;
 use chronik_client::groups::{self, Group, GroupMember};
 use chronik_client::offsets::{Offsets, Progress};
 use chronik_client::{Client, ClientError, LATEST, Role, To, Topic, check};
+use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
@@ -118,10 +119,25 @@ fn all(client: &mut Client) -> Result<Vec<ListedGroup>, ClientError> {
     Ok(groups)
 }
 
+/// Warns if partitions of this internal topic have no leader, because no node lists `what` they store. Returns whether all have one.
+pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: &str) -> Result<bool, ClientError> {
+    // A request for this topic alone would be logged as denied if the user may not describe it.
+    let topics = client.metadata(None, false)?.topics;
+    let partitions = topics.iter().filter(|it| it.name.as_deref() == Some(topic)).flat_map(|it| &it.partitions);
+    let missing = partitions.filter(|partition| partition.leader_id < 0).count();
+    if missing > 0 {
+        output::note(&format!(
+            "The list may lack {what}: {topic} has no leader for {missing} of its partitions. `chronik cluster status` says why."
+        ));
+    }
+    Ok(missing == 0)
+}
+
 fn list(args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let groups = all(&mut client)?;
-    if groups.is_empty() && !args.json {
+    let is_complete = note_missing_coordinators(&mut client, CONSUMER_OFFSETS, "groups")?;
+    if groups.is_empty() && is_complete && !args.json {
         return acl::say_none(&mut client, "groups", "`chronik consume TOPIC --group NAME` makes one.");
     }
     let row = |it: &ListedGroup| json!({ "group": *it.group_id, "state": *it.group_state, "type": *it.group_type, "protocol_type": *it.protocol_type });

@@ -3,8 +3,10 @@
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, counted};
 use super::{ClientArgs, acl, values};
+use crate::group::note_missing_coordinators;
 use chronik_client::operations::CompleteTransaction;
 use chronik_client::{Client, ClientError, Role, To, check};
+use chronik_core::metadata::names::TRANSACTION_STATE;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_producers::{DescribeProducersRequest, ProducerState, TopicRequest};
 use chronik_proto_kafka::api::describe_transactions::{DescribeTransactionsRequest, TransactionState};
@@ -100,7 +102,8 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
         states.extend(answer.transaction_states.into_iter().filter(|state| state.error_code == 0));
     }
     states.sort_by(|a, b| (age_s(b), &a.transactional_id).cmp(&(age_s(a), &b.transactional_id)));
-    if states.is_empty() && !args.json {
+    let is_complete = note_missing_coordinators(&mut client, TRANSACTION_STATE, "transactional ids")?;
+    if states.is_empty() && is_complete && !args.json {
         let advice = "Producers with the setting transactional.id make them.";
         return acl::say_none(&mut client, "transactional ids", advice);
     }

@@ -130,3 +130,46 @@ fn a_shadow_that_cannot_replace_segments_fails_at_the_first_compaction() {
     nodes.wait("the shadow fails", || nodes.log(1).contains("it cannot replace segments, which compaction needs"));
     assert_eq!(records(&nodes), "b=1\na=2\n");
 }
+
+#[test]
+fn groups_continue_without_their_offsets_if_the_plugin_is_gone() {
+    let mut nodes = start("storage.internal_engine = 'cold'", "");
+    create_compacted(&nodes);
+    assert_eq!(read_by_group(&nodes), 5);
+    assert!(nodes.process(1).terminate(TIMEOUT).is_some(), "it stops");
+    nodes.configure(FEW_PARTITIONS, None);
+    nodes.start(1);
+    nodes.wait("the list says that it is incomplete", || {
+        let listed = nodes.command("group list").output().expect("it runs");
+        let said = String::from_utf8_lossy(&listed.stderr);
+        said.contains("has no leader for 2 of its partitions") && !said.contains("There are no groups")
+    });
+
+    nodes.run(&format!("topic configure {GROUPS} chronik.storage.move=cold,segment"), "");
+    nodes.run(&format!("topic configure {GROUPS} chronik.storage=segment"), "");
+    assert!(nodes.process(1).terminate(TIMEOUT).is_some(), "it stops");
+    nodes.start_with(1, &["--serve-copy", GROUPS]);
+    nodes.wait("the move ends", || nodes.try_run(&format!("topic move-storage {GROUPS} --confirm"), "").is_ok());
+    assert_eq!(read_by_group(&nodes), 5);
+    assert_eq!(read_by_group(&nodes), 0);
+}
+
+#[test]
+fn the_wrong_end_of_a_move_back_names_the_right_one() {
+    let nodes = start("", "");
+    create_compacted(&nodes);
+    for engine in ["cold", "segment"] {
+        nodes.run(&format!("topic move-storage t {engine} --without-shadow"), "");
+    }
+    let refusal = nodes.try_run("topic move-storage t --confirm", "").expect_err("that would delete the serving log");
+    assert!(refusal.contains("To keep it there: chronik topic move-storage t --cancel"), "{refusal}");
+}
+
+#[test]
+fn a_check_of_a_rule_that_does_not_exist_fails() {
+    for rule in ["zz", "K08", "u01"] {
+        let mut check = std::process::Command::new(crate::executable::PROGRAM);
+        let output = check.args(["plugin", "check", "--rule", rule]).arg(segment_plugin()).output().expect("it runs");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("selects no rule"), "{rule}: {output:?}");
+    }
+}

@@ -69,6 +69,7 @@ pub(super) fn run(args: CheckArgs) -> Result<(), Failure> {
     if let Some(part) = args.part {
         return run_part(&subject, &again, &part);
     }
+    check_prefixes(&args.rule, args.from.is_some())?;
     let (introduced, results) =
         trial::all(&again, &args.rule).map_err(|why| Failure::failed(chronik_plugin_check::whole(&why)))?;
     let broken = results.iter().filter(|(_, verdict)| matches!(verdict, Verdict::Broken(_))).count();
@@ -86,6 +87,23 @@ pub(super) fn run(args: CheckArgs) -> Result<(), Failure> {
         1 => Err(Failure::failed("one rule is broken")),
         _ => Err(Failure::failed(format!("{broken} rules are broken"))),
     }
+}
+
+/// Refuses a `--rule` that selects nothing, because the check would pass then.
+fn check_prefixes(prefixes: &[String], has_earlier_file: bool) -> Result<(), Failure> {
+    let mut names: Vec<&str> = chronik_plugin_check::rules().iter().map(|rule| rule.name).collect();
+    if has_earlier_file {
+        names.push(trial::UPGRADE_RULE_NAME);
+    }
+    for prefix in prefixes {
+        if !names.iter().any(|name| name.starts_with(prefix.as_str())) {
+            return Err(Failure::usage(format!(
+                "--rule {} selects no rule: write the beginning of a name in lower case, like k or k01. Rule u01 needs --from",
+                printable(prefix)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Carries out the task of a subprocess and exits, since a plug-in may prevent a normal shutdown.

@@ -69,10 +69,11 @@ impl InternalTopic {
                 tracing::warn!(%why, "{name} cannot be created now");
                 // Other problems name a controller that does not answer.
                 if !why.is_retriable() {
-                    self.note_refusal(format!(
-                        "the creation of its {} partitions fails with {why}",
-                        self.topic.partitions
-                    ));
+                    let mut text = format!("the creation of its {} partitions fails with {why}", self.topic.partitions);
+                    if *why == ErrorCode::INVALID_CONFIG {
+                        text += ". First check that the engine of storage.internal_engine has started on all nodes";
+                    }
+                    self.note_refusal(text);
                 }
                 Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
             }

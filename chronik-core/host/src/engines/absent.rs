@@ -146,7 +146,11 @@ impl Engines {
             None => false,
         };
         // An engine that is configured may work again at the next start.
-        let is_gone = |why: &LogError| matches!(why, LogError::NotConfigured { .. }) && copy.is_some();
+        let is_gone = |why: &LogError| match why {
+            // Without a copy, the topic's engine must be able to create the empty log.
+            LogError::NotConfigured { name: absent, .. } => copy.is_some() || absent != name,
+            _ => false,
+        };
         let is_given_up = self.is_given_up(id) && failure.as_ref().is_none_or(is_gone);
         match (failure, &copy) {
             (Some(LogError::NotConfigured { name, .. }), Some(copy)) if !is_given_up => {

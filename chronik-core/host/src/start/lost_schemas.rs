@@ -17,8 +17,9 @@ pub async fn is_missing(engines: &Engines, log: LogId) -> bool {
 pub async fn skip_ids(metadata: &MetadataLog) -> Result<(), String> {
     metadata.propose_infallible::<_, Infallible>(record_loss).await.map_err(|why| why.to_string())?;
     tracing::error!(
-        "the log of the schema registry is missing or has lost records. New schemas skip {SCHEMA_IDS_SKIPPED} ids, so that none \
-         gets the id of a lost one. `chronik schema import` brings lost schemas back from a restored backup"
+        "the log of the schema registry is missing, has lost records, or is in a storage engine that this broker lacks. New \
+         schemas skip {SCHEMA_IDS_SKIPPED} ids, so that none gets the id of a lost one. Configure a missing engine again. \
+         Otherwise `chronik schema import` brings lost schemas back from a restored backup"
     );
     Ok(())
 }

@@ -150,12 +150,19 @@ pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
         (None, None) if args.confirm || args.cancel => {
             return Err(Failure::failed(format!("topic {name} is not being moved: it is kept by {storage}")));
         }
-        (None, None) => format!("topic {name} is kept by {storage}, and is not being moved"),
+        (None, None) => match &report.second {
+            Some(SecondEngine::Shadow(Shadow { engine, .. })) => {
+                format!("topic {name} is kept by {storage}, and is not being moved. It has the shadow {engine}")
+            }
+            _ => format!("topic {name} is kept by {storage}, and is not being moved"),
+        },
         (None, Some(moves)) if args.confirm || args.cancel => {
             let wanted = if args.confirm { &moves.to } else { &moves.from };
             if wanted != storage {
+                let ends = if args.confirm { "--cancel" } else { "--confirm" };
                 return Err(Failure::failed(format!(
-                    "topic {name} is served by {storage}: first run {again} {wanted}"
+                    "topic {name} is served by {storage}. To keep it there: {again} {ends}\n  \
+                     To keep it in {wanted}, first run {again} {wanted}"
                 )));
             }
             if args.confirm && !report.is_served_by_its_engine() {
@@ -171,7 +178,9 @@ pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
                 ));
             }
             match report.is_served_by_its_engine() {
-                true => format!("topic {name} is kept by {storage} alone; its records in {other} are deleted"),
+                true => format!(
+                    "topic {name} is kept by {storage} alone. The brokers now delete its records in {other}, if they have that engine"
+                ),
                 false => format!(
                     "the move of topic {name} has ended, but {storage} does not serve all replicas yet: {}\n  \
                      The brokers need {other} until it does.",

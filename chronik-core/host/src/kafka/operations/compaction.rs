@@ -43,7 +43,7 @@ pub(super) async fn describe(
                 note(Some("a batch cannot be read. The node's log names it"), true);
             }
             Some(CompactionObstacle::Storage) => {
-                note(Some("the disk is full or fails. It is retried each minute"), false)
+                note(Some("the disk is full, or it or the storage engine fails. It is retried each minute"), false)
             }
             _ if status.last_stable_offset < status.high_watermark => note(Some("a transaction is open"), false),
             _ => note(None, false),

@@ -10,6 +10,7 @@ use chronik_kit::wait::Wait;
 use chronik_plugin_host::{PluginEngine, PluginOptions};
 use serde_json::Value;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
@@ -19,20 +20,28 @@ const RUN_BYTES: usize = 100_000;
 /// More than the tables of an empty log need, and less than one run.
 const EMPTY_DATABASE_BYTES_MAX: u64 = 64 << 10;
 
-/// Has the built project `mine`.
-static PROJECT: LazyLock<TempDir> = LazyLock::new(|| {
+/// The bytes of the project's library. A static directory would never be removed.
+static LIBRARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let place = place();
     output(Command::new(optimised()).args(["plugin", "new", "mine", "--template", "sqlite"]).current_dir(place.path()));
     output(Command::new("make").args(["-C", "mine", "CFLAGS=-O2 -Werror"]).current_dir(place.path()));
-    place
+    fs::read(place.path().join("mine/mine.so")).expect("it is built")
 });
 
 fn place() -> TempDir {
     tempfile::tempdir().expect("a directory for temporary files is there")
 }
 
-fn library() -> PathBuf {
-    PROJECT.path().join("mine/mine.so")
+/// A copy of the library, and the directory with which it is removed.
+fn library() -> (TempDir, PathBuf) {
+    let place = place();
+    let library = place.path().join("mine.so");
+    fs::write(&library, &*LIBRARY).expect("written");
+    // A broker loads nothing that others may change.
+    for path in [place.path(), library.as_path()] {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("it is this user's");
+    }
+    (place, library)
 }
 
 /// The standard output of a command that must succeed.
@@ -44,7 +53,8 @@ fn output(command: &mut Command) -> String {
 }
 
 fn start(directory: &Path) -> PluginEngine {
-    PluginEngine::start(PluginOptions::new(library(), directory.to_owned())).expect("the plug-in starts")
+    let (_place, library) = library();
+    PluginEngine::start(PluginOptions::new(library, directory.to_owned())).expect("the plug-in starts")
 }
 
 async fn open(engine: &PluginEngine) -> Result<Log, EngineError> {
@@ -77,7 +87,8 @@ fn copy_of(directory: &Path) -> TempDir {
 
 #[test]
 fn the_project_passes_all_rules_and_allows_all_settings() {
-    let report = output(Command::new(optimised()).args(["plugin", "check", "--json", "--no-bench"]).arg(library()));
+    let (_place, library) = library();
+    let report = output(Command::new(optimised()).args(["plugin", "check", "--json", "--no-bench"]).arg(library));
     let report: Value = serde_json::from_str(&report).expect("JSON");
     assert_eq!(report["engine"]["name"], "mine");
     assert_eq!(report["engine"]["survives"], "power loss");
@@ -87,7 +98,12 @@ fn the_project_passes_all_rules_and_allows_all_settings() {
         assert_eq!(report["engine"]["allows"][setting], true, "{setting}");
     }
     let rules = report["rules"].as_array().expect("a list");
-    for name in ["e12_set_aside", "g01_replace", "k01_killed_appending"] {
+    let mut names = vec!["e12_set_aside", "g01_replace", "k01_killed_appending"];
+    if cfg!(all(target_os = "linux", not(feature = "portable"))) {
+        names.extend(["k08_killed_in_each_call", "k09_power_cut_in_each_call"]);
+        names.extend(["d11_failed_system_calls", "d13_failed_opening"]);
+    }
+    for name in names {
         assert!(rules.iter().any(|rule| rule["rule"] == name && rule["verdict"] == "kept"), "{name}: {report:#}");
     }
 }
@@ -95,7 +111,8 @@ fn the_project_passes_all_rules_and_allows_all_settings() {
 #[test]
 fn a_compacted_topic_keeps_its_last_values_after_a_kill() {
     let place = place();
-    let path = format!("storage.plugin.path={}", library().display());
+    let (_place_of_library, library) = library();
+    let path = format!("storage.plugin.path={}", library.display());
     let settings = ["storage.engine=plugin", path.as_str()];
     let chronik = |broker: &Broker, arguments: &str| {
         let mut command = Command::new(optimised());

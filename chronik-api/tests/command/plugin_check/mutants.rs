@@ -1,6 +1,6 @@
 //! Measures the check with the mutants in `plugins/check/mutants`. `plugins/check/README.md` describes their files.
 
-use super::{check, place, source, with_verdict};
+use super::{UNCHECKED, check, place, source, with_verdict};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,6 +11,8 @@ const KINDS: [&str; 7] =
 const TEMPLATES: [(&str, &[&str]); 2] = [("plain-c", &[]), ("sqlite", &["-lsqlite3"])];
 /// The value of `rule` for a mutant that no rule finds.
 const NO_RULE: &str = "none";
+/// The rules that mount a device, which not every user may do.
+const MOUNTING: [&str; 3] = ["k06", "d05", "d07"];
 
 struct Mutant {
     name: String,
@@ -97,6 +99,10 @@ fn all_apply_to_their_templates_and_95_percent_have_a_rule() {
     assert!(missed.len() * 20 <= all.len(), "of {} mutants, no rule finds {missed:?}", all.len());
 }
 
+fn may_be_unchecked(rule: &str) -> bool {
+    UNCHECKED.contains(&rule) || MOUNTING.contains(&rule)
+}
+
 /// A mutant without a rule gets the whole check, whose result the failure reports.
 fn each_is_found(template: &str) {
     let mut wrong = Vec::new();
@@ -108,7 +114,10 @@ fn each_is_found(template: &str) {
         match (&mutant.rule, with_verdict(&reported, "not checked").first()) {
             (None, _) => wrong.push(format!("{name} needs a line `rule: NUMBER`; it breaks {broken:?}")),
             (Some(rule), _) if broken.iter().any(|it| it.starts_with(rule)) => {}
-            (Some(rule), Some((_, why))) => println!("NOT RUN: {name} needs {rule}, and {why}"),
+            (Some(rule), Some((_, why))) if may_be_unchecked(rule) => {
+                println!("NOT RUN: {name} needs {rule}, and {why}")
+            }
+            (Some(rule), Some((_, why))) => wrong.push(format!("{rule} is not checked on {name}: {why}")),
             (Some(rule), None) => wrong.push(format!("{rule} does not find {name}")),
         }
     }

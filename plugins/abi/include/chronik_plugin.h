@@ -299,7 +299,8 @@ typedef struct ck_plugin {
     int32_t (*engine_list)(void *engine, ck_result *result);
     void (*engine_usage)(void *engine, ck_usage *usage);
     /* Opens a log. An incomplete run at the end (a torn write) is removed. Damage before that is CK_CORRUPT. An
-     * error of the system, such as a failed read, removes nothing. The host opens a log only while it is not open. */
+     * error of the system, such as a failed read, is no damage and removes nothing. The host opens a log only while
+     * it is not open. */
     int32_t (*log_open)(void *engine, const ck_log_args *args, ck_log_info *info, ck_result *result);
     /* Deletes a log permanently, together with data that log_set_aside moved away; durable on return. The host has
      * closed the log before. If the log does not exist, returns CK_NOT_FOUND, but still deletes the data that was

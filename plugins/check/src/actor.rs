@@ -31,6 +31,12 @@ impl<E: Shown> From<E> for Failure {
     }
 }
 
+impl Failure {
+    pub fn reports_damage(&self) -> bool {
+        self.why.starts_with("CK_CORRUPT")
+    }
+}
+
 fn failure(why: impl Into<String>) -> Failure {
     Failure { why: why.into(), may_retry: false }
 }
@@ -128,7 +134,7 @@ impl Actor {
         match step {
             Step::Order(shape) => {
                 let refused = |why: Refused| Failure { why: why.shown(), may_retry: why == Refused::Full };
-                let append = self.log()?.order(shape.lent_run()).map_err(refused)?;
+                let append = self.log()?.order_when_ready(shape.lent_run()).map_err(refused)?;
                 self.appends.push((shape.base + shape.records, append));
             }
             Step::Wait => {

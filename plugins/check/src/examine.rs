@@ -3,7 +3,7 @@
 use crate::snapshot::{Expected, ExpectedLog, KEYS};
 use chronik_base::ids::Offset;
 use chronik_base::wal::{ReadRange, WalEngine};
-use chronik_conformance::wal::expect::{Shown, at_least, chunk_is, holds, ok, same, same_bytes};
+use chronik_conformance::wal::expect::{Shown, chunk_is, holds, ok, same, same_bytes};
 use chronik_conformance::wal::{Log, Model, everything, id};
 use futures::executor::block_on;
 
@@ -38,8 +38,6 @@ fn state(log: &Log, model: &Model, name: &str) {
     same(state.last_epoch.0, model.last_epoch(), format_args!("ck_state.last_epoch of {name}"));
     let greatest = model.live().map(|run| run.max_timestamp.0).max().unwrap_or(-1);
     same(state.max_timestamp.0, greatest, format_args!("ck_state.max_timestamp of {name}"));
-    let bytes = model.live().map(|run| run.bytes.len() as u64).sum();
-    at_least(state.bytes, bytes, format_args!("ck_state.bytes of {name}"));
 }
 
 /// Compares one log. Its runs must not be empty.

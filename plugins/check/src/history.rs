@@ -146,6 +146,17 @@ impl History {
         history
     }
 
+    /// Runs that an engine may write in parts. The later ones arrive while it writes the first one.
+    pub fn large_appends() -> Self {
+        let mut history = Self::after(Expected::default(), 1);
+        for bytes in [100_000, 300_000, 100] {
+            let shape = Shape { bytes, ..history.next_run() };
+            history.add([Step::Order(shape)]);
+        }
+        history.add([Step::Wait]);
+        history
+    }
+
     /// Makes each call that changes a log, in the situations in which engines do it differently.
     pub fn every_change(abilities: Abilities) -> Self {
         let mut history = Self::two_logs();
@@ -196,7 +207,7 @@ impl History {
         self.add([Step::Prefix(self.base_of_last(2) + 1)]);
     }
 
-    /// Appends and truncates while a sync, a truncation and a reset are pending.
+    /// Changes the log while a sync, a truncation, a reset and a change of values are pending.
     fn overlapping_calls(&mut self) {
         self.appends(2);
         self.append_during(Step::Sync);
@@ -213,6 +224,9 @@ impl History {
         self.add([Step::Sync]);
         self.add(starts.map(|start| Step::Begin(Box::new(Step::Prefix(start)))));
         self.add([Step::Finish]);
+        // The second call changes nothing, but its values are not stored yet.
+        let put = Step::Put("same".to_owned(), "again".to_owned());
+        self.add([Step::Begin(Box::new(put.clone())), put, Step::Finish]);
     }
 
     fn append_during(&mut self, step: Step) {

@@ -5,7 +5,7 @@
 
 pub(crate) mod faults;
 
-use crate::actor::Actor;
+use crate::actor::{Actor, Failure};
 use crate::examine;
 use crate::history::{Abilities, CHANGED_LOG, History};
 use crate::judge::{Judge, situation, steps_in_words};
@@ -40,6 +40,8 @@ struct Executed {
     points: Vec<Point>,
     /// The system call that has had the planned fault.
     failed: Option<SystemCall>,
+    /// How the step has failed that has ended the history early.
+    failure: Option<Failure>,
 }
 
 /// Executes steps on an engine that starts on these files. With a fault, a step may fail, which ends the history. The
@@ -58,6 +60,7 @@ fn execute(
     let mut moments = vec![expected.clone()];
     let mut progress = Progress::default();
     let mut is_overlapping = false;
+    let mut last_failure = None;
     for step in steps {
         let mut moment = moments[progress.begun].clone();
         moment.step(step);
@@ -87,7 +90,10 @@ fn execute(
         }
         match outcome {
             Ok(()) => {}
-            Err(_) if fault.is_some() => break,
+            Err(failure) if fault.is_some() => {
+                last_failure = Some(failure);
+                break;
+            }
             Err(failure) => panic!("{}", mismatch(failure.why, "CK_OK", step.call())),
         }
         match step {
@@ -124,7 +130,7 @@ fn execute(
         closed(&actor.engine);
     }
     watch.end_step(progress);
-    Executed { steps: steps.to_vec(), moments, points: watch.end(), failed }
+    Executed { steps: steps.to_vec(), moments, points: watch.end(), failed, failure: last_failure }
 }
 
 /// Waits until a sync is delayed, or the calls that were begun have completed.
@@ -239,10 +245,14 @@ fn execute_every_change(judge: &Judge, watch: &Watch) -> Executed {
 }
 
 pub(crate) fn killed(judge: &Judge) {
-    let executed = Watch::during(Stops::Changes, |watch| execute_every_change(judge, watch));
-    // A sync changes nothing that a kill leaves, so the next point has the same files.
-    let points = executed.chosen_points(|call| !is_sync(&call.effect));
-    executed.check(judge, "", points.into_iter().map(|point| (point, Crash::Kill)));
+    let executions = Watch::during(Stops::Changes, |watch| {
+        [execute_every_change(judge, watch), execute_new(judge, watch, &History::large_appends())]
+    });
+    for executed in executions {
+        // A sync changes nothing that a kill leaves, so the next point has the same files.
+        let points = executed.chosen_points(|call| !is_sync(&call.effect));
+        executed.check(judge, "", points.into_iter().map(|point| (point, Crash::Kill)));
+    }
 }
 
 /// The most is lost just before a sync. A power failure that loses nothing is left to the rule about kills.

@@ -2,6 +2,7 @@
 
 use crate::rules::{Check, rules};
 use crate::step::Step;
+use crate::subject::expect_large_stores;
 use crate::system_calls;
 use crate::trial::{KEPT, SKIPPED, calls_file};
 use crate::{Again, Subject};
@@ -74,6 +75,9 @@ pub fn one(subject: &Subject, again: &Again, name: &str) -> Option<String> {
     }));
     if WITHOUT_SYNCS.split(' ').any(|number| number == rule.number()) {
         system_calls::skip_syncs();
+    }
+    if name.starts_with('n') {
+        expect_large_stores();
     }
     match rule.check {
         Check::Suite => {

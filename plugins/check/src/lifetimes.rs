@@ -54,7 +54,8 @@ pub(crate) fn pending_calls(judge: &Judge) {
         let put = |number, value: &str| {
             Pending::start(|done| log.wal.meta_put(vec![(key(number), Some(lent(value.as_bytes())))], done))
         };
-        let changes = |number| (ok(log.order(shape(number).lent_run()), "append"), put(number, &value(number)));
+        let changes =
+            |number| (ok(log.order_when_ready(shape(number).lent_run()), "append"), put(number, &value(number)));
         let changes: Vec<_> = (0..CALLS).map(changes).collect();
         log.wal.write_queued();
         for (append, put) in changes {
@@ -101,8 +102,9 @@ pub(crate) fn removed_while_read(judge: &Judge) {
     let run = |base, epoch| run_of(base, 1, epoch, base, 300);
     block_on(async {
         let log = Log::open(&engine, 1).await;
-        let fill =
-            |from, epoch| (from..CALLS).map(|base| ok(log.order(run(base, epoch)), "append")).collect::<Vec<_>>();
+        let fill = |from, epoch| {
+            (from..CALLS).map(|base| ok(log.order_when_ready(run(base, epoch)), "append")).collect::<Vec<_>>()
+        };
         let mut appends = fill(0, 0);
         let mut epochs = [0; CALLS as usize];
         for epoch in 1..=REMOVALS {

@@ -316,7 +316,7 @@ pub(crate) fn sizes(judge: &Judge) {
 
         let log = Log::open_with(&engine, 2, 1 << 30).await;
         for runs in many.runs.chunks(500) {
-            let appends: Vec<_> = runs.iter().map(|run| ok(log.order(run.clone()), "append")).collect();
+            let appends: Vec<_> = runs.iter().map(|run| ok(log.order_when_ready(run.clone()), "append")).collect();
             log.wal.write_queued();
             for append in appends {
                 ok(append.await, "the completion of append");

@@ -136,7 +136,8 @@ const OWN: &[Rule] = own_rules! {
         again", interrupted::faults::in_changes;
     d12_flipped_fields, Process: "a changed bit in a stored value, offset, epoch or timestamp is detected",
         damage::fields::flipped;
-    d13_failed_opening, Process: "a system call that fails while a log is opened, such as a read, does not cost it any data",
+    d13_failed_opening, Process: "a system call that fails while a log is opened, such as a read, costs it no data and is not \
+        reported as damage",
         interrupted::faults::in_opening;
 };
 

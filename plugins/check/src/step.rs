@@ -98,7 +98,7 @@ pub(crate) enum Step {
     Roll,
     /// Replaces the segments from one offset to another by these runs.
     Replace(i64, i64, Vec<Shape>),
-    /// Starts a sync, a truncation or a reset without waiting for it.
+    /// Starts a sync, a truncation, a reset or a change of values without waiting for it.
     Begin(Box<Step>),
     /// Waits for the calls of [`Step::Begin`].
     Finish,

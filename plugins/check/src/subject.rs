@@ -8,12 +8,21 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The deadline for calls. It is longer than any call of a rule takes on a slow machine.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The same for lifecycle calls. An engine that starts may replay tens of thousands of runs.
-const LIFECYCLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same for lifecycle calls on a large store. An engine that starts may replay tens of thousands of runs.
+const LARGE_STORE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Whether the rule that this process checks has large stores.
+static HAS_LARGE_STORES: AtomicBool = AtomicBool::new(false);
+
+/// Gives the lifecycle calls of all engines that this process starts from now on more time.
+pub(crate) fn expect_large_stores() {
+    HAS_LARGE_STORES.store(true, Ordering::Relaxed);
+}
 
 /// A plug-in and its engines' options.
 #[derive(Clone, Debug)]
@@ -40,7 +49,11 @@ impl Subject {
     pub fn start_by(&self, minor: HostMinor, directory: &Path) -> Result<PluginEngine, StartError> {
         PluginEngine::start(PluginOptions {
             options: self.options.clone(),
-            lifecycle_timeout: LIFECYCLE_TIMEOUT,
+            lifecycle_timeout: if HAS_LARGE_STORES.load(Ordering::Relaxed) {
+                LARGE_STORE_TIMEOUT
+            } else {
+                CALL_TIMEOUT
+            },
             call_timeout: CALL_TIMEOUT,
             minor,
             ..PluginOptions::new(self.library.clone(), directory.to_owned())

@@ -59,4 +59,6 @@ pub(crate) enum Answer {
     Fail(i32),
     /// It writes only the first half of its bytes or slices.
     WriteHalf,
+    /// It writes only the first half of its first slice.
+    WriteHalfASlice,
 }

@@ -71,6 +71,8 @@ pub(crate) enum Fault {
     Error,
     /// It extends a file by half of its bytes, and the next write fails with `ENOSPC`.
     FullDevice,
+    /// It and the next write each store only a part of their first slice, and nothing fails.
+    ShortWrites,
 }
 
 struct DelayedSync {
@@ -91,7 +93,8 @@ struct Watched {
     fault: Option<(usize, Fault)>,
     /// The call that has had the fault.
     failed: Option<SystemCall>,
-    is_full: bool,
+    /// What the fault does to the next write.
+    next_write: Option<Answer>,
     delays_next_sync: bool,
     delayed_sync: Option<DelayedSync>,
     /// Why the points do not describe the engine.
@@ -127,8 +130,8 @@ impl Watched {
     /// The answer that the planned fault requires for this call, if any.
     fn fault_of(&mut self, call: &SystemCall) -> Option<Answer> {
         let is_write = matches!(call.effect, Effect::Write { .. });
-        if is_write && std::mem::take(&mut self.is_full) {
-            return Some(Answer::Fail(Errno::NOSPC.raw_os_error()));
+        if is_write && self.next_write.is_some() {
+            return self.next_write.take();
         }
         let (calls_before, fault) = self.fault.take()?;
         if calls_before > 0 {
@@ -139,8 +142,14 @@ impl Watched {
             Fault::FullDevice if !matches!(call.effect, Effect::Write { extends: true, .. }) => None,
             Fault::FullDevice => {
                 self.failed = Some(call.clone());
-                self.is_full = true;
+                self.next_write = Some(Answer::Fail(Errno::NOSPC.raw_os_error()));
                 Some(Answer::WriteHalf)
+            }
+            Fault::ShortWrites if !is_write => None,
+            Fault::ShortWrites => {
+                self.failed = Some(call.clone());
+                self.next_write = Some(Answer::WriteHalfASlice);
+                self.next_write
             }
             Fault::Error => {
                 self.failed = Some(call.clone());
@@ -174,11 +183,17 @@ impl Watched {
         if let Some(answer) = self.fault_of(&call) {
             return stopped.answer(answer);
         }
-        match &call.effect {
+        let synced = match &call.effect {
             Effect::Write { file, is_durable: true, .. } => self.scanner.sync_always(file),
             Effect::Sync(file) => self.scanner.sync(file),
-            Effect::SyncAll => self.scanner.files.sync_all(),
-            _ => {}
+            Effect::SyncAll => {
+                self.scanner.files.sync_all();
+                Ok(())
+            }
+            _ => Ok(()),
+        };
+        if let Err(error) = synced {
+            self.obstacle = Some(format!("a file of the engine that has no name cannot be read: {error}"));
         }
         if is_sync(&call.effect) && std::mem::take(&mut self.delays_next_sync) {
             let (end, ended) = channel();
@@ -260,7 +275,7 @@ impl Watch {
             notes_calls,
             fault: None,
             failed: None,
-            is_full: false,
+            next_write: None,
             delays_next_sync: false,
             delayed_sync: None,
             obstacle: None,
@@ -287,7 +302,7 @@ impl Watch {
     pub fn end_fault(&self) -> Option<SystemCall> {
         self.with(|watched| {
             watched.fault = None;
-            watched.is_full = false;
+            watched.next_write = None;
             watched.failed.take()
         })
     }

@@ -8,6 +8,7 @@ use crate::step::{Shape, Step};
 use crate::system_calls::{Effect, Stops};
 use crate::watch::{Crash, Fault, Files, SystemCall, Watch};
 use chronik_base::wal::Survives;
+use chronik_conformance::wal::expect::mismatch;
 
 /// Of successive calls of one kind on one file, the first and the last one fail.
 const EQUAL_CALLS_MAX: usize = 2;
@@ -51,7 +52,12 @@ fn faults(executed: &Executed) -> Vec<(usize, Fault)> {
         let last_growth = equal.iter().rfind(|(_, call)| matches!(call.effect, Effect::Write { extends: true, .. }));
         faults.extend(last_growth.map(|(at, _)| (*at, Fault::FullDevice)));
     }
-    spread(faults, CALLS_OF_A_STEP_MAX).collect()
+    let mut faults: Vec<_> = spread(faults, CALLS_OF_A_STEP_MAX).collect();
+    if executed.steps.contains(&Step::Wait) {
+        let first_write = calls.iter().find(|(_, call)| matches!(call.effect, Effect::Write { .. }));
+        faults.extend(first_write.map(|(at, _)| (*at, Fault::ShortWrites)));
+    }
+    faults
 }
 
 /// Executes the steps once for each fault. Returns the executions with their faults in words.
@@ -64,6 +70,7 @@ fn with_each_fault(judge: &Judge, watch: &Watch, from: (&Files, &Expected), step
         let cause = match fault {
             Fault::Error => format!("The engine's {in_words} failed with EIO. "),
             Fault::FullDevice => format!("The engine's {in_words} was short, and its next write failed with ENOSPC. "),
+            Fault::ShortWrites => format!("The engine's {in_words} and its next write were short. "),
         };
         all.push((cause, executed));
     }
@@ -102,5 +109,11 @@ pub(crate) fn in_opening(judge: &Judge) {
         let expected = Expected { used: FIRST_LOG, ..history.expected };
         with_each_fault(judge, watch, (&files, &expected), &[Step::Use(FIRST_LOG), Step::Use(CHANGED_LOG)])
     });
+    // A broker sets a damaged log aside, or stops serving it.
+    for (cause, executed) in &executions {
+        if let Some(failure) = executed.failure.as_ref().filter(|failure| failure.reports_damage()) {
+            panic!("{}\n{cause}The log is intact.", mismatch(&failure.why, "CK_IO or CK_OK", "log_open"));
+        }
+    }
     check(judge, &executions);
 }

@@ -156,13 +156,16 @@ impl Stopped {
         }
     }
 
-    /// Makes a write of the stopped thread with half of its count. Returns the result and the error number.
-    fn write_half(&self) -> (i64, i32) {
-        let [descriptor, memory, count, position, fifth, sixth] = self.call.data.args;
+    /// Makes a write of the stopped thread with these bytes or slices, and answers with its result.
+    fn write_instead(&self, memory: u64, count: u64) -> io::Result<()> {
+        let [descriptor, _, _, position, fifth, sixth] = self.call.data.args;
         let number = libc::c_long::from(self.call.data.nr);
         // SAFETY: all writes have their count at this place, and only read memory. The kernel checks the addresses.
-        let wrote = unsafe { libc::syscall(number, descriptor, memory, count.div_ceil(2), position, fifth, sixth) };
-        if wrote < 0 { (0, io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO)) } else { (wrote, 0) }
+        let wrote = unsafe { libc::syscall(number, descriptor, memory, count, position, fifth, sixth) };
+        if wrote < 0 {
+            return self.send(0, io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO), 0);
+        }
+        self.send(wrote, 0, 0)
     }
 
     fn send(&self, value: i64, error: i32, flags: u32) -> io::Result<()> {
@@ -173,14 +176,23 @@ impl Stopped {
     }
 
     pub fn answer(self, answer: Answer) {
+        let [_, memory, count, ..] = self.call.data.args;
         let sent = match answer {
             Answer::Succeed => self.send(0, 0, 0),
             Answer::Fail(error) => self.send(0, error, 0),
-            Answer::WriteHalf if self.row().1 == Class::Write => {
-                let (value, error) = self.write_half();
-                self.send(value, error, 0)
+            Answer::WriteHalfASlice if self.name().contains("writev") => match slice_at(memory) {
+                Some([at, len]) if count > 0 && len > 0 => {
+                    let half = [at, len.div_ceil(2)];
+                    self.write_instead(half.as_ptr().expose_provenance() as u64, 1)
+                }
+                _ => self.write_instead(memory, count),
+            },
+            Answer::WriteHalf | Answer::WriteHalfASlice if self.row().1 == Class::Write => {
+                self.write_instead(memory, count.div_ceil(2))
             }
-            Answer::Continue | Answer::WriteHalf => self.send(0, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
+            Answer::Continue | Answer::WriteHalf | Answer::WriteHalfASlice => {
+                self.send(0, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32)
+            }
         };
         // Kernels before 5.5 cannot continue a call. Any other error means that a signal has interrupted it.
         if sent.is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL)) {
@@ -194,6 +206,13 @@ fn path_at(address: u64, bytes: &mut [u8; PATH_BYTES]) -> &Path {
     // The read ends where the memory does.
     let len = File::open("/proc/self/mem").and_then(|memory| memory.read_at(bytes, address)).unwrap_or(0);
     OsStr::from_bytes(bytes[..len].split(|byte| *byte == 0).next().unwrap_or_default()).as_ref()
+}
+
+/// Reads the `iovec` at an address of this process: the address and the length of a slice.
+fn slice_at(address: u64) -> Option<[u64; 2]> {
+    let mut fields = [[0; 8]; 2];
+    File::open("/proc/self/mem").ok()?.read_exact_at(fields.as_flattened_mut(), address).ok()?;
+    Some(fields.map(u64::from_ne_bytes))
 }
 
 /// Whether all threads with the filter have ended.

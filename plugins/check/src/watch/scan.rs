@@ -48,17 +48,31 @@ impl Scanner {
     }
 
     /// Makes the last scan of a descriptor's file or directory durable.
-    pub fn sync(&mut self, descriptor: &Path) {
+    pub fn sync(&mut self, descriptor: &Path) -> io::Result<()> {
+        self.read_if_nameless(descriptor)?;
         match (self.number_of(descriptor), self.name_of(descriptor)) {
             (Some(number), _) => self.files.sync_file(number),
             (None, Some(directory)) => self.files.sync_directory(&directory),
             (None, None) => {}
         }
+        Ok(())
     }
 
     /// Makes all later scans of a descriptor's file durable.
-    pub fn sync_always(&mut self, descriptor: &Path) {
+    pub fn sync_always(&mut self, descriptor: &Path) -> io::Result<()> {
+        self.read_if_nameless(descriptor)?;
         self.durable.extend(self.number_of(descriptor));
+        Ok(())
+    }
+
+    /// No scan finds a file that was opened with `O_TMPFILE`, but the engine may link it later.
+    fn read_if_nameless(&mut self, descriptor: &Path) -> io::Result<()> {
+        let Ok(is) = fs::metadata(descriptor) else { return Ok(()) };
+        if is.is_file() && is.nlink() == 0 {
+            let mut bytes_left = SCAN_BYTES_MAX;
+            self.read(descriptor, is.ino(), &mut bytes_left)?;
+        }
+        Ok(())
     }
 
     /// Reads the directory until two results are equal, because a call of another thread may still be running.
@@ -153,4 +167,29 @@ fn content_of(file: &File, before: &Content, bytes_left: &mut u64) -> io::Result
         }
     }
     Ok(content)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::super::Crash;
+    use super::*;
+    use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
+    use std::os::fd::AsRawFd;
+
+    #[test]
+    fn a_file_that_is_synced_before_it_has_a_name_keeps_its_content() {
+        let place = tempfile::tempdir().expect("a directory");
+        let mut scanner = Scanner::resume(place.path(), &Files::default()).expect("it is empty");
+        let file = open(place.path(), OFlags::TMPFILE | OFlags::RDWR, Mode::RUSR | Mode::WUSR).expect("opened");
+        let descriptor = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        fs::write(&descriptor, "synced").expect("written");
+        scanner.sync(&descriptor).expect("read");
+        fs::write(&descriptor, "later").expect("written");
+        linkat(CWD, &descriptor, CWD, place.path().join("state"), AtFlags::SYMLINK_FOLLOW).expect("linked");
+        scanner.scan().expect("read");
+
+        let left = tempfile::tempdir().expect("a directory");
+        scanner.files.after(Crash::NamesWithoutContents).write(left.path()).expect("written");
+        assert_eq!(fs::read(left.path().join("state")).expect("it exists"), b"synced");
+    }
 }

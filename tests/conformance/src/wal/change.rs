@@ -139,12 +139,12 @@ declare_rules! {
         for round in 0..30 {
             let base = log.state().end.0;
             for more in 0..4 {
-                ok(log.order(run_of(base + more, 1, 0, 0, 300)).map(drop), "append");
+                ok(log.order_when_ready(run_of(base + more, 1, 0, 0, 300)).map(drop), "append");
             }
             started.push(Pending::start(|done| log.wal.truncate_suffix(Offset(base + 1), done)));
             same(log.state().end.0, base + 1, "ck_state.end when truncate_suffix has returned");
             let kept = run_of(base + 1, 1, 0, round, 200);
-            ok(log.order(kept.clone()).map(drop), "append while a truncation is pending");
+            ok(log.order_when_ready(kept.clone()).map(drop), "append while a truncation is pending");
             expected.push((run_of(base, 1, 0, 0, 300), kept));
             if round % 3 == 0 {
                 log.wal.write_queued();
@@ -246,7 +246,7 @@ declare_rules! {
         for round in 0..20 {
             let base = log.state().end.0;
             for more in 0..10 {
-                ok(log.order(run_of(base + more, 1, 0, round, 500)).map(drop), "append");
+                ok(log.order_when_ready(run_of(base + more, 1, 0, round, 500)).map(drop), "append");
             }
             let sync = Pending::start(|done| log.wal.sync(Offset(base + 10), done));
             let cut = Pending::start(|done| log.wal.truncate_suffix(Offset(base + 1), done));

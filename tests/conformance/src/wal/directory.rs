@@ -6,7 +6,13 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
+
+/// An engine that gets no calls ends its background work on a small store within this time, also on a slow machine.
+const CHANGING_MAX: Duration = Duration::from_secs(60);
+const PAUSE_BETWEEN_COPIES: Duration = Duration::from_millis(10);
 
 /// Starts an engine on a directory, which may not exist yet.
 pub type StartIn = Arc<dyn Fn(&Path) -> Arc<dyn WalEngine> + Send + Sync>;
@@ -46,15 +52,20 @@ impl Store for Directory {
 /// copy of files from different moments is no state that it must handle. So this copies until the copy equals the original.
 ///
 /// # Errors
-/// Those of the system. `to` must not exist.
+/// Those of the system, and `TimedOut` if the files keep changing. `to` must not exist.
 pub fn copy_tree_in_use(from: &Path, to: &Path) -> io::Result<()> {
-    loop {
+    let began = Instant::now();
+    while began.elapsed() < CHANGING_MAX {
         match copy_tree(from, to).and_then(|()| are_equal(from, to)) {
             Ok(true) => return Ok(()),
             Err(failure) if failure.kind() != io::ErrorKind::NotFound || !from.exists() => return Err(failure),
             _ => fs::remove_dir_all(to)?,
         }
+        thread::sleep(PAUSE_BETWEEN_COPIES);
     }
+    let why =
+        format!("the engine has changed its files during each copy for {CHANGING_MAX:?}, although it got no calls");
+    Err(io::Error::new(io::ErrorKind::TimedOut, why))
 }
 
 /// Whether two directories have the same names and contents.

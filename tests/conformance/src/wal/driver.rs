@@ -11,6 +11,12 @@ use chronik_base::wal::{
     Appended, Chunk, LogState, OpenMode, OpenOptions, ReadRange, Refused, Run, Segmented, Wal, WalEngine, WalError,
 };
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// A log may be busy for so long. It is longer than any write takes on a slow machine.
+const BUSY_MAX: Duration = Duration::from_secs(20);
+const BUSY_PAUSE: Duration = Duration::from_micros(50);
 
 /// Default segment size of the logs in tests, small enough that a few dozen runs fill several segments.
 pub const SEGMENT_BYTES: u64 = 4096;
@@ -83,6 +89,21 @@ impl Log {
             }
         });
         refused.map_or(Ok(pending), Err)
+    }
+
+    /// Like [`Self::order`], but lets pending appends complete for as long as the log is busy with them.
+    #[doc(hidden)]
+    pub fn order_when_ready(&self, run: Run) -> Result<Pending<Result<Appended, WalError>>, Refused> {
+        let began = Instant::now();
+        loop {
+            match self.order(run.clone()) {
+                Err(Refused::Busy) if began.elapsed() < BUSY_MAX => {
+                    self.wal.write_queued();
+                    thread::sleep(BUSY_PAUSE);
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Appends a run that must be refused, and returns the reason.

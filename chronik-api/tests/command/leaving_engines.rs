@@ -1,7 +1,7 @@
 //! Compacted and internal topics get shadows in a plug-in, and leave it. The plug-in is the built-in engine behind the C interface.
 
 use crate::executable::TIMEOUT;
-use crate::isolation::nodes::{ISOLATED, Nodes, segment_plugin};
+use crate::isolation::nodes::{ISOLATED, Nodes, PROGRAM, segment_plugin};
 use serde_json::Value;
 
 const FEW_PARTITIONS: &str = "groups.offsets_partitions = 2";
@@ -168,7 +168,7 @@ fn the_wrong_end_of_a_move_back_names_the_right_one() {
 #[test]
 fn a_check_of_a_rule_that_does_not_exist_fails() {
     for rule in ["zz", "K08", "u01"] {
-        let mut check = std::process::Command::new(crate::executable::PROGRAM);
+        let mut check = std::process::Command::new(PROGRAM);
         let output = check.args(["plugin", "check", "--rule", rule]).arg(segment_plugin()).output().expect("it runs");
         assert!(String::from_utf8_lossy(&output.stderr).contains("selects no rule"), "{rule}: {output:?}");
     }

@@ -14,8 +14,9 @@ use super::output::{self, Failure, Table, counted};
 use super::{ClientArgs, acl};
 use crate::hints::explained;
 use chronik_client::groups::{self, Group, GroupMember};
+use chronik_client::leaders::partitions_in;
 use chronik_client::offsets::{Offsets, Progress};
-use chronik_client::{Client, ClientError, LATEST, Role, To, Topic, check};
+use chronik_client::{Client, ClientError, Isolation, LATEST, Role, To, Topic, check};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
@@ -119,15 +120,23 @@ fn all(client: &mut Client) -> Result<Vec<ListedGroup>, ClientError> {
     Ok(groups)
 }
 
-/// Warns if partitions of this internal topic have no leader, because no node lists `what` they store. Returns whether all have one.
+/// Warns if partitions of this internal topic are offline, because no node lists `what` they store. Returns whether none is.
 pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: &str) -> Result<bool, ClientError> {
     // A request for this topic alone would be logged as denied if the user may not describe it.
     let topics = client.metadata(None, false)?.topics;
-    let partitions = topics.iter().filter(|it| it.name.as_deref() == Some(topic)).flat_map(|it| &it.partitions);
-    let missing = partitions.filter(|partition| partition.leader_id < 0).count();
+    let Some(described) = topics.iter().find(|it| it.name.as_deref() == Some(topic)) else { return Ok(true) };
+    let partitions = partitions_in(topic, described);
+    let mut missing = 0;
+    for (partition, end) in partitions.iter().zip(client.offsets_of(&partitions, LATEST, Isolation::default())) {
+        // A single broker stays the leader of a partition that it cannot open.
+        let has_failed = end.is_err_and(|why| why.code() == Some(ErrorCode::KAFKA_STORAGE_ERROR));
+        if partition.leader < 0 || has_failed {
+            missing += 1;
+        }
+    }
     if missing > 0 {
         output::note(&format!(
-            "The list may lack {what}: {topic} has no leader for {missing} of its partitions. `chronik cluster status` says why."
+            "The list may lack {what}: {topic} is offline in {missing} of its partitions. `chronik cluster status` says why."
         ));
     }
     Ok(missing == 0)

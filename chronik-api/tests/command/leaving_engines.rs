@@ -142,7 +142,7 @@ fn groups_continue_without_their_offsets_if_the_plugin_is_gone() {
     nodes.wait("the list says that it is incomplete", || {
         let listed = nodes.command("group list").output().expect("it runs");
         let said = String::from_utf8_lossy(&listed.stderr);
-        said.contains("has no leader for 2 of its partitions") && !said.contains("There are no groups")
+        said.contains("is offline in 2 of its partitions") && !said.contains("There are no groups")
     });
 
     nodes.run(&format!("topic configure {GROUPS} chronik.storage.move=cold,segment"), "");

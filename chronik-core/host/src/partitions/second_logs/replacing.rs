@@ -207,6 +207,7 @@ impl Piece<'_> {
         Ok(Some(range.end))
     }
 
+    #[cfg_attr(test, allow(clippy::unnecessary_min_or_max, reason = "PIECE_BYTES_ALLOWED is zero in tests"))]
     fn bytes_max(&self) -> u64 {
         let largest = self.log.segments().iter().map(|segment| segment.bytes).max().unwrap_or(0);
         largest.max(self.wanted.segment_bytes).saturating_mul(PIECE_SEGMENTS_MAX).max(PIECE_BYTES_ALLOWED)

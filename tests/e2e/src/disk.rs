@@ -23,7 +23,7 @@ const COMMIT_EVERY_S: u64 = 300;
 const SETTLED_AFTER: Duration = Duration::from_secs(COMMIT_EVERY_S + 60);
 /// Shuts down the file systems whose mount points are its arguments: `EXT4_IOC_SHUTDOWN` with
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH`.
-const SHUT_DOWN: &str = "import fcntl, os, struct, sys
+pub(crate) const SHUT_DOWN: &str = "import fcntl, os, struct, sys
 opened = [os.open(path, os.O_RDONLY) for path in sys.argv[1:]]
 for one in opened:
     fcntl.ioctl(one, 0x8004587D, struct.pack('I', 2))
@@ -38,7 +38,7 @@ pub struct Disk {
 /// The content of all files that may have unsynced data.
 pub struct UnsyncedData(BTreeMap<PathBuf, Vec<u8>>);
 
-fn run(program: &str, arguments: &[&str], paths: &[&Path]) -> Result<(), String> {
+pub(crate) fn run(program: &str, arguments: &[&str], paths: &[&Path]) -> Result<(), String> {
     let outcome = Command::new(program).args(arguments).args(paths).output();
     let Output { status, stderr, .. } = outcome.map_err(|why| format!("{program}: {why}"))?;
     if status.success() { Ok(()) } else { Err(format!("{program}: {}", String::from_utf8_lossy(&stderr).trim())) }

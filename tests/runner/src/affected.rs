@@ -32,6 +32,7 @@ const ACCIDENTS: &[&str] = &["repairs", "problems", "backup-accidents", "store-a
 const CLUSTERS: &[&str] = &["cluster", "chaos", "impaired-nodes", "random-impaired-seeds", "failover", "upgrade"];
 const CLIENTS: &[&str] = &["clients", "main-job", "kafka-tools", "fuzzing", "properties"];
 const COMMANDS: &[&str] = &["commands-on-kafka", "sequences", "terminal", "mistakes"];
+const DISKS: &[&str] = &["several-disks", "disk-limits", "log-dirs-tools", "upgrade"];
 const ENGINES: &[&str] = &["engines", "plugin-checks", "isolated-engines", "isolated-plugins"];
 const GROUPS: &[&str] = &["groups", "cluster-groups", "streams", "kafka-tools", "many-commits"];
 const LINKS: &[&str] = &["cluster", "changing-transports", "transport-limits", "full-load", "upgrade", "fuzzing"];
@@ -57,6 +58,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-api", &[ALL]),
     ("chronik-api/commands/src", &[COMMANDS, OPERATIONS, ACCIDENTS, &["logins", "share-groups", "schema-clients", "upgrade"]]),
     ("chronik-api/commands/src/consume", &[COMMANDS]),
+    ("chronik-api/commands/src/disk", &[DISKS, &["problems"]]),
     ("chronik-api/commands/src/mirror", &[MIRRORS, LOG_KINDS]),
     ("chronik-api/commands/src/produce", &[COMMANDS]),
     ("chronik-api/commands/src/schema", &[SCHEMAS]),
@@ -72,7 +74,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
 
     ("chronik-core", &[ALL]),
     ("chronik-core/host/src/cluster", &[SIMULATED, CLUSTERS, OPERATIONS, &["large"]]),
-    ("chronik-core/host/src/engines", &[SIMULATED, STORED, ENGINES, OPERATIONS, LOG_KINDS]),
+    ("chronik-core/host/src/engines", &[SIMULATED, STORED, DISKS, ENGINES, OPERATIONS, LOG_KINDS]),
     ("chronik-core/host/src/groups", &[SIMULATED, GROUPS]),
     ("chronik-core/host/src/metadata", &[SIMULATED, CLUSTERS, OPERATIONS, &["large"]]),
     ("chronik-core/host/src/remote", &[SIMULATED, TIERS, LOG_KINDS]),
@@ -102,7 +104,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("proto/schema", &[SCHEMAS]),
     ("storage/memory", &[ENGINES, &["long-simulations", "image"]]),
     ("storage/remote", &[TIERS, PLATFORMS, LOG_KINDS]),
-    ("storage/segment", &[SIMULATED, STORED, ENGINES, PLATFORMS, &["cluster", "tiers", "upgrade", "large"], LOG_KINDS]),
+    ("storage/segment", &[SIMULATED, STORED, DISKS, ENGINES, PLATFORMS, &["cluster", "tiers", "upgrade", "large"], LOG_KINDS]),
     ("transports/grpc", &[LINKS, GRPC]),
     ("transports/http", &[TIERS, SECURITY, SCHEMAS]),
     ("transports/link", &[SIMULATED, CLUSTERS, LINKS, GRPC, QUIC, PLATFORMS]),
@@ -117,9 +119,10 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("tests/e2e/tests/e2e/changing_transports.rs", &[&["bench-cluster", "full-load", "transport-limits"]]),
     ("tests/e2e/tests/e2e/impaired.c", &[&["upgrade"]]),
     ("tests/e2e/tests/e2e/impaired.rs", &[&["upgrade"]]),
-    ("tests/e2e/tests/e2e/mirror/kafka.rs", &[&["log-kinds"]]),
+    ("tests/e2e/tests/e2e/mirror/kafka.rs", &[&["log-kinds", "log-dirs-tools"]]),
     ("tests/e2e/tests/e2e/monitoring.rs", &[&["browser"]]),
     ("tests/e2e/tests/e2e/restarts.rs", &[&["large", "upgrade"]]),
+    ("tests/e2e/tests/e2e/several_disks/mod.rs", &[&["upgrade"]]),
     ("tests/fuzz", &[&["fuzzing"]]),
     ("tests/kit", &[ALL]),
     ("tests/released", &[]),

@@ -156,6 +156,7 @@ pub const PARTS: &[Part] = &[
         "chronik-schema protobuf::tests::speed::",
         "chronik-e2e validation::speed::",
     ])) },
+    Part { load: Alone, needs: &["drives"], clients: &[], ..real("disks-speed", Named, 1, Tests(&["chronik drives::bandwidth::"])) },
     Part { load: Alone, needs: &["java"], clients: &[], ..real("mirror-speed", Named, 1, Tests(e2e!["mirror::speed::"])) },
     Part { optimised: true, ..long("many-commits", Full, Tests(&[
         "chronik many_commits::five_million",
@@ -267,6 +268,9 @@ pub const PARTS: &[Part] = &[
     real("engines", Full, 1, Tests(e2e!["changing_engines::", "plugins::"])),
     real("compaction", Full, 2, Tests(e2e!["compaction::"])),
     Part { clients: WITH_PROMETHEUS, ..real("disks", Full, 2, Tests(e2e!["full_disk::", "power_cuts::"])) },
+    real("several-disks", Full, 1, Tests(e2e!["several_disks::faults::", "several_disks::moves::", "several_disks::only_copies::"])),
+    Part { needs: &["kafka", "java"], clients: &[], reads: &[KAFKA_SCRIPT],
+        ..real("log-dirs-tools", Full, 1, Tests(e2e!["several_disks::kafka_tools::"])) },
     Part { needs: &["drives"], clients: &[], ..real("drives", Full, 1, Tests(&["chronik drives::"])) },
     real("faults-on-demand", Full, 2, Tests(e2e!["clients_faults::"])),
     real("procedures", Full, 2, Tests(e2e!["procedures::"])),
@@ -306,6 +310,7 @@ pub const PARTS: &[Part] = &[
     Part { load: Alone, needs: &["kafka"], clients: READERS, reads: &[KAFKA_SCRIPT], ..real("log-kinds", Full, 1, Tests(e2e!["clients_logs::"])) },
     // These measure times.
     Part { load: Alone, needs: &["namespaces"], clients: &["prometheus"], ..real("transport-limits", Full, 1, Tests(e2e!["transport_limits::"])) },
+    Part { load: Alone, ..real("disk-limits", Full, 1, Tests(e2e!["several_disks::limits::"])) },
     Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },
     // It takes all processor time. Beside other clusters, nodes would wait for a processor until they are fenced.
     Part { load: Alone, clients: &[], ..real("full-load", Full, 1, Tests(e2e!["full_load::"])) },

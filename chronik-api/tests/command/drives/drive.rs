@@ -1,4 +1,4 @@
-//! A drive with a volatile write cache. It can refuse writes and lose power.
+//! A drive with a volatile write cache. It can refuse writes, lose power, and have a limited bandwidth.
 //!
 //! An image file has the durable blocks. The drive also recognises the values of the test's records, so that a test can ask at
 //! each acknowledgement whether the record was flushed.
@@ -7,11 +7,14 @@ use chronik_base::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant};
 
 /// Enough for a journal. The image is sparse.
 pub const DRIVE_BYTES: u64 = 1 << 30;
 /// The unit of the cache. A power cut keeps or loses each block as a whole.
 const BLOCK_BYTES: usize = 4096;
+/// Pauses up to this length cost no bandwidth. They come from the timer and from the way of a request through the kernel.
+const FREE_PAUSE: Duration = Duration::from_millis(2);
 
 /// A value repeats these bytes and its number.
 const LABEL_START: [u8; 4] = *b"<no>";
@@ -47,6 +50,10 @@ pub struct Drive {
     pub refuses: Refuses,
     pub refused_writes: usize,
     pub flushed_records: BTreeSet<u32>,
+    /// The limit for writes.
+    pub bytes_per_second: Option<u64>,
+    /// When the last write has ended under that limit.
+    busy_until: Instant,
 }
 
 impl Drive {
@@ -58,7 +65,16 @@ impl Drive {
             refuses: Refuses::Nothing,
             refused_writes: 0,
             flushed_records: BTreeSet::new(),
+            bytes_per_second: None,
+            busy_until: Instant::now(),
         }
+    }
+
+    fn wait_for_bandwidth(&mut self, bytes: usize) {
+        let Some(rate) = self.bytes_per_second else { return };
+        let begins = self.busy_until.max(Instant::now() - FREE_PAUSE);
+        self.busy_until = begins + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        std::thread::sleep(self.busy_until.saturating_duration_since(Instant::now()));
     }
 
     /// The whole blocks around a range, and the place of the range in them.
@@ -89,6 +105,7 @@ impl Drive {
             self.refused_writes += 1;
             return false;
         }
+        self.wait_for_bandwidth(data.len());
         let (mut blocks, skipped) = self.blocks_around(position, data.len());
         blocks[skipped..][..data.len()].copy_from_slice(data);
         let positions = (position - skipped as u64..).step_by(BLOCK_BYTES);

@@ -3,6 +3,7 @@
 //! Each record must be flushed when it is acknowledged, and readable after each power cut. The tests need root, FUSE, loop devices
 //! and the tools of `tests/e2e/prepare drives`.
 
+mod bandwidth;
 mod client;
 mod drive;
 mod fuse;

@@ -39,6 +39,15 @@ fn run(command: &mut Command) {
 
 impl Volume {
     pub fn new(kind: FileSystem) -> Self {
+        Self::in_namespace(kind, Command::new("unshare"))
+    }
+
+    /// A further volume. Its commands also see this one, and all that this one sees.
+    pub fn and_another(&self) -> Self {
+        Self::in_namespace(self.kind, self.command("unshare"))
+    }
+
+    fn in_namespace(kind: FileSystem, mut unshare: Command) -> Self {
         let home = tempfile::tempdir().expect("a directory");
         let at = |name| home.path().join(name);
         let image = File::create_new(at("image")).expect("a file");
@@ -52,7 +61,6 @@ impl Volume {
         fs::write(at("drive"), "").expect("a file");
         fs::create_dir(at("mounted")).and_then(|()| fs::create_dir(at("bound"))).expect("two directories");
 
-        let mut unshare = Command::new("unshare");
         unshare.args(["--mount", "sh", "-c", "echo && exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut namespace = unshare.spawn().expect("unshare is installed");
         namespace.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("root may create a namespace");

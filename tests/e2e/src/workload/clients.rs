@@ -77,6 +77,11 @@ impl Clients {
     /// Waits until all clients go on. Prints the longest time since `from` in which each of them had no acknowledgement or
     /// no record of a partition.
     pub fn print_pauses(&self, what: &str, from: Instant) {
+        self.longest_pause(what, from);
+    }
+
+    /// Like [`Clients::print_pauses`]. Returns the longest of these times.
+    pub fn longest_pause(&self, what: &str, from: Instant) -> Duration {
         self.go_on(what);
         let writers = self.others.iter().map(|writer| (writer.running(), "acknowledged"));
         let readers = self.members().map(|member| (member, "record"));
@@ -84,10 +89,11 @@ impl Clients {
         for (program, event) in writers.chain(readers) {
             pauses.push((&program.name, super::gaps(from, program.wait_for_each_partition(event, PARTITIONS))));
         }
-        let longest = pauses
-            .into_iter()
-            .map(|(name, gaps)| format!("{name} {} ms", gaps.into_values().max().unwrap_or_default().as_millis()));
-        eprintln!("longest pauses {what}: {}", longest.collect::<Vec<_>>().join(", "));
+        let longest =
+            Vec::from_iter(pauses.into_iter().map(|(name, gaps)| (name, gaps.into_values().max().unwrap_or_default())));
+        let texts = Vec::from_iter(longest.iter().map(|(name, pause)| format!("{name} {} ms", pause.as_millis())));
+        eprintln!("longest pauses {what}: {}", texts.join(", "));
+        longest.into_iter().map(|(_, pause)| pause).max().unwrap_or_default()
     }
 
     /// Ends all clients. The writers may have had no error that their retries did not cover, and the groups must have read

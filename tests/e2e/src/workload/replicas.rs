@@ -5,10 +5,17 @@ use crate::broker::binary;
 use crate::cluster::Cluster;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Stops all nodes in order and compares the replicas of each partition.
 pub fn replicas_are_the_same(cluster: &mut Cluster) {
+    let data = Vec::from_iter(cluster.ids().map(|id| cluster.data(id)));
+    replicas_are_the_same_on(cluster, |id| vec![data[id - 1].clone()]);
+}
+
+/// The same for nodes with these disks. No log may be on two disks of a node.
+pub fn replicas_are_the_same_on(cluster: &mut Cluster, disks: impl Fn(usize) -> Vec<PathBuf>) {
     cluster.wait("all replicas are in sync", Cluster::is_whole);
     for id in cluster.ids() {
         // Each node transfers its leaderships when it stops. The last node has no other node to transfer them to.
@@ -16,13 +23,13 @@ pub fn replicas_are_the_same(cluster: &mut Cluster) {
     }
     let dump = |id: usize| {
         let mut logs = BTreeMap::new();
-        let directory = cluster.data(id).join("logs");
-        for entry in std::fs::read_dir(&directory).expect("the logs").flatten().filter(|entry| entry.path().is_dir()) {
+        let entries = disks(id).into_iter().flat_map(|disk| std::fs::read_dir(disk.join("logs")).expect("the logs"));
+        for entry in entries.flatten().filter(|entry| entry.path().is_dir()) {
             let mut command = Command::new(binary());
             command.args(["log", "dump", "--json", "--records"]).arg(entry.path());
             let shown = command.output().expect("it runs");
             let batches = String::from_utf8_lossy(&shown.stdout).lines().filter_map(batch).collect::<Vec<_>>();
-            logs.insert(entry.file_name(), batches);
+            assert!(logs.insert(entry.file_name(), batches).is_none(), "node {id} has {:?} twice", entry.file_name());
         }
         logs
     };

@@ -45,6 +45,7 @@ mod power_cuts;
 mod procedures;
 mod restarts;
 mod schema_oracles;
+mod several_disks;
 mod share_groups;
 mod strangers;
 mod streams;

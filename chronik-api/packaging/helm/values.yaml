@@ -33,11 +33,15 @@ secrets:
 # topics.default_replication_factor, topics.min_insync_replicas and cluster.leader_return_delay_ms.
 config: ""
 
-# Kubernetes does not let these change after the installation. README.md has the steps to enlarge volumes.
+# Kubernetes does not let these change after the installation. README.md has the steps to enlarge, add and remove volumes.
 storage:
+  # The number of volumes of each node: data, data-1, data-2 and so on. Each has this size and class.
+  volumes: 1
   size: 100Gi
   # Empty: the default class.
   className: ""
+  # To lower `volumes`, name the removed ones here when they are drained on all nodes, like [data-2].
+  drained: []
 
 # A Service for each node, and one to start with, for clients outside Kubernetes.
 external:

@@ -95,6 +95,9 @@ spec:
       resources: {{ toJson .Values.resources }}
       volumeMounts:
         - { name: data, mountPath: /var/lib/chronik }
+        {{- range include "chronik.furtherVolumes" .Values.storage.volumes | fromJsonArray }}
+        - { name: data-{{ . }}, mountPath: /disks/{{ . }} }
+        {{- end }}
         - { name: config, mountPath: /etc/chronik/config, readOnly: true }
         {{- range $kind, $secret := $secrets }}{{ if $secret }}
         - { name: {{ lower $kind }}, mountPath: /etc/chronik/{{ $kind }}, readOnly: true }

@@ -11,6 +11,7 @@
   {{- fail "fullnameOverride has 53 characters, so Kubernetes may create no pods: use at most 52" }}
 {{- end }}
 {{- include "chronik.checkName" . }}
+{{- include "chronik.checkVolumes" . }}
 {{- if eq $nodes 2 }}
   {{- fail "nodes is 2, and two nodes have no majority when one fails: set 1, or 3 and more" }}
 {{- end }}

@@ -10,6 +10,12 @@ number of nodes.
 {{- $keys := dict "node.id" "$(NODE_ID)" "node.data_dir" "/var/lib/chronik/data" "admin.listen" (print $any ":9644") }}
 {{- $keys = merge $keys (dict "kafka.name" "kafka" "kafka.listen" (print $any ":9092") "kafka.advertise" (print $host ":9092")) }}
 
+{{- with include "chronik.furtherVolumes" .Values.storage.volumes | fromJsonArray }}
+  {{- $disks := list (get $keys "node.data_dir") }}
+  {{- range . }}{{ $disks = append $disks (include "chronik.disk" .) }}{{ end }}
+  {{- $_ := set $keys "storage.disks" (join "," $disks) }}
+{{- end }}
+
 {{- $hosts := .Values.adminHosts | default list }}
 {{- with (.Values.ingress).host }}{{ $hosts = append $hosts . }}{{ end }}
 {{- range list "%[1]s-admin" "%[1]s-nodes" "%[1]s-$(NODE_ID).%[1]s-nodes" }}

@@ -2,6 +2,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- $kept := dict "chronik/replicated" (include "chronik.isReplicated" . | default "false") }}
+  {{- $_ := set $kept "chronik/volumes" (toString (int (.Values.storage.volumes | default 1))) }}
   {{- include "chronik.metadata" (list . (include "chronik.name" .) dict $kept) | nindent 2 }}
 data:
   # For pods of the first chart that restart during an upgrade.

@@ -31,11 +31,13 @@ spec:
   template: {{- toYaml $pod | nindent 4 }}
   # Kubernetes refuses any change here, also of labels.
   volumeClaimTemplates:
-    - metadata: { name: data }
+    {{- range $number := until (int (.Values.storage.volumes | default 1)) }}
+    - metadata: { name: data{{ with $number }}-{{ . }}{{ end }} }
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
+        {{- with $.Values.storage.className }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: { storage: {{ quote .Values.storage.size }} }
+          requests: { storage: {{ quote $.Values.storage.size }} }
+    {{- end }}

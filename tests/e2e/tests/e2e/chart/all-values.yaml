@@ -1,5 +1,6 @@
 # Values that render every template. No broker is started with them.
 nodes: 6
+storage: { volumes: 3, className: fast, drained: [data-3] }
 secrets: { nodes: certificates, tls: a, externalTls: e, firstUser: b, adminToken: c, adminTls: f, client: d }
 external:
   type: LoadBalancer

@@ -129,6 +129,39 @@ fn releases_of_earlier_charts_keep_their_values_without_drift() {
     }
 }
 
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn the_number_of_volumes_changes_as_the_readme_says() {
+    let Some(kubernetes) = start("the_number_of_volumes_changes_as_the_readme_says") else { return };
+    let chart = Chart::new();
+    let refusal = |values: &str| kubernetes.try_deploy(NAME, &chart, &set(values)).expect_err(values);
+    kubernetes.deploy(NAME, &chart, CLUSTER);
+    let mut known = kubernetes.pods(NAME);
+    kubernetes.report_ready(NAME, &[1, 2, 3]);
+
+    let why = refusal("storage.volumes=3");
+    kubernetes.run(why.split('`').nth(1).expect("it names the command"));
+    kubernetes.deploy(NAME, &chart, &set("storage.volumes=3"));
+    for node in [1, 2, 3] {
+        kubernetes.run(&format!("kubectl delete pod c-{node}"));
+        kubernetes.run(&format!("kubectl wait --for=create pod/c-{node} --timeout=120s"));
+        kubernetes.run(&format!("kubectl get pvc data-2-c-{node}"));
+        kubernetes.report_ready(NAME, &[node]);
+    }
+    assert!(kubernetes.pods(NAME).iter().all(|(node, id)| known[node] != *id));
+    known = kubernetes.pods(NAME);
+
+    kubernetes.run("kubectl delete statefulset c --cascade=orphan");
+    assert!(refusal("storage.volumes=1,storage.drained={data-2}").contains("chronik disk drain NODE /disks/1/data"));
+    let fewer = "storage.volumes=2,storage.drained={data-2}";
+    let planned = preview(&kubernetes, &format!("{CLUSTER},{fewer}"));
+    let checks = items(&planned.get("Job", "c-check-drained")["spec"]["template"]["spec"]["containers"]);
+    assert_eq!(checks.len(), 3);
+    assert_eq!(items(&checks[2]["args"])[..5], ["disk", "drain", "3", "/disks/2/data", "--check"]);
+    kubernetes.deploy(NAME, &chart, &format!("{}\n--no-hooks", set(fewer)));
+    assert_eq!(kubernetes.next_replaced(NAME, &mut known), 3);
+}
+
 /// The objects and hooks of an upgrade, as `helm template` shows them if it may ask Kubernetes.
 fn preview(kubernetes: &Kubernetes, values: &str) -> Manifests {
     let mut helm = kubernetes.helm(&["template", NAME, "--is-upgrade", "--dry-run=server"], &Chart::new(), values);

@@ -95,7 +95,12 @@ fn values_reach_their_places() {
     let names = |list: &Value| items(list).iter().map(|item| item["name"].clone()).collect::<Vec<_>>();
     let volumes = names(&pod["spec"]["volumes"]);
     assert!(volumes.contains(&json!("audit")) && !volumes.contains(&json!("client")));
-    assert_eq!(names(&broker["volumeMounts"])[1..], volumes);
+    assert_eq!(names(&broker["volumeMounts"])[3..], volumes);
+    let claims = items(&all.brokers()["spec"]["volumeClaimTemplates"]);
+    assert_eq!(names(&broker["volumeMounts"])[..3], ["data", "data-1", "data-2"]);
+    assert_eq!(Vec::from_iter(claims.iter().map(|claim| &claim["metadata"]["name"])), ["data", "data-1", "data-2"]);
+    assert_eq!(claims[2]["spec"]["storageClassName"], "fast");
+    assert_eq!(all.key("storage.disks"), Some("/var/lib/chronik/data,/disks/1/data,/disks/2/data"));
     assert_eq!(variable(&all, "A"), Some("b"));
     let plugins = all.key("storage.plugins").expect("it is set");
     assert!(plugins.contains(r#"call_timeout_ms = 3000000, isolation = "process""#), "{plugins}");
@@ -181,6 +186,8 @@ fn wrong_values_are_refused() {
         ("plugins[0].name=a,plugins[0].path=/a,config=[[storage.plugins]]", "would replace"),
         ("mirror.from=a:1,secrets.firstUser=a", "needs secrets.client"),
         ("mirror.secret=a", "without mirror.from"),
+        ("storage.volumes=0", "volumes"),
+        ("storage.volumes=2,storage.drained={data-1}", "data-1, which is in use"),
         ("replace=4", "the last node is 3"),
         ("nodes=1,replace=1", "runs alone"),
         ("recover.node=1", "only valid together"),

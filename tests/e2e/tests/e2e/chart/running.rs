@@ -135,6 +135,29 @@ fn the_number_of_nodes_changes_as_the_readme_says() {
 
 #[test]
 #[ignore = "needs helm: ./tests/run"]
+fn a_volume_is_removed_only_when_it_is_drained() {
+    let Some(isolated) = isolate(module_path!(), "a_volume_is_removed_only_when_it_is_drained") else { return };
+    let mut pods = Pods::install(isolated, "nodes=1,storage.volumes=2");
+    pods.start(&[1]);
+    pods.wait_until_ready(&[1]);
+    pods.command(1, "topic create orders --partitions 4");
+    produce(&mut pods, 1, "orders", "first");
+    let disk = pods.path("data-1-1/data").display().to_string();
+    let check = format!("disk drain 1 {disk} --check");
+    let why = pods.run(Command::new(binary()), &format!("{}:9092", host(1)), &check).expect_err("it is in use");
+    assert!(why.contains("it has 2 replicas"), "{why}");
+    pods.command(1, &format!("disk drain 1 {disk}"));
+    pods.command(1, &check);
+    pods.kubernetes.run("kubectl delete statefulset c --cascade=orphan");
+    // The job would name the path in the container, which a process here does not have.
+    pods.upgrade("nodes=1,storage.drained={data-1}\n--no-hooks").expect("it is confirmed");
+    pods.start(&[1]);
+    pods.wait_until_ready(&[1]);
+    assert!(consume(&mut pods, 1, "orders").contains("first\n"));
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
 fn lost_volumes_are_replaced_and_recovered_as_the_readme_says() {
     let test = "lost_volumes_are_replaced_and_recovered_as_the_readme_says";
     let Some(isolated) = isolate(module_path!(), test) else { return };

@@ -1,6 +1,7 @@
 //! What a configuration is for. That decides whether it is listed, replaced and restored.
 
 use super::backup::LAST_BACKUP;
+use super::cordons::KNOWN_DISKS;
 use super::moves::{DEPARTED, MOVE_RATE_NEEDED};
 use super::rebalancing::DONE;
 use super::schema_ids::SKIPPED;
@@ -13,7 +14,7 @@ pub enum Role {
     Setting,
     /// A setting that AlterConfigs keeps, since the tools that replace the others may not know it.
     KeptSetting,
-    /// A setting that names replicas, so a restored broker does not have it.
+    /// A setting that names replicas or disks, so a restored broker does not have it.
     ReplicaSetting,
     /// Which nodes, links or storage engines the cluster should use. AlterConfigs keeps it. A restored broker does not have it.
     Goal,
@@ -25,7 +26,7 @@ impl Role {
     /// The role of a configuration of topics, groups or brokers.
     pub fn of(name: &str) -> Self {
         // Only the controller sets these, so no table has them.
-        if [MOVE_RATE_NEEDED, DEPARTED, LAST_BACKUP, SKIPPED].contains(&name) || name.starts_with(DONE) {
+        if [MOVE_RATE_NEEDED, DEPARTED, LAST_BACKUP, SKIPPED, KNOWN_DISKS].contains(&name) || name.starts_with(DONE) {
             return Self::Private;
         }
         let of_topics = topic_config::definition(name).map(|def| def.role);

@@ -2,6 +2,7 @@
 
 mod acls;
 mod configs;
+mod cordons;
 mod credentials;
 mod quotas;
 mod random;

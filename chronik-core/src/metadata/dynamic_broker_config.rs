@@ -13,6 +13,7 @@
 //! default.
 
 use super::config_roles::Role;
+use super::cordons::{CORDONED, DISK_MOVE_RATE};
 use super::guards::MIN_REPLICAS;
 use super::moves::{DEFAULT_REPLICAS, DISK_PERCENT, DRAIN, MOVE_RATE};
 use super::rebalancing::{MODE, MODES, PLAN};
@@ -42,7 +43,7 @@ impl DynamicBrokerConfigDef {
 
     /// Whether all brokers must have the same value.
     pub fn is_cluster_wide(&self) -> bool {
-        self.role != Role::Setting
+        !matches!(self.role, Role::Setting | Role::ReplicaSetting)
     }
 }
 
@@ -151,6 +152,16 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
         valid: Valid::TransportRules,
         documentation: "The transport for records between nodes, instead of replication.transport, such as quic or \
                         tcp,between-racks=quic. `chronik cluster transport` sets it. For all brokers only.",
+    },
+    DynamicBrokerConfigDef {
+        name: CORDONED,
+        key: None,
+        role: Role::ReplicaSetting,
+        kind: Kind::List,
+        default: "",
+        valid: Valid::Any,
+        documentation: "The paths of this broker's disks that get no new replicas, or * for all. Without another disk, the broker \
+                        gets no new partitions, and no replicas from reassignments and rebalances. For one broker only.",
     },
     DynamicBrokerConfigDef {
         name: DEFAULT_REPLICAS,
@@ -274,13 +285,16 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
         valid: Valid::AtLeast(1),
         documentation: "After how many milliseconds without a write an idempotent producer is forgotten.",
     },
-    without_effect(
-        "replica.alter.log.dirs.io.max.bytes.per.second",
-        Kind::Long,
-        LONG_MAX,
-        Valid::AtLeast(0),
-        "Has no effect: a broker has one data directory, so replicas do not move between directories.",
-    ),
+    DynamicBrokerConfigDef {
+        name: DISK_MOVE_RATE,
+        key: None,
+        role: Role::Setting,
+        kind: Kind::Long,
+        default: LONG_MAX,
+        valid: Valid::AtLeast(0),
+        documentation: "How many bytes a second this broker copies between its disks. While it is not set, \
+                        storage.move_bytes_per_second applies.",
+    },
     DynamicBrokerConfigDef {
         name: SUPER_USERS,
         key: Some("authorization.super_users"),

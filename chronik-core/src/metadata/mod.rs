@@ -16,6 +16,8 @@ pub mod client_quotas;
 pub mod config_advice;
 pub mod config_roles;
 pub mod controller;
+#[doc(hidden)]
+pub mod cordons;
 pub mod credentials;
 pub mod describe_config;
 pub mod dynamic_broker_config;

@@ -35,7 +35,6 @@ pub const UNSUPPORTED: &[(&[&str], &str)] = &[
     (&["ssl.*"], "kafka.tls in the configuration file has all settings of TLS"),
     (&["sasl.kerberos.*"], "there is no Kerberos here"),
     (&["sasl.*"], "kafka.sasl in the configuration file has all settings of SASL"),
-    (&["cordoned.log.dirs"], "a node has one data directory. `chronik cluster drain` empties a node"),
     (&["controlled.shutdown.enable"], "a stopping node always hands over its partitions"),
     (&["log.cleaner.enable"], "compaction is always on for topics whose cleanup.policy has it"),
     (&["replica.selector.class"], "a consumer with client.rack reads from a replica with that node.rack"),

@@ -24,7 +24,7 @@ use crate::metadata::records::Record;
 use crate::metadata::second_engine::{self, Refusal};
 use crate::metadata::snapshot::config_record;
 use crate::metadata::topic_config::{self, Durability, InvalidConfig, Kind, TopicConfig, TopicConfigDef, Valid};
-use crate::metadata::{broker_config, config_advice, dynamic_broker_config, group_config, guards};
+use crate::metadata::{broker_config, config_advice, cordons, dynamic_broker_config, group_config, guards};
 use crate::security::SUPER_USERS;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -450,6 +450,7 @@ fn difference(
             group_config::check_waits(image, after)?;
         }
         ConfigResource::AllBrokers | ConfigResource::Broker(_) => {
+            cordons::check_change(image, resource, after)?;
             if *resource == ConfigResource::AllBrokers {
                 moves::check_cluster_change(image, before, after)?;
             }

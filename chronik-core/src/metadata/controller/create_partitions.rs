@@ -99,6 +99,7 @@ pub(super) fn add_partitions(
             Some(given) => {
                 for replicas in given {
                     placement::check_replicas(image, replicas, Some(factor))?;
+                    placement::check_cordons(image, replicas)?;
                 }
                 given.clone()
             }

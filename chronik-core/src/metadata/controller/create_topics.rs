@@ -217,6 +217,7 @@ fn assigned(image: &Image, topic: &NewTopic, partitions_left: usize) -> Result<V
     for (partition, replicas) in &topic.assignments {
         let had = topic.assignments.first().map(|(_, replicas)| replicas.len());
         placement::check_replicas(image, replicas, had)?;
+        placement::check_cordons(image, replicas)?;
         if by_partition.insert(*partition, replicas.clone()).is_some() {
             return Err(BadAssignment::RepeatedPartition(*partition).into());
         }

@@ -2,7 +2,8 @@
 //!
 //! Leaders are distributed evenly over all active brokers. The other replicas of a partition are placed in the racks
 //! with the fewest of its replicas, so that a rack may fail. Brokers that are fenced or shutting down only get replicas
-//! if there are too few active ones, and are never the first leader. Drained brokers come after these.
+//! if there are too few active ones, and are never the first leader. Drained brokers come after these. Cordoned
+//! brokers get none (KIP-1066).
 
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::image::{Broker, Image, Partition};
@@ -20,6 +21,12 @@ pub enum BadReplication {
     TooFewBrokers { wanted: i16, brokers: usize },
     #[error("Unable to replicate the partition {wanted} time(s): All brokers are currently fenced.")]
     NoneActive { wanted: i16 },
+    #[doc(hidden)]
+    #[error(
+        "Unable to replicate the partition {wanted} time(s): only {brokers} broker(s) have a disk that is not cordoned. See \
+         cordoned.log.dirs of the others."
+    )]
+    Cordoned { wanted: i16, brokers: usize },
 }
 
 /// Why a manual assignment is invalid.
@@ -46,6 +53,9 @@ pub enum BadAssignment {
     NotConsecutive,
     #[error("Attempted to add {added} additional partition(s), but only {given} assignment(s) were specified.")]
     WrongCount { added: usize, given: usize },
+    #[doc(hidden)]
+    #[error("The manual partition assignment includes broker {0}, whose disks are all in its cordoned.log.dirs.")]
+    Cordoned(NodeId),
 }
 
 /// Selects replicas for the partitions `from..from + count` of a topic.
@@ -59,14 +69,18 @@ pub(super) fn place(
     count: usize,
     replication_factor: i16,
 ) -> Result<Vec<Vec<NodeId>>, BadReplication> {
-    let any_stays = image.staying_brokers().any(|node| image.is_active(node));
+    let usable = Vec::from_iter(image.brokers().values().map(|it| &**it).filter(|it| !image.is_cordoned(it.id)));
+    let any_stays = usable.iter().any(|broker| broker.is_active() && !image.is_drained(broker.id));
     let is_first_choice = |broker: &Broker| broker.is_active() && !(any_stays && image.is_drained(broker.id));
     let (active, others): (Vec<&Broker>, Vec<&Broker>) =
-        image.brokers().values().map(|broker| &**broker).partition(|broker| is_first_choice(broker));
+        usable.iter().copied().partition(|broker| is_first_choice(broker));
     let replicas = usize::try_from(replication_factor).ok().filter(|&count| count > 0);
     let replicas = replicas.ok_or(BadReplication::NotPositive)?;
     if replicas > image.brokers().len() {
         return Err(BadReplication::TooFewBrokers { wanted: replication_factor, brokers: image.brokers().len() });
+    }
+    if replicas > usable.len() {
+        return Err(BadReplication::Cordoned { wanted: replication_factor, brokers: usable.len() });
     }
     if active.is_empty() {
         return Err(BadReplication::NoneActive { wanted: replication_factor });
@@ -128,6 +142,14 @@ pub(super) fn check_replicas(image: &Image, replicas: &[NodeId], had: Option<usi
     match had {
         Some(had) if had != replicas.len() => Err(BadAssignment::Uneven { has: replicas.len(), had }),
         _ => Ok(()),
+    }
+}
+
+/// Refuses to give one of these brokers a replica if it is cordoned.
+pub(super) fn check_cordons<'a>(image: &Image, new: impl IntoIterator<Item = &'a NodeId>) -> Result<(), BadAssignment> {
+    match new.into_iter().find(|node| image.is_cordoned(**node)) {
+        Some(node) => Err(BadAssignment::Cordoned(*node)),
+        None => Ok(()),
     }
 }
 

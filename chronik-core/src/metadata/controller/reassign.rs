@@ -58,6 +58,7 @@ pub fn reassign_partitions(
             None => moving(was, original(was))?,
             Some(replicas) => {
                 placement::check_replicas(draft.image(), replicas, None)?;
+                placement::check_cordons(draft.image(), replicas.iter().filter(|node| !was.replicas.contains(node)))?;
                 let (has, wanted) = (original(was).len(), replicas.len());
                 if has != wanted && !allow_factor_change {
                     return Err(ReassignError::ReplicationFactorChanged { has, wanted });

@@ -9,14 +9,18 @@ use crate::error_codes::{KafkaError, code_and_message};
 use crate::kafka::audited;
 use crate::kafka::authorizer::with_a_record;
 use crate::kafka::handler::{Call, Handler, Reply};
+use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{
     self, AlterConfigError, AlterConfigsReply, AlterResource, ConfigChange, Decision, ResourceAlteration, SuperUsers,
 };
+use chronik_core::metadata::cordons::{CORDONED, NewCordons};
 use chronik_core::metadata::moves::NEED_ALTER;
+use chronik_core::metadata::records::Record;
 use chronik_core::security::{Operation, Resource, SUPER_USERS};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::alter_configs::*;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 impl Handler for AlterConfigsRequest {
@@ -55,19 +59,49 @@ pub async fn alter<T: Send + 'static>(
     decide: fn(&Image, &[ResourceAlteration<T>], SuperUsers) -> Decision<AlterConfigsReply>,
 ) -> Vec<Outcome> {
     let (mut allowed, mut forbidden) = (Vec::new(), Vec::new());
+    let mut known_disks = BTreeMap::new();
     for alteration in requested {
-        match call.require(Operation::AlterConfigs, secured(alteration.resource.kind, &alteration.resource.name)) {
-            Ok(()) => allowed.push(alteration),
-            Err(code) => forbidden.push((alteration.resource, (code.0, None))),
+        let resource = secured(alteration.resource.kind, &alteration.resource.name);
+        if let Err(code) = call.require(Operation::AlterConfigs, resource) {
+            forbidden.push((alteration.resource, (code.0, None)));
+            continue;
         }
+        let cordons = new_cordons(call, &alteration, decide);
+        if let Some(cordons) = cordons {
+            let disks = call.broker.log_dirs_of(cordons.node).await;
+            match cordons.check(disks.as_deref()) {
+                Ok(record) => known_disks.insert(cordons.node, record),
+                Err(why) => {
+                    forbidden.push((alteration.resource, why.code_and_message()));
+                    continue;
+                }
+            };
+        }
+        allowed.push(alteration);
     }
-    [apply(call, allowed, validate_only, decide).await, forbidden].concat()
+    [apply(call, allowed, known_disks, validate_only, decide).await, forbidden].concat()
 }
 
-/// Like [`alter`], for a client that has the right to alter the configurations of these resources.
+/// The paths that a change would cordon.
+fn new_cordons<T>(
+    call: &Call,
+    alteration: &ResourceAlteration<T>,
+    decide: fn(&Image, &[ResourceAlteration<T>], SuperUsers) -> Decision<AlterConfigsReply>,
+) -> Option<NewCordons> {
+    if !alteration.configs.iter().any(|(name, _)| name == CORDONED) {
+        return None;
+    }
+    let image = call.broker.metadata.image();
+    let records = decide(&image, std::slice::from_ref(alteration), SuperUsers::Any).records;
+    controller::config_changes(&image, &records).iter().find_map(NewCordons::of)
+}
+
+/// Like [`alter`], for a client that has the right to alter the configurations of these resources. `known_disks` has the
+/// records that are stored with new cordons.
 pub(in crate::kafka) async fn apply<T: Send + 'static>(
     call: &Call,
     allowed: Vec<ResourceAlteration<T>>,
+    known_disks: BTreeMap<NodeId, Record>,
     validate_only: bool,
     decide: fn(&Image, &[ResourceAlteration<T>], SuperUsers) -> Decision<AlterConfigsReply>,
 ) -> Vec<Outcome> {
@@ -86,6 +120,8 @@ pub(in crate::kafka) async fn apply<T: Send + 'static>(
             records.clear();
         }
         let changes = controller::config_changes(image, &records);
+        let cordoned = changes.iter().filter_map(NewCordons::of);
+        records.extend(cordoned.filter_map(|cordons| known_disks.get(&cordons.node).cloned()));
         let changes_rights = names_super_users && !validate_only && reply.iter().any(|(_, outcome)| outcome.is_ok());
         let decision = controller::keep_removed_records(image, Decision::new(records, (reply, changes)), now);
         if changes_rights { with_a_record(image, decision) } else { decision }

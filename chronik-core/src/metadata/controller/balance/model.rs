@@ -53,7 +53,7 @@ impl<'a> Model<'a> {
             device: loads.get(&broker.id).and_then(|load| load.device).filter(|device| device.total > 0),
             peak: 0,
             traffic: 0,
-            can_receive: can_receive(image, broker.id),
+            can_receive: can_receive(image, broker.id) && !image.is_cordoned(broker.id),
             can_lead: broker.is_active() && !image.obstacles().brokers.contains_key(&broker.id),
             replicas: Vec::new(),
         });

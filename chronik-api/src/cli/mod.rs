@@ -20,6 +20,7 @@ mod cluster;
 mod completions;
 mod config;
 mod dev;
+mod disk_wait;
 mod dump;
 pub mod greeting;
 mod options_file;
@@ -43,6 +44,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// A Kafka-compatible broker in one binary. Without a command, it runs the broker.
 #[derive(Debug, Parser)]
@@ -63,6 +65,9 @@ enum Command {
     /// Show a cluster, drain a node, change its voters, or create certificates
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// List the disks of nodes, and drain, replace or forget one
+    #[command(subcommand)]
+    Disk(chronik_commands::disk::DiskCommand),
     /// Check or show the configuration
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -168,6 +173,10 @@ struct ServeArgs {
     /// Delete this log, which the broker keeps although the metadata does not name it
     #[arg(long, value_name = "ID")]
     delete_log: Vec<String>,
+    /// Before the start, wait at most this long for disks of storage.disks that are not mounted, like 30s. The broker then starts
+    /// without them
+    #[arg(long, value_name = "TIME", value_parser = chronik_commands::values::timeout)]
+    wait_for_disks: Option<Duration>,
     /// For tests: let everyone who can connect provoke errors, delays and outages, and start copies of the broker, over HTTP
     /// on the Kafka port. Includes --development
     #[arg(long)]
@@ -224,6 +233,7 @@ impl Cli {
             "delete_log",
             "recover",
             "options_file",
+            "wait_for_disks",
         ];
         if let Some(option) = only_behind.into_iter().find(|option| is_typed(&matches, option)) {
             let wrong = format!("write --{} behind the command", option.replace('_', "-"));
@@ -355,6 +365,7 @@ pub fn main() -> ExitCode {
         Command::Serve(args) => serve::run(args),
         Command::Dev(args) => dev::run(args),
         Command::Cluster(command) => cluster::run(command),
+        Command::Disk(command) => chronik_commands::disk::run(command),
         Command::Config(command) => config::run(command),
         Command::Broker(command) => broker::run(command),
         Command::Topic(command) => topic::run(command),

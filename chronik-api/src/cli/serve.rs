@@ -29,6 +29,9 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     let limit = LogLimit::default();
     logging::start(&config.log, &limit)?;
     raise_file_limit(&config);
+    if let Some(limit) = args.wait_for_disks {
+        super::disk_wait::wait(&config, limit);
+    }
     if let Some(directory) = args.recover
         && !super::cluster::recover::before_start(&config, directory)?
     {

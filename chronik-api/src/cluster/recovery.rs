@@ -4,6 +4,7 @@ use super::certificates::NodeCertificates;
 use super::{ClusterError, METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::{self, LOGS_DIRECTORY, LinkSetupError, Purpose};
 use crate::config::{Config, Engine};
+use chronik_core::disks::DiskState;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::survivor::Holding;
 use chronik_core::metadata::{ClusterDefaults, Image, Topic};
@@ -39,6 +40,9 @@ pub enum RecoverError {
     #[doc(hidden)]
     #[error("its list of logs cannot be written")]
     Note(#[source] std::io::Error),
+    #[doc(hidden)]
+    #[error("{0}")]
+    Disks(String),
 }
 
 /// The open metadata of a stopped node.
@@ -47,8 +51,10 @@ pub struct StoppedNode<'a> {
     runtime: Runtime,
     disk: Disk,
     pub remains: Remains,
-    /// The logs of the built-in engine.
+    /// The logs of the built-in engine, on all disks that are online.
     segment_logs: BTreeSet<LogId>,
+    /// The paths of the other disks, each with the reason.
+    pub(crate) offline_disks: Vec<(String, String)>,
 }
 
 impl<'a> StoppedNode<'a> {
@@ -67,8 +73,15 @@ impl<'a> StoppedNode<'a> {
         let remains = Remains::of(start, &ClusterDefaults::default())?;
         let options = assemble::segment_options(config);
         let logs = assemble::segment_engine(config.node.data_dir.join(LOGS_DIRECTORY), options, Purpose::Trial);
-        let segment_logs = logs.map_err(ClusterError::from)?.list().await?.into_iter().collect();
-        Ok(Self { config, runtime, disk, remains, segment_logs })
+        let mut segment_logs = BTreeSet::from_iter(logs.map_err(ClusterError::from)?.list().await?);
+        let mut offline_disks = Vec::new();
+        for further in assemble::disks::examine(config).map_err(RecoverError::Disks)? {
+            if !further.is_new && !matches!(further.state, DiskState::Online | DiskState::Unused) {
+                offline_disks.push((further.path.display().to_string(), further.why));
+            }
+            segment_logs.extend(further.logs);
+        }
+        Ok(Self { config, runtime, disk, remains, segment_logs, offline_disks })
     }
 
     /// What the node has of each partition of a topic. The logs of plug-ins are assumed to exist.

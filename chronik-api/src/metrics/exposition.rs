@@ -1,5 +1,6 @@
 //! Formats all metrics as text for Prometheus.
 
+mod disks;
 mod findings;
 mod groups;
 mod links;
@@ -107,6 +108,7 @@ impl Collector for Scrape {
         self.certificates(&mut families)?;
         groups::encode(&self.snapshot, self.metrics.groups_expired_offsets.get(), &mut families)?;
         procedures::encode(&self.snapshot, &mut families)?;
+        disks::encode(&self.snapshot, &mut families)?;
         findings::encode(&self.snapshot, &mut families)?;
         mirrors::encode(&self.snapshot.mirrors, &mut families)?;
         remote::encode(&self.snapshot.remote, &mut families)?;

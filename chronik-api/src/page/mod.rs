@@ -187,12 +187,15 @@ impl Page {
         checked
     }
 
-    /// Adds the problems and the groups of the cluster to the content of `/cluster`.
+    /// Adds the problems, the disks and the groups of the cluster to the content of `/cluster`.
     pub async fn add_to_status(self: &Arc<Self>, status: &mut Value) {
-        let Assessment { problems, not_asked, groups } = self.sampler.assess().await;
+        let Assessment { problems, not_asked, groups, disks } = self.sampler.assess().await;
         status["problems"] = json!(problems);
         if !not_asked.is_empty() {
             status["not_asked"] = json!(not_asked);
+        }
+        if !disks.is_empty() {
+            status["disks"] = json!(disks);
         }
         if let Some(groups) = groups {
             status["groups"] = groups.into();

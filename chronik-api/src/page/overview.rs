@@ -143,6 +143,7 @@ impl Page {
             "problems": self.sampler.problems(broker, image, snapshot, &snapshot.answers, &history),
             "not_asked": not_asked(broker.node, &snapshot.image, &snapshot.answers),
             "nodes": nodes.collect::<Vec<_>>(),
+            "disks": snapshot.answers.disks(),
             "links": observed.links().map(|links| links.listed(image)),
             "peers": peers,
             "moves": moves::to_json(&moves, snapshot, &self.sampler.drain_starts),
@@ -185,6 +186,7 @@ fn node(
         Ok(_) => "serves",
     };
     let data: Option<&BrokerData> = node.data.as_ref().ok();
+    let device = snapshot.answers.device_of_several(id).or(data.and_then(|data| data.device));
     json!({
         "node": id.0,
         "address": node.address,
@@ -197,8 +199,8 @@ fn node(
         "replicas": replicas,
         "leads": data.map(|data| data.logs.len()),
         "scrub": snapshot.answers.findings.get(&id).map(|findings| &findings.scrub),
-        "device_bytes": data.and_then(|data| data.device).map(|(total, _)| total),
-        "free_bytes": data.and_then(|data| data.device).map(|(_, free)| free),
+        "device_bytes": device.map(|(total, _)| total),
+        "free_bytes": device.map(|(_, free)| free),
     })
 }
 

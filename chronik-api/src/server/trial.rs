@@ -3,6 +3,8 @@
 //! Each step uses the code of the start. Nothing changes on the disk: the storage engine keeps its changes in memory, and
 //! plug-ins are only loaded. So a configuration can be checked while a broker runs with the former one.
 
+mod disks;
+
 use super::clients;
 use crate::admin::access::Access;
 use crate::assemble::engines::{self, Engines};
@@ -75,6 +77,7 @@ pub async fn run(config: &Config) -> Vec<Finding> {
             trial.add(&format!("{section}.{key}"), warning, has_expired || is_early);
         }
     }
+    trial.found.extend(disks::check(config));
     if let Err((key, why)) = trial.storage(config, clock).await {
         trial.unusable(&key, &*why);
     }

@@ -320,7 +320,7 @@ fn fetch_data(client: &mut Client, image: &Image, node: NodeId, scope: Scope) ->
         data.device = data.device.or(device);
         for topic in &directory.topics {
             let Some(known) = image.topic(&topic.name) else { continue };
-            for partition in &topic.partitions {
+            for partition in topic.partitions.iter().filter(|it| !it.is_future_key) {
                 let id = LogId { topic: known.id, partition: partition.partition_index };
                 if let Some(log) = data.logs.get_mut(&id) {
                     log.bytes = partition.partition_size;

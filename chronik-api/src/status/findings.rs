@@ -2,6 +2,7 @@
 
 use super::problems::report;
 use chronik_client::operations::DescribeFindings;
+use chronik_client::operations::disks::Disk;
 use chronik_client::operations::repair::NodeFindings;
 use chronik_core::ids::NodeId;
 use chronik_host::kafka::broker::Broker;
@@ -13,7 +14,8 @@ use std::time::Duration;
 pub(super) fn own(broker: &Broker) -> NodeFindings {
     let failed_moves = broker.partitions.second_logs.problem(broker.node);
     let problems = broker.findings().problems(broker.node).into_iter().chain(failed_moves).map(report).collect();
-    NodeFindings { problems, further_problems: None, scrub: broker.repairs.sample(broker.runtime.wall()) }
+    let scrub = broker.repairs.sample(broker.runtime.wall());
+    NodeFindings { problems, further_problems: None, scrub, disks: broker.describe_disks() }
 }
 
 /// The other active nodes that can report findings.
@@ -45,6 +47,17 @@ pub struct Answers {
 }
 
 impl Answers {
+    pub fn disks(&self) -> Vec<Disk> {
+        self.findings.values().flat_map(|findings| findings.disks.clone()).collect()
+    }
+
+    /// The total and the free bytes of a node that has several disks. Each file system counts once.
+    pub fn device_of_several(&self, node: NodeId) -> Option<(u64, u64)> {
+        let disks = &self.findings.get(&node).filter(|findings| findings.disks.len() > 1)?.disks;
+        let devices = disks.iter().filter(|disk| disk.same_file_system_as.is_none()).filter_map(Disk::device);
+        devices.reduce(|sum, one| (sum.0.saturating_add(one.0), sum.1.saturating_add(one.1)))
+    }
+
     /// Also asks fenced nodes: one that runs may know why it is fenced.
     pub(super) async fn collect(broker: &Broker, within: Duration) -> Self {
         let image = broker.metadata.image();

@@ -22,6 +22,7 @@ use crate::observed::Observed;
 use crate::readiness::Readiness;
 use acks::Stages;
 use brokers::Brokers;
+use chronik_client::operations::disks::Disk;
 use chronik_client::status::{NotAsked, Problem, Status};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::metrics::Metrics;
@@ -50,11 +51,14 @@ pub struct Assessment {
     pub not_asked: Vec<NotAsked>,
     /// `None` until the broker has started.
     pub groups: Option<Vec<Value>>,
+    #[doc(hidden)]
+    pub disks: Vec<Disk>,
 }
 
 impl Assessment {
     pub fn add_to(self, status: Status) -> Status {
-        Status { problems: Some(self.problems), not_asked: self.not_asked, groups: self.groups, ..status }
+        let Self { problems, not_asked, groups, disks } = self;
+        Status { problems: Some(problems), not_asked, groups, disks, ..status }
     }
 }
 
@@ -168,6 +172,7 @@ impl Sampler {
             problems: self.problems(broker, &image, cluster, &answers, &lock(&self.history)),
             not_asked: problems::not_asked(broker.node, &image, &answers),
             groups: Some(shares::groups(cluster)),
+            disks: answers.disks(),
         }
     }
 

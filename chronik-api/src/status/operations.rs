@@ -76,6 +76,7 @@ fn as_shown(mut status: Status, call: &Call) -> Status {
         // The reason may name a file of the topic.
         partition.get_mut("why").into_iter().for_each(|why| *why = Value::from(HIDDEN));
     }
+    status.disks.iter_mut().flat_map(|disk| &mut disk.stuck).for_each(|why| *why = HIDDEN.into());
     for problem in status.problems.iter_mut().flatten() {
         problem.what = format!("The cluster has the problem {}.", problem.problem);
         problem.todo = "Its details need the right Describe on all topics and groups, or --admin.".into();

@@ -113,6 +113,14 @@ fn the_service_continues_if_the_process_of_a_plug_in_is_killed_for_its_memory() 
 }
 
 #[test]
+fn the_service_waits_for_further_disks_and_does_not_require_them() {
+    let unit = packaging("chronik.service");
+    let has = |start: &str, part: &str| unit.lines().any(|line| line.starts_with(start) && line.contains(part));
+    assert!(has("ExecStart=", " --wait-for-disks ") && has("ReadWritePaths=", "=-/var/lib/chronik-disks"));
+    assert!(!has("Requires", ""));
+}
+
+#[test]
 fn a_missing_benchmark_program_is_installed_from_its_package() {
     // The program may be beside the original. A link is on the same file system there.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");

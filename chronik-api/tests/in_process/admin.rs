@@ -262,8 +262,8 @@ async fn broker_configurations_are_altered_by_both_apis_and_unknown_ones_refused
     assert_eq!(sources, [(Some("70"), 2), (Some("500"), 3), (Some("9223372036854775807"), 5)]);
     let of_all = describe(&mut client, BROKER, "").await.expect("described");
     assert_eq!(of_all.iter().map(|config| &*config.name).collect::<Vec<_>>(), [RATE, "min.insync.replicas"]);
-    // kafka-reassign-partitions.sh sets this one. It has no effect, and its documentation says so.
-    let without_effect = "replica.alter.log.dirs.io.max.bytes.per.second";
+    // Tools set this one. It has no effect, and its documentation says so.
+    let without_effect = "background.threads";
     assert_eq!(alter(&mut client, BROKER, "1", (without_effect, 0, Some("5"))).await, ok);
     let configs = describe(&mut client, BROKER, "1").await.expect("described");
     let said =
@@ -458,7 +458,7 @@ async fn acl_apis_report_that_security_is_disabled() {
 }
 
 #[tokio::test]
-async fn log_directories_are_described_but_logs_cannot_be_moved() {
+async fn the_data_directory_is_the_only_log_directory_by_default() {
     let broker = start(|_| {}).await;
     let mut client = Client::to(&broker).await;
     create(&mut client, create_topics::CreatableTopic { num_partitions: 2, ..topic("t") }).await;

@@ -191,6 +191,7 @@ fn alert_rules_match_problems() {
     for limit in [
         format!("chronik_storage_wait_seconds > {}", problems::findings::STORAGE_WAIT_MAX.as_secs()),
         format!("chronik_storage_device_free_bytes / chronik_storage_device_bytes < {}", problems::FREE_SHARE_MIN),
+        format!("chronik_disk_free_bytes / chronik_disk_bytes < {}", problems::FREE_SHARE_MIN),
         format!("process_open_fds / process_max_fds > {}", problems::DESCRIPTORS_SHARE_MAX),
         format!("chronik_certificate_days_left < {}", problems::CERTIFICATE_DAYS_MIN),
         format!("chronik_compaction_due_seconds > {}", problems::COMPACTION_DUE_MAX.as_secs()),

@@ -28,6 +28,7 @@ mod flush;
 mod groups;
 mod idle_partitions;
 mod layers;
+mod log_dirs;
 mod many_transactions;
 mod members;
 mod memory_retention;

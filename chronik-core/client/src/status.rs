@@ -24,6 +24,10 @@ reports! {
         #[doc(hidden)]
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub not_asked: Vec<NotAsked>,
+        /// The disks of the nodes that have answered.
+        #[doc(hidden)]
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub disks: Vec<crate::operations::disks::Disk>,
         /// The groups with the greatest lag, as the page gets them.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub groups: Option<Vec<Value>>,

@@ -1,6 +1,7 @@
 //! The problems that only the node itself can find. Each node asks the others for theirs.
 
 use super::coordinators::{HangingTransaction, MissingTopic};
+use super::disks::DiskFacts;
 use super::queues::{DeletedJobs, MissingState};
 use super::tasks::FailingTask;
 use super::words::shell_quoted;
@@ -222,6 +223,8 @@ pub struct Findings {
     pub hanging: Vec<HangingTransaction>,
     pub missing_states: Vec<MissingState>,
     pub deleted_jobs: Vec<DeletedJobs>,
+    /// Empty if the node has only one.
+    pub disks: Vec<DiskFacts>,
 }
 
 /// `None` for a wrong clock, which is an obstacle.
@@ -304,6 +307,7 @@ impl Findings {
         found.extend(self.hanging.iter().take(NAMED_MAX).map(|transaction| transaction.problem(node)));
         found.extend(self.missing_states.iter().take(NAMED_MAX).map(MissingState::problem));
         found.extend(self.deleted_jobs.iter().take(NAMED_MAX).map(|jobs| jobs.problem(node)));
+        found.extend(self.disks.iter().flat_map(|disk| disk.problems(node)));
         found
     }
 }

@@ -229,4 +229,13 @@ kinds! {
         "Records were deleted while they waited for a retry in a share group. The report ends after an hour without another one.",
         "Raise the topic's retention above all back-offs together, or lower the group's chronik.retry.backoff.ms. Either ends \
          the report. The node's log names the partitions. Produce again what is needed.";
+    #[doc(hidden)]
+    DiskOffline: "disk_offline", Some("ChronikDiskOffline"),
+        "A node cannot use one of its disks: it is absent, has failed, or is not the expected one.",
+        "Mount or repair the disk. If it is lost, run `chronik disk replace` or `chronik disk forget`.";
+    #[doc(hidden)]
+    DiskDrainWaits: "disk_drain_waits", Some("ChronikDiskDrainWaits"),
+        "The replicas of a disk that is being drained cannot move to the node's other disks.",
+        "Remove the cause: make room on another disk, end its cordon, or add a disk. `chronik disk drain` with --cancel ends the \
+         drain.";
 }

@@ -15,6 +15,8 @@ mod brokers;
 #[doc(hidden)]
 pub mod coordinators;
 #[doc(hidden)]
+pub mod disks;
+#[doc(hidden)]
 pub mod findings;
 mod kind;
 mod logs;

@@ -48,6 +48,14 @@ pub(super) fn shell_quoted(name: &str) -> String {
     format!("-- '{}'", name.replace('\'', r"'\''"))
 }
 
+/// Quotes an absolute path for a shell, if it needs that.
+pub(super) fn quoted(path: &str) -> String {
+    if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+        return path.to_owned();
+    }
+    format!("'{}'", path.replace('\'', r"'\''"))
+}
+
 /// The option `--topic`. Names of topics need no quotes, but may begin with a hyphen.
 pub(super) fn topic_option(topic: &str) -> String {
     let separator = if topic.starts_with('-') { '=' } else { ' ' };

@@ -22,6 +22,7 @@ fn show(status: &Status, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "cluster {id}, as node {} sees it\n", status.node)?;
     if status.alone {
         writeln!(out, "It is alone: there is no other node.")?;
+        show_disks(status, out)?;
         return show_problems(status, out);
     }
     let quorum = status.quorum.clone().unwrap_or_default();
@@ -77,6 +78,7 @@ fn show(status: &Status, out: &mut dyn Write) -> io::Result<()> {
     if let [voter] = quorum.voters[..] {
         writeln!(out, "\nNode {voter} votes alone: if it fails, the cluster stops. Three voters can lose one.")?;
     }
+    show_disks(status, out)?;
     show_unreplicated(cluster, out)?;
     super::transport::show_choice_without_effect(cluster, out)?;
     let older = older_releases(status);
@@ -92,6 +94,15 @@ pub(super) fn milliseconds(microseconds: u64) -> String {
 
 pub(super) fn joined<'a>(nodes: impl IntoIterator<Item = &'a i32>, separator: &str) -> String {
     nodes.into_iter().map(i32::to_string).collect::<Vec<_>>().join(separator)
+}
+
+/// Prints nothing unless a node has several disks.
+fn show_disks(status: &Status, out: &mut dyn Write) -> io::Result<()> {
+    if status.disks.iter().all(|disk| disk.is_data_dir) {
+        return Ok(());
+    }
+    writeln!(out)?;
+    crate::disk::table(&status.disks).print(out)
 }
 
 /// One replica may be intended, so this is a note and no problem.
@@ -247,6 +258,16 @@ mod tests {
         assert!(text(2, 2).contains("Topics with one replica: a, b.\n"));
         assert!(text(3, 9).contains("a, b and 7 more.") && !text(3, 9).contains("Problems"));
         assert!(!text(1, 2).contains("one replica") && !text(3, 0).contains("one replica"));
+    }
+
+    #[test]
+    fn disks_are_shown_if_a_node_has_several() {
+        let first = json!({ "node": 1, "path": "/a", "state": "online", "is_data_dir": true });
+        let second = json!({ "node": 1, "path": "/b", "state": "absent", "why": "it is empty", "replicas": 7 });
+        assert_eq!(shown(show_disks, json!({ "disks": [first] })), "");
+        let text = shown(show_disks, json!({ "disks": [first, second] }));
+        let last = Vec::from_iter(text.lines().last().expect("a row").split_whitespace());
+        assert_eq!(last.join(" "), "1 /b absent 7 0 B - - it is empty");
     }
 
     #[test]

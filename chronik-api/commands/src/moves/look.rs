@@ -164,11 +164,10 @@ impl Look {
             let topics = topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
             let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
             let Ok(answer) = client.ask(To::Node(node), &request) else { continue };
-            disks
-                .rooms
-                .extend(answer.results.first().and_then(|it| room(it, self.disk_percent())).map(|room| (node, room)));
+            let rooms = answer.results.iter().filter_map(|directory| room(directory, self.disk_percent()));
+            disks.rooms.extend(rooms.reduce(u64::saturating_add).map(|room| (node, room)));
             for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
-                for log in &topic.partitions {
+                for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
                     let bytes = u64::try_from(log.partition_size).unwrap_or(0);
                     disks.sizes.insert((topic.name.clone(), log.partition_index, node), bytes);
                 }

@@ -73,18 +73,32 @@ groups:
           summary: "{{ $labels.instance }} does not serve clients"
           action: "/readyz says why"
       - alert: ChronikDiskNearlyFull
-        expr: chronik_storage_device_free_bytes / chronik_storage_device_bytes < 0.1
+        expr: chronik_disk_free_bytes / chronik_disk_bytes < 0.1 or ignoring (disk) chronik_storage_device_free_bytes / chronik_storage_device_bytes < 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "less than a tenth of the disk of {{ $labels.instance }} is free"
+          summary: "less than a tenth of the disk {{ with $labels.disk }}{{ . }} {{ end }}of {{ $labels.instance }} is free"
           action: "shorten the retention of large topics (with a remote tier: local.retention.bytes), or delete topics: writes are refused when the disk is full"
       - alert: ChronikDiskFull
-        expr: chronik_leadership_obstacle{reason="no_room"} > 0
+        expr: chronik_disk_full > 0 or ignoring (disk, reason) chronik_leadership_obstacle{reason="no_room"} > 0
         labels: { severity: critical }
         annotations:
-          summary: "the disk of {{ $labels.instance }} is full: other brokers take over its partitions, and its replicas fall behind"
+          summary: "the disk {{ with $labels.disk }}{{ . }} {{ end }}of {{ $labels.instance }} is full: other brokers take over its partitions, and its replicas fall behind"
           action: "add space, shorten the retention of large topics (with a remote tier: local.retention.bytes), or delete topics; `chronik cluster status` names the disk"
+      - alert: ChronikDiskOffline
+        expr: chronik_disk_offline > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its disk {{ $labels.disk }}"
+          action: "`chronik disk list` says why; mount or repair the disk, or run `chronik disk replace` or `chronik disk forget`"
+      - alert: ChronikDiskDrainWaits
+        expr: chronik_disk_drain_waits > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "the drain of the disk {{ $labels.disk }} of {{ $labels.instance }} does not advance"
+          action: "`chronik disk list` says why; make room on another disk of that node, or add one"
       - alert: ChronikReplicationCut
         expr: chronik_leadership_obstacle{reason="replication_links"} > 0
         labels: { severity: critical }

@@ -108,6 +108,7 @@ async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(
             "metadata_term": image.position().epoch.0,
             "metadata_offset": last_entry,
             "topics": topics.iter().map(topic).collect::<Value>(),
+            "offline_disks": Value::from_iter(stopped.offline_disks.iter().map(|(path, why)| json!({"path": path, "why": why}))),
             "running_nodes": running,
             "recovered": confirm.is_some(),
             "schema_ids_skipped": schema_ids_skipped,
@@ -116,6 +117,12 @@ async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(
     }
     let (cluster, term) = (image.cluster_id(), image.position().epoch);
     writeln!(out, "Node {node} has the metadata of cluster {cluster} up to term {term}, offset {last_entry}.\n")?;
+    for (path, why) in &stopped.offline_disks {
+        writeln!(
+            out,
+            "The disk {path} is offline: {why}.\nIts partitions count as absent. If you have the disk, mount it first.\n"
+        )?;
+    }
     print_plan(out, &topics)?;
     if let Some(count) = schema_ids_skipped {
         writeln!(out, "{}", skipped_schema_ids(count))?;

@@ -122,6 +122,7 @@ function overview(state) {
     ...state.not_asked.map(({ node, why }) => el('p', { class: 'note' }, `Problems that only node ${node} knows are missing: ${why}.`)),
     el('h2', null, 'Nodes'),
     nodes(state),
+    disks(state),
     behind(state),
     moves(state),
     mirrors(state),

@@ -55,6 +55,8 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::TransactionHangs, "problems/internal_topics", "a_transaction_without_a_coordinator_is_named_until_it_is_aborted"),
     (Kind::QueueStateMissing, "problems/queues", "a_queue_without_its_progress_is_named_until_its_offsets_are_set"),
     (Kind::QueueJobsDeleted, "problems/queues", "jobs_that_retention_takes_are_counted_and_named_until_it_is_raised"),
+    (Kind::DiskOffline, "problems/disks", "an_absent_disk_is_named_until_it_is_replaced"),
+    (Kind::DiskDrainWaits, "problems/disks", "a_drain_without_a_target_is_named_until_the_cordon_ends"),
 ];
 
 /// The faults of these kinds need the tools of the end-to-end tests. `check` in that file asks another node, and ends the fault.

@@ -3,6 +3,8 @@
 //! A new operation needs a row in the table below, the type of its report in [`reports`], and a handler in `kafka::operations` of
 //! the host. Its name is part of the protocol, and stands for the API in the audit log.
 
+#[doc(hidden)]
+pub mod disks;
 pub mod mirrors;
 #[doc(hidden)]
 pub mod repair;
@@ -118,6 +120,18 @@ operations! {
     DescribeNode { node: Option<i32> } => NodeFiles, Any, [Cluster(Alter)], takes 20;
     /// Describes this node's disk, and the sizes and the traffic of its replicas.
     DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
+    /// Describes the disks of this node.
+    #[doc(hidden)]
+    DescribeDisks {} => disks::NodeDisks, Node, [Cluster(Describe)];
+    /// Moves all replicas from a disk of this node to its other ones, or takes that back.
+    #[doc(hidden)]
+    DrainDisk { path: String, drains: bool } => (), Node, [Cluster(Alter)], takes 10;
+    /// Takes what is at the path of an offline disk as a new disk. Returns the partitions whose only copy was there.
+    #[doc(hidden)]
+    ReplaceDisk { path: String, gives_up: bool, dry_run: bool } => Vec<String>, Node, [Cluster(Alter)], takes 20;
+    /// Continues without an offline or drained disk. Returns the partitions whose only copy was there.
+    #[doc(hidden)]
+    ForgetDisk { path: String, gives_up: bool, dry_run: bool } => Vec<String>, Node, [Cluster(Alter)], takes 20;
     /// Describes the work of share groups in the partitions that this node leads.
     DescribeShares {} => Vec<Shares>, Node, [Cluster(ClusterAction)];
     /// Describes what waits for a share group in the partitions that this node leads, of topics that the client may describe.

@@ -78,6 +78,8 @@ reports! {
         /// Those that only the status shows. `None` from a node of 0.3.0, which shows them only in its own status.
         pub further_problems: Option<Vec<crate::status::Problem>>,
         pub scrub: Totals,
+        /// Empty from a node of 0.3.0.
+        pub disks: Vec<super::disks::Disk>,
     }
 }
 

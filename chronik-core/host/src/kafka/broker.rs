@@ -197,6 +197,7 @@ impl Broker {
             hanging: self.hanging_transactions(&image),
             missing_states: self.shares.missing_states(),
             deleted_jobs: self.shares.deleted_jobs(self.runtime.monotonic()),
+            disks: self.disk_facts(),
         }
     }
 
@@ -268,6 +269,7 @@ impl Broker {
             unmaintained: (totals.failures.lasting(now).len() + self.partitions.second_logs.failed_moves().len())
                 as u64,
             findings: self.findings(),
+            disks: self.describe_disks(),
             scrub: self.repairs.sample(self.runtime.wall()),
             second_logs: self.partitions.second_logs.phases(),
             remote: self.remote.sample(),

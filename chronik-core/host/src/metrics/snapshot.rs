@@ -46,6 +46,8 @@ pub struct Snapshot {
     #[doc(hidden)]
     pub findings: Findings,
     #[doc(hidden)]
+    pub disks: Vec<chronik_client::operations::disks::Disk>,
+    #[doc(hidden)]
     pub scrub: Totals,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,

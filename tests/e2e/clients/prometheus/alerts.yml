@@ -36,6 +36,8 @@ tests:
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="no_room"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="replication_links"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="certificate"}', values: 1+0x30 }
+      - { series: 'chronik_disk_offline{job="chronik",instance="a",disk="/b"}', values: 1+0x30 }
+      - { series: 'chronik_disk_drain_waits{job="chronik",instance="a",disk="/b"}', values: 1+0x30 }
       - { series: 'chronik_brokers_fenced{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_voters_to_spare{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_voters_reachable{job="chronik",instance="a"}', values: 2+0x30 }
@@ -100,6 +102,8 @@ tests:
           - { labels: '{alertname="ChronikNotReady"}', value: 1 }
           - { labels: '{alertname="ChronikDiskNearlyFull"}', value: 1 }
           - { labels: '{alertname="ChronikDiskFull"}', value: 1 }
+          - { labels: '{alertname="ChronikDiskOffline"}', value: 1 }
+          - { labels: '{alertname="ChronikDiskDrainWaits"}', value: 1 }
           - { labels: '{alertname="ChronikReplicationCut"}', value: 1 }
           - { labels: '{alertname="ChronikCertificateForOtherHost"}', value: 1 }
           - { labels: '{alertname="ChronikBrokerFenced"}', value: 1 }
@@ -158,6 +162,11 @@ tests:
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="no_room"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="replication_links"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="certificate"}', values: 0+0x30 }
+      - { series: 'chronik_disk_offline{job="chronik",instance="a",disk="/b"}', values: 0+0x30 }
+      - { series: 'chronik_disk_drain_waits{job="chronik",instance="a",disk="/b"}', values: 0+0x30 }
+      - { series: 'chronik_disk_full{job="chronik",instance="a",disk="/b"}', values: 0+0x30 }
+      - { series: 'chronik_disk_free_bytes{job="chronik",instance="a",disk="/b"}', values: 10+0x30 }
+      - { series: 'chronik_disk_bytes{job="chronik",instance="a",disk="/b"}', values: 100+0x30 }
       - { series: 'chronik_brokers_fenced{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_voters_to_spare{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_voters_reachable{job="chronik",instance="a"}', values: 1+0x30 }
@@ -236,3 +245,19 @@ tests:
         exp_samples:
           - { labels: '{group="waits",partition="1"}', value: 1 }
           - { labels: '{group="full",partition="0"}', value: 1 }
+
+  - name: a full disk is named, and the sums of its node give no second alert
+    interval: 1m
+    input_series:
+      - { series: 'chronik_disk_full{job="chronik",instance="a",disk="/b"}', values: 1+0x30 }
+      - { series: 'chronik_disk_free_bytes{job="chronik",instance="a",disk="/b"}', values: 0+0x30 }
+      - { series: 'chronik_disk_bytes{job="chronik",instance="a",disk="/b"}', values: 100+0x30 }
+      - { series: 'chronik_storage_device_free_bytes{job="chronik",instance="a"}', values: 9+0x30 }
+      - { series: 'chronik_storage_device_bytes{job="chronik",instance="a"}', values: 200+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="no_room"}', values: 1+0x30 }
+    promql_expr_test:
+      - expr: count by (alertname, disk) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ChronikDiskNearlyFull",disk="/b"}', value: 1 }
+          - { labels: '{alertname="ChronikDiskFull",disk="/b"}', value: 1 }

@@ -152,6 +152,7 @@ fn a_package_keeps_configuration_data_and_a_running_broker() {
     assert!(!system.path("/etc/systemd/system/multi-user.target.wants/chronik.service").exists(), "it is not enabled");
     assert_eq!(system.access(CONFIGURATION), ("root".into(), "chronik".into(), 0o640));
     assert_eq!(system.access(DATA), ("chronik".into(), "chronik".into(), 0o750));
+    assert_eq!(system.access("/var/lib/chronik-disks"), ("root".into(), "root".into(), 0o755));
 
     assert!(system.run(&["chronik", "bench", "--help"]).contains("Compare storage engines"));
 

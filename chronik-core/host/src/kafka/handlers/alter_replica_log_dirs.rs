@@ -1,40 +1,73 @@
-//! AlterReplicaLogDirs (34). A broker has one data directory, so the request succeeds only if it names that directory.
+//! AlterReplicaLogDirs (34, KIP-113): moves replicas between the disks of this broker.
 
 pub use chronik_proto_kafka::api::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
 
-use super::describe_log_dirs::data_dir;
+use crate::kafka::broker::Broker;
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::partitions::disks::{DiskReport, Refusal};
+use chronik_core::disks::DiskState;
+use chronik_core::ids::LogId;
 use chronik_core::security::{Operation, Resource};
-use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::alter_replica_log_dirs::*;
+use chronik_proto_kafka::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 impl Handler for AlterReplicaLogDirsRequest {
     fn handle(self, call: Call) -> Reply<AlterReplicaLogDirsResponse> {
-        let image = call.broker.metadata.image();
-        let allowed = call.allows(Operation::Alter, Resource::Cluster);
-        let own = data_dir(&call);
-        let mut by_topic: BTreeMap<_, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
-        for dir in self.dirs {
-            for topic in dir.topics {
-                let known = image.topic(&topic.name);
-                let results = by_topic.entry(topic.name).or_default();
-                results.extend(topic.partitions.into_iter().map(|partition_index| {
-                    let exists = known.is_some_and(|topic| topic.partition(partition_index).is_some());
-                    let code = match (allowed, dir.path == own.as_str(), exists) {
-                        (false, _, _) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-                        (_, false, _) => ErrorCode::LOG_DIR_NOT_FOUND,
-                        (_, _, false) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                        _ => ErrorCode::NONE,
-                    };
-                    AlterReplicaLogDirPartitionResult { partition_index, error_code: code.0 }
-                }));
+        Reply::exclusive(async move {
+            let is_allowed = call.allows(Operation::Alter, Resource::Cluster);
+            // If a request names a partition twice, its last directory counts.
+            let mut wanted: BTreeMap<Str, BTreeMap<i32, Str>> = BTreeMap::new();
+            for dir in self.dirs {
+                for topic in dir.topics {
+                    let paths = topic.partitions.into_iter().map(|partition| (partition, dir.path.clone()));
+                    wanted.entry(topic.name).or_default().extend(paths);
+                }
             }
-        }
-        let result = |(topic_name, partitions)| AlterReplicaLogDirTopicResult { topic_name, partitions };
-        Reply::Now(AlterReplicaLogDirsResponse {
-            throttle_time_ms: 0,
-            results: by_topic.into_iter().map(result).collect(),
+            let disks = call.broker.disks.report();
+            let mut results = Vec::new();
+            for (topic_name, paths) in wanted {
+                let mut partitions = Vec::new();
+                for (partition_index, path) in paths {
+                    let code = if is_allowed {
+                        order(&call.broker, disks.iter().find(|it| it.path == *path), &topic_name, partition_index)
+                            .await
+                    } else {
+                        ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+                    };
+                    partitions.push(AlterReplicaLogDirPartitionResult { partition_index, error_code: code.0 });
+                }
+                results.push(AlterReplicaLogDirTopicResult { topic_name, partitions });
+            }
+            AlterReplicaLogDirsResponse { throttle_time_ms: 0, results }
         })
     }
+}
+
+/// Orders one move. As in Kafka, an error of the directory precedes one of the partition.
+async fn order(broker: &Broker, disk: Option<&DiskReport>, topic: &str, partition: i32) -> ErrorCode {
+    let Some(disk) = disk else { return ErrorCode::LOG_DIR_NOT_FOUND };
+    if disk.state != DiskState::Online {
+        return ErrorCode::KAFKA_STORAGE_ERROR;
+    }
+    let known = broker.metadata.image().topic(topic).filter(|it| it.partition(partition).is_some()).map(|it| it.id);
+    let Some(topic) = known else {
+        return if disk.is_cordoned {
+            ErrorCode::INVALID_REPLICA_ASSIGNMENT
+        } else {
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        };
+    };
+    let log = LogId { topic, partition };
+    let Err(refusal) = broker.disks.move_to(log, &disk.path).await else { return ErrorCode::NONE };
+    let code = match refusal {
+        // `kafka-reassign-partitions.sh` repeats the request only for this code.
+        Refusal::NotHere => return ErrorCode::REPLICA_NOT_AVAILABLE,
+        Refusal::UnknownDisk => ErrorCode::LOG_DIR_NOT_FOUND,
+        Refusal::Offline | Refusal::Unrecorded(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+        Refusal::Cordoned | Refusal::OtherEngine => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+    };
+    // The response has no field for the reason.
+    tracing::warn!("the log {log} is not moved to {}: {refusal}", disk.path);
+    code
 }

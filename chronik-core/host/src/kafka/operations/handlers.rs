@@ -1,6 +1,6 @@
 //! The handlers of the host's operations. The larger ones are in [`move_report`] and [`undo`].
 
-use super::{Operations, Outcome, ask, invalid, mirrors, moves, queues};
+use super::{Operations, Outcome, ask, disks, invalid, mirrors, moves, queues};
 use crate::cluster::balancing::LoadSource;
 use crate::cluster::load;
 use crate::error_codes::{KafkaError, with_message};
@@ -44,6 +44,10 @@ impl Default for Operations {
         all.serve(record_backup);
         all.serve(why_unreadable);
         all.serve(own_load);
+        all.serve(disks::describe);
+        all.serve(disks::drain);
+        all.serve(disks::replace);
+        all.serve(disks::forget);
         all.serve(read_copy);
         all.serve(scrub);
         all.serve(|call, request: DescribeDamage| async move { Ok(call.broker.repairs.describe(&request)) });
@@ -81,7 +85,8 @@ async fn set(call: Call, topic: Option<String>, key: &str, value: Option<String>
 pub(super) async fn set_in(call: Call, resource: AlterResource, key: &str, value: Option<String>) -> Outcome<()> {
     let configs = vec![(key.to_owned(), if value.is_some() { AlterOp::Set(value) } else { AlterOp::Delete })];
     let change = ResourceAlteration { resource, configs };
-    let mut outcomes = alter_configs::apply(&call, vec![change], false, controller::alter_configs).await;
+    let mut outcomes =
+        alter_configs::apply(&call, vec![change], Default::default(), false, controller::alter_configs).await;
     outcomes.pop().filter(|(_, (code, _))| *code != 0).map_or(Ok(()), |(_, why)| Err(why))
 }
 

@@ -7,6 +7,7 @@
 //! with it.
 
 mod compaction;
+mod disks;
 pub(super) mod earlier;
 mod handlers;
 mod mirrors;

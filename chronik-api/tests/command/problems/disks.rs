@@ -1,0 +1,142 @@
+//! A node with two disks besides its data directory, and the commands for them. The disks are plain directories.
+
+use super::*;
+use crate::isolation::nodes::PROGRAM;
+use serde_json::json;
+use std::process::Command;
+
+/// A [`Nodes::pair`] whose node 1 is ready. The topic `t` has a record in each of its two partitions, one on each disk.
+fn with_two_disks() -> (Nodes, [String; 2]) {
+    let mut nodes = Nodes::pair("");
+    let disks = ["a", "b"].map(|name| nodes.path(1, name).display().to_string());
+    nodes.edit(1, "kafka.listen", &format!("storage.disks = {disks:?}\nkafka.listen"));
+    nodes.start_first();
+    nodes.wait("both disks are online", || column(&nodes, "state") == json!(["online", "online"]));
+    nodes.run("topic create t --partitions 2", "");
+    for partition in [0, 1] {
+        nodes.run(&format!("produce t --partition {partition}"), "kept\n");
+    }
+    assert_eq!(column(&nodes, "replicas"), json!([1, 1]));
+    (nodes, disks)
+}
+
+fn parsed(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|why| panic!("{why}: {text}"))
+}
+
+/// A field of the two disks in `chronik disk list`.
+fn column(nodes: &Nodes, field: &str) -> Value {
+    let all = parsed(&nodes.run("disk list 1 --json", ""));
+    list(&all).iter().filter(|disk| disk["is_data_dir"] == false).map(|disk| disk[field].clone()).collect()
+}
+
+/// Stops node 1, and takes a disk away. Its directory gets the suffix `-away`.
+fn unmount(nodes: &Nodes, disk: &str) {
+    nodes.stop(1);
+    fs::rename(disk, format!("{disk}-away")).expect("moved");
+}
+
+/// The JSON of a command that reads the configuration of node 1.
+fn with_configuration(nodes: &Nodes, words: [&str; 2]) -> Value {
+    let mut command = Command::new(PROGRAM);
+    command.current_dir(nodes.path(1, "")).args(words).args(["--config", "chronik.toml", "--json"]);
+    parsed(&String::from_utf8_lossy(&command.output().expect("it runs").stdout))
+}
+
+#[test]
+fn an_absent_disk_is_named_until_it_is_replaced() {
+    let (mut nodes, [_, lost]) = with_two_disks();
+    unmount(&nodes, &lost);
+    nodes.join(1);
+    nodes.join(OTHER);
+    let command = format!("disk replace 1 {lost}");
+    let problem = nodes.shows(OTHER, Kind::DiskOffline, &command);
+    assert!(problem["urgent"] == true && problem["what"].to_string().contains(&lost), "{problem}");
+    let status = nodes.report(OTHER);
+    assert!(list(&status["disks"]).iter().any(|disk| disk["path"] == lost && disk["state"] == "absent"), "{status}");
+
+    let plan = parsed(&nodes.run(&format!("{command} --dry-run --json"), ""));
+    assert_eq!(list(&plan["given_up"]).len(), 1, "{plan}");
+    for refused in [command.clone(), format!("disk forget 1 {lost}")] {
+        let why = nodes.try_run(&refused, "").expect_err("it has the only copy");
+        assert!(why.contains("only copy of 1 partition (t-") && why.contains("--give-up"), "{why}");
+    }
+    assert!(!fs::exists(&lost).expect("its parent can be read"), "nothing is written there");
+    let done = parsed(&nodes.run(&format!("{command} --give-up --json"), ""));
+    assert_eq!((&done["state"], &done["given_up"]), (&json!("replaced"), &plan["given_up"]));
+    nodes.ends(Kind::DiskOffline);
+    assert_eq!(nodes.records("t"), "kept\n");
+}
+
+#[test]
+fn a_drain_without_a_target_is_named_until_the_cordon_ends() {
+    let (mut nodes, [drained, other]) = with_two_disks();
+    nodes.join(OTHER);
+    let drain = format!("disk drain 1 {drained}");
+    let refusal = |words: &str| nodes.try_run(words, "").expect_err("it is refused");
+    assert!(refusal(&format!("{drain}x --check")).contains("has no disk"));
+    assert!(refusal("disk list 7").contains("has no node 7"));
+    assert!(refusal(&format!("{drain} --check")).contains("it has 1 replica"));
+    assert!(refusal(&format!("{drain} --cancel")).contains("nothing to take back"));
+
+    nodes.run(&format!("broker configure --node 1 cordoned.log.dirs={other}"), "");
+    nodes.run(&format!("{drain} --no-wait"), "");
+    nodes.shows(OTHER, Kind::DiskDrainWaits, "end its cordon");
+    nodes.run("broker configure --node 1 --reset cordoned.log.dirs", "");
+    assert_eq!(parsed(&nodes.run(&format!("{drain}/ --rate 10MiB --json"), ""))["state"], "empty");
+    nodes.ends(Kind::DiskDrainWaits);
+    assert_eq!(column(&nodes, "replicas"), json!([0, 2]));
+    nodes.run(&format!("{drain} --check"), "");
+    assert_eq!(nodes.records("t"), "kept\nkept\n");
+
+    nodes.run(&format!("{drain} --cancel"), "");
+    assert_eq!(column(&nodes, "is_cordoned"), json!([false, false]));
+    assert!(refusal(&format!("{drain} --check")).contains("must not be removed"));
+}
+
+#[test]
+fn the_commands_for_a_stopped_node_know_all_disks() {
+    let (nodes, [_, disk]) = with_two_disks();
+    // The numbers of the complete and the absent partitions of `t`, and of the offline disks.
+    let recovered = || {
+        let plan = with_configuration(&nodes, ["cluster", "recover"]);
+        let topic = list(&plan["topics"]).iter().find(|topic| topic["name"] == "t").expect("it has the topic");
+        [&topic["complete"], &topic["absent"], &plan["offline_disks"]].map(|items| list(items).len())
+    };
+    let warnings = || with_configuration(&nodes, ["config", "check"])["warnings"].to_string();
+    unmount(&nodes, &disk);
+    assert_eq!(recovered(), [1, 1, 1]);
+    assert!(warnings().contains(&format!("{disk}, which the node does not use")), "{}", warnings());
+    fs::rename(format!("{disk}-away"), &disk).expect("moved");
+    assert_eq!(recovered(), [2, 0, 0]);
+    assert!(warnings().contains(&format!("{disk}, which is on the same file system")), "{}", warnings());
+}
+
+#[test]
+fn a_bundle_names_the_disks() {
+    let (nodes, [disk, _]) = with_two_disks();
+    let archive = nodes.path(1, "bundle.tar.gz");
+    nodes.run(&format!("cluster bundle {}", archive.display()), "");
+    for file in ["configuration.toml", "status.json", "metrics.txt"] {
+        let unpacked =
+            Command::new("tar").arg("-xzOf").arg(&archive).arg(format!("chronik-bundle/node-1/{file}")).output();
+        assert!(String::from_utf8_lossy(&unpacked.expect("tar runs").stdout).contains(&disk), "{file}");
+    }
+}
+
+#[test]
+fn a_start_waits_for_a_late_disk_and_not_for_a_lost_one() {
+    let (mut nodes, [_, disk]) = with_two_disks();
+    unmount(&nodes, &disk);
+    nodes.start_without_bootstrap(1, &["--wait-for-disks", "1h"]);
+    nodes.wait_for_log(1, &format!("for the disk {disk}"));
+    assert!(nodes.status(1).is_empty(), "it has not started");
+    fs::rename(format!("{disk}-away"), &disk).expect("moved");
+    nodes.wait_until_ready(1);
+    assert_eq!(column(&nodes, "state"), json!(["online", "online"]));
+
+    unmount(&nodes, &disk);
+    nodes.start_without_bootstrap(1, &["--wait-for-disks", "1s"]);
+    nodes.wait_until_ready(1);
+    assert_eq!(column(&nodes, "state"), json!(["online", "absent"]));
+}

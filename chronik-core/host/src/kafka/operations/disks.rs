@@ -1,0 +1,104 @@
+//! The handlers of `chronik disk`, and the disks of this node as the status and the metrics show them.
+
+use super::{Outcome, invalid};
+use crate::kafka::broker::Broker;
+use crate::kafka::handler::Call;
+use crate::partitions::disks::DiskReport;
+use chronik_client::operations::disks::{Disk, NodeDisks};
+use chronik_client::operations::{DescribeDisks, DrainDisk, ForgetDisk, ReplaceDisk};
+use chronik_core::ids::NodeId;
+use chronik_core::problems::disks::DiskFacts;
+use std::time::Duration;
+
+/// How long a change of `cordoned.log.dirs` waits for the disks of its node, which has them in memory.
+const PATHS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Broker {
+    #[doc(hidden)]
+    pub fn describe_disks(&self) -> Vec<Disk> {
+        let moves = self.disks.moves();
+        let all = self.disks.report();
+        let describe = |(place, disk): (usize, &DiskReport)| {
+            let leaving = Vec::from_iter(moves.iter().filter(|it| it.from == disk.path));
+            let same = all[..place].iter().find(|it| it.file_system.is_some() && it.file_system == disk.file_system);
+            Disk {
+                node: self.node.0,
+                path: disk.path.clone(),
+                id: disk.id.clone(),
+                state: disk.state.word().into(),
+                why: disk.why.clone(),
+                offline_since_ms: disk.since.map(|since| since.0),
+                is_data_dir: disk.is_data_dir,
+                is_listed: disk.is_listed,
+                is_cordoned: disk.is_cordoned,
+                is_draining: disk.is_draining,
+                is_full: disk.is_full,
+                total_bytes: disk.total_bytes,
+                free_bytes: disk.free_bytes,
+                same_file_system_as: same.map(|it| it.path.clone()),
+                replicas: disk.replicas.len(),
+                kept: disk.kept,
+                log_bytes: disk.log_bytes,
+                left_to_drain: disk.left_to_drain,
+                moves_in: moves.iter().filter(|it| it.to == disk.path).count(),
+                moves_out: leaving.len(),
+                bytes_to_move: leaving.iter().map(|it| it.bytes.saturating_sub(it.copied_bytes)).sum(),
+                stuck: disk.stuck.clone().or_else(|| leaving.iter().find_map(|it| it.failure.clone())),
+                set_aside: disk.set_aside.clone(),
+            }
+        };
+        all.iter().enumerate().map(describe).collect()
+    }
+
+    /// Empty for a node with one disk, whose problems are those of the node.
+    pub(in crate::kafka) fn disk_facts(&self) -> Vec<DiskFacts> {
+        let all = self.disks.report();
+        if all.len() < 2 {
+            return Vec::new();
+        }
+        let facts = |disk: DiskReport| DiskFacts {
+            path: disk.path,
+            state: disk.state,
+            why: disk.why,
+            replicas: disk.replicas.len(),
+            is_full: disk.is_full,
+            device: disk.total_bytes.zip(disk.free_bytes),
+            drain_waits: disk.stuck.filter(|_| disk.is_draining),
+        };
+        all.into_iter().map(facts).collect()
+    }
+
+    /// The paths of a node's disks that take replicas. `None` if the node does not answer.
+    pub(in crate::kafka) async fn log_dirs_of(&self, node: NodeId) -> Option<Vec<String>> {
+        let disks = if node == self.node {
+            self.describe_disks()
+        } else {
+            self.peers().operate(node, &DescribeDisks {}, PATHS_TIMEOUT).await?.disks
+        };
+        Some(disks.into_iter().filter(|disk| disk.is_listed).map(|disk| disk.path).collect())
+    }
+}
+
+pub(super) async fn describe(call: Call, _: DescribeDisks) -> Outcome<NodeDisks> {
+    Ok(NodeDisks { disks: call.broker.describe_disks(), awaiting_refill: call.broker.disks.awaiting_refill().len() })
+}
+
+pub(super) async fn drain(call: Call, DrainDisk { path, drains }: DrainDisk) -> Outcome<()> {
+    call.broker.disks.drain(&path, drains).await.map_err(invalid)
+}
+
+pub(super) async fn replace(call: Call, ReplaceDisk { path, gives_up, dry_run }: ReplaceDisk) -> Outcome<Vec<String>> {
+    let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
+    if !dry_run {
+        call.broker.disks.replace(&path, gives_up).await.map_err(invalid)?;
+    }
+    Ok(only_copies)
+}
+
+pub(super) async fn forget(call: Call, ForgetDisk { path, gives_up, dry_run }: ForgetDisk) -> Outcome<Vec<String>> {
+    let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
+    if !dry_run {
+        call.broker.disks.forget(&path, gives_up).await.map_err(invalid)?;
+    }
+    Ok(only_copies)
+}

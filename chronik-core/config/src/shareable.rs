@@ -9,7 +9,7 @@ use std::fmt::Write;
 pub const HIDDEN: &str = "(hidden)";
 
 /// How the descriptions of types begin whose values are shown: choices, lists of them, paths and addresses.
-const TYPES: [&str; 4] = ["\"", "a list of \"", "a path", "an address like"];
+const TYPES: [&str; 5] = ["\"", "a list of \"", "a path", "a list of paths", "an address like"];
 /// How the keys end whose texts are shown.
 const TEXTS: [&str; 19] = [
     "audit.except_users",

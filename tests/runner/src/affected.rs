@@ -24,6 +24,8 @@ const SIMULATED: &[&str] = &[
     "fixed-seeds-twice",
     "random-seeds",
     "random-seeds-twice",
+    "disk-seeds",
+    "random-disk-seeds",
     "long-simulations",
     "single-faults-sample",
     "single-faults",

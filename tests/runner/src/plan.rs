@@ -102,10 +102,11 @@ const fn search(name: &'static str, level: Level, line: &'static str) -> Part {
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
     Part { load: PerProcessor(3), limit: Duration::from_mins(5), ..search("short-simulations", Quick,
-        r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without schemas,after=15000"#) },
+        r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without schemas,disks,after=15000"#) },
     // Cargo runs one of its commands at a time. Each search stands between two of them, so that it runs beside one.
     check("lints", Ci, "cargo clippy --locked $PACKAGES --all-targets -- -D warnings"),
-    search("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares,schemas"#),
+    search("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares,schemas,disks"#),
+    search("disk-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 110 --seeds 5 --without one-disk-runs,shares,schemas,after=20000"#),
     search("mirror-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 100 --seeds 20 --without unmirrored-runs"#),
     Part { reads: &[".rustfmt.toml"], ..check("format", Ci, "cargo fmt --all --check") },
     search("single-faults-sample", Ci, r#""$UNOPTIMISED/chronik-sim" --single-faults sample"#),
@@ -124,9 +125,10 @@ pub const PARTS: &[Part] = &[
     Part { reads: &["tests/macos"], ..check("macos", Full, "tests/macos") },
     // The broker includes the source of the plug-in in C.
     Part { runs: &["chronik", "chronik-plugin-plain-c"], reads: &["tests/dependent", SQLITE], ..command("dependent", Full, "tests/dependent") },
-    search("fixed-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas"#),
+    search("fixed-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas,disks"#),
     search("random-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 400"#),
     search("random-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 60 --twice"#),
+    search("random-disk-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 160 --twice --without one-disk-runs"#),
     search("random-mirror-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --twice --without unmirrored-runs"#),
     search("random-impaired-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --without unimpaired-runs"#),
     Part { needs: &["sqlite"], reads: &[SQLITE], ..search("sqlite-seeds", Full, r#"make -B -C plugins/examples/sqlite CFLAGS=-O2 &&
@@ -179,7 +181,9 @@ pub const PARTS: &[Part] = &[
         "chronik-sim runs::another_storage_engine",
         "chronik-sim runs::clusters_survive_rollbacks",
         "chronik-sim runs::each_procedure_ends",
+        "chronik-sim runs::further_disks",
         "chronik-sim runs::the_same_seed",
+        "chronik-sim several_disks::tests::an_only_copy_survives",
     ])),
     long("long-tests", Ci, Tests(&[
         "chronik-sim restore::an_interrupted_restore",

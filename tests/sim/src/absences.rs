@@ -55,7 +55,7 @@ impl Simulation {
     }
 
     /// Waits for this time, or until the faults end or `is_done`. Returns whether faults may still occur.
-    async fn wait_during_faults(&self, span: Duration, is_done: impl Fn(&Image) -> bool) -> bool {
+    pub(crate) async fn wait_during_faults(&self, span: Duration, is_done: impl Fn(&Image) -> bool) -> bool {
         let until = self.sim.elapsed() + span;
         while !self.is_ending() && self.sim.elapsed() < until && !self.image().is_some_and(|image| is_done(&image)) {
             self.sim.sleep(SIMULATION, LOOK_EVERY).await;

@@ -3,6 +3,7 @@
 //! A rollback counts as a lost disk: it occurs only if the cluster must survive that. One that no node can detect also waits
 //! until the other nodes have everything that the node has confirmed, and no partition relies on it.
 
+use crate::disk::SimDisk;
 use crate::facts::Fact;
 use crate::node::{self, Disks};
 use crate::rng::Rng;
@@ -49,13 +50,6 @@ impl Accidents {
     }
 }
 
-impl Disks {
-    fn snapshot(&self) -> Self {
-        let second = self.second.as_ref().map(|disk| disk.if_killed());
-        Self { metadata: self.metadata.if_killed(), records: self.records.if_killed(), second, own: None }
-    }
-}
-
 impl Simulation {
     pub fn begin_accidents(self: &Rc<Self>) {
         if self.scenario.accidents.rolls_back {
@@ -90,7 +84,7 @@ impl Simulation {
             let directory = |id| Some(*self.node(id)?.network()?.own().directory_id());
             let Some((node, before)) = self.node(id).zip(directory(id)) else { continue };
             let mut snapshot = Disks::default();
-            self.with_disks(id, |disks| snapshot = disks.snapshot());
+            self.with_disks(id, |disks| snapshot = disks.for_next_process(SimDisk::if_killed));
             self.facts.push(Fact::DisksCopied { node: id });
             let is_same_disk = || directory(id) == Some(before) && self.all_vote_with_their_disks();
             // An operator's reassignments could reduce the in-sync sets to this node before the rollback is known.

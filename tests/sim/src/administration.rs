@@ -74,6 +74,7 @@ impl Simulation {
             self.sim.spawn(SIMULATION, self.clone().move_topics());
         }
         self.begin_absences();
+        self.begin_several_disks();
         if self.scenario.replaces_sessions {
             self.sim.spawn(SIMULATION, self.clone().replace_sessions());
         }

@@ -99,6 +99,8 @@ pub enum Fact {
     Spoiled { node: NodeId, log: String },
     /// The disks of a node were copied. The copy may be put back.
     DisksCopied { node: NodeId },
+    /// A node has changed an empty mount point, or a disk that is not its own and current one.
+    WrongDisk { what: String },
     /// A node's process has ended. With `power`, unsynced data may be lost; with `disk`, all data is.
     Ended { node: NodeId, power: bool, disk: bool },
     /// A producer got an acknowledgement for acks=all with this offset. `epoch` is that of the leader when it appended

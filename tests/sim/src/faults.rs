@@ -4,6 +4,7 @@ use crate::disk::SimDisk;
 use crate::disk::{Cause, Failures};
 use crate::facts::Fact;
 use crate::node::Disks;
+use crate::node::mount_point::MountPoint;
 use crate::rt::{DiskPace, SIMULATION};
 use crate::scenario::Fault;
 use crate::simulation::Simulation;
@@ -54,8 +55,12 @@ impl Simulation {
         self.sim.sleep(SIMULATION, span).await;
     }
 
-    fn any_of_records<'a>(&self, disks: &'a Disks) -> &'a SimDisk {
-        disks.second.as_ref().filter(|_| self.sim.roll(|rng| rng.once_in(2))).unwrap_or(&disks.records)
+    fn any_of_records(&self, disks: &Disks) -> SimDisk {
+        let further = Vec::from_iter(disks.further.iter().filter_map(MountPoint::own_disk));
+        if !further.is_empty() && self.sim.roll(|rng| rng.once_in(2)) {
+            return further[self.sim.roll(|rng| rng.index(further.len()))].clone();
+        }
+        disks.second.as_ref().filter(|_| self.sim.roll(|rng| rng.once_in(2))).unwrap_or(&disks.records).clone()
     }
 
     /// Replaces the sessions between two nodes now and then, as a change of the transport does.
@@ -189,7 +194,7 @@ impl Simulation {
             Fault::FailSyncs => {
                 let metadata = self.sim.roll(|rng| rng.once_in(3));
                 self.with_disks(node, |disks| {
-                    let disk = if metadata { &disks.metadata } else { self.any_of_records(disks) };
+                    let disk = if metadata { disks.metadata.clone() } else { self.any_of_records(disks) };
                     disk.set_fails_syncs(true);
                 });
                 // An operator repairs the disk. The broker continues or is restarted, with or without a power failure.
@@ -225,7 +230,7 @@ impl Simulation {
                     rng: rng.fork(),
                 });
                 self.with_disks(node, |disks| {
-                    let disk = if metadata { &disks.metadata } else { self.any_of_records(disks) };
+                    let disk = if metadata { disks.metadata.clone() } else { self.any_of_records(disks) };
                     disk.set_failures(Some(failures));
                 });
                 self.later(span, move |simulation| {

@@ -47,6 +47,7 @@ pub mod rt;
 pub mod scenario;
 #[cfg(test)]
 mod script;
+pub mod several_disks;
 pub mod simulation;
 pub mod single_faults;
 pub mod tiers;

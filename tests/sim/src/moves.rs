@@ -9,6 +9,7 @@ use chronik_core::metadata::Topic;
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration, SuperUsers};
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::{MOVE, Move, SecondEngine};
+use chronik_host::engines::engine_of;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -45,11 +46,11 @@ impl Simulation {
     pub fn unfinished_move(&self, node: NodeId, topic: &Topic, log: LogId) -> Option<String> {
         let partitions = self.node(node).filter(|_| self.scenario.node.moves)?.broker()?.partitions.clone();
         let (engines, storage) = (partitions.engines(), &topic.config.storage);
-        let serving = engines.paired_log(log)?.serving().engine;
+        let serving = engine_of(&engines.paired_log(log)?.serving().engine).to_owned();
         let report = partitions.describe_second_logs(topic.id);
         let is_settled = match topic.config.second_engine {
             Some(SecondEngine::Move(_)) => ["copying", "comparing", "failed"].iter().all(|it| report.phases[*it] == 0),
-            _ => engines.others_with(log, storage).is_empty(),
+            _ => engines.is_settled(log, storage),
         };
         (serving != *storage || !is_settled)
             .then(|| format!("n{node} serves {log} from {serving}, for {storage}: {report:?}"))

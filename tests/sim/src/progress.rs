@@ -11,6 +11,7 @@ use crate::clients::connection::Client;
 use crate::clients::members::KEPT;
 use crate::clients::transactions::LEDGER;
 use crate::clients::workers::LETTERS;
+use crate::disk::SimDisk;
 use crate::net::LinkConditions;
 use crate::node::Node;
 use crate::rt::{DiskPace, SIMULATION};
@@ -126,7 +127,8 @@ impl Simulation {
             let rules = self.rules.borrow();
             let is_intact = rules.cluster.replicas.get(&(*node, log)).is_some_and(|it| it.is_open && !it.is_spoiled);
             // Copies may be throttled, and a drained node takes over from no leader that runs.
-            is_intact && self.is_healthy(*node) && !partition.adding.contains(node) && !image.is_drained(*node)
+            let may_serve = !partition.adding.contains(node) && !image.is_drained(*node);
+            is_intact && may_serve && self.is_healthy(*node) && self.has_working_disk(*node, log)
         };
         let replicate = |one, other| self.net.carries_records(one, other);
         // A replica that has crashed takes over from a leader that runs only after it has caught up.
@@ -177,12 +179,14 @@ impl Simulation {
         self.net.is_open(one, other) && self.net.is_open(other, one)
     }
 
-    /// Whether the node's process runs, its disks work, and the cluster has accepted them.
+    /// Whether the node's process runs, its data directory works, and the cluster has accepted that. Further disks concern only
+    /// their replicas.
     fn is_healthy(&self, id: NodeId) -> bool {
         let Some(node) = self.node(id).filter(|node| self.sim.is_running(node.context.process)) else { return false };
         let mut is_healthy = false;
         self.with_slot(id, |slot| {
-            is_healthy = slot.disks.all().all(|disk| disk.works()) && (!slot.is_new || node.broker().is_some());
+            is_healthy =
+                slot.disks.of_data_directory().all(SimDisk::works) && (!slot.is_new || node.broker().is_some());
         });
         is_healthy
     }

@@ -43,6 +43,7 @@ impl Simulation {
                 return false;
             }
             self.repair();
+            self.tend_disks_after_faults();
             let Some(wrong) = self.what_is_wrong() else {
                 break self.same_logs().map_or_else(|| self.check_workers(), Err);
             };
@@ -130,6 +131,9 @@ impl Simulation {
                 return Some(format!("n{} keeps its former replica of {}", node.context.node, former.id));
             }
             if let Some(why) = self.former_log(node.context.node, &image).or_else(|| self.damage_on(&node)) {
+                return Some(why);
+            }
+            if let Some(why) = self.unsettled_disk(node.context.node) {
                 return Some(why);
             }
         }

@@ -5,7 +5,7 @@
 
 use crate::check::Violation;
 use crate::own_engine::OwnEngine;
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::{Fault, SPOILING, Scenario};
 use crate::simulation::{Outcome, run_reduced};
 use crate::trace::TraceOutput;
 use std::fmt;
@@ -40,6 +40,14 @@ pub enum Part {
     /// No node is away while topics are erased and moved.
     NodesAway,
     MissingEngines,
+    /// Each node has one disk.
+    Disks,
+    /// Nodes have several disks in every run.
+    OneDisk,
+    /// Further disks have only the faults of all disks.
+    DiskFaults,
+    /// No further disk is lost or returns old.
+    DiskLosses,
     /// No tiered storage.
     Tiers,
     /// Tiered storage in every run.
@@ -89,7 +97,7 @@ impl Reduction {
     /// Leaves out the procedures, and all clients but producers and consumers.
     pub(crate) fn to_plain_cluster() -> Self {
         let parts = "administration,group,shares,transactions,trims,compaction,rights,moves,tiers,sessions,growth,drains,\
-                     upgrades,rebalances,link-faults,rests,drift,schemas";
+                     upgrades,rebalances,link-faults,rests,drift,schemas,disks";
         parts.parse().expect("they are parts")
     }
 
@@ -119,6 +127,14 @@ impl Reduction {
                 Part::Moves => scenario.node.moves = false,
                 Part::NodesAway => scenario.absences.of_nodes = false,
                 Part::MissingEngines => scenario.absences.of_engines = false,
+                Part::Disks => scenario.node.several_disks.is_on = false,
+                Part::OneDisk => {
+                    scenario.node.several_disks.is_on = !self.0.contains(&Part::Disks);
+                    scenario.procedures.rebalances = false;
+                    scenario.faults.retain(|fault| !SPOILING.contains(fault));
+                }
+                Part::DiskFaults => scenario.node.several_disks.has_faults = false,
+                Part::DiskLosses => scenario.node.several_disks.has_losses = false,
                 Part::Tiers => scenario.node.tiers.is_on = false,
                 Part::Untiered => scenario.node.tiers.is_on = true,
                 Part::Unmirrored | Part::Unimpaired => {}
@@ -160,6 +176,10 @@ impl fmt::Display for Reduction {
             Part::Moves => "moves".into(),
             Part::NodesAway => "nodes-away".into(),
             Part::MissingEngines => "missing-engines".into(),
+            Part::Disks => "disks".into(),
+            Part::OneDisk => "one-disk-runs".into(),
+            Part::DiskFaults => "disk-faults".into(),
+            Part::DiskLosses => "disk-losses".into(),
             Part::Tiers => "tiers".into(),
             Part::Untiered => "untiered-runs".into(),
             Part::Unmirrored => "unmirrored-runs".into(),
@@ -206,6 +226,10 @@ impl FromStr for Reduction {
                 "moves" => Part::Moves,
                 "nodes-away" => Part::NodesAway,
                 "missing-engines" => Part::MissingEngines,
+                "disks" => Part::Disks,
+                "one-disk-runs" => Part::OneDisk,
+                "disk-faults" => Part::DiskFaults,
+                "disk-losses" => Part::DiskLosses,
                 "tiers" => Part::Tiers,
                 "untiered-runs" => Part::Untiered,
                 "unmirrored-runs" => Part::Unmirrored,
@@ -279,6 +303,9 @@ pub fn reduce(
         Part::NodesAway,
         Part::MissingEngines,
         Part::Moves,
+        Part::Disks,
+        Part::DiskFaults,
+        Part::DiskLosses,
         Part::Tiers,
         Part::WrongStore,
         Part::SecondOwner,

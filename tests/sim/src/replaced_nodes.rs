@@ -34,8 +34,9 @@ impl Simulation {
         let Some(node) = self.node(id) else { return };
         node.context.reporter.is_former.store(true, Ordering::Relaxed);
         self.net.leave(id, false);
-        let disks = self.blank_disks();
+        let disks = self.blank_disks(id);
         self.with_slot(id, |slot| {
+            slot.disks.end_hangs();
             slot.node = None;
             slot.disks = disks;
             slot.begins = false;

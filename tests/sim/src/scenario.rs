@@ -10,6 +10,7 @@ use crate::net::LinkConditions;
 use crate::node::NodeSettings;
 use crate::procedures::Procedures;
 use crate::rng::Rng;
+use crate::several_disks::SeveralDisks;
 use crate::tiers::Tiers;
 use chronik_config::Durability;
 use chronik_core::ids::NodeId;
@@ -138,6 +139,9 @@ const IMPAIRING: [Fault; 2] = [Fault::HangSyncs, Fault::LoseLargePackets];
 /// Faults that lose records of one node.
 const LOSS_FAULTS: [Fault; 5] = [Fault::Wipe, Fault::Replace, Fault::Shorten, Fault::Rot, Fault::Misdirect];
 
+/// Faults that spoil single logs. They know only the data directory.
+pub const SPOILING: [Fault; 3] = [Fault::Shorten, Fault::Rot, Fault::Misdirect];
+
 /// The protocols of the group's members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocols {
@@ -238,9 +242,8 @@ impl Scenario {
         let administers = rng.once_in(2);
         // The cluster survives the loss of one node's data, but not if a topic needs only one copy.
         let (may_lose, unsynced) = (rng.once_in(5), rng.once_in(5));
-        let of_one = [Fault::Shorten, Fault::Rot, Fault::Misdirect];
         if administers || may_lose || unsynced || faults.contains(&Fault::Wipe) || faults.contains(&Fault::Replace) {
-            faults.retain(|fault| !of_one.contains(fault));
+            faults.retain(|fault| !SPOILING.contains(fault));
         }
         let loses_disks = faults.iter().any(|fault| LOSS_FAULTS.contains(fault));
         let singles = !may_lose && !unsynced && !loses_disks && rng.once_in(3);
@@ -287,6 +290,7 @@ impl Scenario {
             without_second_engine: Default::default(),
             disk_sizes: None,
             single_fault: None,
+            several_disks: SeveralDisks::of(rng),
             // Drawn from a copy, so that the rest of the scenario does not depend on it.
             tiers: Tiers::of(&mut rng.clone().fork(), administers),
             tiny_bytes: Some(rng.clone().fork().fork().between(6, 17)).filter(|bits| *bits < 12).map(|bits| 1 << bits),
@@ -341,8 +345,7 @@ impl Scenario {
         scenario.protocols = rng.clone().pick(&protocols).copied().unwrap_or(Protocols::Classic);
         let mut rng = rng.clone().fork();
         scenario.replaces_sessions = rng.once_in(4);
-        // Faults that spoil a log know only the first disk.
-        scenario.node.moves = rng.once_in(4) && !scenario.faults.iter().any(|fault| of_one.contains(fault));
+        scenario.node.moves = rng.once_in(4) && !scenario.faults.iter().any(|fault| SPOILING.contains(fault));
         scenario.shares = rng.once_in(3).then(|| ShareGroup {
             workers: rng.between(2, 5),
             from_latest: rng.once_in(3),
@@ -370,6 +373,7 @@ impl Scenario {
 
     /// Leaves out what cannot be combined with the procedures that remain after a reduction.
     pub fn fit_procedures(&mut self) {
+        self.fit_several_disks();
         if self.procedures.grows {
             // As for other topics with one replica, the rules allow no loss.
             (self.nodes, self.may_lose, self.unsynced) = (3, false, false);
@@ -396,6 +400,33 @@ impl Scenario {
         }
     }
 
+    fn fit_several_disks(&mut self) {
+        let disks = &mut self.node.several_disks;
+        // The rebalance of nodes sets the size of one disk for each.
+        disks.is_on &= !self.procedures.rebalances && !self.faults.iter().any(|fault| SPOILING.contains(fault));
+        disks.has_faults &= disks.is_on;
+        disks.has_losses &= disks.has_faults;
+        if disks.has_losses {
+            // One node loses disks, so no other may lose records, and no record may have only one copy.
+            self.faults.retain(|fault| !LOSS_FAULTS.contains(fault));
+            // The rules learn what an older copy has only by reading it.
+            self.faults.retain(|fault| !matches!(fault, Fault::FailCalls | Fault::LackDescriptors | Fault::LackMemory));
+            self.accidents = Accidents::default();
+            self.procedures.grows = false;
+            self.procedures.drains = false;
+            self.administers = false;
+            self.may_lose = false;
+            self.unsynced = false;
+            self.singles = false;
+        }
+    }
+
+    /// Whether nodes get blank disks, or older copies of all their disks.
+    pub fn replaces_all_disks(&self) -> bool {
+        let has_accidents = self.accidents.rolls_back || self.accidents.loses_majority;
+        has_accidents || self.faults.iter().any(|fault| LOSS_FAULTS.contains(fault))
+    }
+
     /// The first voters, or those of the grown cluster.
     pub fn voters(&self) -> Vec<NodeId> {
         (1..=self.nodes).map(NodeId).collect()
@@ -405,6 +436,7 @@ impl Scenario {
     pub fn use_engine(&mut self, survives: Survives, replaces_segments: bool) {
         self.compacts &= replaces_segments;
         (self.node.moves, self.node.tiers.is_on) = (false, false);
+        self.node.several_disks.is_on = false;
         (self.procedures, self.accidents) = Default::default();
         let is_simulated = |fault: &Fault| {
             *fault == Fault::SlowDisk
@@ -423,7 +455,8 @@ impl Scenario {
 
     /// Whether disks fail, are full or slow, so that requests may fail or take long.
     pub fn has_bad_disks(&self) -> bool {
-        self.lacks_engines() || self.faults.iter().any(|fault| DISK_FAULTS.contains(fault))
+        let SeveralDisks { is_on, has_faults, .. } = self.node.several_disks;
+        is_on && has_faults || self.lacks_engines() || self.faults.iter().any(|fault| DISK_FAULTS.contains(fault))
     }
 
     /// Whether nodes are started without the second storage engine.
@@ -462,7 +495,7 @@ impl Scenario {
             if self.node.moves { "; topics move between storage engines" } else { "" },
             if self.node.tiers.is_on { "; tiered storage" } else { "" },
             self.node.tiny_bytes.map(|bytes| format!("; a catch-up budget of {bytes} B")).unwrap_or_default(),
-            self.procedures.describe() + self.accidents.describe(),
+            self.procedures.describe() + self.accidents.describe() + self.node.several_disks.describe(),
         )
     }
 }

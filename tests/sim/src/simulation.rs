@@ -6,6 +6,7 @@
 
 use crate::check::{Rules, Violation};
 use crate::clients::transactions::Ledger;
+use crate::disk::SimDisk;
 use crate::facts::{Fact, FactQueue};
 use crate::net::Net;
 use crate::node::observed::Reporter;
@@ -120,7 +121,7 @@ impl Simulation {
             let is_first = if procedures.grows { id == 1 } else { voters.contains(&NodeId(id)) };
             let is_alone = is_first && (procedures.grows || scenario.nodes == 1);
             let slot = Slot {
-                disks: blank(engine, &scenario),
+                disks: blank(engine, &scenario, NodeId(id)),
                 begins: is_first && !is_alone,
                 node: None,
                 last_process: None,
@@ -252,20 +253,14 @@ impl Simulation {
             self.net.leave(id, !power && !wipe);
             self.sim.end(node.context.process);
         }
-        let own = disks.own.clone();
         let left = if wipe {
-            self.blank_disks()
+            self.wiped(id, &disks)
         } else if power {
-            self.sim.roll(|rng| Disks {
-                metadata: disks.metadata.after_power_cut(rng),
-                records: disks.records.after_power_cut(rng),
-                second: disks.second.map(|disk| disk.after_power_cut(rng)),
-                own,
-            })
+            self.sim.roll(|rng| disks.for_next_process(|disk| disk.after_power_cut(rng)))
         } else {
-            let second = disks.second.map(|disk| disk.after_kill());
-            Disks { metadata: disks.metadata.after_kill(), records: disks.records.after_kill(), second, own }
+            disks.for_next_process(SimDisk::after_kill)
         };
+        disks.end_hangs();
         let loses_records = self.engine.as_ref().is_some_and(|engine| engine.survives() == Survives::Nothing);
         if let Some(slot) = self.slots.borrow_mut().get_mut(&id) {
             slot.disks = left;
@@ -279,8 +274,8 @@ impl Simulation {
         }
     }
 
-    pub fn blank_disks(&self) -> Disks {
-        blank(self.engine.as_ref(), &self.scenario)
+    pub fn blank_disks(&self, id: NodeId) -> Disks {
+        blank(self.engine.as_ref(), &self.scenario, id)
     }
 
     pub fn with_slot(&self, id: NodeId, act: impl FnOnce(&mut Slot)) {
@@ -462,6 +457,7 @@ impl Simulation {
         self.end_replaced();
         // Break reference cycles.
         for id in self.ids() {
+            self.with_disks(id, Disks::end_hangs);
             if let Some(slot) = self.slots.borrow_mut().get_mut(&id)
                 && let Some(node) = slot.node.take()
             {
@@ -481,9 +477,10 @@ pub fn run(seed: u64, trace_output: TraceOutput) -> Outcome {
 }
 
 /// New disks for a node.
-fn blank(engine: Option<&OwnEngine>, scenario: &Scenario) -> Disks {
+fn blank(engine: Option<&OwnEngine>, scenario: &Scenario, id: NodeId) -> Disks {
     let own = engine.map(|engine| engine.directory().expect("a temporary directory can be created"));
-    Disks { own, second: scenario.node.moves.then(Default::default), ..Disks::default() }
+    let further = scenario.node.several_disks.blank_mount_points(id);
+    Disks { own, further, second: scenario.node.moves.then(Default::default), ..Disks::default() }
 }
 
 /// The same, with parts of the scenario left out.

@@ -333,6 +333,9 @@ impl ClusterState {
                 let copied = self.replicas.iter().filter(|((of, _), _)| of == node);
                 self.copied_contents.extend(copied.map(|(id, known)| (*id, known.content.clone())));
             }
+            Fact::WrongDisk { what } => {
+                return Err(Violation { rule: "a node changes only its own, current disks", what: what.clone() });
+            }
             Fact::Ended { node, power, disk } => {
                 let lost = self.replicas.iter().filter(|((of, _), _)| *disk && of == node);
                 self.lost_durable_ends.extend(lost.map(|(id, known)| (*id, known.content.durable_end)));

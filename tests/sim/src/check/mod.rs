@@ -163,6 +163,7 @@ fn kind(fact: &Fact) -> (&'static str, u64) {
         Fact::Spoiled { node, .. } => ("spoiled", of(20, node.0.unsigned_abs().into())),
         Fact::ToldNoPlace { sequence, .. } => ("told no place", of(21, sequence.unsigned_abs().into())),
         Fact::DisksCopied { node } => ("disks copied", of(30, node.0.unsigned_abs().into())),
+        Fact::WrongDisk { .. } => ("wrong disk", of(42, 0)),
         Fact::Ended { node, .. } => ("ended", of(9, node.0.unsigned_abs().into())),
         Fact::Acknowledged { base, .. } => ("acknowledged", of(10, base.0.unsigned_abs())),
         Fact::Read { from, batches, .. } => ("read", of(11, from.0.unsigned_abs() ^ (batches.len() as u64) << 32)),

@@ -139,5 +139,6 @@ pub fn fit(scenario: &mut Scenario, rng: &mut Rng) {
     (scenario.members, scenario.transactions, scenario.shares) = (0, 0, None);
     let node = &mut scenario.node;
     (node.authorizes, node.has_registry, node.moves, node.tiers.is_on) = Default::default();
+    node.several_disks.is_on = false;
     (node.segment_bytes, node.retention_every) = (1 << rng.between(10, 11), Some(Duration::from_millis(700)));
 }

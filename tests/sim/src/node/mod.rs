@@ -2,23 +2,28 @@
 //!
 //! - [`observed`], [`new_segments`]: report what happens in it to the rules. [`network`]: its connections.
 //! - [`alone`]: its metadata as a single broker. [`sized`]: the size of its disk.
+//! - [`disks`]: all its disks. [`mount_point`]: a further one.
 
 mod alone;
+mod disks;
+pub mod mount_point;
 pub mod network;
 pub mod new_segments;
-mod notes;
+pub(crate) mod notes;
 pub mod observed;
 pub mod plugin;
 mod replica_files;
 pub mod sized;
 
+pub use disks::Disks;
+
 use crate::check::Rules;
 use crate::clients::connection::ELEMENTS_MAX;
 use crate::clients::rights;
-use crate::disk::{Power, SimDisk};
+use crate::disk::SimDisk;
 use crate::net::Net;
-use crate::own_engine::EngineDirectory;
 use crate::rt::{Process, Sim};
+use crate::several_disks::SeveralDisks;
 use crate::single_faults::Setup;
 use crate::tiers::Tiers;
 use crate::tiers::store::{self, SimStore};
@@ -135,6 +140,7 @@ pub struct NodeSettings {
     pub without_second_engine: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Set if disks are balanced.
     pub disk_sizes: Option<DiskSizes>,
+    pub several_disks: SeveralDisks,
     pub tiers: Tiers,
     /// The scale of the node's budgets, if they are so small that a run reaches them.
     pub tiny_bytes: Option<i64>,
@@ -147,41 +153,6 @@ impl NodeSettings {
         match &self.single_fault {
             Some(setup) => setup.drive(node, disk),
             None => Arc::new(disk),
-        }
-    }
-}
-
-/// The disks of a node, for metadata and for records.
-#[derive(Clone, Debug, Default)]
-pub struct Disks {
-    pub metadata: SimDisk,
-    pub records: SimDisk,
-    /// The records are here instead if another storage engine is tested.
-    pub own: Option<EngineDirectory>,
-    /// The disk of [`SECOND_ENGINE`], if topics move.
-    pub second: Option<SimDisk>,
-}
-
-impl Disks {
-    /// The disks for records.
-    pub fn of_records(&self) -> impl Iterator<Item = &SimDisk> {
-        std::iter::once(&self.records).chain(&self.second)
-    }
-
-    pub fn all(&self) -> impl Iterator<Item = &SimDisk> {
-        self.of_records().chain([&self.metadata])
-    }
-
-    pub fn set_power(&self, power: Option<Power>) {
-        self.all().for_each(|disk| disk.set_power(power.clone()));
-    }
-
-    /// Ends all faults.
-    pub fn mend(&self) {
-        for disk in self.all() {
-            disk.set_fails_syncs(false);
-            disk.set_full(false);
-            disk.set_failures(None);
         }
     }
 }
@@ -214,7 +185,8 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     config.cluster.session_timeout_ms = millis(settings.session);
     config.cluster.heartbeat_ms = millis(settings.heartbeat);
     config.cluster.replace_after_ms = REPLACE_AFTER;
-    if settings.disk_sizes.is_some() {
+    settings.several_disks.configure(&mut config);
+    if settings.disk_sizes.is_some() || settings.several_disks.sizes().is_some() {
         config.cluster.rebalance_interval_ms = millis(REBALANCE_INTERVAL);
         config.storage.segment.free_bytes_min = ByteSize(0);
     }
@@ -397,14 +369,17 @@ impl Node {
     async fn engines(&self, disks: Disks, settings: &NodeSettings) -> Result<Engines, Box<dyn Error>> {
         let (context, sim) = (&self.context, &self.context.sim);
         let lanes = sim.lanes(context.process);
-        let drive = settings.drive(context.node, disks.records);
+        let drive = settings.drive(context.node, disks.records.clone());
         let records = SegmentEngine::over(drive.clone(), lanes.clone(), settings.engine.clone())?;
         let mut records: Arc<dyn WalEngine> = Arc::new(records);
         if let Some(sizes) = settings.disk_sizes.clone() {
-            records = Arc::new(SizedEngine { inner: records, node: context.node, sizes });
+            let fill_percent = DiskSizes::fill_percent_of(context.node);
+            records = Arc::new(SizedEngine { inner: records, sizes, fill_percent });
+        } else if let Some((sizes, fill_percent)) = settings.several_disks.size_of(0) {
+            records = Arc::new(SizedEngine { inner: records, sizes, fill_percent });
         }
         let mut engines = Engines::only(ENGINE, records);
-        engines.notes = Some(Arc::new(replica_files::OnlyWatermarks(notes::DiskNotes(drive.clone()))));
+        engines.notes = Some(Arc::new(replica_files::OnlyKeptNotes(notes::DiskNotes(drive.clone()))));
         engines.removed_files = Some(Arc::new(notes::DiskNotes(drive.clone())));
         if let Some(bytes) = settings.tiny_bytes {
             engines.set_whole_checkpoint_bytes_max(bytes as usize / 4);
@@ -414,6 +389,9 @@ impl Node {
             chronik_host::engines::notes::check_formats(&notes)?;
             engines.notes = Some(Arc::new(notes));
             setup.configure_engines(&mut engines);
+        }
+        if let Some(setup) = disks.for_host(context, settings) {
+            engines.set_disks(setup);
         }
         engines.observer = Some(Box::new(RecordsObserver {
             reporter: context.reporter.clone(),

@@ -62,6 +62,10 @@ impl WalEngine for Plugin {
         self.inner.usage()
     }
 
+    fn abandon(&self) {
+        self.inner.abandon();
+    }
+
     async fn close(&self) -> Result<(), EngineError> {
         self.inner.close().await
     }

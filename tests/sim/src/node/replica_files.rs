@@ -1,23 +1,25 @@
-//! The stored watermarks and the removed records of a node, on its disk for records.
+//! The stored watermarks, the list of disks and the removed records of a node, on its disk for records.
 
 use super::notes::DiskNotes;
 use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
-use chronik_host::engines::notes::{Notes, WATERMARKS};
+use chronik_host::engines::notes::{DISK_COUNTERS, DISKS, Notes, WATERMARKS};
 use chronik_host::engines::removed_files::RemovedFiles;
 use chronik_storage_segment::disk::{self, Durable};
 use std::io;
 use std::path::Path;
 
-/// Drops the other notes. Their guards keep replicas offline until an operator acts, and the random runs have no such operator.
-pub struct OnlyWatermarks(pub DiskNotes);
+const KEPT_NOTES: [&str; 3] = [WATERMARKS, DISKS, DISK_COUNTERS];
 
-impl Notes for OnlyWatermarks {
+/// Drops the other notes. Their guards keep replicas offline until an operator acts, and the random runs have no such operator.
+pub struct OnlyKeptNotes(pub DiskNotes);
+
+impl Notes for OnlyKeptNotes {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        if name == WATERMARKS { self.0.read(name) } else { Err(io::ErrorKind::NotFound.into()) }
+        if KEPT_NOTES.contains(&name) { self.0.read(name) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        if name == WATERMARKS { Notes::write(&self.0, name, content) } else { Ok(()) }
+        if KEPT_NOTES.contains(&name) { Notes::write(&self.0, name, content) } else { Ok(()) }
     }
 }
 

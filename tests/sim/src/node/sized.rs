@@ -20,24 +20,27 @@ impl DiskSizes {
         self.0.fetch_max(bytes, Ordering::Relaxed);
     }
 
-    fn of(&self, node: NodeId) -> u64 {
-        self.0.load(Ordering::Relaxed) * 100 / if node == NodeId(1) { SMALL_DISK_FILL } else { DISK_FILL }
+    /// The value of [`SizedEngine::fill_percent`] if the nodes are balanced.
+    pub fn fill_percent_of(node: NodeId) -> u64 {
+        if node == NodeId(1) { SMALL_DISK_FILL } else { DISK_FILL }
     }
 }
 
 /// An engine that differs only in its [`Usage`]. It refuses records only if the simulated disk is full.
 pub struct SizedEngine {
     pub inner: Arc<dyn WalEngine>,
-    pub node: NodeId,
     pub sizes: DiskSizes,
+    /// How full one replica of each partition makes the disk.
+    pub fill_percent: u64,
 }
 
 #[async_trait]
 impl WalEngine for SizedEngine {
     fn usage(&self) -> Usage {
         let usage = self.inner.usage();
+        let planned = self.sizes.0.load(Ordering::Relaxed) * 100 / self.fill_percent;
         // A tenth stays free, since the sizes follow the records with a delay.
-        let total = self.sizes.of(self.node).max(usage.bytes + usage.bytes / 9 + 1);
+        let total = planned.max(usage.bytes + usage.bytes / 9 + 1);
         let device_free_bytes = usage.device_free_bytes.map(|free| free.min(total - usage.bytes));
         Usage { device_total_bytes: Some(total), device_free_bytes, ..usage }
     }
@@ -72,6 +75,10 @@ impl WalEngine for SizedEngine {
 
     async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
         self.inner.set_aside(id).await
+    }
+
+    fn abandon(&self) {
+        self.inner.abandon();
     }
 
     async fn close(&self) -> Result<(), EngineError> {

@@ -8,7 +8,7 @@ use crate::clients::connection::Client;
 use crate::simulation::Simulation;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::features::{FEATURES, Feature, LOG_FORMAT};
+use chronik_core::metadata::features::{FEATURES, Feature, LOG_FORMAT, RELEASE, RELEASE_0_4};
 use chronik_core::metadata::records::METADATA_VERSION_MIN;
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::rc::Rc;
@@ -87,7 +87,7 @@ impl Simulation {
         }
     }
 
-    /// Checks that the levels rise only after UpdateFeatures, and that no log has format 2 before it is finalized.
+    /// Checks that the levels rise only after UpdateFeatures, and that no log has format 2 or is on a further disk before that.
     fn check_levels(&self, image: &Image, must_be_lowest: bool) {
         let mut checked = Ok(());
         if must_be_lowest && image.metadata_version() > METADATA_VERSION_MIN {
@@ -102,6 +102,12 @@ impl Simulation {
                     );
                 }
             });
+        }
+        for node in self.ids().into_iter().filter(|_| image.feature_level(RELEASE) < RELEASE_0_4) {
+            let mut disks = self.mount_points(node).into_iter().filter_map(|point| point.own_disk());
+            if let Some(disk) = disks.find(|disk| !disk.files().is_empty()) {
+                checked = violation("further disks wait for their feature level", format!("n{node} has {disk:?}"));
+            }
         }
         self.rules.borrow_mut().report(&self.sim, checked);
     }

@@ -32,6 +32,10 @@ pub enum FileFault {
     FailedRead,
     FailedWrite,
     FailedSync,
+    /// This and the next two are faults of a whole disk.
+    Failing,
+    Hanging,
+    Old,
 }
 use FileFault::*;
 
@@ -41,7 +45,7 @@ impl FileFault {
     }
 
     fn has_places(self) -> bool {
-        !matches!(self, Missing | FailedSync)
+        !matches!(self, Missing | FailedSync | Failing | Hanging | Old)
     }
 }
 
@@ -69,7 +73,8 @@ pub enum Moment {
     Late(Crash),
 }
 
-const FAULTS: [FileFault; 7] = [WrongBit, ZeroedBlock, Short, Missing, FailedRead, FailedWrite, FailedSync];
+const FAULTS: [FileFault; 10] =
+    [WrongBit, ZeroedBlock, Short, Missing, FailedRead, FailedWrite, FailedSync, Failing, Hanging, Old];
 const PLACES: [Place; 3] = [Place::Beginning, Place::Middle, Place::End];
 const ORDERS: [[usize; 3]; 6] = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
 
@@ -95,6 +100,8 @@ impl Case {
             return false;
         }
         match self.fault {
+            Failing | Hanging | Old => needs == Needs::WholeDisk,
+            _ if needs == Needs::WholeDisk => self.fault == Missing,
             // A failed call leaves all acknowledged records intact.
             FailedWrite | FailedSync if matches!(self.moment, Moment::Late(_)) => false,
             FailedWrite if needs == Needs::Stop => self.moment == Moment::Stop,
@@ -126,6 +133,9 @@ impl fmt::Display for Case {
             FailedRead => "failed-read",
             FailedWrite => "failed-write",
             FailedSync => "failed-sync",
+            Failing => "failing",
+            Hanging => "hanging",
+            Old => "old",
         };
         let place = match self.place {
             _ if !self.fault.has_places() => "whole",

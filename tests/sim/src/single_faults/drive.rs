@@ -1,7 +1,7 @@
 //! Lets the calls for single files fail, and notes the files that are not in the list.
 
 use super::case::{Case, FileFault};
-use super::files::{directory_name, is_listed};
+use super::files::{OnDisk, directory_name, is_listed};
 use super::injection::BLOCK_BYTES;
 use crate::disk::{Kind, SimDisk};
 use chronik_core::ids::NodeId;
@@ -24,6 +24,8 @@ pub struct Drives {
     /// The directories in which the fault has taken effect.
     pub affected: BTreeSet<String>,
     pub unlisted: BTreeSet<PathBuf>,
+    /// An earlier state of the faulty node's further disk.
+    pub old_copy: Option<SimDisk>,
 }
 
 /// A disk of a node.
@@ -31,6 +33,7 @@ pub struct Drives {
 pub struct Drive {
     pub disk: SimDisk,
     pub node: NodeId,
+    pub is_further: bool,
     pub drives: Arc<Mutex<Drives>>,
 }
 
@@ -39,10 +42,11 @@ fn device_error() -> io::Error {
 }
 
 impl Drive {
-    /// The case, if this node has this fault.
+    /// The case, if this disk has this fault.
     fn case_with(&self, fault: FileFault) -> Option<Case> {
         let (node, case) = lock(&self.drives).faulty?;
-        (node == self.node && case.fault == fault).then_some(case)
+        let is_faulty = node == self.node && self.is_further == (case.file.disk == OnDisk::Further);
+        (is_faulty && case.fault == fault).then_some(case)
     }
 
     /// The case, if this call must fail. One call fails in each directory.

@@ -1,6 +1,7 @@
 //! The kinds of files of a node. A run fails if a node creates a file that is not in this list.
 
 use chronik_core::metadata::raft::store::{ENTRIES_LOG, SNAPSHOTS_LOG};
+use chronik_host::engines::disks::IDENTITY_FILE;
 use chronik_host::engines::notes;
 use std::path::Path;
 
@@ -59,6 +60,18 @@ pub enum Needs {
     Stop,
     /// Only another fault makes a node write the file. The nodes begin with this content.
     Content(&'static str),
+    /// The fault concerns the whole disk that has the file.
+    WholeDisk,
+}
+
+/// The disk that has the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnDisk {
+    /// The nodes have only their data directories.
+    Only,
+    /// The nodes have a further disk, which has all replicas.
+    DataDirectory,
+    Further,
 }
 
 /// The calls that change a file.
@@ -79,10 +92,11 @@ pub struct FileKind {
     pub which: Which,
     pub needs: Needs,
     pub written: Written,
+    pub disk: OnDisk,
 }
 
 const fn kind(name: &'static str, directory: Directory, suffix: &'static str, written: Written) -> FileKind {
-    FileKind { name, directory, suffix, which: Which::Last, needs: Needs::Nothing, written }
+    FileKind { name, directory, suffix, which: Which::Last, needs: Needs::Nothing, written, disk: OnDisk::Only }
 }
 
 impl FileKind {
@@ -92,6 +106,10 @@ impl FileKind {
 
     const fn needs(self, needs: Needs) -> Self {
         Self { needs, ..self }
+    }
+
+    const fn on(self, disk: OnDisk) -> Self {
+        Self { disk, ..self }
     }
 
     /// Whether this is such a file, or the draft that replaces one.
@@ -135,6 +153,14 @@ pub const KINDS: &[FileKind] = &[
     kind("scrub", Root, notes::SCRUB, WithSync).needs(Needs::BackgroundCheck),
     kind("clock", Root, notes::CLOCK, Never).needs(Needs::Content(r#"{"format":1,"content":1000}"#)),
     kind("lost-ends", Root, notes::LOST_ENDS, Never).needs(Needs::Content(r#"{"format":1,"content":[]}"#)),
+    kind("disks", Root, notes::DISKS, WithSync).on(OnDisk::DataDirectory).needs(Needs::NewTopic),
+    kind("disk-counters", Root, notes::DISK_COUNTERS, WithSync).on(OnDisk::DataDirectory),
+    kind("disk-identity", Root, IDENTITY_FILE, WithSync).on(OnDisk::Further),
+    kind("disk-last-segment", Replica, ".log", WithSync).on(OnDisk::Further),
+    kind("disk-sealed-segment", Replica, ".log", Never).on(OnDisk::Further).which(Which::BeforeLast),
+    kind("disk-control", Replica, "control", WithSync).on(OnDisk::Further),
+    kind("disk-journal", Root, JOURNALS[0], WithSync).on(OnDisk::Further).needs(Needs::Journal),
+    kind("disk", Root, IDENTITY_FILE, Never).on(OnDisk::Further).needs(Needs::WholeDisk),
 ];
 
 /// The files that get no faults, with the reasons.

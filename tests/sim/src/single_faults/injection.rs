@@ -46,6 +46,7 @@ fn damage(disk: &SimDisk, path: &Path, bytes: &[u8], at: usize, fault: FileFault
             disk.sync_dir(Path::new(directory_name(path)))?;
         }
         FileFault::FailedRead | FileFault::FailedWrite | FileFault::FailedSync => {}
+        FileFault::Failing | FileFault::Hanging | FileFault::Old => {}
     }
     file.sync_data()
 }
@@ -54,6 +55,9 @@ impl Run {
     /// Gives the fault to one file in each directory of its kind.
     pub(super) fn inject(&self) {
         let kind = self.case.file;
+        if kind.needs == Needs::WholeDisk {
+            return self.inject_into_disk();
+        }
         let node = self.faulty();
         let directories = self.directories();
         let mut drives = lock(&self.drives);
@@ -61,8 +65,7 @@ impl Run {
         if self.case.fault.is_of_writing() {
             return self.simulation.sim.log(|| format!("-- {:?}: n{node}, from now on", self.case.fault));
         }
-        let disks = self.disks(node);
-        let disk = if kind.directory.is_metadata() { &disks.metadata } else { &disks.records };
+        let disk = &self.disk_with_file(node);
         let mut files = disk.files();
         if kind.suffix == ".index" {
             // Not every segment has an index.

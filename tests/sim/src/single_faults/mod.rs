@@ -3,11 +3,13 @@
 //! - [`files`], [`case`]: what is enumerated. [`command`]: runs a selection.
 //! - [`setup`], [`workload`], [`operator`]: the cluster, its clients and its operator.
 //! - [`injection`], [`drive`]: the fault. [`late_copy`]: the cases in which records may leave the logs.
+//! - [`further_disk`]: the cases in which the nodes have two disks.
 
 pub(crate) mod case;
 pub(crate) mod command;
 mod drive;
 mod files;
+mod further_disk;
 mod injection;
 mod late_copy;
 mod operator;
@@ -94,6 +96,7 @@ impl Run {
 
     async fn go_through_fault(&self) -> Result<(), Violation> {
         let faulty = self.faulty();
+        self.copy_further_disk().await?;
         self.write_last_batches(&self.replicas).await?;
         if self.case.fault.is_of_writing() {
             self.inject();

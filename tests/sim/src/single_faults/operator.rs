@@ -4,7 +4,7 @@
 
 use super::Run;
 use super::case::FileFault;
-use super::files::JOURNALS;
+use super::files::{JOURNALS, OnDisk};
 use crate::check::{Violation, violation};
 use crate::clients::PATIENCE;
 use crate::clients::connection::Client;
@@ -80,6 +80,21 @@ impl Run {
         REMEDIES.iter().find(|(words, _)| text.contains(words)).map(|(_, remedy)| *remedy)
     }
 
+    /// The advice for failed reads names the data directory, whichever disk has the file.
+    fn advises_new_disk(&self, problems: &[Problem]) -> bool {
+        let is_further = self.case.file.disk == OnDisk::Further;
+        problems.iter().any(|problem| match problem.kind {
+            Kind::DiskOffline => problem.todo.contains("`chronik disk replace "),
+            Kind::NodeDown => false,
+            _ => {
+                is_further
+                    && [&problem.todo, &problem.what]
+                        .iter()
+                        .any(|it| self.remedy_in(it) == Some(Remedy::EmptyDirectory))
+            }
+        })
+    }
+
     pub(super) fn problems(&self, node: NodeId) -> Vec<Problem> {
         if let Some(broker) = self.broker(node) {
             return problems_of(&broker);
@@ -127,6 +142,13 @@ impl Run {
             if problems.iter().any(|problem| problem.kind == Kind::FileDamaged) {
                 self.simulation.rules.borrow_mut().count("remedy: check of all records");
                 self.scrub_once().await;
+            }
+            if self.advises_new_disk(&problems) {
+                if self.now() >= without_advice_at + ACTS_AFTER {
+                    self.replace_further_disk().await?;
+                    without_advice_at = self.now();
+                }
+                continue;
             }
             // The remedy for a node that is down does not concern one that runs.
             let mut own = problems.iter().filter(|problem| problem.kind != Kind::NodeDown);

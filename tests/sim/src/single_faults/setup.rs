@@ -2,7 +2,7 @@
 
 use super::case::Case;
 use super::drive::{Drive, Drives};
-use super::files::{Directory, JOURNALS, Needs, directory_name};
+use super::files::{Directory, JOURNALS, Needs, OnDisk, directory_name};
 use super::workload::{LogKind, Writer};
 use super::{PREPARED, Run};
 use crate::check::Violation;
@@ -11,6 +11,7 @@ use crate::disk::SimDisk;
 use crate::reduction::Reduction;
 use crate::rng::Rng;
 use crate::scenario::{Fault, Scenario};
+use crate::several_disks::Layout;
 use chronik_config::{Config, Millis};
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::Image;
@@ -36,7 +37,11 @@ pub struct Setup {
 
 impl Setup {
     pub(crate) fn drive(&self, node: NodeId, disk: SimDisk) -> Arc<dyn Disk> {
-        Arc::new(Drive { disk, node, drives: self.drives.clone() })
+        Arc::new(Drive { disk, node, is_further: false, drives: self.drives.clone() })
+    }
+
+    pub(crate) fn further_drive(&self, node: NodeId, disk: SimDisk) -> Arc<dyn Disk> {
+        Arc::new(Drive { disk, node, is_further: true, drives: self.drives.clone() })
     }
 
     pub(crate) fn configure(&self, config: &mut Config) {
@@ -83,6 +88,9 @@ impl Setup {
         if file.needs == Needs::Format2 {
             node.engine.table_from_bytes = 1;
         }
+        if file.disk != OnDisk::Only {
+            node.several_disks.fix(Layout { further: 1, lists_data_dir: true, adds_last: false });
+        }
         scenario
     }
 }
@@ -92,7 +100,7 @@ impl Run {
     pub(super) async fn form_cluster(&mut self) -> Result<(), Violation> {
         let file = self.case.file;
         for node in self.replicas {
-            let disk = self.disks(node).records;
+            let disk = self.disk_with_file(node);
             match file.needs {
                 // The engine would create them only after many writes.
                 Needs::Journal => JOURNALS.iter().for_each(|it| disk.put_file(Path::new(it), vec![0; JOURNAL_BYTES])),
@@ -110,6 +118,7 @@ impl Run {
                 self.until_healthy().await?;
             }
         }
+        self.drain_data_directories(true).await?;
         let controller = self.simulation.controller().map(|node| node.context.node);
         self.replicas.sort_by_key(|node| Some(*node) != controller);
         for kind in LogKind::ALL {
@@ -169,9 +178,10 @@ impl Run {
             self.until(PREPARED, || self.check_roles().is_ok()).await?;
         }
         if self.case.file.directory == Directory::Root {
-            let exists = || self.disks(self.faulty()).records.files().iter().any(|path| self.case.file.has(path));
+            let exists = || self.disk_with_file(self.faulty()).files().iter().any(|path| self.case.file.has(path));
             self.until(PREPARED, exists).await?;
         }
+        self.drain_data_directories(false).await?;
         self.write_back();
         self.until_healthy().await
     }

@@ -10,9 +10,9 @@ use chronik_sim::scenario::{Fault, Scenario};
 use chronik_sim::simulation::{Outcome, run_reduced};
 use chronik_sim::trace::TraceOutput;
 
-/// A share group and schemas make a run longer.
+/// A share group and schemas make a run longer. The seeds were chosen for nodes with one disk.
 fn run_without_shares(seed: u64, engine: Option<&OwnEngine>) -> Outcome {
-    run_reduced(seed, TraceOutput::Silent, &Reduction(vec![Part::Schemas, Part::Shares]), engine)
+    run_reduced(seed, TraceOutput::Silent, &Reduction(vec![Part::Schemas, Part::Shares, Part::Disks]), engine)
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_few_runs_succeed_and_cover_enough_events() {
 #[test]
 fn a_share_group_finishes_committed_records_and_writes_dead_letters() {
     // It has transactions, and its group reads only committed records.
-    let outcome = run_reduced(11, TraceOutput::Silent, &Reduction(vec![Part::Schemas]), None);
+    let outcome = run_reduced(11, TraceOutput::Silent, &Reduction(vec![Part::Schemas, Part::Disks]), None);
     assert_eq!(outcome.violation, None, "{}", outcome.described);
     for event in ["records delivered again", "acknowledgements confirmed", "dead letter read", "transaction aborted"] {
         assert!(outcome.seen.contains_key(event), "{event}: {:?}", outcome.seen);
@@ -51,7 +51,7 @@ fn a_share_group_finishes_committed_records_and_writes_dead_letters() {
 fn schemas_keep_their_ids_through_elections_deletions_and_snapshots() {
     /// Not every run has time for a snapshot.
     const RUNS_MAX: usize = 10;
-    let short = "shares,group,transactions,clients,rights,moves,tiers,drains,rebalances,upgrades,after=10000";
+    let short = "shares,group,transactions,clients,rights,moves,tiers,drains,rebalances,upgrades,disks,after=10000";
     let short: Reduction = short.parse().expect("these parts exist");
     let mut missing =
         vec!["schema found", "schema not found", "subject deleted", "log of schemas trimmed", "process killed"];
@@ -75,7 +75,8 @@ fn each_procedure_ends_despite_power_cuts_at_its_steps() {
     /// Not every run has time for all steps before its faults end.
     const RUNS_MAX: usize = 10;
     let check = |has: fn(Procedures) -> bool, events: [&str; 2]| {
-        let short = Reduction(vec![Part::Schemas, Part::Shares, Part::Group, Part::Transactions, Part::Clients]);
+        let short =
+            Reduction(vec![Part::Schemas, Part::Shares, Part::Group, Part::Transactions, Part::Clients, Part::Disks]);
         let mut missing = events.to_vec();
         let seeds = (1..).filter(|seed| {
             let procedures = Scenario::of(&mut Rng::new(*seed)).procedures;
@@ -101,7 +102,8 @@ fn each_procedure_ends_despite_power_cuts_at_its_steps() {
 fn a_cluster_spares_a_store_that_it_does_not_own() {
     /// Not every run starts a node at the right time.
     const RUNS_MAX: usize = 10;
-    let short = "schemas,shares,group,transactions,clients,rights,moves,growth,drains,upgrades,rebalances,after=25000";
+    let short =
+        "schemas,shares,group,transactions,clients,rights,moves,growth,drains,upgrades,rebalances,disks,after=25000";
     let short: Reduction = short.parse().expect("these parts exist");
     let mut missing = vec!["wrong store", "store adopted", "node starts with a store that it does not own"];
     let seeds = (1..).filter(|seed| {
@@ -136,9 +138,11 @@ fn clusters_survive_rollbacks_and_are_recovered_from_one_node() {
     /// Not every run meets the conditions of an accident before its faults end.
     const RUNS_MAX: usize = 10;
     let check = |has: fn(Accidents) -> bool, fault: &str| {
-        let short = Reduction(vec![Part::Schemas, Part::Shares, Part::Group, Part::Transactions, Part::Clients]);
+        let short =
+            Reduction(vec![Part::Schemas, Part::Shares, Part::Group, Part::Transactions, Part::Clients, Part::Disks]);
         let seeds = (1..).filter(|seed| {
             let mut scenario = Scenario::of(&mut Rng::new(*seed));
+            scenario.node.several_disks.is_on = false;
             scenario.fit_procedures();
             has(scenario.accidents)
         });
@@ -155,8 +159,15 @@ fn clusters_survive_rollbacks_and_are_recovered_from_one_node() {
 
 #[test]
 fn nodes_return_after_their_replicas_have_moved_and_after_they_lacked_an_engine() {
-    let short =
-        Reduction(vec![Part::Schemas, Part::Shares, Part::Group, Part::Transactions, Part::Clients, Part::Tiers]);
+    let short = Reduction(vec![
+        Part::Schemas,
+        Part::Shares,
+        Part::Group,
+        Part::Transactions,
+        Part::Clients,
+        Part::Tiers,
+        Part::Disks,
+    ]);
     let seeds = (1..).filter(|seed| {
         let scenario = Scenario::of(&mut Rng::new(*seed));
         scenario.absences.of_nodes && scenario.administers && scenario.lacks_engines()
@@ -169,6 +180,39 @@ fn nodes_return_after_their_replicas_have_moved_and_after_they_lacked_an_engine(
         }
     }
     panic!("no run has both faults");
+}
+
+#[test]
+fn further_disks_have_each_fault_and_each_order() {
+    /// A run has a few of them.
+    const RUNS_MAX: u64 = 300;
+    let short: Reduction =
+        "one-disk-runs,schemas,shares,group,transactions,clients,tiers".parse().expect("they are parts");
+    let mut missing = vec![
+        "further disk fails",
+        "further disk hangs",
+        "further disk full",
+        "further disk pulled out",
+        "further disks swapped",
+        "disk of another node mounted",
+        "clone of a disk mounted",
+        "further disk destroyed",
+        "further disk returns old",
+        "power cut during a move between disks",
+        "disk added",
+        "disk drained",
+        "drained disk removed",
+        "lost disk replaced",
+    ];
+    for seed in 1..=RUNS_MAX {
+        let outcome = run_reduced(seed, TraceOutput::Silent, &short, None);
+        assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+        missing.retain(|event| !outcome.seen.contains_key(event) && !outcome.faults.contains_key(event));
+        if missing.is_empty() {
+            return assert_eq!(run_reduced(seed, TraceOutput::Silent, &short, None).trace_hash, outcome.trace_hash);
+        }
+    }
+    panic!("no run has {missing:?}");
 }
 
 #[test]

@@ -550,6 +550,11 @@ pub trait WalEngine: Send + Sync {
 
     fn usage(&self) -> Usage;
 
+    /// Gives up a device that has failed or hangs. All logs fail, waiting calls get errors, and nothing more is written, as after
+    /// a crash. It does not block. [`WalEngine::close`] then returns when the device has answered the calls in progress.
+    #[doc(hidden)]
+    fn abandon(&self) {}
+
     /// Closes all open logs (write, sync), and then the engine.
     async fn close(&self) -> Result<(), EngineError>;
 }

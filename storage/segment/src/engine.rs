@@ -1,5 +1,6 @@
 //! The engine: keeps the set of logs, and opens, deletes and closes them.
 
+use crate::callers::ABANDONED;
 use crate::descriptors::OpenLogs;
 use crate::disk::{Disk, HostDisk, TrialDisk};
 use crate::journal::Before;
@@ -161,12 +162,13 @@ impl SegmentEngine {
                 if !log.is_closed() {
                     // Until this check succeeds, the written data of the log stays readable.
                     let worker = engine.clone();
-                    let disk_works = engine.run_blocking(move || worker.shared.check_disk()).await;
-                    disk_works.map_err(|error| io_error(format!("writing to the disk of log {id}"), error))?;
+                    let failed = move |error| io_error(format!("writing to the disk of log {id}"), error);
+                    engine.run_for_caller(move || worker.shared.check_disk().map_err(failed)).await?;
                 }
             }
-            let _whether_it_failed = Pending::start(|done| log.when_released(done)).await;
-        } else if exists && !may_have_failed {
+            let released = Pending::start(|done| engine.shared.callers.call(done, |done| log.when_released(done)));
+            let _whether_it_failed = released.await;
+        } else if exists && !may_have_failed && !engine.shared.threads.spares_callers() {
             // Opening a log that was closed cleanly takes a few small reads, which is less than waking a thread.
             match engine.load(id, options.segment_bytes, Effort::Quick) {
                 Ok(log) => return Ok(log),
@@ -181,7 +183,7 @@ impl SegmentEngine {
             drop(open_lock);
             opened
         };
-        Ok(engine.run_blocking(open).await?)
+        Ok(engine.run_for_caller(open).await?)
     }
 }
 
@@ -236,6 +238,19 @@ impl Engine {
         Pending::start(|done| {
             threads.run(Lane::Work, Box::new(move || done.complete(act())));
             Started::Later
+        })
+    }
+
+    /// Like [`Self::run_blocking`], but fails at once when the engine is abandoned.
+    fn run_for_caller<T: Send + 'static>(
+        &self,
+        act: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
+    ) -> Pending<Result<T, EngineError>> {
+        Pending::start(|done| {
+            self.shared.callers.call(done, |done| {
+                self.shared.threads.run(Lane::Work, Box::new(move || done.complete(act())));
+                Started::Later
+            })
         })
     }
 
@@ -394,7 +409,7 @@ impl WalEngine for SegmentEngine {
             crate::salvage::salvage(&*disk, id, offset, truncates)
                 .map_err(|error| io_error(format!("salvaging the damaged log {id}"), error))
         };
-        self.engine.run_blocking(salvage).await
+        self.engine.run_for_caller(salvage).await
     }
 
     async fn list(&self) -> Result<Vec<LogId>, EngineError> {
@@ -413,7 +428,7 @@ impl WalEngine for SegmentEngine {
             drop(open_lock);
             deleted.unwrap_or_else(|error| Err(io_error(format!("deleting log {id}"), error)))
         };
-        self.engine.run_blocking(delete).await
+        self.engine.run_for_caller(delete).await
     }
 
     async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
@@ -425,7 +440,7 @@ impl WalEngine for SegmentEngine {
             drop(open_lock);
             outcome.map_err(|error| io_error(format!("setting log {id} aside"), error))
         };
-        self.engine.run_blocking(set_aside).await
+        self.engine.run_for_caller(set_aside).await
     }
 
     fn usage(&self) -> Usage {
@@ -439,6 +454,15 @@ impl WalEngine for SegmentEngine {
             device_total_bytes: space.map(|space| space.total),
             device_free_bytes: space.map(|space| space.free),
         }
+    }
+
+    fn abandon(&self) {
+        let shared = &self.engine.shared;
+        shared.disk.disconnect();
+        for log in self.engine.open_logs() {
+            log.fail_for(io::Error::other(ABANDONED));
+        }
+        shared.callers.abandon();
     }
 
     async fn close(&self) -> Result<(), EngineError> {

@@ -32,6 +32,7 @@
 
 mod buffers;
 mod cache;
+mod callers;
 mod control;
 mod descriptors;
 pub mod disk;

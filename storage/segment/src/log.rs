@@ -473,15 +473,15 @@ impl Wal for SegmentLog {
     }
 
     fn truncate_suffix(&self, from: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {
-        self.order_cut(from, done)
+        self.shared.callers.call(done, |done| self.order_cut(from, done))
     }
 
     fn truncate_prefix(&self, upto: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {
-        self.order_advance(upto, done)
+        self.shared.callers.call(done, |done| self.order_advance(upto, done))
     }
 
     fn reset(&self, start: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {
-        self.order_reset(start, done)
+        self.shared.callers.call(done, |done| self.order_reset(start, done))
     }
 
     fn offset_for_timestamp(
@@ -502,7 +502,7 @@ impl Wal for SegmentLog {
     }
 
     fn meta_put(&self, entries: Vec<(String, Option<Bytes>)>, done: Done<Answer<()>>) -> Started<Answer<()>> {
-        self.order_put(Put { entries, done })
+        self.shared.callers.call(done, |done| self.order_put(Put { entries, done }))
     }
 
     fn meta_get(&self, key: &str, _done: Done<Answer<Option<Bytes>>>) -> Started<Answer<Option<Bytes>>> {
@@ -519,7 +519,7 @@ impl Wal for SegmentLog {
     }
 
     fn close(&self, done: Done<Answer<()>>) -> Started<Answer<()>> {
-        self.order_close(done)
+        self.shared.callers.call(done, |done| self.order_close(done))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::buffers::ReadBuffers;
 use crate::cache::TailCache;
+use crate::callers::Callers;
 use crate::descriptors::{Logs, Waiting};
 use crate::disk::{CountedDisk, Disk, DiskFile, Wait, read_full, read_small, remove_if_there};
 use crate::disk_space::SpaceBudget;
@@ -48,6 +49,7 @@ pub struct Shared {
     /// Shared while a segment is opened and added to `handles`. See [`Shared::replace_segment`].
     opening: RwLock<()>,
     pub waiting: Waiting,
+    pub callers: Callers,
     /// Set when the engine is created.
     pub logs: Logs,
     failures: Failures,
@@ -82,6 +84,7 @@ impl Shared {
             handles,
             opening: RwLock::default(),
             waiting: Waiting::default(),
+            callers: Callers::default(),
             logs: Logs::new(),
             failures: Failures::default(),
             cache: TailCache::new(options.tail_cache_bytes),

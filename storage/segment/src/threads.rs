@@ -37,6 +37,19 @@ pub trait Threads: Send + Sync {
         None
     }
 
+    /// Whether callers must never wait for the device, because they also serve other devices. Their writes then go to
+    /// [`Threads::run_write`].
+    #[doc(hidden)]
+    fn spares_callers(&self) -> bool {
+        false
+    }
+
+    /// Runs a write that its caller would otherwise make.
+    #[doc(hidden)]
+    fn run_write(&self, job: Job) {
+        self.run(Lane::Work, job);
+    }
+
     /// Calls `report` once. It reports the outcomes of one sync for many logs, and does not block. Their receiver may
     /// collect them, and process them together afterwards.
     #[doc(hidden)]
@@ -52,6 +65,9 @@ const IDLE_STAY: Duration = Duration::from_secs(10);
 /// Number of threads for work other than syncs and reads. They are rarely busy, except after a crash: each checks one log then,
 /// and waits for the device if the data is no longer cached.
 const WORK_THREADS: usize = 8;
+
+/// Number of threads that write in the place of callers. A write only copies to the page cache, and never waits for a sync.
+const WRITE_THREADS: usize = 2;
 
 /// Starts a thread with the given name. A program that embeds the engine may need special threads, for example threads
 /// that receive no signals.
@@ -108,6 +124,7 @@ pub struct ThreadPools {
     read: Arc<Pool>,
     sync: Arc<Pool>,
     work: Arc<Pool>,
+    write: Option<Arc<Pool>>,
     started: Instant,
     report_together: fn(&mut dyn FnMut()),
 }
@@ -123,9 +140,24 @@ impl ThreadPools {
             read: Pool::new("wal-read", read_threads, starter.clone()),
             sync: Pool::new("wal-sync", sync_threads, starter.clone()),
             work: Pool::new("wal-work", WORK_THREADS, starter),
+            write: None,
             started: Instant::now(),
             report_together: |report| report(),
         }
+    }
+
+    /// Takes only a share of the threads for other work, because the process has so many engines.
+    #[doc(hidden)]
+    pub fn one_of(mut self, engines: usize) -> Self {
+        self.work = Pool::new(self.work.name, (WORK_THREADS / engines.max(1)).max(1), self.work.starter.clone());
+        self
+    }
+
+    /// See [`Threads::spares_callers`].
+    #[doc(hidden)]
+    pub fn sparing_callers(mut self) -> Self {
+        self.write = Some(Pool::new("wal-write", WRITE_THREADS, self.work.starter.clone()));
+        self
     }
 
     /// Replaces [`Threads::report_together`].
@@ -157,6 +189,14 @@ impl Threads for ThreadPools {
         Some(self.started.elapsed())
     }
 
+    fn spares_callers(&self) -> bool {
+        self.write.is_some()
+    }
+
+    fn run_write(&self, job: Job) {
+        self.write.as_ref().unwrap_or(&self.work).add(None, job);
+    }
+
     fn report_together(&self, report: &mut dyn FnMut()) {
         (self.report_together)(report);
     }
@@ -164,7 +204,7 @@ impl Threads for ThreadPools {
 
 impl Drop for ThreadPools {
     fn drop(&mut self) {
-        for pool in [&self.read, &self.sync, &self.work] {
+        for pool in [&self.read, &self.sync, &self.work].into_iter().chain(&self.write) {
             pool.jobs().ending = true;
             pool.wake.notify_all();
         }

@@ -4,13 +4,14 @@
 //! `fdatasync` has failed because the disk is full, the data is lost, and another call would succeed.
 
 use super::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, Shortage, Wait};
+use crate::callers::ABANDONED;
 use crate::handles::Handles;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 /// Number of idle files that are closed at once: enough for a few calls, while readers keep most of their files.
@@ -27,9 +28,14 @@ pub struct CountedDisk {
 struct Counts {
     open: AtomicUsize,
     failed_syncs: AtomicU64,
+    is_disconnected: AtomicBool,
 }
 
 impl Counts {
+    fn check_connected(&self) -> io::Result<()> {
+        if self.is_disconnected.load(Ordering::Relaxed) { Err(io::Error::other(ABANDONED)) } else { Ok(()) }
+    }
+
     fn sync_failed(&self, error: io::Error) -> io::Error {
         self.failed_syncs.fetch_add(1, Ordering::SeqCst);
         io::Error::other(SyncFailed(error))
@@ -46,6 +52,11 @@ impl CountedDisk {
         self.counts.open.load(Ordering::Relaxed)
     }
 
+    /// Fails all later calls that open or change something. Another disk may be mounted at the same path.
+    pub fn disconnect(&self) {
+        self.counts.is_disconnected.store(true, Ordering::SeqCst);
+    }
+
     /// Number of syncs that have failed.
     pub fn failed_syncs(&self) -> u64 {
         self.counts.failed_syncs.load(Ordering::SeqCst)
@@ -57,6 +68,7 @@ impl CountedDisk {
     }
 
     fn with_descriptor<T>(&self, call: impl Fn(&dyn Disk) -> io::Result<T>) -> io::Result<T> {
+        self.counts.check_connected()?;
         loop {
             match call(&*self.disk) {
                 Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) && self.close_idle() => {}
@@ -92,6 +104,7 @@ impl Disk for CountedDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.counts.check_connected()?;
         self.disk.create_dir(path)
     }
 
@@ -104,14 +117,17 @@ impl Disk for CountedDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.counts.check_connected()?;
         self.disk.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.counts.check_connected()?;
         self.disk.remove_file(path)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.counts.check_connected()?;
         self.disk.remove_dir(path)
     }
 
@@ -157,6 +173,7 @@ impl Drop for CountedFile {
 
 impl DiskFile for CountedFile {
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
+        self.counts.check_connected()?;
         self.file.write_at(parts, position)
     }
 
@@ -173,10 +190,12 @@ impl DiskFile for CountedFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.counts.check_connected()?;
         self.file.set_len(bytes)
     }
 
     fn free(&self, range: Range<u64>) -> io::Result<()> {
+        self.counts.check_connected()?;
         self.file.free(range)
     }
 
@@ -185,7 +204,9 @@ impl DiskFile for CountedFile {
     }
 
     fn detach_page(&self, position: u64) {
-        self.file.detach_page(position);
+        if self.counts.check_connected().is_ok() {
+            self.file.detach_page(position);
+        }
     }
 
     fn read_direct(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {

@@ -173,8 +173,10 @@ impl SegmentLog {
             return Started::Now(answer);
         }
         let Some(log) = self.arc() else { return Started::Now(Err(WalError::Closed)) };
-        self.shared.threads.run(Lane::Read, Box::new(move || log.answer_later(done, attempt, RETRIES_MAX)));
-        Started::Later
+        self.shared.callers.call(done, |done| {
+            self.shared.threads.run(Lane::Read, Box::new(move || log.answer_later(done, attempt, RETRIES_MAX)));
+            Started::Later
+        })
     }
 
     fn answer_later<T: Send + 'static>(

@@ -86,8 +86,15 @@ struct Written {
 impl SegmentLog {
     pub(super) fn write_as_caller(&self) {
         let mut inner = self.inner();
-        if inner.take_writers_role() {
-            self.write(inner, WriterContext::Caller);
+        if !inner.take_writers_role() {
+            return;
+        }
+        if !self.shared.threads.spares_callers() {
+            return self.write(inner, WriterContext::Caller);
+        }
+        drop(inner);
+        if let Some(log) = self.arc() {
+            self.shared.threads.run_write(Box::new(move || log.write(log.inner(), WriterContext::Caller)));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the segment engine. They are one program, because each test program takes seconds to build.
 
+mod abandoned;
 mod bench;
 mod bounds;
 mod conformance;

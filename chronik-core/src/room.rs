@@ -66,17 +66,18 @@ impl Room {
         self.refused_at = Some(now);
     }
 
+    /// Whether a device of this size and with this free space has clearly more than the engine needs.
+    #[doc(hidden)]
+    pub fn has_margin(&self, (total, free): (u64, u64)) -> bool {
+        free >= self.reserved_bytes.saturating_add(MARGIN_BYTES_MAX.min(total / MARGIN_FRACTION))
+    }
+
     /// The size of the device and its free space were measured; `None` if the engine does not report them.
     pub fn measured(&mut self, now: Monotonic, device: Option<(u64, u64)>) {
         let Some(refused_at) = self.refused_at.filter(|_| self.is_full) else { return };
         let quiet = match device {
-            Some((total, free)) => {
-                let margin = MARGIN_BYTES_MAX.min(total / MARGIN_FRACTION);
-                if free < self.reserved_bytes.saturating_add(margin) {
-                    return;
-                }
-                self.quiet
-            }
+            Some(device) if !self.has_margin(device) => return,
+            Some(_) => self.quiet,
             None => self.quiet.max(QUIET_UNKNOWN_MIN),
         };
         if now.0.saturating_sub(refused_at.0) >= quiet {

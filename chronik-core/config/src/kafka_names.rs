@@ -5,7 +5,7 @@
 
 use super::problem::all_keys;
 use chronik_core::metadata::topic_config::{self, TOPIC_CONFIGS, Unit};
-use chronik_core::metadata::{config_advice, dynamic_broker_config, guards, unsupported};
+use chronik_core::metadata::{config_advice, cordons, dynamic_broker_config, guards, unsupported};
 
 /// A Kafka key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +48,7 @@ const TUNING: Equivalent = Nothing("it tunes how Kafka works inside, and chronik
 fn exact(name: &str) -> Option<Equivalent> {
     Some(match name {
         "metadata.log.dir" => Key("node.data_dir"),
+        "log.dirs" => Key("storage.disks"),
         "listeners" => Addresses("kafka.listen"),
         "host.name" | "port" => Key("kafka.listen"),
         "advertised.listeners" => Addresses("kafka.advertise"),
@@ -304,6 +305,9 @@ impl KafkaName {
             InUnit(key, unit) if value.parse::<u32>().is_ok() => {
                 format!("Kafka's {name} is {key} here: write \"{value}{unit}\".")
             }
+            Key(key) if name == "log.dirs" => {
+                format!("Kafka's {name} is node.data_dir here; name several directories in {key}.")
+            }
             Key(key) | InUnit(key, _) => format!("Kafka's {name} is {key} here."),
             Addresses(key) => match addresses(value)[..] {
                 [ref one] if name == "listeners" && (value.contains("SSL://") || value.contains("SASL_")) => format!(
@@ -313,6 +317,9 @@ impl KafkaName {
                 [] => format!("Kafka's {name} is {key} here."),
                 _ => format!("Kafka's {name} is {key} here; for several write a table [[kafka.listeners]] for each."),
             },
+            Equivalent::Dynamic(cordons::CORDONED) => {
+                format!("Kafka's {name} is set while the node runs: `chronik broker configure --node ID {name}=PATH`.")
+            }
             Equivalent::Dynamic(default) => format!(
                 "Kafka's {name} is altered while the cluster runs: kafka-configs.sh --alter --entity-type brokers \
                  --entity-default --add-config {default}=…"

@@ -265,7 +265,7 @@ fn idle_time(translation: &mut Translation<'_>, variable: &Variable) {
     }
 }
 
-/// Keeps the data in files if a volume is mounted for them.
+/// Keeps the data in files if a volume is mounted for them. Further mounted directories of `log.dirs` become disks.
 fn data_directory(translation: &mut Translation<'_>) {
     let container = translation.container;
     let named = translation.get("log.dirs").or_else(|| translation.get("log.dir"));
@@ -277,7 +277,17 @@ fn data_directory(translation: &mut Translation<'_>) {
     translation.set(origin.clone(), "storage.engine", "segment");
     // The volume may have files of Kafka, which stay as they are.
     translation.set(origin, "node.data_dir", directory.join("chronik").display());
-    if directory.join("meta.properties").exists() {
+    let mut disks = vec![directory];
+    for further in named.iter().flat_map(Variable::items).map(Path::new) {
+        if container.is_mounted(further) && !disks.contains(&further) {
+            disks.push(further);
+        }
+    }
+    if let Some(variable) = named.as_ref().filter(|_| disks.len() > 1) {
+        let paths: Vec<_> = disks.iter().map(|disk| disk.join("chronik").display().to_string()).collect();
+        translation.set(variable.origin(), "storage.disks", paths.join(","));
+    }
+    for directory in disks.into_iter().filter(|disk| disk.join("meta.properties").exists()) {
         let directory = directory.display();
         translation.result.notes.push(format!("the topics that Kafka has stored in {directory} are not served"));
     }

@@ -11,6 +11,7 @@ mod authorization;
 mod cluster;
 mod consumer_groups;
 mod delegation_tokens;
+mod disks;
 pub mod expressions;
 mod file;
 mod group_times;
@@ -50,6 +51,7 @@ pub use authorization::*;
 pub use cluster::*;
 pub use consumer_groups::*;
 pub use delegation_tokens::*;
+pub use disks::Disks;
 pub use group_times::{Bounded, GroupTimes};
 #[doc(hidden)]
 pub use kafka_names::applies_acls;

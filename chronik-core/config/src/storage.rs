@@ -1,5 +1,6 @@
 //! The configuration of storage engines: the default one, and all that topics can select.
 
+use super::disks::Disks;
 use super::setting::{Leaf, Secret, choice, section};
 use super::units::{ByteSize, Millis};
 use chronik_core::metadata::topic_config::is_engine_name;
@@ -69,6 +70,17 @@ section! {
         /// The storage engine of new internal topics, which have the state of groups and transactions. It must support
         /// compaction. If it is not set: "memory" if `storage.engine` is "memory", and otherwise "segment".
         internal_engine: Option<Engine> = None;
+        /// The directories for the logs of the engine "segment", one on each disk, as absolute paths. Empty means
+        /// `node.data_dir` alone. If the list leaves that directory out, it keeps only the metadata.
+        disks: Disks = Disks::default();
+        /// A disk counts as failed if it completes no write for this time, while the data directory works. Each disk is
+        /// tested four times in this time.
+        disk_timeout_ms: Millis = Millis::seconds(8), 200..=3_600_000;
+        /// When a disk has been offline for this time, its replicas are filled again on the other disks.
+        refill_after_ms: Millis = Millis::seconds(300), 0..=31_536_000_000;
+        /// How fast replicas move between the disks of this node, per second. 0 means no limit. The configuration
+        /// `replica.alter.log.dirs.io.max.bytes.per.second` takes precedence.
+        move_bytes_per_second: ByteSize = ByteSize(50 << 20);
         /// How fast the node checks its stored records in the background, per second. 0 turns the check off.
         scrub_bytes_per_second: ByteSize = ByteSize(4 << 20);
         /// The pause between two background checks of all records.

@@ -216,6 +216,19 @@ fn incomplete_settings_for_tls_are_refused() {
 }
 
 #[test]
+fn disks_are_distinct_absolute_directories() {
+    for disks in ["'d1'", "'/d1', '/d1/'", "'/d1', '/d1/inner'", "'/data/inner'"] {
+        assert_eq!(keys(&format!("node.data_dir = '/data'\nstorage.disks = [{disks}]\n")), ["storage.disks"]);
+    }
+    assert_eq!(keys("storage.engine = 'memory'\nstorage.disks = ['/d1']\n"), ["storage.disks"]);
+    let mut config = Config::default();
+    config.node.data_dir = "/data".into();
+    assert_eq!(config.log_dirs(), [std::path::Path::new("/data")]);
+    config.storage.disks = Disks(vec!["/d1".into(), "/data".into()]);
+    assert_eq!(config.further_disks(), [std::path::Path::new("/d1")]);
+}
+
+#[test]
 fn kafka_keys_are_refused_with_the_equivalent_key() {
     let problems = refused("num.partitions = 3\nlog.dirs = '/tmp'\n[topics]\nauto_create_topics_enable = false\n", &[]);
     let suggested: Vec<_> = problems.iter().filter_map(|p| p.suggestion.as_deref()).collect();
@@ -452,7 +465,10 @@ fn a_kafka_properties_file_is_translated_key_by_key() {
         (problem.origin.as_str(), problem.suggestion.as_deref().unwrap_or_default())
     };
     assert_eq!(advice("listeners"), ("FILE:4", "Kafka's listeners is kafka.listen here: write \"0.0.0.0:9092\"."));
-    assert_eq!(advice("log.dirs"), ("FILE:5", "Kafka's log.dirs is node.data_dir here."));
+    assert_eq!(
+        advice("log.dirs"),
+        ("FILE:5", "Kafka's log.dirs is node.data_dir here; name several directories in storage.disks.")
+    );
     assert!(advice("log.retention.hours").1.ends_with("topics.retention_ms here: write \"168h\"."));
     assert!(advice("zookeeper.connect").1.contains("cluster.voters"));
     assert_eq!(problems.len(), 6, "chronik has node.id too: {reported}");

@@ -43,6 +43,7 @@ impl Config {
         self.listener_conflicts(is_set, &mut found);
         self.cluster_conflicts(is_set, &mut found);
         self.topic_conflicts(&mut found);
+        self.disk_conflicts(&mut found);
         self.limit_conflicts(&mut found);
         self.audit_conflicts(&mut found);
         self.registry_conflicts(&mut found);

@@ -396,7 +396,7 @@ pub static BROKER_CONFIGS: &[BrokerConfigDef] = &[
         "Whether topics whose cleanup.policy contains 'compact' are compacted.",
     ),
     def("log.dir", Kind::String, None, "node.data_dir", "The directory that holds this broker's data."),
-    def("log.dirs", Kind::List, None, "node.data_dir", "The directories that hold this broker's data."),
+    def("log.dirs", Kind::List, None, "storage.disks", "The directories that hold this broker's data."),
     def(
         "log.retention.check.interval.ms",
         Kind::Long,

@@ -61,6 +61,10 @@ pub enum Request {
     Remote(Commit),
     /// The leaders of these epochs lack records that are committed on the sender.
     LeadersLack(Vec<(LogId, LeaderEpoch)>),
+    /// The sender gives up these offline logs, if their partitions still have the leaders of these epochs. It needs the release
+    /// level of 0.4.0.
+    #[doc(hidden)]
+    GiveUpLogs(Vec<(LogId, LeaderEpoch)>),
     /// Where the sender's logs end, for elections that compare them.
     #[doc(hidden)]
     LogEnds { broker_epoch: Offset, ends: Vec<ReportedEnd> },
@@ -211,6 +215,7 @@ mod tests {
             }),
             Request::Heartbeat(Heartbeat::default()),
             Request::LeadersLack(vec![(LOG, LeaderEpoch(4))]),
+            Request::GiveUpLogs(vec![(LOG, LeaderEpoch(4))]),
             Request::LogEnds { broker_epoch: Offset(5), ends: vec![end(None), end(Some(LeaderEpoch(0)))] },
             Request::AlterPartitions(AlterPartitions { broker_epoch: Offset(5), seq: 1, partitions: vec![wanted] }),
             Request::AllocateProducerIds { broker_epoch: Offset(0) },

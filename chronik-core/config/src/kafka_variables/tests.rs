@@ -105,6 +105,15 @@ fn data_is_in_memory_unless_a_volume_is_mounted() {
 }
 
 #[test]
+fn further_mounted_log_dirs_become_disks() {
+    let config = try_load("KAFKA_LOG_DIRS=/a,/unmounted,/b/logs", &["/", "/a", "/b"]).expect("valid").config;
+    assert_eq!(config.node.data_dir, Path::new("/a/chronik"));
+    assert_eq!(config.storage.disks.0, ["/a/chronik", "/b/logs/chronik"].map(Path::new));
+    let config = try_load("KAFKA_LOG_DIRS=/a,/unmounted", &["/", "/a"]).expect("valid").config;
+    assert!(config.storage.disks.0.is_empty());
+}
+
+#[test]
 fn what_the_image_cannot_do_is_refused_with_the_variable() {
     for (variables, said) in [
         ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1", "this image runs one broker"),

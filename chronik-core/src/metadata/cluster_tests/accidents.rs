@@ -66,6 +66,38 @@ fn a_damaged_leader_hands_over_only_to_its_successor_and_only_if_that_is_in_sync
 }
 
 #[test]
+fn a_replica_on_a_failed_disk_leaves_the_eligible_ones_only_while_another_leads() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    let log = cluster.one(&[1, 2], MIN_2);
+    let give_up = |cluster: &Cluster, epoch| give_up_logs(&cluster.image, NodeId(2), &[(log, epoch)]).records;
+    let epoch = cluster.state(log).leader_epoch;
+    assert_eq!(give_up(&cluster, epoch), [], "its log is online");
+    let verdict = Verdict { offline: vec![(cluster.at(2), vec![log])], ..Verdict::default() };
+    cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    assert!(cluster.state(log).depends_on(NodeId(2)));
+    cluster.fence(&[1]);
+    assert_eq!(give_up(&cluster, cluster.state(log).leader_epoch), [], "no replica leads");
+    cluster.unfence(&[1]);
+    assert_eq!(give_up(&cluster, epoch), [], "the request is late");
+    cluster.apply(&give_up(&cluster, cluster.state(log).leader_epoch));
+    assert!(!cluster.state(log).depends_on(NodeId(2)));
+    assert_eq!(cluster.state(log).leader, Some(NodeId(1)));
+}
+
+#[test]
+fn a_heartbeat_may_name_all_logs_of_a_large_disk() {
+    let cluster = Cluster::of(&[1]);
+    let (node, broker_epoch) = cluster.at(1);
+    let offline = Vec::from_iter((0..50_000).map(|partition| LogId { partition, ..LogId::default() }));
+    let heartbeat = Heartbeat { broker_epoch, offline, ..Heartbeat::default() };
+    let request = crate::metadata::requests::Request::Heartbeat(heartbeat.clone());
+    assert!(request.to_bytes().len() < crate::metadata::requests::REQUEST_BYTES_MAX);
+    let now = crate::time::Monotonic::default();
+    let mut liveness = Liveness::new(now, SESSION_DEFAULT, &cluster.image, None, Default::default());
+    assert!(liveness.heartbeat(now, node, heartbeat, &cluster.image).is_ok());
+}
+
+#[test]
 fn a_survivor_leads_everything_in_another_history() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let logs = [&[2, 1, 3][..], &[2, 3, 1], &[2, 3]].map(|replicas| cluster.one(replicas, MIN_2));

@@ -26,6 +26,7 @@
 use super::links::Links;
 use crate::ids::{LogId, NodeId, Offset};
 use crate::metadata::access::Rights;
+use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use crate::metadata::image::{Broker, Image};
 use crate::metadata::obstacles::{BrokerObstacles, Obstacles};
 use crate::time::{Monotonic, PauseDetector};
@@ -41,6 +42,8 @@ pub const SESSION_DEFAULT: Duration = Duration::from_secs(2);
 pub const HEARTBEATS_PER_SESSION: u32 = 4;
 /// Maximum number of failed logs in a heartbeat. A broker with more failed logs counts as failed.
 pub const OFFLINE_LOGS_MAX: usize = 10_000;
+/// The same once brokers may have several disks, each of which fails with all its logs. So many fit into one request.
+const OFFLINE_LOGS_OF_DISKS_MAX: usize = 50_000;
 
 /// The controller checks the sessions at every tick of Raft's clock, at most 50 ms apart. Longer gaps between two
 /// checks do not count as time without heartbeats.
@@ -83,7 +86,7 @@ pub enum HeartbeatError {
     /// replaced by another process, because the broker would then stop.
     #[error("the broker's registration is not known here: the last one is in epoch {current}")]
     UnknownBrokerEpoch { current: Offset },
-    #[error("the heartbeat names {0} failed logs; the maximum is {OFFLINE_LOGS_MAX}")]
+    #[error("the heartbeat names {0} failed logs, which are too many")]
     TooManyOffline(usize),
 }
 
@@ -215,7 +218,9 @@ impl Liveness {
             Ordering::Greater => return Err(HeartbeatError::UnknownBrokerEpoch { current }),
             Ordering::Equal => {}
         }
-        if heartbeat.offline.len() > OFFLINE_LOGS_MAX {
+        let has_disks = image.feature_level(RELEASE) >= RELEASE_0_4;
+        let offline_max = if has_disks { OFFLINE_LOGS_OF_DISKS_MAX } else { OFFLINE_LOGS_MAX };
+        if heartbeat.offline.len() > offline_max {
             return Err(HeartbeatError::TooManyOffline(heartbeat.offline.len()));
         }
         let (fenced, may_stop) = (broker.fenced, heartbeat.wants_shutdown && broker.fenced);

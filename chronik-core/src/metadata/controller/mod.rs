@@ -23,6 +23,7 @@ mod draft;
 mod elect_leaders;
 mod election;
 mod first_user;
+mod given_up_logs;
 mod lacking_leaders;
 mod leader_return;
 mod level;
@@ -70,6 +71,7 @@ pub use delegation_tokens::{
 pub use delete_topics::{DeleteTopicError, DeletedTopic, TopicRef, delete_topics};
 pub use elect_leaders::{ElectLeaderError, ElectionKind, elect_all_leaders, elect_leaders};
 pub use first_user::{FirstUser, add_first_user};
+pub(crate) use given_up_logs::give_up_logs;
 pub use lacking_leaders::{can_replace_leader, replace_lacking_leaders};
 pub use leader_return::LeaderReturn;
 pub use level::{LevelTooLow, require_level};

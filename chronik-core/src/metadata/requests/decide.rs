@@ -56,6 +56,10 @@ impl Request {
                 let records = controller::replace_lacking_leaders(image, from, lacking).records;
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
             }
+            Request::GiveUpLogs(logs) => {
+                let records = controller::give_up_logs(image, from, logs).records;
+                Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
+            }
             Request::Heartbeat(_) | Request::Forward { .. } | Request::Voter(_) | Request::LogEnds { .. } => None,
         }
     }

@@ -22,7 +22,7 @@ use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestEnvelope {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 15")]
+    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15")]
     ask: Option<Ask>,
 }
 
@@ -44,6 +44,8 @@ enum Ask {
     Remote(RemoteRecord),
     #[prost(message, tag = "8")]
     LogEnds(LogEndsAsk),
+    #[prost(message, tag = "9")]
+    GiveUpLogs(LeadersAsk),
     #[prost(message, tag = "15")]
     LeadersLack(LeadersAsk),
 }
@@ -52,6 +54,17 @@ enum Ask {
 struct LeadersAsk {
     #[prost(message, repeated, tag = "1")]
     leaders: Vec<LeaderAsk>,
+}
+
+impl LeadersAsk {
+    fn of(epochs: &[(LogId, LeaderEpoch)]) -> Self {
+        let one = |(log, epoch): &(_, LeaderEpoch)| LeaderAsk { log: Some(log_record(log)), leader_epoch: epoch.0 };
+        Self { leaders: epochs.iter().map(one).collect() }
+    }
+
+    fn epochs(&self) -> Result<Vec<(LogId, LeaderEpoch)>, NotARequest> {
+        self.leaders.iter().map(|it| Ok((named_log(it.log.as_ref())?, LeaderEpoch(it.leader_epoch)))).collect()
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -310,11 +323,8 @@ impl From<&Request> for RequestEnvelope {
                 seq: asked.seq,
                 partitions: asked.partitions.iter().map(WantedAsk::from).collect(),
             }),
-            Request::LeadersLack(lacking) => {
-                let one =
-                    |(log, epoch): &(_, LeaderEpoch)| LeaderAsk { log: Some(log_record(log)), leader_epoch: epoch.0 };
-                Ask::LeadersLack(LeadersAsk { leaders: lacking.iter().map(one).collect() })
-            }
+            Request::LeadersLack(lacking) => Ask::LeadersLack(LeadersAsk::of(lacking)),
+            Request::GiveUpLogs(logs) => Ask::GiveUpLogs(LeadersAsk::of(logs)),
             Request::LogEnds { broker_epoch, ends } => {
                 let one = |it: &ReportedEnd| LogEndAsk {
                     log: Some(log_record(&it.log)),
@@ -357,10 +367,8 @@ impl TryFrom<RequestEnvelope> for Request {
                 seq: asked.seq,
                 partitions: asked.partitions.into_iter().map(WantedInSync::try_from).collect::<Result<_, _>>()?,
             }),
-            Ask::LeadersLack(asked) => {
-                let one = |it: &LeaderAsk| Ok((named_log(it.log.as_ref())?, LeaderEpoch(it.leader_epoch)));
-                Request::LeadersLack(asked.leaders.iter().map(one).collect::<Result<_, NotARequest>>()?)
-            }
+            Ask::LeadersLack(asked) => Request::LeadersLack(asked.epochs()?),
+            Ask::GiveUpLogs(asked) => Request::GiveUpLogs(asked.epochs()?),
             Ask::LogEnds(asked) => {
                 let one = |it: &LogEndAsk| {
                     let end = LogEnd { last_epoch: it.last_epoch.map(LeaderEpoch), offset: Offset(it.end_offset) };

@@ -1,0 +1,23 @@
+//! Lets a replica on a failed disk leave the eligible replicas, so that it can be filled again.
+//!
+//! While a partition has too few in-sync replicas, an offline one stays eligible. It must not get an empty log then, and so the
+//! partition would never have enough again.
+
+use super::Decision;
+use super::draft::Draft;
+use super::partition_state::{Lead, Loss};
+use crate::ids::{LeaderEpoch, LogId, NodeId};
+use crate::metadata::image::{Image, Partition};
+
+/// Counts the offline logs of `node` as lost, in the partitions that another node still leads in these epochs.
+pub(crate) fn give_up_logs(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
+    let mut draft = Draft::new(image);
+    for &(log, epoch) in logs {
+        let is_offline = image.broker(node).is_some_and(|broker| broker.offline.binary_search(&log).is_ok());
+        let has_leader = |state: &Partition| state.leader_epoch == epoch && state.leader.is_some_and(|it| it != node);
+        if is_offline && draft.image().partition(log.topic, log.partition).is_some_and(has_leader) {
+            draft.update(log, Some(Loss { node, whole: true }), Lead::Keep);
+        }
+    }
+    draft.decide(())
+}

@@ -1,6 +1,7 @@
 //! Creates storage engines and transports from the configuration. No other code matches on their names.
 
 pub mod descriptors;
+pub(crate) mod disks;
 pub mod engines;
 pub mod isolated;
 pub(crate) mod notes;
@@ -45,9 +46,19 @@ pub fn segment_engine(
     options: SegmentOptions,
     purpose: Purpose,
 ) -> Result<SegmentEngine, StartError> {
+    segment_engine_with(|threads| threads, directory, options, purpose)
+}
+
+/// Like [`segment_engine`], with threads that `adapt` has changed.
+fn segment_engine_with(
+    adapt: impl FnOnce(ThreadPools) -> ThreadPools,
+    directory: PathBuf,
+    options: SegmentOptions,
+    purpose: Purpose,
+) -> Result<SegmentEngine, StartError> {
     match purpose {
         Purpose::Serve => {
-            let threads = ThreadPools::new(options.read_threads, options.sync.threads)
+            let threads = adapt(ThreadPools::new(options.read_threads, options.sync.threads))
                 .reporting_with(|report| complete_together(report, |task| Box::pin(in_place::scope(task))));
             let engine = SegmentEngine::start_with(threads, directory.clone(), options)?;
             for warning in engine.start_warnings() {
@@ -208,7 +219,29 @@ pub enum StorageError {
     List(#[source] EngineError),
 }
 
+/// The data directory and each further disk have an engine.
+fn engines_on_disks(config: &Config) -> usize {
+    1 + config.further_disks().len()
+}
+
+/// The options of the engine on each disk. The memory, descriptors and threads of the configuration are totals for the node. An
+/// engine gets more than its share only if it could not start with that.
 pub(crate) fn segment_options(config: &Config) -> SegmentOptions {
+    let whole = options_of_node(config);
+    let engines = engines_on_disks(config);
+    let share = |total: usize, min: usize| (total / engines).max(min.min(total));
+    SegmentOptions {
+        tail_cache_bytes: whole.tail_cache_bytes / engines as u64,
+        unwritten_bytes_max: (whole.unwritten_bytes_max / engines as u64).max(whole.unwritten_bytes_max.min(1 << 20)),
+        open_files_max: share(whole.open_files_max, 8),
+        descriptors_max: share(whole.descriptors_max, 64),
+        read_threads: share(whole.read_threads, 1),
+        sync: SyncPolicy { threads: share(whole.sync.threads, 1), ..whole.sync },
+        ..whole
+    }
+}
+
+fn options_of_node(config: &Config) -> SegmentOptions {
     let given = &config.storage.segment;
     let descriptors_max = descriptors::for_logs(config);
     SegmentOptions {
@@ -232,5 +265,25 @@ pub(crate) fn segment_options(config: &Config) -> SegmentOptions {
             gather_wait: std::time::Duration::from_micros(given.sync_gather_us.into()),
         },
         ..SegmentOptions::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disks_share_the_totals_of_the_node() {
+        let mut config = Config::default();
+        let whole = segment_options(&config);
+        assert_eq!(whole, options_of_node(&config));
+        config.storage.disks.0 = vec!["/d1".into(), "/d2".into(), "/d3".into()];
+        let one = segment_options(&config);
+        assert_eq!(4 * one.unwritten_bytes_max, whole.unwritten_bytes_max);
+        assert_eq!(4 * one.tail_cache_bytes, whole.tail_cache_bytes);
+        assert_eq!([one.read_threads, one.sync.threads], [whole.read_threads / 4, whole.sync.threads / 4]);
+        assert!(4 * one.descriptors_max <= whole.descriptors_max && 4 * one.open_files_max <= whole.open_files_max);
+        config.storage.disks.0 = (0..200).map(|number| format!("/d{number}").into()).collect();
+        assert_eq!(segment_options(&config).validate(), Ok(()));
     }
 }

@@ -5,7 +5,8 @@
 //! engines could not be found again.
 
 use super::isolated::{ONLY_FOR_SHADOWS, Plugins};
-use super::{LOGS_DIRECTORY, Purpose, StorageError, owners, plugin, segment_engine, segment_options};
+use super::{LOGS_DIRECTORY, Purpose, StorageError, owners, plugin};
+use super::{engines_on_disks, segment_engine, segment_engine_with, segment_options};
 use crate::config::{Config, ConfiguredPlugin, Durability, Engine, Isolation, PluginOptions};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::TopicId;
@@ -42,8 +43,13 @@ pub(crate) async fn start_all(
         let engines = Engines::only(Engine::Memory.word(), memory);
         return check_defaults(&engines, config).map(|()| engines);
     }
-    let built_in: Arc<dyn WalEngine> =
-        Arc::new(segment_engine(config.node.data_dir.join(LOGS_DIRECTORY), segment_options(config), purpose)?);
+    let directory = config.node.data_dir.join(LOGS_DIRECTORY);
+    let built_in: Arc<dyn WalEngine> = Arc::new(segment_engine_with(
+        |it| it.one_of(engines_on_disks(config)),
+        directory,
+        segment_options(config),
+        purpose,
+    )?);
     let mut engines = Engines::only(Engine::Segment.word(), built_in);
     engines.set_default(storage.engine.word());
     engines.set_internal(storage.engine_of_internal_topics().word());

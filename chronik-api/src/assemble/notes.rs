@@ -41,6 +41,13 @@ fn sync_directory_of(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
+/// Removes the directory of a log that has had files.
+pub(super) fn remove_if_empty(directory: &Path) {
+    if fs::remove_dir(directory).is_ok() {
+        tracing::error!(log = %directory.display(), "all files of a log are missing");
+    }
+}
+
 /// The directory of the files.
 pub(crate) struct NoteFiles(pub PathBuf);
 
@@ -48,11 +55,6 @@ impl NoteFiles {
     /// Makes a log whose files were all deleted a missing one. The engine would take its directory for a new log.
     pub fn remove_emptied_logs(&self) -> io::Result<()> {
         let logs = self.0.join(super::LOGS_DIRECTORY);
-        let remove_if_empty = |directory: PathBuf| {
-            if fs::remove_dir(&directory).is_ok() {
-                tracing::error!(log = %directory.display(), "all files of a log are missing");
-            }
-        };
         let marked: Vec<String> = match notes::read(self, MARKED_LOGS)? {
             Content::Intact(marked) => marked,
             Content::Missing => return Ok(()),
@@ -61,11 +63,11 @@ impl NoteFiles {
                 let entries = fs::read_dir(&logs).into_iter().flatten().flatten();
                 entries
                     .filter(|entry| entry.file_name() != "lost+found")
-                    .for_each(|entry| remove_if_empty(entry.path()));
+                    .for_each(|entry| remove_if_empty(&entry.path()));
                 return Ok(());
             }
         };
-        marked.iter().for_each(|log| remove_if_empty(logs.join(log)));
+        marked.iter().for_each(|log| remove_if_empty(&logs.join(log)));
         // A new log with the name of a missing one is empty at first. On a full disk, the list can only be removed.
         let left: Vec<_> = marked.iter().filter(|log| logs.join(log).exists()).collect();
         if left.len() < marked.len()

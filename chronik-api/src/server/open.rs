@@ -151,6 +151,7 @@ async fn open_engines(
 ) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
     let config = &plugins.config;
     let notes = config.has_data_dir().then(|| NoteFiles(config.node.data_dir.clone()));
+    let disks = crate::assemble::disks::setup(config).map_err(StartError::Disks)?;
     // The engine refuses a directory that another process uses.
     if let Some(notes) = notes.as_ref().filter(|_| !crate::assemble::is_in_use(config)) {
         chronik_host::engines::notes::check_formats(notes).map_err(StartError::Notes)?;
@@ -166,6 +167,9 @@ async fn open_engines(
     let growth = growth?;
     if config.has_data_dir() {
         engines.removed_files = Some(Arc::new(NoteFiles(config.node.data_dir.clone())));
+    }
+    if let Some(disks) = disks {
+        engines.set_disks(disks);
     }
     engines.orders = bound.options.orders.clone();
     engines.notes = notes.map(|notes| Arc::new(notes) as _);
@@ -201,7 +205,9 @@ async fn join(
     let mut options = bound.options.clone();
     if options.bootstrap {
         let built_in = engines.for_metadata().list().await?;
-        options.has_logs = engines.has_found_logs() || built_in.iter().any(|log| log.topic != TopicId::METADATA);
+        options.has_logs = engines.has_found_logs()
+            || built_in.iter().any(|log| log.topic != TopicId::METADATA)
+            || crate::assemble::disks::have_logs(config).map_err(StartError::Disks)?;
     }
     let replication = replication::bind(config, &options.node_certificates).await?;
     let monitor = quorum_monitor.clone();

@@ -199,6 +199,8 @@ impl ReplicaManager {
         self.assign(all).await;
         let missing = self.partitions.missing();
         damaged.extend(self.partitions.damaged());
+        let has_others = |log: &LogId| image.replica_of(self.node, *log).is_some_and(|it| !it.is_only_copy(self.node));
+        damaged.extend(engines.doubted().into_iter().filter(has_others));
         damaged.extend(missing.iter().filter(|log| engines.is_given_up(**log)));
         Lost { damaged: damaged.into_iter().collect(), missing }
     }

@@ -24,6 +24,7 @@ use crate::metadata::MetadataLog;
 use crate::metrics::Metrics;
 use crate::observer::Observer;
 use crate::partitions::ack_latency::Sampling;
+use crate::partitions::disks::Disks;
 use crate::partitions::partition::PartitionContext;
 use crate::partitions::throttle::Throttling;
 use crate::partitions::totals::Totals;
@@ -39,9 +40,9 @@ use crate::transactions::Transactions;
 use chronik_config::Config;
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
-use chronik_core::metadata::Listener;
-use chronik_core::metadata::controller::Registration;
+use chronik_core::metadata::controller::{Lost, Registration};
 use chronik_core::metadata::starts::next_incarnation;
+use chronik_core::metadata::{Image, Listener};
 use chronik_core::remote::store::RemoteStore;
 use chronik_core::replication::ReplicationChannel;
 use futures_util::future::BoxFuture;
@@ -98,6 +99,9 @@ pub enum StartError {
     #[doc(hidden)]
     #[error("a file in the data directory cannot be read")]
     Notes(#[source] std::io::Error),
+    #[doc(hidden)]
+    #[error("the disks cannot be used: {0}")]
+    Disks(String),
 }
 
 /// A registered broker whose replicas have their roles.
@@ -166,12 +170,13 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             share_states: OnceLock::new(),
             schemas: OnceLock::new(),
         });
+        let engines = partitions.engines();
         let mut broker_epoch = None;
         let mut handles = None;
         if let Some(cluster) = cluster {
             vitals::first_comparison(&runtime).await;
             partitions.read_watermarks(cluster.directory_id).await;
-            let mut lost = replicas.open_without_role(&metadata.image()).await;
+            let mut losses = find_losses(&config, &replicas, &metadata.image()).await?;
             let mut incarnation = cluster.incarnation;
             loop {
                 incarnation = next_incarnation(incarnation);
@@ -181,8 +186,8 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
                     directory_id: cluster.directory_id,
                     rack: config.node.rack.clone(),
                     listeners: cluster.listeners.clone(),
-                    clean: cluster.clean,
-                    lost: lost.clone(),
+                    clean: cluster.clean && losses.are_disks_clean,
+                    lost: losses.lost.clone(),
                     replication_address: cluster.replication_address.clone(),
                     features: cluster.features.clone(),
                     after: metadata.image().broker(node).map(|before| before.epoch),
@@ -192,14 +197,16 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
                 // The registration waits until the metadata of this node is up to date. Before, it may have lacked some or
                 // all of the logs of this node. Lost data in these logs must be reported before other brokers rely on them,
                 // which they do only after the first heartbeat.
-                let found = replicas.open_without_role(&metadata.image()).await;
-                if found == lost {
+                let found = find_losses(&config, &replicas, &metadata.image()).await?;
+                if found == losses {
                     break;
                 }
-                lost = found;
+                losses = found;
             }
             handles = Some(cluster.handles);
         }
+        engines.start_disks(node, &config.storage, &metadata.image(), &runtime).await.map_err(StartError::Disks)?;
+        engines.doubts_are_reported();
         let own_schemas = metadata.image().schemas_log().filter(|_| replicas.is_alone);
         if let Some(log) = own_schemas
             && lost_schemas::is_missing(partitions.engines(), log).await
@@ -231,6 +238,24 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             compaction,
         })
     })
+}
+
+/// What a registration tells the controller about the logs.
+#[derive(PartialEq)]
+struct Losses {
+    lost: Lost,
+    are_disks_clean: bool,
+}
+
+/// Opens the logs that this image names, and the disks before them.
+async fn find_losses(config: &Config, replicas: &ReplicaManager, image: &Image) -> Result<Losses, StartError> {
+    let (engines, runtime) = (replicas.partitions.engines(), replicas.partitions.runtime());
+    // Metadata without the cluster's id has no replicas yet, and cannot tell whose a disk is.
+    if !image.cluster_id().is_empty() {
+        engines.start_disks(replicas.node, &config.storage, image, runtime).await.map_err(StartError::Disks)?;
+    }
+    let lost = replicas.open_without_role(image).await;
+    Ok(Losses { lost, are_disks_clean: engines.were_disks_clean() })
 }
 
 impl Begun {
@@ -301,6 +326,7 @@ impl Begun {
             let broker = Arc::new(Broker {
                 node,
                 turns_away,
+                disks: Disks::new(&config, partitions.clone()),
                 repairs: Repairs::new(metadata.clone(), partitions.clone(), remote.clone(), controller_client.clone()),
                 runtime: runtime.clone(),
                 producer_ids,

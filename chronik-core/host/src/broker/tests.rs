@@ -1,5 +1,8 @@
 //! A node of a cluster that misses changes of the metadata, lacks a storage engine, or cannot delete its logs.
 
+mod disks;
+mod mounts;
+
 use super::*;
 use crate::engines::{Engines, Orders};
 use crate::partitions::failing::{FailingEngine, Failures};
@@ -105,18 +108,7 @@ impl Cluster {
         } else {
             engines.set_absent("cold");
         }
-        let node = ReplicaManager {
-            node: ME,
-            is_alone: false,
-            replica_lag_max: Duration::from_secs(30),
-            partitions: Arc::new(PartitionTable::new(Arc::new(engines), context(Clock::start()))),
-            metrics: Arc::default(),
-            compactions: Arc::default(),
-            groups: OnceLock::new(),
-            transactions: OnceLock::new(),
-            share_states: OnceLock::new(),
-            schemas: OnceLock::new(),
-        };
+        let node = manager(engines);
         let lost = node.open_without_role(&self.image).await;
         self.register(ME);
         node.begin(&Arc::new(self.image.clone())).await;
@@ -166,6 +158,21 @@ impl Cluster {
 
     fn has(&self, engine: &str, suffix: &str) -> bool {
         self.home.path().join(engine).join(format!("{LOG}{suffix}")).exists()
+    }
+}
+
+fn manager(engines: Engines) -> ReplicaManager {
+    ReplicaManager {
+        node: ME,
+        is_alone: false,
+        replica_lag_max: Duration::from_secs(30),
+        partitions: Arc::new(PartitionTable::new(Arc::new(engines), context(Clock::start()))),
+        metrics: Arc::default(),
+        compactions: Arc::default(),
+        groups: OnceLock::new(),
+        transactions: OnceLock::new(),
+        share_states: OnceLock::new(),
+        schemas: OnceLock::new(),
     }
 }
 

@@ -122,7 +122,7 @@ impl HeartbeatTask {
             let mut heartbeat = Heartbeat {
                 broker_epoch: self.broker_epoch,
                 applied: image.position().next,
-                offline: self.partitions.offline(),
+                offline: self.partitions.offline_or_full(&image),
                 wants_shutdown: *shutdown_requests.borrow_and_update(),
                 obstacles: obstacles.borrow_and_update().clone(),
                 unreachable: self.unreachable(&image),

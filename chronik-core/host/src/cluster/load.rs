@@ -55,7 +55,8 @@ impl Traffic {
         // Deleted topics are erased when the room is needed.
         let kept = partitions.kept.deleted_bytes(engine);
         let used = |(total, free): (u64, u64)| Device { total, used: total.saturating_sub(free.saturating_add(kept)) };
-        let device = partitions.engines().device(engine).map(used);
+        let engines = partitions.engines();
+        let device = engines.sum_of_disks(engine).or_else(|| engines.device(engine)).map(used);
         let replica = |partition: &Arc<Partition>| {
             let log = partition.id();
             // The device is that of the default engine.

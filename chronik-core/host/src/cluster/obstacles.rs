@@ -83,8 +83,7 @@ pub async fn watch_room(
                 biased;
                 () = refusals.notified() => room.refused(runtime.monotonic()),
                 () = runtime.sleep(MEASURE_EVERY) => {
-                    let usage = engines.usage();
-                    room.measured(runtime.monotonic(), usage.device_total_bytes.zip(usage.device_free_bytes));
+                    room.measured(runtime.monotonic(), engines.emptiest_device());
                     if !room.is_full() {
                         tracing::info!("there is room for records again ({text}): this broker may lead partitions");
                         own.set(Obstacle::NoRoom, None);

@@ -180,7 +180,7 @@ impl Engines {
                 cut_progress(&*copy.named.log).await.map_err(|why| unmarked(id, why))?;
                 copy
             }
-            None => self.open_marked(name, id, options, unsynced).await?,
+            None => self.create(name, id, options, unsynced).await?,
         };
         let Some((_, image)) = self.metadata() else { return Ok(log) };
         if is_given_up || image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
@@ -216,7 +216,7 @@ impl Engines {
             }
             Err(failure) => return Err(failure.into()),
         }
-        lock(&self.replica(id).kept_by).remove(engine);
+        self.leave(id, &self.replica(id), engine);
         Ok(())
     }
 }

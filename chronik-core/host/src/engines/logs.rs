@@ -1,5 +1,6 @@
 //! Opens and deletes the logs of replicas, and hands a replica over from one engine to another.
 
+use super::disks::engine_of;
 use super::mark::{self, Candidate, Mark};
 use super::owner::{put_mark, read_mark};
 use super::paired_log::{NamedLog, PairedLog};
@@ -23,7 +24,7 @@ use std::time::Duration;
 pub(super) struct Replica {
     /// Held while a log is opened or deleted, and during a handover.
     pub(super) turn: tokio::sync::Mutex<()>,
-    /// The engines that may have a log.
+    /// The engines, or their places on disks, that may have a log.
     pub(super) kept_by: Mutex<BTreeSet<String>>,
     open: Mutex<Option<Arc<PairedLog>>>,
     /// The mark of the log that was last opened or refused.
@@ -120,6 +121,7 @@ impl Engines {
             serving = self.open_serving(name, other, id, options, unsynced).await;
         }
         let serving = serving?;
+        self.record_place(id).await?;
         lock(&replica.kept_by).insert(serving.named.engine.clone());
         lock(&self.absent.doubtful).remove(&id);
         lock(&self.absent.given_up).remove(&id);
@@ -133,6 +135,11 @@ impl Engines {
             }
             open.get_or_insert_with(|| Arc::new(PairedLog::new(serving))).clone()
         };
+        if let Some(Err(why)) = self.engine_of_disk(&log.serving().engine) {
+            // The disk has failed meanwhile, and this log was not yet among those that fail with it.
+            log.retire(WalError::Failed(Cause::new(why.to_string())));
+            return Err(why);
+        }
         lock(&self.owner.to_mark).insert(id);
         self.owner.has_work.notify_one();
         Ok(match &self.observer {
@@ -149,16 +156,20 @@ impl Engines {
         options: OpenOptions,
         unsynced: Unsynced,
     ) -> Result<Found, LogError> {
-        let mut names = vec![name.to_owned()];
-        names.extend(self.others_with(id, name));
-        names.extend(other.filter(|other| !names.iter().any(|name| name == other)).map(str::to_owned));
+        let mut names = self.places_in(name, id);
+        let of_other = other.into_iter().flat_map(|other| self.places_in(other, id));
+        for place in self.others_with(id, "").into_iter().chain(of_other) {
+            if !names.contains(&place) {
+                names.push(place);
+            }
+        }
         // While a log is being rebuilt, only the built-in engine may have it. That is not listed if no plug-in has a log.
-        if self.was_created(id) && lock(&self.replica(id).kept_by).is_empty() && !names.iter().any(|it| it == BUILT_IN)
-        {
+        let is_unlisted = self.disks.is_none() && !names.iter().any(|it| it == BUILT_IN);
+        if self.was_created(id) && lock(&self.replica(id).kept_by).is_empty() && is_unlisted {
             names.extend(self.stored(BUILT_IN).map(|_| BUILT_IN.to_owned()));
         }
         // A move compares two logs and chooses between them, so both must keep what they have.
-        let unsynced = if names.len() == 1 { unsynced } else { Unsynced::BeforeOpening };
+        let unsynced = if names.len() <= 1 { unsynced } else { Unsynced::BeforeOpening };
         let (mut found, mut failure, mut transient) = (Vec::new(), None, None);
         for name in &names {
             match self.open_marked(name, id, OpenOptions { mode: OpenMode::Existing, ..options }, unsynced).await {
@@ -168,6 +179,8 @@ impl Engines {
                 }
                 Err(LogError::Engine(EngineError::NotFound(_))) => {}
                 Err(why @ LogError::Engine(EngineError::Io { .. } | EngineError::Full)) => transient = Some(why),
+                // Damage of another log must not let the replica be replaced.
+                Err(why @ LogError::DiskOffline(_)) => failure = Some(why),
                 Err(why) => drop(failure.get_or_insert(why)),
             }
         }
@@ -185,14 +198,17 @@ impl Engines {
         };
         let mut serving = found.swap_remove(index);
         // The other log may have replaced this one while its engine was absent.
-        if let Some(failure) = failure.filter(|_| may_open_later && serving.named.engine != BUILT_IN) {
+        if let Some(failure) = failure.filter(|_| may_open_later && engine_of(&serving.named.engine) != BUILT_IN) {
             return Err(failure);
         }
-        if self.is_given_up(id) {
+        if self.is_given_up(id) && !self.orders.serve_copies.is_empty() {
             tracing::warn!(log = %id, "--serve-copy has no effect on this replica, unless its log is damaged: remove the option before the next start");
         }
         match serving.mark {
-            Mark::None if ![Some(name), other].contains(&Some(&serving.named.engine)) && !self.may_have_moved(id) => {
+            Mark::None
+                if ![Some(name), other].contains(&Some(engine_of(&serving.named.engine)))
+                    && !self.may_have_moved(id) =>
+            {
                 return Err(LogError::Elsewhere { name: name.to_owned(), by: serving.named.engine });
             }
             Mark::None => return self.complete_replacement(id, &mut serving).await.map(|()| serving),
@@ -241,6 +257,21 @@ impl Engines {
         }
     }
 
+    /// See [`chronik_core::wal::WalEngine::salvage`]. It is for the logs in the built-in engine.
+    pub(crate) async fn salvage(&self, id: LogId, offset: Offset, truncates: bool) -> Result<bool, EngineError> {
+        if self.disks.is_none() {
+            return self.metadata.salvage(id, offset, truncates).await;
+        }
+        for place in self.places_in(BUILT_IN, id) {
+            if let Ok(engine) = self.engine(&place)
+                && engine.salvage(id, offset, truncates).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Frees the memory of a replica's log that was closed.
     pub fn release(&self, id: LogId) {
         let replica = lock(&self.replicas).get(&id).cloned();
@@ -285,15 +316,25 @@ impl Engines {
         lock(&replica.open).take().into_iter().for_each(|open| open.retire(WalError::Closed));
         self.observer.iter().for_each(|observer| observer.removed(id));
         let mut result = Ok(());
-        for name in self.others_with(id, name).iter().map(String::as_str).chain([name]) {
-            let engine = self.engine(name)?;
+        let own = self.places_in(name, id);
+        let others = self.others_with(id, "").into_iter().filter(|place| !own.contains(place));
+        for place in Vec::from_iter(others.chain(own.iter().cloned())) {
+            let name = place.as_str();
+            let engine = match self.engine(name) {
+                // Its log is a former one if the disk returns.
+                Err(LogError::DiskOffline(_)) => {
+                    self.leave(id, replica, name);
+                    continue;
+                }
+                engine => engine?,
+            };
             let removed = match how {
                 Removal::Delete => engine.delete(id).await.map_err(LogError::from),
                 Removal::SetAside => engine.set_aside(id).await.map_err(LogError::from),
                 Removal::Discard => self.discard(name, id).await,
             };
             match removed {
-                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => drop(lock(&replica.kept_by).remove(name)),
+                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => self.leave(id, replica, name),
                 Err(failure) => {
                     lock(&replica.kept_by).insert(name.to_owned());
                     result = Err(failure);
@@ -307,6 +348,7 @@ impl Engines {
             return Err(failure.into());
         }
         lock(&replica.mark).take();
+        self.forget_places(id, how == Removal::Delete);
         self.forget_created(id);
         lock(&self.owner.unnamed).remove(&id);
         lock(&self.absent.doubtful).remove(&id);
@@ -320,6 +362,12 @@ impl Engines {
         let _turn = replica.turn.lock().await;
         self.engine(name)?;
         self.mark_serving(id, of).await?;
+        if let Err(why) = self.name_place(id, name).await {
+            if !lock(&replica.kept_by).contains(name) {
+                self.leave_behind(id, &replica, name);
+            }
+            return Err(why);
+        }
         lock(&replica.kept_by).insert(name.to_owned());
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
         let Found { named: copy, mark, owner } =
@@ -363,13 +411,20 @@ impl Engines {
         let _turn = replica.turn.lock().await;
         if Mark::of(of).await.map_err(|why| unmarked(id, why))? != Mark::None {
             self.mark_serving(id, of).await?;
-            match self.engine(name)?.delete(id).await {
-                Ok(()) | Err(EngineError::NotFound(_)) => {}
+            let deleted = match self.engine(name) {
+                Ok(engine) => engine.delete(id).await,
+                // Its log is a former one if the disk returns.
+                Err(LogError::DiskOffline(_)) => Ok(()),
+                Err(failure) => return Err(failure),
+            };
+            match deleted {
+                Ok(()) | Err(EngineError::NotFound(_)) => self.leave(id, &replica, name),
                 Err(failure) => return Err(failure.into()),
             }
+        } else {
+            // No move has created that log, and it stays.
+            self.leave_behind(id, &replica, name);
         }
-        // Otherwise no move has created that log, and it stays.
-        lock(&replica.kept_by).remove(name);
         Ok(())
     }
 

@@ -8,6 +8,7 @@
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
 //! - [`mark`]: which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
+//! - `disks`: the places of the built-in engine on a node with several disks.
 //! - [`checkpoints`]: the checkpoints of replicas, of any size.
 //! - [`created`]: the logs that this node has had. [`notes`]: small files outside all engines.
 //! - [`lost_ends`]: the only copies whose damaged ends are being given up.
@@ -18,6 +19,8 @@
 mod absent;
 pub(crate) mod checkpoints;
 mod created;
+#[doc(hidden)]
+pub mod disks;
 #[doc(hidden)]
 pub mod hung;
 mod later;
@@ -34,6 +37,8 @@ pub mod removed_files;
 mod strays;
 
 pub use absent::Orders;
+#[doc(hidden)]
+pub use disks::engine_of;
 pub use later::{Changes, Processes};
 pub use logs::Unsynced;
 pub(crate) use lost_ends::LostEnd;
@@ -97,6 +102,10 @@ pub enum LogError {
     #[doc(hidden)]
     #[error("{}. The copy in {copy} has missed a compaction, and is set aside then", incomplete(None, std::slice::from_ref(.absent)))]
     MoveLacksEngineAndCopy { copy: String, absent: String },
+    /// The text names the disk and the reason. The disk may return.
+    #[doc(hidden)]
+    #[error("{0}")]
+    DiskOffline(String),
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
@@ -137,6 +146,8 @@ pub struct Engines {
     added_traits: Added<Result<EngineTraits, String>>,
     pub processes: Arc<Processes>,
     metadata: Arc<dyn WalEngine>,
+    /// `None` if the node has only its data directory.
+    disks: Option<disks::DiskSet>,
     replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
     /// The format that the logs of replicas may use.
     format: AtomicI16,
@@ -218,6 +229,7 @@ impl Engines {
             added_traits: Added::default(),
             processes: Arc::default(),
             metadata: engine,
+            disks: None,
             replicas: Mutex::default(),
             format: AtomicI16::new(0),
             checkpoint_logs: Mutex::default(),
@@ -257,7 +269,9 @@ impl Engines {
         self.configured.insert(name.to_owned(), Configured::unusable(name, why));
     }
 
+    /// `name` may also be a place on a further disk.
     fn get(&self, name: &str) -> Option<&Configured> {
+        let name = engine_of(name);
         self.added.get(name).or_else(|| self.configured.get(name))
     }
 
@@ -332,9 +346,12 @@ impl Engines {
         &self.metadata
     }
 
-    fn engine(&self, name: &str) -> Result<&Arc<dyn WalEngine>, LogError> {
+    fn engine(&self, name: &str) -> Result<Arc<dyn WalEngine>, LogError> {
+        if let Some(engine) = self.engine_of_disk(name) {
+            return engine;
+        }
         match self.get(name).map(|configured| (&configured.engine, configured.refused.get())) {
-            Some((Ok(engine), None)) => Ok(engine),
+            Some((Ok(engine), None)) => Ok(engine.clone()),
             Some((Err(why), _) | (_, Some(why))) => Err(LogError::Unusable { name: name.to_owned(), why: why.clone() }),
             None => Err(LogError::NotConfigured { name: name.to_owned(), has: self.names().join(", ") }),
         }
@@ -344,10 +361,11 @@ impl Engines {
         self.all().into_values().filter_map(|configured| configured.engine.as_ref().ok())
     }
 
-    /// The total usage of all engines. The device is that of the default engine, or else of the built-in one.
+    /// The total usage of all engines. The device is that of the default engine, or else of the built-in one. Several disks count
+    /// as one device.
     pub fn usage(&self) -> Usage {
-        let device = self.engine(&self.default).unwrap_or(&self.metadata).usage();
-        self.usable().map(|engine| engine.usage()).fold(
+        let device = self.default_usage();
+        let all = self.usable().map(|engine| engine.usage()).fold(
             Usage { logs: 0, bytes: 0, memory_bytes: 0, ..device },
             |all, one| Usage {
                 logs: all.logs + one.logs,
@@ -355,18 +373,32 @@ impl Engines {
                 memory_bytes: all.memory_bytes + one.memory_bytes,
                 ..all
             },
-        )
+        );
+        self.with_disks(all)
+    }
+
+    fn default_usage(&self) -> Usage {
+        self.engine(&self.default).unwrap_or_else(|_| self.metadata.clone()).usage()
+    }
+
+    /// The size and the free space of the default engine's device. Of several disks, it is that of the data directory.
+    pub(crate) fn default_device(&self) -> Option<(u64, u64)> {
+        let usage = self.default_usage();
+        usage.device_total_bytes.zip(usage.device_free_bytes)
     }
 
     /// The size and the free space of an engine's device, if it reports them.
     pub fn device(&self, name: &str) -> Option<(u64, u64)> {
+        if let Some(device) = self.device_of_disk(name) {
+            return device;
+        }
         let usage = self.engine(name).ok()?.usage();
         usage.device_total_bytes.zip(usage.device_free_bytes)
     }
 
     /// Closes all engines, even if one fails. The built-in engine is closed last, since it contains the metadata.
     pub async fn close(&self) -> Result<(), EngineError> {
-        let mut closed = Ok(());
+        let mut closed = self.close_disks().await;
         for engine in self.usable().filter(|engine| !Arc::ptr_eq(engine, &self.metadata)).chain([&self.metadata]) {
             let outcome = engine.close().await;
             if closed.is_ok() {

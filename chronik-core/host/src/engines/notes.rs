@@ -34,8 +34,13 @@ pub const PAGE_KEY: &str = "page.key";
 pub const FOR_TESTS: &str = "for-tests";
 /// The extension of the file that names the owner of a plug-in's directory.
 pub const OWNER: &str = "owner";
-/// The small files with formats of their own.
-pub const OTHER_FILES: &[&str] = &[UNFINALIZED, PAGE_KEY, FOR_TESTS, OWNER];
+/// The disks of a node that has several, and the disks of its replicas.
+pub const DISKS: &str = "disks.json";
+/// How new those disks must be.
+pub const DISK_COUNTERS: &str = "disk-counters.json";
+/// The small files with formats of their own, and those that only a node with several disks has.
+pub const OTHER_FILES: &[&str] =
+    &[UNFINALIZED, PAGE_KEY, FOR_TESTS, OWNER, DISKS, DISK_COUNTERS, super::disks::IDENTITY_FILE];
 
 const FORMAT: u32 = 1;
 const BEFORE_CHECKSUM: &str = r#","crc32c":"#;
@@ -61,7 +66,13 @@ pub enum Content<T> {
     Intact(T),
 }
 
-fn encode(content: impl Serialize) -> io::Result<Vec<u8>> {
+impl<T> Content<T> {
+    pub(super) fn intact(self) -> Option<T> {
+        if let Self::Intact(content) = self { Some(content) } else { None }
+    }
+}
+
+pub(super) fn encode(content: impl Serialize) -> io::Result<Vec<u8>> {
     let mut bytes = serde_json::to_vec(&Note { format: FORMAT, content })?;
     let _closing_brace = bytes.pop();
     bytes.extend_from_slice(format!("{BEFORE_CHECKSUM}{}}}", crc32c(&bytes)).as_bytes());
@@ -79,7 +90,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<Note<T>> {
     serde_json::from_str(text).ok()
 }
 
-fn content<T: DeserializeOwned>(name: &str, read: io::Result<Vec<u8>>) -> io::Result<Content<T>> {
+pub(super) fn content<T: DeserializeOwned>(name: &str, read: io::Result<Vec<u8>>) -> io::Result<Content<T>> {
     match read.map(|bytes| decode(&bytes)) {
         Ok(Some(Note { format: FORMAT, content })) => Ok(Content::Intact(content)),
         Ok(_) => Ok(Content::Damaged),
@@ -103,15 +114,17 @@ pub fn write(notes: &dyn Notes, name: &str, content: impl Serialize) -> io::Resu
 
 /// Fails if a later release has written one of the files. Call it before any is changed.
 pub fn check_formats(notes: &dyn Notes) -> io::Result<()> {
-    for name in NOTES {
-        let bytes = notes.read(name).unwrap_or_default();
-        if let Some(Note::<Option<IgnoredAny>> { format, .. }) = decode(&bytes)
-            && format > FORMAT
-        {
-            return Err(io::Error::other(format!(
-                "{name} has format {format}, and this release knows only format {FORMAT}: use the release that wrote it"
-            )));
-        }
+    NOTES.iter().try_for_each(|name| check_format(notes, name))
+}
+
+pub(super) fn check_format(notes: &dyn Notes, name: &str) -> io::Result<()> {
+    let bytes = notes.read(name).unwrap_or_default();
+    if let Some(Note::<Option<IgnoredAny>> { format, .. }) = decode(&bytes)
+        && format > FORMAT
+    {
+        return Err(io::Error::other(format!(
+            "{name} has format {format}, and this release knows only format {FORMAT}: use the release that wrote it"
+        )));
     }
     Ok(())
 }

@@ -1,10 +1,12 @@
 //! The logs that the metadata does not name. Each is deleted if its deletion is proved, and otherwise kept and reported.
 
+use super::disks::place_of;
 use super::logs::{Unsynced, unmarked};
 use super::owner::put_mark;
 use super::{Engines, LogError};
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
+use chronik_core::disks::Number;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::history::Standing;
 use chronik_core::metadata::log_marks::{Stray, Verdict};
@@ -33,8 +35,10 @@ impl Engines {
         let Some((node, image)) = self.metadata() else { return };
         self.forget_former_lost_ends(node, &image);
         let mut to_delete: Vec<&String> = self.orders.delete_logs.iter().collect();
-        let mut knows_all = lock(&self.absent.engines).is_empty();
-        for name in self.names() {
+        self.forget_unnamed_places(|id| image.replica_of(node, id).is_some());
+        let (further, are_all_online) = self.further_places();
+        let mut knows_all = lock(&self.absent.engines).is_empty() && are_all_online;
+        for name in self.names().into_iter().chain(further.iter().map(String::as_str)) {
             let Ok(engine) = self.engine(name) else { continue };
             let logs = engine.list().await.unwrap_or_else(|why| {
                 tracing::warn!(engine = name, "former logs stay, because they cannot be listed: {}", with_causes(&why));
@@ -45,14 +49,9 @@ impl Engines {
                 if is_checkpoint_log(id) {
                     lock(&self.checkpoint_logs).insert(counterpart(id));
                 } else if image.replica_of(node, id).is_none() {
-                    let (text, replica) = (id.to_string(), self.replica(id));
+                    let text = id.to_string();
                     to_delete.retain(|ordered| **ordered != text);
-                    lock(&replica.kept_by).insert(name.to_owned());
-                    let mut unnamed = lock(&self.owner.unnamed);
-                    let state = unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
-                    if self.orders.delete_logs.contains(&text) {
-                        *state = Unnamed::Removed;
-                    }
+                    self.note_unnamed(id, name);
                 }
             }
         }
@@ -64,6 +63,41 @@ impl Engines {
         }
         for id in to_delete {
             tracing::warn!("--delete-log {id} has no effect: there is no such log, or a replica uses it");
+        }
+    }
+
+    fn note_unnamed(&self, id: LogId, place: &str) {
+        let replica = self.replica(id);
+        self.leave(id, &replica, place);
+        lock(&replica.kept_by).insert(place.to_owned());
+        let mut unnamed = lock(&self.owner.unnamed);
+        let state = unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
+        if self.orders.delete_logs.contains(&id.to_string()) {
+            *state = Unnamed::Removed;
+        }
+    }
+
+    /// Lets [`Self::settle`] judge a former log on a disk, if the node no longer has its replica.
+    pub(crate) async fn note_unnamed_former(&self, id: LogId, disk: Number) {
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        let is_unnamed = self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none());
+        // Another log of the replica is judged or deleted first.
+        let is_alone = self.others_with(id, &place_of(disk)).is_empty();
+        if is_unnamed && is_alone && self.disk_state().is_some_and(|state| state.former.contains(&(id, disk))) {
+            self.note_unnamed(id, &place_of(disk));
+            self.owner.has_work.notify_one();
+        }
+    }
+
+    /// Forgets the unnamed logs on a disk that is no longer online. They are found again if it returns.
+    pub(crate) fn forget_strays_in(&self, place: &str) {
+        let unnamed = Vec::from_iter(lock(&self.owner.unnamed).keys().copied());
+        for id in unnamed.into_iter().filter(|id| self.others_with(*id, "").iter().any(|other| other == place)) {
+            self.leave(id, &self.replica(id), place);
+            if self.others_with(id, "").is_empty() {
+                lock(&self.owner.unnamed).remove(&id);
+            }
         }
     }
 
@@ -121,7 +155,7 @@ impl Engines {
                 Verdict::Removed => {
                     self.observer.iter().for_each(|observer| observer.removed(id));
                     match self.engine(&name)?.delete(id).await {
-                        Ok(()) | Err(EngineError::NotFound(_)) => drop(lock(&replica.kept_by).remove(&name)),
+                        Ok(()) | Err(EngineError::NotFound(_)) => self.leave(id, &replica, &name),
                         Err(failure) => return Err(failure.into()),
                     }
                     tracing::info!(log = %id, engine = name, "the log of a former replica was deleted");
@@ -131,6 +165,7 @@ impl Engines {
         if kept.is_none() {
             self.delete_checkpoint_log(id).await?;
             self.forget_created(id);
+            self.forget_places(id, true);
             let mut replicas = lock(&self.replicas);
             // A third reference belongs to a task that waits for its turn.
             if Arc::strong_count(&replica) == 2 && replicas.get(&id).is_some_and(|known| Arc::ptr_eq(known, &replica)) {

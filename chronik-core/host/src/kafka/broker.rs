@@ -87,6 +87,8 @@ pub struct Broker {
     pub turns_away: watch::Receiver<bool>,
     #[doc(hidden)]
     pub repairs: Arc<Repairs>,
+    #[doc(hidden)]
+    pub disks: Arc<crate::partitions::disks::Disks>,
 }
 
 /// The parts of a broker in a cluster.

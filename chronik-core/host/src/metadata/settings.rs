@@ -152,7 +152,7 @@ pub fn broker_settings(
     set("listeners", &listeners.join(","));
     set("log.cleaner.enable", &true);
     set("log.dir", &data_dir);
-    set("log.dirs", &data_dir);
+    set("log.dirs", &Vec::from_iter(config.log_dirs().iter().map(|path| absolute(path))).join(","));
     set("num.network.threads", &config.worker_threads());
     set("process.roles", if votes || !config.is_cluster() { &"broker,controller" } else { &"broker" });
     set("remote.log.storage.system.enable", &config.remote.url.is_some());

@@ -8,7 +8,7 @@ use chronik_core::pending::{Done, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::*;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -41,11 +41,13 @@ pub(crate) struct Failures {
     pub survives_process: AtomicBool,
     /// The number of further appends, syncs, truncations, replacements and writes of values. All later ones fail, as if the process had ended.
     pub writes_left: Mutex<Option<usize>>,
+    /// Unless this is zero, the engine has a device of this size to itself, and can set logs aside.
+    pub device_bytes: AtomicU64,
 }
 
 impl Failures {
     /// Counts a write, and returns its failure if none was left.
-    fn has_ended<T>(&self) -> Option<Started<Result<T, WalError>>> {
+    pub fn has_ended<T>(&self) -> Option<Started<Result<T, WalError>>> {
         let mut left = lock(&self.writes_left);
         let has_ended = *left == Some(0);
         *left = left.map(|left| left.saturating_sub(1));
@@ -243,8 +245,24 @@ impl WalEngine for FailingEngine {
         }
         self.inner.delete(id).await
     }
+    async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
+        match self.failures.device_bytes.load(Ordering::Relaxed) {
+            0 => Err(EngineError::CannotSetAside),
+            _ => self.inner.set_aside(id).await,
+        }
+    }
     fn usage(&self) -> Usage {
-        self.inner.usage()
+        let usage = self.inner.usage();
+        match self.failures.device_bytes.load(Ordering::Relaxed) {
+            0 => usage,
+            total => {
+                let free = total.saturating_sub(usage.bytes);
+                Usage { device_total_bytes: Some(total), device_free_bytes: Some(free), ..usage }
+            }
+        }
+    }
+    fn abandon(&self) {
+        self.inner.abandon();
     }
     async fn close(&self) -> Result<(), EngineError> {
         self.inner.close().await

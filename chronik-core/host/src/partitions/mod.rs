@@ -4,12 +4,13 @@
 //! - [`partition`]: one replica: its lock, log completions and waiting requests.
 //! - [`table`]: all replicas by log id. Opens them, assigns their roles and deletes them as the metadata specifies.
 //! - `damage`: the replicas with records that cannot be read.
+//! - `disks`: refills, moves and drains on a node with several disks, and their state for operators.
 //! - `gathering`: one write for the batches of several requests.
 //! - `lists`: the replicas that need attention.
 //! - [`recovery`]: recovers a log.
 //! - `removed`: keeps truncated records aside if they may have been acknowledged.
 //! - `watermarks`: stores the high watermarks of all replicas in one file.
-//! - [`second_logs`]: shadows, and moves to another storage engine.
+//! - [`second_logs`]: shadows, and moves to another storage engine or disk.
 //! - [`throttle`]: limits the rate of replicas that catch up.
 //! - `totals`: the budgets and lists of all replicas together. `send_budget`: the memory for records on their way to followers.
 //! - [`timer`]: the timer of a partition's next deadline.
@@ -20,6 +21,8 @@
 pub mod ack_latency;
 pub mod compaction;
 pub(crate) mod damage;
+#[doc(hidden)]
+pub mod disks;
 #[cfg(test)]
 pub(crate) mod failing;
 pub(crate) mod gathering;

@@ -10,6 +10,7 @@
 //! are reported under the same lock.
 
 mod backlog;
+mod disks;
 pub mod kept;
 pub mod marking;
 mod open_replicas;
@@ -320,7 +321,11 @@ impl PartitionTable {
 
     /// Adds a replica with its opened log, and closes the replica whose log had failed.
     fn add_opened(&self, id: LogId, opened: Opened) {
-        let Opened { wanted, log, mut recovered, replayed_bytes, skipped, offline_until } = opened;
+        let Opened { wanted, log, mut recovered, replayed_bytes, skipped, mut offline_until } = opened;
+        if lock(&self.retries).refilling.contains(&id) {
+            // The leader may still expect the records of the log on the offline disk.
+            offline_until = Some(OfflineUntil::Attached);
+        }
         self.totals().watermarks.apply(id, &mut recovered);
         if matches!(offline_until, Some(OfflineUntil::Attached)) {
             self.note_refill(&wanted, recovered.log.end);

@@ -12,9 +12,14 @@ use crate::repair::{self, scrub};
 use crate::runtime::TaskHandle;
 use chronik_config::{Config, Engine};
 use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::metadata::requests::Request;
 use chronik_core::room::Room;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
+
+/// Moves between disks wait for so long if the controller does not answer.
+const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts a task, and starts it again after each panic.
 pub(super) fn restarting<F: Future<Output = ()> + Send + 'static>(
@@ -58,6 +63,9 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         restarting(broker, "expiry of share states", move |it| it.share_states.clone().run_cleanup(expiry_every)),
         restarting(broker, "expiry of tokens", expiry::run),
     ];
+    if broker.disks.are_several() {
+        tasks.push(restarting(broker, "replicas on disks", tend_disks));
+    }
     if let Some(balancing) = &broker.balancing {
         balancing.source.get_or_init(|| Arc::<Broker>::downgrade(broker));
         let measuring = balancing.clone();
@@ -66,6 +74,16 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         tasks.push(broker.runtime.spawn_restarting("balancing", move || planning.clone().run()));
     }
     tasks
+}
+
+async fn tend_disks(broker: Arc<Broker>) {
+    loop {
+        let counted_on = broker.disks.work().await;
+        if let Some(cluster) = broker.cluster.as_ref().filter(|_| !counted_on.is_empty()) {
+            let _is_repeated = cluster.controller_client.send(&Request::GiveUpLogs(counted_on), GIVE_UP_TIMEOUT).await;
+        }
+        broker.disks.rest().await;
+    }
 }
 
 async fn maintain(broker: Arc<Broker>) {
@@ -128,7 +146,11 @@ fn room(config: &Config) -> (Room, String) {
     let place = config.node.data_dir.display();
     match &config.storage.engine {
         Engine::Segment => {
-            (Room::new(config.storage.segment.free_bytes_min.as_u64()), format!("the disk with {place} is full"))
+            let text = match config.further_disks().is_empty() {
+                true => format!("the disk with {place} is full"),
+                false => "all its disks are full".to_owned(),
+            };
+            (Room::new(config.storage.segment.free_bytes_min.as_u64()), text)
         }
         other => (Room::new(0), format!("the storage engine {} has no room", other)),
     }

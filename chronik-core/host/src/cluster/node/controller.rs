@@ -335,6 +335,7 @@ impl Node {
             | Request::AlterPartitions(_)
             | Request::AllocateProducerIds { .. }
             | Request::LeadersLack(_)
+            | Request::GiveUpLogs(_)
             | Request::Remote(_) => {
                 self.decide(from, request, reply);
             }

@@ -3,6 +3,7 @@
 //! Only the controller erases, and it does so on all nodes. So a topic that is listed has all its logs.
 
 use super::is_gone;
+use crate::engines::engine_of;
 use crate::kafka::broker::Broker;
 use crate::kafka::operations;
 use crate::metadata::ProposeError;
@@ -111,26 +112,27 @@ async fn hide(broker: &Broker) {
     }
 }
 
-/// The storage engines that have refused records since the last call.
-fn refusing_engines<'a>(broker: &Broker, image: &'a Image) -> BTreeSet<&'a str> {
+/// The storage engines, or their disks, that have refused records since the last call.
+fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<String> {
     let listed = broker.partitions.totals().refusing.take().into_iter();
     let refusing = listed
         .filter_map(|id| broker.partitions.get(id.topic, id.partition))
         .filter(|partition| partition.take_refusal());
-    refusing.filter_map(|partition| Some(image.topic_by_id(partition.id().topic)?.config.storage.as_str())).collect()
+    let place = |id: LogId| Some(broker.partitions.engines().place(id, &image.topic_by_id(id.topic)?.config.storage));
+    refusing.filter_map(|partition| place(partition.id())).collect()
 }
 
 /// Erases the oldest kept data of each storage engine that lacks room. Returns the time until the next check.
 ///
 /// Topics with records in the object store are not erased. If they are deleted, the local copies of these records go first.
-async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<&str>) -> Duration {
+async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<String>) -> Duration {
     let (mut pause, mut erased, mut has_trimmed) = (PAUSE_MAX, Vec::new(), false);
     for (engine, bytes) in broker.partitions.kept_bytes() {
         let mut needed = 0;
         let mut kept: Vec<Restorable<'_>> =
             image.restorable().filter(|kept| bytes.get(&kept.topic.id).is_some_and(|bytes| *bytes > 0)).collect();
         if let Some((total, free)) = broker.partitions.engines().device(&engine) {
-            let is_built_in = engine == Engine::Segment.word();
+            let is_built_in = engine_of(&engine) == Engine::Segment.word();
             let reserved = if is_built_in { broker.config.storage.segment.free_bytes_min.as_u64() } else { 0 };
             let kept_bytes: u64 = kept.iter().map(|kept| bytes[&kept.topic.id]).sum();
             // The rest is erased already, and about to be deleted.
@@ -155,7 +157,7 @@ async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<&str>) -> 
     }
     if erase(broker, &erased, "this node needs the room").await || has_trimmed {
         // Engines may free the space a little later. Refusals until then are no reason to erase more.
-        broker.runtime.sleep(PAUSE_MAX / 2).await;
+        broker.runtime.sleep(PAUSE_MAX / 2 + broker.disks.measuring_time()).await;
         refusing_engines(broker, image);
     }
     pause.max(PAUSE_MIN)

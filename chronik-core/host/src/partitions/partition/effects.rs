@@ -132,6 +132,8 @@ impl Partition {
 
     pub(super) fn report_no_room(&self) {
         self.context.totals.refusing.add_once(self.id, &self.has_refused);
-        self.context.no_room.notify_one();
+        if self.engines().is_none_or(|engines| engines.note_refusal(self.id, self.context.runtime.monotonic())) {
+            self.context.no_room.notify_one();
+        }
     }
 }

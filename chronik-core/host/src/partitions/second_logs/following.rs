@@ -8,6 +8,7 @@ use super::copying::{Compared, Stopped};
 use super::replacing::Piece;
 use super::report::Phase;
 use super::task::{DELAY_MAX, TICK, Task};
+use crate::engines::engine_of;
 use crate::engines::paired_log::{BetweenReplacements, NamedLog, PairedLog};
 use crate::engines::pairing::Pairing;
 use chronik_core::ids::Offset;
@@ -124,7 +125,7 @@ impl Task {
         second: &NamedLog,
     ) -> Result<bool, Stopped> {
         let storage = self.check(wanted, log)?;
-        Ok(self.shadowed.is_none() && (storage == second.engine || self.patches.is_some()))
+        Ok(self.shadowed.is_none() && (storage == engine_of(&second.engine) || self.patches.is_some()))
     }
 
     /// Ends the attempt if the second engine cannot repeat a replacement.

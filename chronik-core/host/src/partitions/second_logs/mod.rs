@@ -1,4 +1,4 @@
-//! The logs that replicas have in a second storage engine: shadows, and the copies of a move.
+//! The logs that replicas have in a second storage engine or on a second disk: shadows, and the copies of a move.
 //!
 //! One task per such replica brings its logs to what the metadata asks for. Other replicas have no task.
 //!
@@ -9,10 +9,12 @@
 //! - [`leftovers`]: what it checks in a second log that has records.
 //! - [`following`]: what it does while the logs are paired.
 //! - [`copying`]: copies and compares records.
+//! - [`disks`]: the room and the rate of copies.
 //! - [`replacing`]: repeats compactions in the second log.
 //! - [`report`]: the state of a topic's second logs on this broker.
 
 mod copying;
+mod disks;
 mod following;
 mod leftovers;
 mod patches;
@@ -28,6 +30,7 @@ use crate::engines::Engines;
 use crate::engines::pairing::Timings;
 use crate::runtime::{Runtime, lock};
 use chronik_core::ids::{LogId, TopicId};
+use chronik_core::metadata::Topic;
 use chronik_core::metadata::second_engine::SecondEngine;
 use report::Progress;
 use std::collections::BTreeMap;
@@ -107,22 +110,35 @@ impl SecondLogs {
 
     fn assign_with(self: &Arc<Self>, assignment: &Assignment, partition: &Arc<Partition>, rebuild: Option<Rebuild>) {
         let Assignment { id, topic, storage, second_engine, segment_bytes, .. } = assignment;
-        let mut entries = lock(&self.entries);
-        let has_task = entries.contains_key(id);
-        if !has_task
-            && rebuild.is_none()
-            && second_engine.is_none()
-            && self.engines.others_with(*id, storage).is_empty()
-        {
-            return;
+        let has_work = rebuild.is_some() || second_engine.is_some() || !self.engines.is_settled(*id, storage);
+        if has_work || lock(&self.entries).contains_key(id) {
+            let (topic, storage, second) = (topic.clone(), storage.clone(), second_engine.clone());
+            let wanted = Wanted { topic, storage, second, segment_bytes: *segment_bytes };
+            self.start(*id, wanted, Arc::downgrade(partition), rebuild);
         }
-        let (topic, storage, second) = (topic.clone(), storage.clone(), second_engine.clone());
-        let entry = entries.entry(*id).or_default();
-        entry.wanted = Some(Wanted { topic, storage, second, segment_bytes: *segment_bytes });
+    }
+
+    /// Like [`Self::assign`], for the open log of a deleted topic.
+    pub(super) fn assign_kept(self: &Arc<Self>, id: LogId, topic: &Topic) {
+        let (storage, segment_bytes) = (topic.config.storage.clone(), topic.config.segment_bytes);
+        self.start(
+            id,
+            Wanted { topic: topic.name.to_string(), storage, second: None, segment_bytes },
+            Weak::new(),
+            None,
+        );
+    }
+
+    /// Starts the task of a replica, or tells it what is wanted now.
+    fn start(self: &Arc<Self>, id: LogId, wanted: Wanted, partition: Weak<Partition>, rebuild: Option<Rebuild>) {
+        let mut entries = lock(&self.entries);
+        let has_task = entries.contains_key(&id);
+        let entry = entries.entry(id).or_default();
+        entry.wanted = Some(wanted);
         entry.rebuild = rebuild.or(entry.rebuild.take());
-        entry.partition = Arc::downgrade(partition);
+        entry.partition = partition;
         if !has_task {
-            self.runtime.spawn(task::keep_running(self.clone(), *id));
+            self.runtime.spawn(task::keep_running(self.clone(), id));
         }
     }
 

@@ -1,6 +1,7 @@
 //! The state of the second logs on this broker, for `chronik topic shadow`, `move-storage` and the metrics.
 
 use super::{Entry, SecondLogs, Wanted};
+use crate::engines::engine_of;
 use crate::engines::pairing::Timings;
 use crate::metrics::stages::StageTimes;
 use crate::partitions::table::Assignment;
@@ -87,6 +88,14 @@ impl SecondLogs {
         Phase::ALL.map(|phase| (phase.word(), entries.values().filter(|it| it.phase() == phase).count())).to_vec()
     }
 
+    /// The bytes of a replica's copy, and the offsets that it lacks. `None` before the first ones are copied.
+    pub(in crate::partitions) fn copied(&self, id: LogId) -> Option<(u64, i64)> {
+        let entries = lock(&self.entries);
+        let progress = &entries.get(&id)?.progress;
+        let lacking = if progress.phase == Phase::Copying { progress.offsets_left } else { 0 };
+        (progress.bytes != [0; 2]).then_some((progress.bytes[1], lacking))
+    }
+
     /// Describes each replica that has failed to move to its topic's engine, as after a rebuild.
     pub(crate) fn failed_moves(&self) -> Vec<String> {
         let describe = |(id, entry): (&LogId, &Entry)| {
@@ -94,7 +103,7 @@ impl SecondLogs {
             let Wanted { topic, storage, .. } = entry.wanted.as_ref()?;
             let serving = self.engines.paired_log(*id)?.serving().engine;
             let partition = id.partition;
-            (serving != *storage)
+            (engine_of(&serving) != storage)
                 .then(|| format!("{topic}-{partition} from {serving} to {storage}: {why:.FAILURE_CHARS_MAX$}"))
         };
         lock(&self.entries).iter().filter_map(describe).collect()
@@ -130,7 +139,7 @@ impl SecondLogs {
         let all: Vec<_> = entries.range(range).filter(|(_, entry)| entry.wanted.is_some()).collect();
         let mut serving: BTreeMap<String, u64> = BTreeMap::new();
         for log in all.iter().filter_map(|(id, _)| self.engines.paired_log(**id)) {
-            *serving.entry(log.serving().engine).or_default() += 1;
+            *serving.entry(engine_of(&log.serving().engine).to_owned()).or_default() += 1;
         }
         let sum = |of: fn(&Progress) -> u64| all.iter().map(|(_, entry)| of(&entry.progress)).sum::<u64>();
         let count = |phase| all.iter().filter(|(_, it)| it.phase() == phase).count() as u64;

@@ -6,9 +6,9 @@
 use super::copying::{ANSWER_WITHIN, Both, Stopped};
 use super::report::{Phase, Progress};
 use super::{Patches, Rebuild, SecondLogs, Wanted};
-use crate::engines::ShadowStore;
 use crate::engines::paired_log::{NamedLog, PairedLog, joined};
 use crate::engines::pairing::{Pairing, Timings};
+use crate::engines::{ShadowStore, engine_of};
 use crate::partitions::Partition;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
@@ -45,6 +45,10 @@ pub(super) struct Task {
     pub shadowed: Option<Shadowed>,
     /// Set while the log is being rebuilt.
     pub patches: Option<Patches>,
+    /// The engine or the disk that gets a copy in the present attempt.
+    pub target: Option<String>,
+    /// The present attempt is a move between disks.
+    pub changes_disk: bool,
     /// The second log was found to have the records below this offset.
     pub compared: Offset,
     /// The highest `compared` before a replacement. A shadow must keep batches up to here, the old or the new ones.
@@ -70,6 +74,8 @@ async fn run(all: Arc<SecondLogs>, id: LogId) {
         id,
         shadowed: None,
         patches: None,
+        target: None,
+        changes_disk: false,
         compared: Offset::ZERO,
         once_compared: Offset::ZERO,
         missed: None,
@@ -113,9 +119,7 @@ impl Task {
         let mut entries = lock(&self.all.entries);
         let entry = entries.get(&self.id)?;
         let has_work = |wanted: &Wanted| {
-            entry.rebuild.is_some()
-                || wanted.second.is_some()
-                || !self.all.engines.others_with(self.id, &wanted.storage).is_empty()
+            entry.rebuild.is_some() || wanted.second.is_some() || !self.all.engines.is_settled(self.id, &wanted.storage)
         };
         let wanted = entry.wanted.clone().filter(has_work);
         if wanted.is_none() {
@@ -143,34 +147,31 @@ impl Task {
 
     /// Checks that the work is still wanted, and returns the topic's engine. That may change without interrupting a move.
     pub(super) fn check(&self, wanted: &Wanted, log: &PairedLog) -> Result<String, Stopped> {
-        let now = self.wanted().filter(|now| now.second == wanted.second && !log.is_retired());
+        let is_cancelled = self.changes_disk && self.all.engines.move_target(self.id) != self.target;
+        let now = self.wanted().filter(|now| now.second == wanted.second && !log.is_retired() && !is_cancelled);
         now.map(|now| now.storage).ok_or(Stopped::Outdated)
-    }
-
-    pub(super) fn check_room(&self) -> Result<(), Stopped> {
-        let min = self.all.free_bytes_min.load(Ordering::Relaxed);
-        match self.all.engines.usage().device_free_bytes {
-            Some(free) if free < min => Err(Stopped::Failed(format!(
-                "the disk has {free} free bytes, and second logs leave {min} (16 times storage.segment.free_bytes_min): \
-                 make room"
-            ))),
-            _ => Ok(()),
-        }
     }
 
     async fn attempt(&mut self, wanted: &Wanted, log: &Arc<PairedLog>) -> Result<(), Stopped> {
         let (engines, serving) = (self.all.engines.clone(), log.serving().engine);
         let failed = |why| Stopped::Failed(with_causes(&why));
-        let target = match &wanted.second {
-            _ if serving != wanted.storage => Some(wanted.storage.as_str()),
-            Some(SecondEngine::Move(moves)) => Some(moves.other_than(&serving)),
+        let other_engine = match &wanted.second {
+            _ if engine_of(&serving) != wanted.storage => Some(wanted.storage.as_str()),
+            Some(SecondEngine::Move(moves)) => Some(moves.other_than(engine_of(&serving))),
             _ => None,
         };
         let shadow = match &wanted.second {
-            Some(SecondEngine::Shadow(shadow)) if target.is_none() => Some(shadow),
+            Some(SecondEngine::Shadow(shadow)) if other_engine.is_none() => Some(shadow),
             _ => None,
         };
         self.begin(wanted, shadow);
+        let place = match other_engine {
+            Some(engine) => Some(engines.place_for_log(engine, self.id).map_err(failed)?),
+            None => engines.move_target(self.id).filter(|target| *target != serving && shadow.is_none()),
+        };
+        self.changes_disk = place.is_some() && other_engine.is_none();
+        self.target.clone_from(&place);
+        let target = place.as_deref();
         for other in engines.others_with(self.id, &serving).iter().filter(|other| Some(other.as_str()) != target) {
             self.all.runtime.sleep(PAUSE).await;
             self.check(wanted, log)?;
@@ -200,8 +201,8 @@ impl Task {
     /// Moves the replica to the built-in engine, and deletes the damaged log. The next [`Self::attempt`] moves it back.
     async fn rebuild(&mut self, wanted: &Wanted, log: &PairedLog, Rebuild { patches, done }: Rebuild) {
         let damaged = log.serving().engine;
-        let had_copy = self.all.engines.others_with(self.id, &damaged).iter().any(|engine| engine == BUILT_IN);
-        if damaged == BUILT_IN {
+        let had_copy = self.all.engines.others_with(self.id, &damaged).iter().any(|it| engine_of(it) == BUILT_IN);
+        if engine_of(&damaged) == BUILT_IN {
             return;
         }
         self.begin(wanted, None);
@@ -217,10 +218,10 @@ impl Task {
             }
             Err(Stopped::Outdated) => drop(done),
         }
-        let unused = match log.serving().engine == BUILT_IN {
-            true => damaged.as_str(),
-            false if had_copy => return,
-            false => BUILT_IN,
+        let unused = match &self.target {
+            _ if engine_of(&log.serving().engine) == BUILT_IN => damaged.as_str(),
+            Some(target) if !had_copy => target.as_str(),
+            _ => return,
         };
         self.all.runtime.sleep(PAUSE).await;
         if self.all.engines.others_with(self.id, &log.serving().engine).iter().any(|engine| engine == unused) {
@@ -234,13 +235,16 @@ impl Task {
         if engines.stored(BUILT_IN).is_none_or(|it| it.survives != Survives::PowerLoss) {
             return Err(Stopped::Failed("this broker has no data directory".into()));
         }
+        let place = engines.place_for_log(BUILT_IN, self.id).map_err(|why| Stopped::Failed(with_causes(&why)))?;
+        self.target = Some(place.clone());
         let needed = log.state().bytes.saturating_add(self.all.free_bytes_min.load(Ordering::Relaxed));
-        if let Some((_, free)) = engines.device(BUILT_IN).filter(|(_, free)| *free < needed) {
+        if let Some((_, free)) = engines.device(&place).filter(|(_, free)| *free < needed) {
+            let disk = if place == BUILT_IN { "the data directory" } else { place.as_str() };
             return Err(Stopped::Failed(format!(
-                "it needs {needed} free bytes in the data directory, which has {free}: make room"
+                "it needs {needed} free bytes in {disk}, which has {free}: make room"
             )));
         }
-        let copy = engines.open_copy(BUILT_IN, self.id, log, wanted.segment_bytes).await;
+        let copy = engines.open_copy(&place, self.id, log, wanted.segment_bytes).await;
         self.fill(wanted, log, copy.map_err(|why| Stopped::Failed(with_causes(&why)))?).await
     }
 
@@ -275,6 +279,8 @@ impl Task {
 
     /// Starts the report again, unless the same shadow or move continues.
     fn begin(&mut self, wanted: &Wanted, shadow: Option<&Shadow>) {
+        self.target = None;
+        self.changes_disk = false;
         self.shadowed.take_if(|shadowed| shadow.is_none_or(|shadow| shadow.engine != shadowed.name));
         if self.shadowed.is_none() {
             self.forget_compared_from(Offset::ZERO);
@@ -373,6 +379,7 @@ impl Task {
             let both = self.both(log, second);
             both.check_mark()?;
             let before = second.log.state().end;
+            let mut copied_bytes = 0;
             let round = async {
                 both.align(log.state(), cut).await?;
                 if values_of.replace(changes) != Some(changes) {
@@ -382,7 +389,8 @@ impl Task {
                 let left = serving.end.0 - second.log.state().end.0;
                 self.note(|progress| (progress.phase, progress.offsets_left) = (Phase::Copying, left.max(0)));
                 if left > 0 {
-                    unsynced += both.copy(serving.end).await?;
+                    copied_bytes = both.copy(serving.end).await?;
+                    unsynced += copied_bytes;
                 }
                 let copied = second.log.state();
                 if (copied.start, copied.end) == (serving.start, serving.end) {
@@ -403,8 +411,10 @@ impl Task {
             if let Some(pairing) = self.paced(round).await? {
                 return Ok(pairing);
             }
-            let (now, kept) = (self.all.runtime.monotonic(), second.log.state());
+            let kept = second.log.state();
             self.note(|progress| progress.bytes = [log.state().bytes, kept.bytes]);
+            self.keep_to_rate(wanted, log, copied_bytes).await?;
+            let now = self.all.runtime.monotonic();
             if kept.end != before || log.changes() != Some(changes) {
                 moved_at = now;
             } else if moved_at + ANSWER_WITHIN < now {
@@ -417,8 +427,8 @@ impl Task {
 
     async fn failed(&mut self, wanted: &Wanted, log: &PairedLog, why: String) {
         let runtime = self.all.runtime.clone();
-        let is_shadow =
-            matches!(wanted.second, Some(SecondEngine::Shadow(_))) && log.serving().engine == wanted.storage;
+        let is_in_own_engine = || engine_of(&log.serving().engine) == wanted.storage;
+        let is_shadow = matches!(wanted.second, Some(SecondEngine::Shadow(_))) && is_in_own_engine();
         if is_shadow {
             // A command ends the process for all replicas at once, and this one may not know of the command yet.
             runtime.sleep(TICK * 3).await;
@@ -430,7 +440,8 @@ impl Task {
         if self.check(wanted, log).is_err() {
             return self.note(|progress| progress.phase = Phase::Copying);
         }
-        self.note_move_failure((log.serving().engine != wanted.storage).then(|| why.clone()));
+        self.note_move_failure((!is_in_own_engine()).then(|| why.clone()));
+        self.all.engines.note_failed_move(self.id, &why);
         let (topic, partition, mut is_new) = (&wanted.topic, self.id.partition, false);
         self.note(|progress| {
             progress.phase = Phase::Failed;

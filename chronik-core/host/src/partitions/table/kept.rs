@@ -18,7 +18,7 @@ use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
@@ -66,6 +66,10 @@ impl Kept {
         lock(&self.logs).contains_key(&id)
     }
 
+    pub(in crate::partitions) fn logs(&self) -> BTreeSet<LogId> {
+        lock(&self.logs).keys().copied().collect()
+    }
+
     pub(super) fn forget(&self, id: LogId) {
         lock(&self.logs).remove(&id);
     }
@@ -98,7 +102,7 @@ impl Kept {
 
 impl KeptLog {
     /// Carries out the next step. Afterwards the log is closed.
-    async fn settle(&self, engines: &Engines, id: LogId, now: Timestamp) {
+    pub(super) async fn settle(&self, engines: &Engines, id: LogId, now: Timestamp) {
         let mut next = self.next.lock().await;
         if let Some(Step::Close(..)) = &*next {
             let _is_marked_when_it_is_opened_again = engines.mark(id).await;
@@ -199,11 +203,11 @@ impl PartitionTable {
         }
     }
 
-    /// The bytes of deleted topics and of hidden records, by storage engine and topic.
+    /// The bytes of deleted topics and of hidden records, by storage engine and topic. Each further disk counts as an engine.
     pub fn kept_bytes(&self) -> BTreeMap<String, BTreeMap<TopicId, u64>> {
         let mut all = BTreeMap::<String, BTreeMap<TopicId, u64>>::new();
         let mut add = |storage: &str, id: LogId, bytes: u64| {
-            *all.entry(storage.to_owned()).or_default().entry(id.topic).or_default() += bytes;
+            *all.entry(self.engines.place(id, storage)).or_default().entry(id.topic).or_default() += bytes;
         };
         lock(&self.kept.logs).iter().for_each(|(id, log)| add(&log.storage, *id, lock(&log.known).bytes));
         for partition in self.listed(&self.totals().hiding, Partition::hides) {

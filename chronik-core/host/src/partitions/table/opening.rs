@@ -173,7 +173,7 @@ async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<d
     let (mut opened, mut is_truncated) = (open().await, engines.lost_end(wanted.id).is_some());
     for _ in 0..PLACES_MAX {
         let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_mut() else { break };
-        let salvage = |truncates| engines.for_metadata().salvage(wanted.id, *offset, truncates);
+        let salvage = |truncates| engines.salvage(wanted.id, *offset, truncates);
         if salvage(false).await.map_err(failure)? {
             tracing::error!(topic, partition = index, offset = offset.0, "the log is opened with damage: {what}");
             opened = open().await;

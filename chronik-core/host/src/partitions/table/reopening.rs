@@ -42,8 +42,10 @@ pub struct Retries {
     at: BTreeMap<LogId, (Monotonic, Backoff)>,
     /// Logs that were reopened without records that other replicas rely on.
     lacking: BTreeSet<LogId>,
-    /// Logs whose engine was missing at the start, with its name. The registration has not reported whether they are lost.
+    /// Logs whose engine or disk was missing at the start, with the engine's name. The registration has not reported whether they are lost.
     unreported: BTreeMap<LogId, String>,
+    /// Replicas that get new logs in the place of those on offline disks.
+    pub(super) refilling: BTreeSet<LogId>,
 }
 
 impl Retries {
@@ -61,6 +63,7 @@ impl Retries {
         self.at.remove(&id);
         self.lacking.remove(&id);
         self.unreported.remove(&id);
+        self.refilling.remove(&id);
     }
 
     pub(super) fn awaits_engine(&self, id: LogId) -> bool {
@@ -85,7 +88,8 @@ impl Reopen {
     ) -> Result<Opened, OpenError> {
         // Such an engine has no logs after its process has ended.
         let is_volatile = engines.stored(&wanted.storage).is_some_and(|it| it.survives == Survives::Nothing);
-        let existing = Assignment { may_create: wanted.may_create && is_volatile, ..wanted.clone() };
+        let may_create = wanted.may_create && (is_volatile || engines.is_given_up(wanted.id));
+        let existing = Assignment { may_create, ..wanted.clone() };
         let mut opened = open_existing(engines, existing.clone(), now).await?;
         if Arc::ptr_eq(&opened.log, &self.log) {
             // The log works, and only its replica had stopped using it. Close the log first, so that pending operations
@@ -133,6 +137,7 @@ impl OpenError {
             Self::Engine { source: LogError::Engine(why), .. } => {
                 matches!(why, EngineError::Io { .. } | EngineError::Full)
             }
+            Self::Engine { source: LogError::DiskOffline(_), .. } => true,
             Self::Log { source, .. } => !matches!(source, WalError::Corrupt { .. }),
             Self::Engine { .. } | Self::NotBatches { .. } | Self::Lost { .. } | Self::Missing { .. } => false,
         }
@@ -150,13 +155,15 @@ impl PartitionTable {
         if let OpenError::Log { source: WalError::Corrupt { offset }, .. } = failure {
             self.totals().damage.report(id, *offset, true);
         }
-        let is_at_start = lock(&self.wanted).get(&id).is_some_and(|wanted| !wanted.may_create);
+        let storage_at_start = lock(&self.wanted).get(&id).filter(|it| !it.may_create).map(|it| it.storage.clone());
         let mut retries = lock(&self.retries);
-        if let OpenError::Engine { source, .. } = failure
-            && let LogError::NotConfigured { name, .. } | LogError::Unusable { name, .. } = source
-            && is_at_start
-        {
-            retries.unreported.insert(id, name.clone());
+        if let (OpenError::Engine { source, .. }, Some(storage)) = (failure, storage_at_start) {
+            let missing = match source {
+                LogError::NotConfigured { name, .. } | LogError::Unusable { name, .. } => Some(name.clone()),
+                LogError::DiskOffline(_) => Some(storage),
+                _ => None,
+            };
+            retries.unreported.extend(missing.map(|name| (id, name)));
         }
         match failure {
             OpenError::Lost { .. } => drop(retries.lacking.insert(id)),
@@ -183,6 +190,10 @@ impl PartitionTable {
             let has_restarted = changes.restarted.contains(&engine);
             if has_restarted || changes.has_new_engine {
                 lock(&self.retries).at.remove(&id);
+            }
+            if has_restarted && self.engines.waits_for_disk(id) {
+                // Its read errors are no longer an obstacle of the whole node.
+                self.totals().damage.forget(id);
             }
             if changes.has_new_engine {
                 lock(&self.unopened).entry(id).and_modify(|is_permanent| *is_permanent = None);
@@ -248,6 +259,7 @@ impl PartitionTable {
             self.may_be_offline().iter().filter(|partition| partition.has_failed()).map(|partition| partition.id()),
         );
         due.retain(|id| lock(&self.retries).is_due(*id, now));
+        due.retain(|id| !self.engines.waits_for_disk(*id));
         let (mut attempts, mut failures) = (0, Vec::new());
         for round in due.chunks(OPENING_MAX) {
             let _guard = self.assigning.lock().await;

@@ -40,7 +40,7 @@ impl PartitionTable {
         let mut waits: Vec<_> =
             listed.filter_map(|id| Some((self.get(id.topic, id.partition)?.check_wait()?, id))).collect();
         waits.sort_unstable();
-        waits.into_iter().find_map(|(since, id)| {
+        waits.into_iter().filter(|(_, id)| !self.engines.is_disk_to_blame(*id)).find_map(|(since, id)| {
             let (engine, is_behind) = lock(&self.wanted).get(&id).map(|it| (it.storage.clone(), it.is_replaceable))?;
             let is_usual = engine == BUILT_IN || self.engines.names().first() == Some(&&*engine);
             (is_usual && (is_impaired || !is_behind) || since + STALLED <= now).then(|| match engine == BUILT_IN {

@@ -1,0 +1,175 @@
+//! The directories of `storage.disks` on the file system. [`chronik_host::engines::disks`] decides what becomes of them.
+
+use super::notes::{NoteFiles, replace};
+use super::{LOGS_DIRECTORY, Purpose, engines_on_disks, segment_engine_with, segment_options};
+use crate::config::Config;
+use chronik_core::causes::with_causes;
+use chronik_core::disks::DiskState;
+use chronik_core::ids::{LogId, NodeId};
+use chronik_core::wal::WalEngine;
+use chronik_host::engines::disks::{self, Directory, IDENTITY_FILE, Setup};
+use chronik_host::engines::notes::{self, Content, DISK_COUNTERS, DISKS, MARKED_LOGS};
+use chronik_host::metadata::settings::absolute;
+use chronik_host::runtime::lock;
+use chronik_storage_segment::SegmentOptions;
+use chronik_storage_segment::threads::ThreadPools;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+struct HostDirectory {
+    path: String,
+    /// The directory of the engine.
+    logs: PathBuf,
+    options: SegmentOptions,
+    engines: usize,
+    /// The logs that had files at the last stop. Taken by the first start of the engine.
+    marked: Mutex<Option<Arc<[String]>>>,
+}
+
+fn file_system(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().map(|metadata| metadata.dev())
+}
+
+impl Directory for HostDirectory {
+    fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// A thread of the runtime would keep the process from ending while the disk hangs.
+    fn run(&self, job: Box<dyn FnOnce() + Send>) {
+        if let Err(why) = std::thread::Builder::new().name("disk".into()).spawn(job) {
+            tracing::warn!(path = self.path, "a disk is not tested now, because no thread can be started: {why}");
+        }
+    }
+
+    fn read_identity(&self) -> io::Result<Option<Vec<u8>>> {
+        match fs::read(self.logs.join(IDENTITY_FILE)) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    fn write_identity(&self, content: &[u8]) -> io::Result<()> {
+        replace(&self.logs.join(IDENTITY_FILE), content)
+    }
+
+    fn create(&self) -> io::Result<()> {
+        let missing = Vec::from_iter(self.logs.ancestors().take_while(|directory| !directory.is_dir()));
+        fs::create_dir_all(&self.logs)?;
+        missing.into_iter().filter_map(Path::parent).try_for_each(|parent| File::open(parent)?.sync_all())
+    }
+
+    fn folders(&self) -> io::Result<Vec<String>> {
+        let entries = match fs::read_dir(&self.logs) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut folders = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                folders.extend(entry.file_name().into_string());
+            }
+        }
+        Ok(folders)
+    }
+
+    fn file_system(&self) -> Option<u64> {
+        file_system(&self.logs)
+    }
+
+    fn start_engine(&self) -> Result<Arc<dyn WalEngine>, String> {
+        // The engine would create the directory on an empty mount point.
+        if !self.logs.is_dir() {
+            return Err(DiskState::Absent.meaning().into());
+        }
+        let marked = lock(&self.marked).take();
+        marked
+            .iter()
+            .flat_map(|marked| marked.iter())
+            .for_each(|log| super::notes::remove_if_empty(&self.logs.join(log)));
+        // A write that hangs must not stop a task that also serves other disks.
+        let threads = |all: ThreadPools| all.one_of(self.engines).sparing_callers();
+        let engine = segment_engine_with(threads, self.logs.clone(), self.options.clone(), Purpose::Serve);
+        Ok(Arc::new(engine.map_err(|why| with_causes(&why))?))
+    }
+}
+
+fn directories(config: &Config, marked: Option<Arc<[String]>>) -> Vec<Arc<dyn Directory>> {
+    let directory = |path: PathBuf| -> Arc<dyn Directory> {
+        Arc::new(HostDirectory {
+            path: path.display().to_string(),
+            logs: path.join(LOGS_DIRECTORY),
+            options: segment_options(config),
+            engines: engines_on_disks(config),
+            marked: Mutex::new(marked.clone()),
+        })
+    };
+    config.further_disks().into_iter().map(directory).collect()
+}
+
+/// Refuses a further disk that is mounted in the place of the data directory.
+fn check_data_dir(config: &Config) -> Result<(), String> {
+    let data_dir = &config.node.data_dir;
+    if data_dir.join(LOGS_DIRECTORY).join(IDENTITY_FILE).exists() {
+        return Err(format!(
+            "{} has {LOGS_DIRECTORY}/{IDENTITY_FILE}, so it is a further disk and has no metadata. Mount the data directory \
+             there, or correct node.data_dir",
+            data_dir.display()
+        ));
+    }
+    Ok(())
+}
+
+/// `None` if the node has, and had, only its data directory. It changes nothing, and must precede all changes of the start.
+pub(crate) fn setup(config: &Config) -> Result<Option<Setup>, String> {
+    if !config.has_data_dir() {
+        return Ok(None);
+    }
+    check_data_dir(config)?;
+    let data_dir = &config.node.data_dir;
+    if config.further_disks().is_empty() && ![DISKS, DISK_COUNTERS].iter().any(|note| data_dir.join(note).exists()) {
+        return Ok(None);
+    }
+    let marked = match notes::read::<Vec<String>>(&NoteFiles(data_dir.clone()), MARKED_LOGS) {
+        Ok(Content::Intact(marked)) => Some(marked.into()),
+        _ => None,
+    };
+    Ok(Some(Setup {
+        data_dir: absolute(data_dir),
+        data_file_system: Path::new(&absolute(data_dir)).ancestors().find_map(file_system),
+        is_data_dir_listed: config.log_dirs().len() > config.further_disks().len(),
+        directories: directories(config, marked),
+    }))
+}
+
+/// Whether a disk has logs of replicas. The disks are only read if the data directory has no list, since one may hang.
+pub(crate) fn have_logs(config: &Config) -> Result<bool, String> {
+    match disks::lists_replicas(&NoteFiles(config.node.data_dir.clone())) {
+        Some(has_replicas) => Ok(has_replicas),
+        None => Ok(examine(config)?.iter().any(|disk| !disk.logs.is_empty())),
+    }
+}
+
+/// A further disk of a node that need not run.
+pub(crate) struct Examined {
+    pub path: PathBuf,
+    pub state: DiskState,
+    /// It becomes a new disk.
+    pub is_new: bool,
+    pub why: String,
+    /// The logs of replicas, if it is online.
+    pub logs: BTreeSet<LogId>,
+}
+
+/// What a start would find. It blocks, writes nothing and takes no lock. The error says why the start would be refused.
+pub(crate) fn examine(config: &Config) -> Result<Vec<Examined>, String> {
+    let Some(Setup { directories, .. }) = setup(config)? else { return Ok(Vec::new()) };
+    let all = disks::examine(&NoteFiles(config.node.data_dir.clone()), NodeId(config.node.id), &directories)?;
+    let with_path = |(path, disks::Examined { state, is_new, why, logs })| Examined { path, state, is_new, why, logs };
+    Ok(config.further_disks().into_iter().zip(all).map(with_path).collect())
+}

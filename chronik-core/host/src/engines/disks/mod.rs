@@ -1,0 +1,172 @@
+//! The disks of a node that has several.
+//!
+//! Each further disk has an engine of its own, with its own journal and threads. Topics still name the built-in engine.
+//! [`Engines`] resolves that name to a *place*: the data directory, or a further disk. A replica's logs in several places are
+//! treated like those in several engines.
+//!
+//! Without [`Engines::set_disks`], nothing here has an effect.
+//!
+//! - `state`: what is known about the disks. `list`: the notes that store it.
+//! - `start`: the start and the stop of the node.
+//! - `watch`: tests the disks, takes them offline, and takes them into use.
+//! - `replicas`: the disk of each replica, and the logs that a replica has left behind.
+
+mod list;
+mod replicas;
+mod start;
+pub(crate) mod state;
+mod watch;
+
+pub use list::{decode_identity, lists_replicas, recorded_counters};
+pub use start::{Examined, examine};
+
+use super::{Engines, LogError};
+use crate::runtime::lock;
+use chronik_core::disks::{DATA_DIRECTORY, Number};
+use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::wal::{Usage, WalEngine};
+use state::State;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// The file with the identity of a further disk, in the directory of its engine.
+pub const IDENTITY_FILE: &str = "disk.json";
+
+/// Between the engine's name and the number in the name of a place. No name of an engine has these characters.
+const BEFORE_NUMBER: &str = " (disk ";
+
+/// A configured path other than the data directory. Any disk may be mounted there, or none.
+pub trait Directory: Send + Sync {
+    fn path(&self) -> &str;
+    /// Runs a job that may block for ever. The calls below are made in such jobs, one job at a time.
+    fn run(&self, job: Box<dyn FnOnce() + Send>);
+    /// `None` if the file or its directory is missing.
+    fn read_identity(&self) -> io::Result<Option<Vec<u8>>>;
+    /// Atomic, and durable on return. It creates no directory, so it fails on an empty mount point.
+    fn write_identity(&self, content: &[u8]) -> io::Result<()>;
+    /// Creates the directory of the engine. Durable on return.
+    fn create(&self) -> io::Result<()>;
+    /// The names of the directories in that of the engine. Empty if that is missing.
+    fn folders(&self) -> io::Result<Vec<String>>;
+    /// Equal for two directories on one file system.
+    fn file_system(&self) -> Option<u64>;
+    /// Called each time that the disk is taken into use, after its last engine was closed.
+    fn start_engine(&self) -> Result<Arc<dyn WalEngine>, String>;
+}
+
+/// The configured disks.
+pub struct Setup {
+    pub data_dir: String,
+    pub data_file_system: Option<u64>,
+    /// Whether the data directory takes replicas.
+    pub is_data_dir_listed: bool,
+    pub directories: Vec<Arc<dyn Directory>>,
+}
+
+pub(super) struct DiskSet {
+    directories: Vec<Arc<dyn Directory>>,
+    /// One for each directory. Held while that is visited.
+    turns: Vec<Arc<tokio::sync::Mutex<()>>>,
+    /// No other lock is taken while this one is held, and no disk is called.
+    state: Mutex<State>,
+    /// Held while the list, and while the counters are written.
+    writing_list: tokio::sync::Mutex<()>,
+    writing_counters: tokio::sync::Mutex<()>,
+    /// Notified when a new log waits for new disks.
+    is_awaited: tokio::sync::Notify,
+}
+
+/// The name of the engine that a place belongs to.
+pub fn engine_of(place: &str) -> &str {
+    place.split_once(BEFORE_NUMBER).map_or(place, |(engine, _)| engine)
+}
+
+pub(crate) fn place_of(disk: Number) -> String {
+    if disk == DATA_DIRECTORY { BUILT_IN.to_owned() } else { format!("{BUILT_IN}{BEFORE_NUMBER}{disk})") }
+}
+
+/// `None` for a place in another engine.
+pub(crate) fn disk_of(place: &str) -> Option<Number> {
+    match place.strip_prefix(BUILT_IN)? {
+        "" => Some(DATA_DIRECTORY),
+        rest => rest.strip_prefix(BEFORE_NUMBER)?.strip_suffix(')')?.parse().ok(),
+    }
+}
+
+impl Engines {
+    /// Gives the node several disks. They need [`Self::notes`], and are started with the replicas.
+    #[doc(hidden)]
+    pub fn set_disks(&mut self, setup: Setup) {
+        self.disks = Some(DiskSet {
+            turns: setup.directories.iter().map(|_| Arc::default()).collect(),
+            state: Mutex::new(State::new(&setup, self.metadata.clone())),
+            directories: setup.directories,
+            writing_list: Default::default(),
+            writing_counters: Default::default(),
+            is_awaited: Default::default(),
+        });
+    }
+
+    /// `None` if the node has only its data directory.
+    pub(crate) fn disk_state(&self) -> Option<MutexGuard<'_, State>> {
+        self.disks.as_ref().map(|disks| lock(&disks.state))
+    }
+
+    /// The engine of a further disk. `None` if the place is something else.
+    pub(super) fn engine_of_disk(&self, place: &str) -> Option<Result<Arc<dyn WalEngine>, LogError>> {
+        let number = disk_of(place).filter(|number| *number != DATA_DIRECTORY)?;
+        let state = self.disk_state()?;
+        let engine = state.disks.get(&number).and_then(|disk| disk.engine.clone());
+        Some(engine.ok_or_else(|| LogError::DiskOffline(state.why_offline(number))))
+    }
+
+    /// The places of the further disks that are online, and whether those are all.
+    pub(super) fn further_places(&self) -> (Vec<String>, bool) {
+        let Some(state) = self.disk_state() else { return (Vec::new(), true) };
+        let further = state.online().filter(|disk| disk.known.number != DATA_DIRECTORY);
+        (further.map(|disk| place_of(disk.known.number)).collect(), state.online().count() == state.disks.len())
+    }
+
+    /// Adds what the further disks have last reported. The device becomes the sum of all that take replicas.
+    pub(super) fn with_disks(&self, mut usage: Usage) -> Usage {
+        let Some(state) = self.disk_state() else { return usage };
+        for disk in state.online().filter(|disk| disk.known.number != DATA_DIRECTORY) {
+            usage.logs += disk.usage.logs;
+            usage.bytes += disk.usage.bytes;
+            usage.memory_bytes += disk.usage.memory_bytes;
+        }
+        drop(state);
+        if let Some((total, free)) = self.sum_of_disks(&self.default) {
+            usage.device_total_bytes = Some(total);
+            usage.device_free_bytes = Some(free);
+        }
+        usage
+    }
+
+    /// The total and the free bytes of the disks that take replicas. Each file system counts once.
+    fn devices(&self, engine: &str) -> Vec<(u64, u64)> {
+        let Some(state) = self.disk_state().filter(|_| engine == BUILT_IN) else { return Vec::new() };
+        let mut counted = BTreeSet::new();
+        let listed = state.online().filter(|disk| state.is_listed(disk.known.number));
+        let distinct = listed.filter(|disk| disk.file_system.is_none_or(|id| counted.insert(id)));
+        distinct.filter_map(|disk| disk.device()).collect()
+    }
+
+    /// What a further disk has last reported. `None` if the place is something else.
+    pub(super) fn device_of_disk(&self, place: &str) -> Option<Option<(u64, u64)>> {
+        let number = disk_of(place).filter(|number| *number != DATA_DIRECTORY)?;
+        Some(self.disk_state()?.online().find(|disk| disk.known.number == number).and_then(|disk| disk.device()))
+    }
+
+    /// `None` unless the engine has several disks.
+    pub(crate) fn sum_of_disks(&self, engine: &str) -> Option<(u64, u64)> {
+        let add = |all: (u64, u64), one: (u64, u64)| (all.0.saturating_add(one.0), all.1.saturating_add(one.1));
+        self.devices(engine).into_iter().reduce(add)
+    }
+
+    /// The device of the default engine that has the most free bytes.
+    pub(crate) fn emptiest_device(&self) -> Option<(u64, u64)> {
+        self.devices(&self.default).into_iter().max_by_key(|(_, free)| *free).or_else(|| self.default_device())
+    }
+}

@@ -1,0 +1,298 @@
+//! The disk of each replica.
+//!
+//! **Invariant.** Only a log on a disk that the durable list names for the replica is ever served. Any other log of the replica is
+//! a *former* one. So a returning disk cannot bring back a log that another one has replaced, whichever disks are missing.
+//!
+//! | Change | Step | A crash leaves |
+//! |---|---|---|
+//! | a new log | 1. The list names its disk | A missing log, as on a node with one disk |
+//! | | 2. The log is created | The log |
+//! | a refill | 1. The replica leaves the in-sync and eligible sets | The first log. Nothing depends on it |
+//! | | 2. The list names only the new disk | A missing or incomplete log. The first one is a former log |
+//! | | 3. The replica is in sync, and the former log is deleted | The new log, and perhaps the former one |
+//! | a move | 1. The serving log gets the mark `serves` | That log |
+//! | | 2. The list names both disks | That log, even if the other disk is missing |
+//! | | 3. The copy is made, and [`super::super::mark`] hands over | The marks decide. `hands-over` needs both disks |
+//! | | 4. The first log is deleted, or its disk is offline | The new log, with the mark `serves` |
+//! | | 5. The list names only the new disk | The same |
+
+use super::state::{Disk, State};
+use super::{disk_of, engine_of, place_of};
+use crate::engines::logs::{Found, Replica, Unsynced};
+use crate::engines::mark::Mark;
+use crate::engines::notes::DISKS;
+use crate::engines::{Engines, LogError};
+use crate::runtime::lock;
+use chronik_core::disks::Number;
+use chronik_core::ids::{LogId, Offset, TopicId};
+use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::metadata::log_marks::Verdict;
+use chronik_core::partition::parts::is_checkpoint_log;
+use chronik_core::time::Monotonic;
+use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, WalError};
+
+/// Nothing is appended to a former log, so the size of segments has no effect.
+const FORMER: OpenOptions = OpenOptions { mode: OpenMode::Existing, segment_bytes: 1 << 30 };
+const NO_DISK: &str = "no disk of this node that takes replicas is online";
+
+/// The data directory has other logs, too.
+pub(super) fn is_of_replica(id: LogId) -> bool {
+    id.topic != TopicId::METADATA && !is_checkpoint_log(id)
+}
+
+impl State {
+    /// Notes the former logs among those of a disk that goes online, and returns the others.
+    pub(super) fn sort_logs(&mut self, number: Number, logs: &[LogId]) -> Vec<LogId> {
+        let logs = logs.iter().copied().filter(|id| is_of_replica(*id));
+        let (named, former): (Vec<_>, Vec<_>) = logs.partition(|id| self.places.disks(*id).contains(&number));
+        self.former.extend(former.into_iter().map(|id| (id, number)));
+        named
+    }
+}
+
+impl Engines {
+    /// The value of `cordoned.log.dirs`.
+    pub(crate) fn cordoned(&self) -> Vec<String> {
+        self.metadata().map(|(node, image)| image.cordoned_dirs(node)).unwrap_or_default()
+    }
+
+    /// The places in which an engine may have a log of the replica.
+    pub(in crate::engines) fn places_in(&self, engine: &str, id: LogId) -> Vec<String> {
+        match self.disk_state().filter(|_| engine == BUILT_IN) {
+            Some(state) => state.places.disks(id).iter().copied().map(place_of).collect(),
+            None => vec![engine.to_owned()],
+        }
+    }
+
+    /// The place of the log that serves a replica whose topic has this engine, or that probably would.
+    pub(crate) fn place(&self, id: LogId, engine: &str) -> String {
+        let serving = self.paired_log(id).map(|log| log.serving().engine).filter(|place| engine_of(place) == engine);
+        serving.or_else(|| self.places_in(engine, id).into_iter().next()).unwrap_or_else(|| engine.to_owned())
+    }
+
+    /// Whether the replica has no other log than one in its topic's engine, and is not to get one on another disk.
+    #[doc(hidden)]
+    pub fn is_settled(&self, id: LogId, engine: &str) -> bool {
+        let places = self.others_with(id, "");
+        places.len() <= 1
+            && places.iter().all(|place| engine_of(place) == engine)
+            && self.move_target(id).is_none_or(|target| places.contains(&target))
+    }
+
+    /// Whether all logs of the replica are on offline disks.
+    pub(crate) fn waits_for_disk(&self, id: LogId) -> bool {
+        let places = if self.disks.is_some() { self.others_with(id, "") } else { Vec::new() };
+        let Some(state) = self.disk_state().filter(|_| !places.is_empty()) else { return false };
+        places.iter().all(|place| disk_of(place).is_some_and(|number| !state.is_online(number)))
+    }
+
+    /// The place in which the replica has or gets its log in this engine.
+    pub(crate) fn place_for_log(&self, engine: &str, id: LogId) -> Result<String, LogError> {
+        if self.disks.is_none() || engine != BUILT_IN {
+            return Ok(engine.to_owned());
+        }
+        let cordoned = self.cordoned();
+        let number = self.disk_state().and_then(|state| {
+            let named = state.places.disks(id).iter().copied().find(|number| state.is_online(*number));
+            named.or_else(|| state.disk_for_new_log(id, &cordoned))
+        });
+        number.map(place_of).ok_or_else(|| LogError::DiskOffline(NO_DISK.into()))
+    }
+
+    /// Creates the log of a replica that has none.
+    pub(in crate::engines) async fn create(
+        &self,
+        engine: &str,
+        id: LogId,
+        options: OpenOptions,
+        unsynced: Unsynced,
+    ) -> Result<Found, LogError> {
+        self.await_new_disks().await;
+        let is_new = self.places_in(engine, id).is_empty();
+        let place = self.place_for_log(engine, id)?;
+        let created = match self.name_place(id, &place).await {
+            Ok(()) => self.open_marked(&place, id, options, unsynced).await,
+            Err(why) => Err(why),
+        };
+        if is_new && created.is_err() {
+            // The log was never used, so the replica need not wait for this disk.
+            self.leave_behind(id, &self.replica(id), &place);
+        }
+        created
+    }
+
+    /// Adds a place to those of the replica. Durable on return.
+    pub(in crate::engines) async fn name_place(&self, id: LogId, place: &str) -> Result<(), LogError> {
+        let Some(number) = disk_of(place) else { return Ok(()) };
+        let has_former = self.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
+        if has_former {
+            // It would be taken for the new log.
+            self.remove_former_in_turn(id, number, true).await?;
+        }
+        if let Some(mut state) = self.disk_state().filter(|state| !state.places.disks(id).contains(&number)) {
+            // The former logs of an offline disk are unknown.
+            if !state.is_online(number) || state.former.contains(&(id, number)) {
+                return Err(LogError::DiskOffline(state.why_offline(number)));
+            }
+            state.places.change_before_use(id, |entry| entry.disks.push(number));
+        }
+        self.record_place(id).await
+    }
+
+    /// Returns when the replica's disks are durably recorded.
+    pub(in crate::engines) async fn record_place(&self, id: LogId) -> Result<(), LogError> {
+        let failure =
+            |why| EngineError::Io { doing: format!("writing {DISKS} in the data directory"), source: Cause::new(why) };
+        Ok(self.record_disks(Some(id)).await.map_err(failure)?)
+    }
+
+    /// The replica has no log in this place any more.
+    pub(in crate::engines) fn leave(&self, id: LogId, replica: &Replica, place: &str) {
+        lock(&replica.kept_by).remove(place);
+        if let Some((mut state, number)) = self.disk_state().zip(disk_of(place)) {
+            state.places.change(id, |entry| entry.disks.retain(|other| *other != number));
+            state.former.remove(&(id, number));
+        }
+    }
+
+    /// Like [`Self::leave`], if a log may still be there. On a disk, it becomes a former one.
+    pub(in crate::engines) fn leave_behind(&self, id: LogId, replica: &Replica, place: &str) {
+        self.leave(id, replica, place);
+        if let Some((mut state, number)) = self.disk_state().zip(disk_of(place))
+            && state.is_online(number)
+        {
+            state.former.insert((id, number));
+        }
+    }
+
+    /// Forgets the disks of a replica whose logs were removed. `is_gone`: the node no longer has the replica.
+    pub(in crate::engines) fn forget_places(&self, id: LogId, is_gone: bool) {
+        let Some(mut state) = self.disk_state() else { return };
+        state.moves.remove(&id);
+        state.places.change(id, |entry| {
+            entry.disks.clear();
+            entry.ordered.take_if(|_| is_gone);
+        });
+    }
+
+    /// Forgets the replicas that the metadata does not name. Their logs on offline disks are found when those return.
+    pub(in crate::engines) fn forget_unnamed_places(&self, is_named: impl Fn(LogId) -> bool) {
+        let Some(state) = self.disk_state() else { return };
+        let unnamed = Vec::from_iter(state.places.iter().map(|(id, _)| id).filter(|id| !is_named(*id)));
+        drop(state);
+        for id in unnamed {
+            self.places_in(BUILT_IN, id).iter().for_each(|place| self.leave(id, &self.replica(id), place));
+            self.forget_places(id, true);
+        }
+    }
+
+    /// Lets a replica continue without its logs on offline disks. It gets the disk with what is left of it, or else `target`.
+    /// Nothing may depend on those logs, unless the operator has given up the records of an only copy.
+    pub(crate) async fn relocate(&self, id: LogId, target: Option<Number>, is_only_copy: bool) {
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        let failure = WalError::Failed(Cause::new("its disk was given up"));
+        lock(&replica.open).iter().for_each(|log| log.retire(failure.clone()));
+        self.observer.iter().for_each(|observer| observer.removed(id));
+        let Some(mut state) = self.disk_state() else { return };
+        let before = state.places.disks(id).to_vec();
+        let mut disks = Vec::from_iter(before.iter().copied().filter(|number| state.is_online(*number)));
+        if disks.is_empty() {
+            disks.extend(state.former_disks(id).next().or(target));
+        }
+        disks.iter().for_each(|number| drop(state.former.remove(&(id, *number))));
+        state.moves.remove(&id);
+        let former_bytes = state.places.bytes(id);
+        state.refills.insert(id, former_bytes);
+        state.places.change_before_use(id, |entry| {
+            entry.disks.clone_from(&disks);
+            entry.bytes = 0;
+            entry.ordered = None;
+        });
+        drop(state);
+        let mut kept_by = lock(&replica.kept_by);
+        kept_by.retain(|place| engine_of(place) != BUILT_IN);
+        kept_by.extend(disks.into_iter().map(place_of));
+        drop(kept_by);
+        lock(&self.created.expected).remove(&id);
+        if is_only_copy {
+            lock(&self.absent.given_up).insert(id);
+        }
+    }
+
+    /// Removes a former log of a replica that is in sync. It is only set aside if it may have the last copy of records, or is
+    /// not this node's.
+    pub(crate) async fn remove_former(&self, id: LogId, number: Number, may_be_last: bool) -> Result<(), LogError> {
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        let is_former = self.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
+        if is_former { self.remove_former_in_turn(id, number, may_be_last).await } else { Ok(()) }
+    }
+
+    async fn remove_former_in_turn(&self, id: LogId, number: Number, may_be_last: bool) -> Result<(), LogError> {
+        let place = place_of(number);
+        let keeps = match self.open_marked(&place, id, FORMER, Unsynced::Later).await {
+            Ok(Found { named, mark, owner }) => {
+                let node = self.metadata().map(|(node, _)| node);
+                let is_stray = matches!(self.judge(id, owner.as_ref(), &*named.log), Verdict::Stray(_));
+                let is_own = !is_stray && owner.is_none_or(|owner| Some(owner.node) == node);
+                named.log.state().end > Offset::ZERO && (!is_own || may_be_last && mark != Mark::Copy)
+            }
+            Err(LogError::Engine(EngineError::NotFound(_))) => false,
+            Err(LogError::Engine(EngineError::Corrupt { .. })) => true,
+            Err(why) => return Err(why),
+        };
+        let engine = self.engine(&place)?;
+        match if keeps { engine.set_aside(id).await } else { engine.delete(id).await } {
+            Ok(()) if keeps => tracing::warn!(log = %id, disk = number, "a former log of a replica was set aside"),
+            Ok(()) | Err(EngineError::NotFound(_)) => {}
+            Err(why) => return Err(why.into()),
+        }
+        self.disk_state().into_iter().for_each(|mut state| drop(state.former.remove(&(id, number))));
+        Ok(())
+    }
+
+    /// The place to which the replica moves.
+    pub(crate) fn move_target(&self, id: LogId) -> Option<String> {
+        self.disk_state()?.moves.get(&id).map(|running| place_of(running.to))
+    }
+
+    pub(crate) fn note_failed_move(&self, id: LogId, why: &str) {
+        if let Some(running) = self.disk_state().as_mut().and_then(|state| state.moves.get_mut(&id)) {
+            running.failures += 1;
+            running.failure = Some(why.to_owned());
+        }
+    }
+
+    /// Whether a copy must stop, so that the replicas of its disk keep some room. `None` unless the place is one of several disks.
+    pub(crate) fn is_nearly_full(&self, place: &str) -> Option<bool> {
+        let state = self.disk_state()?;
+        let disk = state.disks.get(&disk_of(place)?)?;
+        Some(disk.room.is_full() || disk.device().is_some_and(|(_, free)| free / 2 < state.reserved_bytes))
+    }
+
+    fn serving_disk(&self, id: LogId) -> Option<Number> {
+        self.disks.as_ref()?;
+        disk_of(&self.paired_log(id)?.serving().engine)
+    }
+
+    /// A log has refused records for lack of room. Returns whether that concerns the whole node.
+    pub(crate) fn note_refusal(&self, id: LogId, now: Monotonic) -> bool {
+        let Some((number, mut state)) = self.serving_disk(id).zip(self.disk_state()) else { return true };
+        if let Some(disk) = state.disks.get_mut(&number) {
+            if !disk.room.is_full() {
+                tracing::error!(path = disk.known.path, "a disk is full: other nodes take over its partitions");
+            }
+            disk.room.refused(now);
+        }
+        state.refusing.insert(id, number);
+        state.online().all(|disk| disk.room.is_full() || !state.is_listed(disk.known.number))
+    }
+
+    /// Whether the replica waits for a disk that is full or seems to hang. Then the node as a whole is not slow.
+    pub(crate) fn is_disk_to_blame(&self, id: LogId) -> bool {
+        let Some((number, state)) = self.serving_disk(id).zip(self.disk_state()) else { return false };
+        let is_bad = |disk: &Disk| disk.engine.is_none() || disk.late_rounds > 0 || disk.room.is_full();
+        state.disks.get(&number).is_none_or(is_bad)
+    }
+}

@@ -1,0 +1,360 @@
+//! The disks at the start and at the stop of the node.
+//!
+//! **A lost list.** If [`DISKS`] is damaged, missing or older than a disk, nothing says which replicas a missing disk has. It is
+//! then written anew from the disks, and the node starts only if each configured directory has a disk of its own.
+//!
+//! **Logs in other places.** If a replica's log is only on another disk than the recorded one, someone has moved its folder, or it
+//! is a former log. It is better than none, so it is used. The controller is told that it may lack records.
+
+use super::list::{Entry, StoredCounters, StoredList};
+use super::replicas::is_of_replica;
+use super::state::{Disk, Move, ROUNDS_PER_TIMEOUT, State};
+use super::watch::{log_of, look};
+use super::{Directory, place_of};
+use crate::engines::Engines;
+use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
+use crate::runtime::{Runtime, lock};
+use chronik_config::Storage;
+use chronik_core::disks::identity::{Found, Known, Owner, Verdict};
+use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
+use chronik_core::ids::{LogId, NodeId};
+use chronik_core::metadata::Image;
+use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
+use chronik_core::room::Room;
+use chronik_core::wal::{Cause, EngineError, WalEngine};
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+
+/// The start waits so many time-outs for the engine of a disk, which may read its journal. A later one still joins.
+const START_TIMEOUTS: u32 = 8;
+
+/// The two notes, as they were read.
+struct Recorded {
+    list: Option<StoredList>,
+    counters: Option<StoredCounters>,
+    /// A note shows that there was a list.
+    had_list: bool,
+}
+
+/// The disks with which a node starts.
+struct Decided {
+    list: StoredList,
+    known: Vec<Known>,
+    is_rebuilt: bool,
+}
+
+impl Recorded {
+    fn read(notes: &dyn Notes) -> io::Result<Self> {
+        notes::check_format(notes, DISKS)?;
+        // The counters first: a running node may raise them, and they must not be newer than the disks.
+        let counters = notes::read(notes, DISK_COUNTERS)?;
+        let list = notes::read(notes, DISKS)?;
+        let had_list = !matches!((&list, &counters), (Content::Missing, Content::Missing));
+        Ok(Self { list: list.intact(), counters: counters.intact(), had_list })
+    }
+
+    /// The error says why the node must not start.
+    fn decide(self, cluster: Option<&str>, node: NodeId, directories: &[(&str, &Found)]) -> Result<Decided, String> {
+        let counters = self.counters.unwrap_or_default();
+        let identities = || directories.iter().filter_map(|(path, found)| Some((*path, found.identity()?)));
+        if let Some(list) = self.list {
+            let known = list.known(&counters);
+            if !known.iter().any(|disk| identities().any(|(_, found)| disk.is_outdated_by(found))) {
+                return Ok(Decided { list, known, is_rebuilt: false });
+            }
+        }
+        let no_paths = BTreeSet::new();
+        let owner = Owner { cluster, node, known: &[], used_paths: &no_paths };
+        let has_own_logs =
+            |found: &Found| matches!(found, Found::Disk { identity, has_logs: true } if owner.owns(identity));
+        if !self.had_list && !directories.iter().any(|(_, found)| has_own_logs(found)) {
+            return Ok(Decided { list: StoredList::default(), known: Vec::new(), is_rebuilt: false });
+        }
+        let mut known: Vec<Known> = Vec::new();
+        for (number, (path, found)) in (1..).zip(identities()) {
+            let counter = counters.counters.get(&found.id).copied();
+            if (owner.owns(found) || counter.is_some()) && known.iter().all(|disk| disk.id != found.id) {
+                let counter = counter.map(|recorded| recorded.max(found.counter));
+                known.push(Known { number, id: found.id.clone(), path: path.to_owned(), counter, is_draining: false });
+            }
+        }
+        let verdicts = Owner { known: &known, ..owner }.judge(directories);
+        if let Some(((path, _), _)) = directories.iter().zip(verdicts).find(|(_, it)| !matches!(it, Verdict::Own(_))) {
+            return Err(format!(
+                "{DISKS} in the data directory is damaged, missing or older than the disks, and {path} has no current disk of \
+                 this node. So it is unknown which replicas are there. Mount that disk. If it is lost or new, leave it out of \
+                 storage.disks for one start"
+            ));
+        }
+        let last_number = known.last().map_or(DATA_DIRECTORY, |disk| disk.number);
+        Ok(Decided { list: StoredList { last_number, ..StoredList::default() }, known, is_rebuilt: true })
+    }
+}
+
+/// A configured directory of a node that need not run.
+pub struct Examined {
+    pub state: DiskState,
+    /// It becomes a new disk.
+    pub is_new: bool,
+    pub why: String,
+    /// The logs of replicas, if it is online.
+    pub logs: BTreeSet<LogId>,
+}
+
+/// What a start would find in these directories. It blocks, and writes nothing. The error says why the start would be refused.
+pub fn examine(notes: &dyn Notes, node: NodeId, directories: &[Arc<dyn Directory>]) -> Result<Vec<Examined>, String> {
+    let recorded = Recorded::read(notes).map_err(|why| why.to_string())?;
+    let found = Vec::from_iter(directories.iter().map(|directory| look(&**directory)));
+    let rows = Vec::from_iter(directories.iter().map(|directory| directory.path()).zip(&found));
+    let Decided { list, known, is_rebuilt } = recorded.decide(None, node, &rows)?;
+    let verdicts = Owner { cluster: None, node, known: &known, used_paths: &list.used_paths }.judge(&rows);
+    let entries: BTreeMap<LogId, Entry> = list.entries().collect();
+    let examined = |((directory, found), verdict): ((&Arc<dyn Directory>, &Found), Verdict)| {
+        let mut logs = BTreeSet::new();
+        let state = match verdict {
+            Verdict::Own(number) => {
+                let is_named = |id: &LogId| is_rebuilt || entries.get(id).is_some_and(|it| it.disks.contains(&number));
+                logs.extend(
+                    directory.folders().unwrap_or_default().iter().filter_map(|it| log_of(it)).filter(is_named),
+                );
+                DiskState::Online
+            }
+            Verdict::New => DiskState::NotFinalized,
+            Verdict::Offline(state, _) => state,
+        };
+        let why = if let Found::Unreadable(why) = found { why.clone() } else { state.meaning().to_owned() };
+        Examined { state, is_new: verdict == Verdict::New, why, logs }
+    };
+    Ok(directories.iter().zip(&found).zip(verdicts).map(examined).collect())
+}
+
+impl State {
+    /// Compares the entries with the logs that were found. `unread` are the disks whose logs are unknown. Returns the disks of each
+    /// replica that have or may have a log. With `reports_loss`, a log on a disk that was given up counts as missing.
+    fn reconcile(
+        &mut self,
+        found: &BTreeMap<LogId, Vec<Number>>,
+        unread: &[Number],
+        is_rebuilt: bool,
+        reports_loss: impl Fn(LogId) -> bool,
+    ) -> Vec<(LogId, Vec<Number>)> {
+        let ids = BTreeSet::from_iter(self.places.iter().map(|(id, _)| id).chain(found.keys().copied()));
+        let mut kept_by = Vec::new();
+        for id in ids {
+            let found = found.get(&id).cloned().unwrap_or_default();
+            let mut disks = self.places.disks(id).to_vec();
+            // Without an entry, a log in the data directory is from the time before the node had other disks.
+            let is_expected = disks.is_empty() && (is_rebuilt || found == [DATA_DIRECTORY]);
+            let stays_given_up = |number: &Number| !self.disks.contains_key(number) && !reports_loss(id);
+            disks.retain(|number| found.contains(number) || unread.contains(number) || stays_given_up(number));
+            let is_adopted = disks.is_empty() && !found.is_empty();
+            if is_adopted {
+                disks = found;
+            } else if let [_, .., to] = disks[..] {
+                self.moves.insert(id, Move { to, ..Move::default() });
+            }
+            let is_doubted = is_adopted && (!is_expected || disks.len() > 1);
+            disks.iter().for_each(|number| drop(self.former.remove(&(id, *number))));
+            self.places.change(id, |entry| {
+                entry.disks.clone_from(&disks);
+                entry.is_doubted |= is_doubted;
+            });
+            kept_by.push((id, disks));
+        }
+        kept_by
+    }
+}
+
+impl Engines {
+    /// Takes the disks into use, unless that was done. Call it before the logs are opened, with metadata that names the cluster.
+    pub(crate) async fn start_disks(
+        self: &Arc<Self>,
+        node: NodeId,
+        storage: &Storage,
+        image: &Image,
+        runtime: &Runtime,
+    ) -> Result<(), String> {
+        let (Some(disks), Some(notes)) = (&self.disks, self.notes.clone()) else { return Ok(()) };
+        if lock(&disks.state).owner.is_some() {
+            return Ok(());
+        }
+        let timeout = storage.disk_timeout_ms.duration();
+        let recorded = runtime.blocking(move || Recorded::read(&*notes)).await.map_err(|why| why.to_string())?;
+        let _others_are_offline = runtime.timeout(timeout, self.in_each_directory(None, runtime)).await;
+        let is_rebuilt = self.take_over(recorded, (node, image), storage, runtime)?;
+        let may_add = image.feature_level(RELEASE) >= RELEASE_0_4;
+        let _others_join_later =
+            runtime.timeout(timeout * START_TIMEOUTS, self.in_each_directory(Some(may_add), runtime)).await;
+
+        let engines: Vec<(Number, Option<Arc<dyn WalEngine>>)> =
+            lock(&disks.state).disks.iter().map(|(number, disk)| (*number, disk.engine.clone())).collect();
+        let mut unread = Vec::new();
+        let mut found = BTreeMap::<LogId, Vec<Number>>::new();
+        for (number, engine) in engines {
+            let Some(engine) = engine else {
+                unread.push(number);
+                continue;
+            };
+            let logs = engine.list().await.map_err(|why| format!("the logs of a disk cannot be listed: {why}"))?;
+            logs.into_iter().filter(|id| is_of_replica(*id)).for_each(|id| found.entry(id).or_default().push(number));
+        }
+        let kept_by = {
+            let mut state = lock(&disks.state);
+            if let Some(number) = unread.first().filter(|_| is_rebuilt) {
+                let why = state.why_offline(*number);
+                return Err(format!(
+                    "{DISKS} must be written anew, and the logs of a replica may be unknown, because {why}"
+                ));
+            }
+            for row in &state.rows {
+                if let (_, Some(why)) = state.state_of_row(row) {
+                    tracing::warn!(path = row.path, "the node starts without this disk: {why}");
+                }
+            }
+            let in_data_dir = found.iter().filter(|(_, numbers)| numbers.contains(&DATA_DIRECTORY));
+            state.former.extend(in_data_dir.map(|(id, _)| (*id, DATA_DIRECTORY)));
+            // The controller must know of these losses. An only copy would stay offline as a missing log.
+            let has_others = |id| image.replica_of(node, id).is_some_and(|state| !state.is_only_copy(node));
+            state.reconcile(&found, &unread, is_rebuilt, |id| has_others(id) || image.schemas_log() == Some(id))
+        };
+        for (id, numbers) in kept_by {
+            let replica = self.replica(id);
+            let mut kept_by = lock(&replica.kept_by);
+            kept_by.remove(BUILT_IN);
+            kept_by.extend(numbers.into_iter().map(place_of));
+        }
+        self.measure(&[], runtime);
+        let _is_repeated = self.record_disks(None).await;
+        let _is_repeated = self.record_counters().await;
+        let (engines, own_runtime) = (self.clone(), runtime.clone());
+        // It also runs while the logs are closed, and then ends by itself.
+        runtime.spawn_restarting("disks", move || engines.clone().watch_disks(own_runtime.clone()));
+        Ok(())
+    }
+
+    /// Looks at all directories, or with `may_add` takes them into use. That continues if the result is dropped.
+    async fn in_each_directory(self: &Arc<Self>, may_add: Option<bool>, runtime: &Runtime) {
+        let Some(disks) = &self.disks else { return };
+        let mut visits = Vec::new();
+        for (row, turn) in disks.turns.iter().enumerate() {
+            let Ok(turn) = turn.clone().try_lock_owned() else { continue };
+            let (engines, own_runtime) = (self.clone(), runtime.clone());
+            visits.push(runtime.spawn_with_result(async move {
+                match (&engines.disks, may_add) {
+                    (Some(disks), None) => disks.look(row).await,
+                    (_, may_add) => engines.take_into_use(row, may_add == Some(true), &own_runtime).await,
+                }
+                drop(turn);
+            }));
+        }
+        join_all(visits).await;
+    }
+
+    /// Sets the state from the notes and from what the directories have. Returns whether the list is written anew.
+    fn take_over(
+        &self,
+        recorded: Recorded,
+        (node, image): (NodeId, &Image),
+        storage: &Storage,
+        runtime: &Runtime,
+    ) -> Result<bool, String> {
+        let Some(mut guard) = self.disk_state() else { return Ok(false) };
+        let state = &mut *guard;
+        let has_list = recorded.list.is_some();
+        let damaged_counters = has_list && recorded.counters.is_none();
+        let was_unclean = recorded.counters.as_ref().is_some_and(|stored| stored.is_unclean);
+        let rows = Vec::from_iter(state.rows.iter().map(|row| (row.path.as_str(), &row.found)));
+        let Decided { mut list, known, is_rebuilt } = recorded.decide(Some(image.cluster_id()), node, &rows)?;
+        state.owner = Some((image.cluster_id().to_owned(), node));
+        state.round = storage.disk_timeout_ms.duration() / ROUNDS_PER_TIMEOUT;
+        state.reserved_bytes = storage.segment.free_bytes_min.as_u64();
+        let configured_rate = Some(storage.move_bytes_per_second.as_u64()).filter(|rate| *rate > 0);
+        state.rate.set_rate(runtime.monotonic(), image.disk_move_rate(node).or(configured_rate));
+        state.has_list = has_list;
+        state.was_unclean = was_unclean || is_rebuilt || damaged_counters;
+        state.last_number = list.last_number;
+        state.used_paths = std::mem::take(&mut list.used_paths);
+        state.used_paths.retain(|path| state.rows.iter().any(|row| row.path == *path));
+        if let Some(data_dir) = state.disks.get_mut(&DATA_DIRECTORY) {
+            data_dir.known.is_draining = list.is_data_dir_draining();
+            data_dir.room = Room::new(state.reserved_bytes);
+        }
+        for known in known {
+            state.disks.insert(known.number, Disk::new(known, state.reserved_bytes, runtime.now()));
+        }
+        list.entries().for_each(|(id, stored)| state.places.change(id, |entry| *entry = stored));
+        state.places.note_change();
+        state.judge();
+        drop(guard);
+        if is_rebuilt {
+            self.report_damaged_note(DISKS);
+        }
+        Ok(is_rebuilt)
+    }
+
+    /// Whether no disk has lost unsynced records before this start. One may have, although the node has stopped in order.
+    pub(crate) fn were_disks_clean(&self) -> bool {
+        self.disk_state().is_none_or(|state| !state.was_unclean)
+    }
+
+    /// The replicas whose logs were found on other disks than the recorded ones.
+    pub(crate) fn doubted(&self) -> Vec<LogId> {
+        let Some(state) = self.disk_state() else { return Vec::new() };
+        state.places.iter().filter(|(_, entry)| entry.is_doubted).map(|(id, _)| id).collect()
+    }
+
+    /// The registration has reported [`Self::were_disks_clean`] and [`Self::doubted`].
+    pub(crate) fn doubts_are_reported(&self) {
+        let doubted = self.doubted();
+        let Some(mut state) = self.disk_state() else { return };
+        state.was_unclean = false;
+        doubted.into_iter().for_each(|id| state.places.change(id, |entry| entry.is_doubted = false));
+    }
+
+    /// Closes the engines of the further disks, and raises their counters. A disk that fails meanwhile only makes the next
+    /// registration unclean.
+    pub(in crate::engines) async fn close_disks(&self) -> Result<(), EngineError> {
+        let (Some(disks), Some(runtime)) = (&self.disks, self.runtime.get()) else { return Ok(()) };
+        let (round, online) = {
+            let mut state = lock(&disks.state);
+            if state.owner.is_none() || std::mem::replace(&mut state.is_closing, true) {
+                return Ok(());
+            }
+            let online = state.online().filter_map(|disk| Some((disk.known.number, disk.row?, disk.engine.clone()?)));
+            (state.round, Vec::from_iter(online))
+        };
+        self.measure(&[], runtime);
+        let close = |(number, row, engine): (Number, usize, Arc<dyn WalEngine>)| async move {
+            let mut closing = pin!(async {
+                let closed = engine.close().await;
+                let _turn = disks.turns[row].lock().await;
+                // The counter does not rise again before its last value is recorded.
+                let _is_repeated = self.record_counters().await;
+                self.visit(row, runtime).await;
+                closed.is_ok()
+            });
+            loop {
+                match runtime.timeout(round, &mut closing).await {
+                    Ok(is_clean) => return is_clean,
+                    Err(_) if !lock(&disks.state).is_online(number) => return false,
+                    Err(_) => {}
+                }
+            }
+        };
+        let are_clean = join_all(online.into_iter().map(close)).await;
+        {
+            let mut state = lock(&disks.state);
+            state.has_failed |= are_clean.contains(&false);
+            state.is_closed = true;
+            // For the sizes of the replicas.
+            state.places.note_change();
+        }
+        let _only_lacks_what_can_wait = self.record_disks(None).await;
+        let recorded = self.record_counters().await;
+        recorded.map_err(|why| EngineError::Io { doing: format!("writing {DISK_COUNTERS}"), source: Cause::new(why) })
+    }
+}

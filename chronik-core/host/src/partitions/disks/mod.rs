@@ -1,0 +1,101 @@
+//! What the node does with its disks, and what operators can ask of them. [`crate::engines::disks`] watches them.
+//!
+//! - `refills`: fills the replicas of offline disks again, and removes the logs that they have left.
+//! - `moves`: decides which replicas move between disks. [`super::second_logs`] copies them.
+//! - `orders`: the commands of operators. `report`: the state for them.
+//!
+//! A node with only its data directory has no task for this. It reports that directory as its one disk.
+
+mod moves;
+mod orders;
+mod refills;
+mod report;
+
+pub use orders::Refusal;
+pub use report::{DiskReport, MoveReport};
+
+use super::PartitionTable;
+use crate::engines::Engines;
+use crate::engines::disks::state::ROUNDS_PER_TIMEOUT;
+use crate::metadata::settings::absolute;
+use crate::runtime::lock;
+use chronik_config::{Config, Rebalance};
+use chronik_core::disks::Number;
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// The longest pause while replicas move. The next ones begin only in a round.
+const BUSY_ROUND: Duration = Duration::from_millis(250);
+
+/// The disks of a node.
+pub struct Disks {
+    table: Arc<PartitionTable>,
+    node: NodeId,
+    data_dir: String,
+    round: Duration,
+    refill_after: Duration,
+    /// `None`: no limit.
+    move_rate: Option<u64>,
+    balances: bool,
+    balance_every: Duration,
+    /// Why the drain or the refill of a disk has not advanced in the last round.
+    stuck: Mutex<BTreeMap<Number, String>>,
+    /// Locked only by the task.
+    mover: tokio::sync::Mutex<moves::Mover>,
+    has_order: Notify,
+}
+
+impl Disks {
+    pub(crate) fn new(config: &Config, table: Arc<PartitionTable>) -> Arc<Self> {
+        let storage = &config.storage;
+        Arc::new(Self {
+            table,
+            node: NodeId(config.node.id),
+            data_dir: absolute(&config.node.data_dir),
+            round: storage.disk_timeout_ms.duration() / ROUNDS_PER_TIMEOUT,
+            refill_after: storage.refill_after_ms.duration(),
+            move_rate: Some(storage.move_bytes_per_second.as_u64()).filter(|rate| *rate > 0),
+            balances: config.cluster.rebalance != Rebalance::Off,
+            balance_every: config.cluster.rebalance_interval_ms.duration(),
+            stuck: Mutex::default(),
+            mover: Default::default(),
+            has_order: Notify::new(),
+        })
+    }
+
+    fn engines(&self) -> &Engines {
+        self.table.engines()
+    }
+
+    /// Whether the node has more than its data directory, or had.
+    pub(crate) fn are_several(&self) -> bool {
+        self.engines().disk_state().is_some()
+    }
+
+    /// The time after which the reported free space shows a deletion.
+    pub(crate) fn measuring_time(&self) -> Duration {
+        if self.are_several() { 2 * self.round } else { Duration::ZERO }
+    }
+
+    /// Does what is due. Returns the replicas that cannot be filled again while the controller counts on their logs, with their
+    /// leader epochs. The caller tells the controller that those are given up.
+    pub(crate) async fn work(&self) -> Vec<(LogId, LeaderEpoch)> {
+        let Some((_, image)) = self.engines().metadata() else { return Vec::new() };
+        let mut stuck = BTreeMap::new();
+        let counted_on = self.refill(&image, &mut stuck).await;
+        self.remove_former_logs(&image).await;
+        self.advance_moves(&image, &mut stuck).await;
+        *lock(&self.stuck) = stuck;
+        counted_on
+    }
+
+    /// Returns when [`Self::work`] is due again.
+    pub(crate) async fn rest(&self) {
+        let is_busy = self.engines().disk_state().is_some_and(|state| !state.moves.is_empty());
+        let pause = if is_busy { self.round.min(BUSY_ROUND) } else { self.round };
+        let _is_due = self.table.runtime().timeout(pause, self.has_order.notified()).await;
+    }
+}

@@ -1,0 +1,197 @@
+//! What operators ask of the disks. Each order is durable when its call returns.
+
+use super::Disks;
+use crate::engines::disks::state::{State, is_among};
+use crate::engines::disks::{disk_of, place_of};
+use crate::engines::notes::DISKS;
+use chronik_core::disks::{DATA_DIRECTORY, Number};
+use chronik_core::ids::LogId;
+use chronik_core::metadata::Image;
+use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::metadata::features::RELEASE_0_4;
+use std::path::Path;
+
+/// An error names at most so many partitions.
+const NAMED_MAX: usize = 10;
+
+/// Why a replica does not move to a disk.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("the node has no disk with this path")]
+    UnknownDisk,
+    #[error("the disk, or that of the replica, is offline")]
+    Offline,
+    #[error("the disk is cordoned")]
+    Cordoned,
+    /// If the node gets the replica later, it is put on that disk.
+    #[error("the node does not have the replica")]
+    NotHere,
+    #[error("the replica is in another storage engine, or has a second one")]
+    OtherEngine,
+    #[error("{0}")]
+    Unrecorded(String),
+}
+
+fn named(all: &[String]) -> String {
+    let more = all.len().saturating_sub(NAMED_MAX);
+    let first = all[..all.len() - more].join(", ");
+    if more == 0 { first } else { format!("{first} and {more} more") }
+}
+
+impl Disks {
+    fn is_data_dir(&self, path: &str) -> bool {
+        Path::new(path) == Path::new(&self.data_dir)
+    }
+
+    /// The directory with this path, and the disk that is or is expected there.
+    fn find(&self, path: &str) -> Result<(Option<usize>, Option<Number>), String> {
+        if self.is_data_dir(path) {
+            return Ok((None, Some(DATA_DIRECTORY)));
+        }
+        self.with_state(|state| state.find(path)).ok_or_else(|| {
+            let paths = Vec::from_iter(self.report().into_iter().map(|disk| disk.path));
+            format!("node {} has no disk {path}. It has {}", self.node, paths.join(", "))
+        })
+    }
+
+    async fn record(&self) -> Result<(), String> {
+        self.has_order.notify_one();
+        let recorded = self.engines().record_disks(None).await;
+        recorded.map_err(|why| {
+            format!("{DISKS} in the data directory cannot be written, so a restart may undo this: {why}")
+        })
+    }
+
+    /// Moves a replica to a disk, and keeps it there unless that is drained. Its present disk cancels a move.
+    pub async fn move_to(&self, id: LogId, path: &str) -> Result<(), Refusal> {
+        let (_, number) = self.find(path).map_err(|_| Refusal::UnknownDisk)?;
+        let number = number.ok_or(Refusal::Offline)?;
+        let Some((_, image)) = self.engines().metadata() else { return Err(Refusal::NotHere) };
+        let topic = image.topic_by_id(id.topic).filter(|topic| topic.partition(id.partition).is_some());
+        let Some(topic) = topic else { return Err(Refusal::NotHere) };
+        let is_here = self.table.is_assigned(id);
+        let is_there = is_here && Path::new(&self.path_of(id)) == Path::new(path);
+        let cordoned = self.engines().cordoned();
+        let (is_online, is_cordoned) = match self.engines().disk_state() {
+            Some(state) => (state.is_online(number), state.is_cordoned(number, &cordoned)),
+            None => (true, is_among(path, &cordoned)),
+        };
+        if !is_online || self.engines().waits_for_disk(id) {
+            return Err(Refusal::Offline);
+        }
+        if is_cordoned && !is_there {
+            return Err(Refusal::Cordoned);
+        }
+        if topic.config.storage == BUILT_IN && topic.config.second_engine.is_none() {
+            self.with_state(|state| state.places.change(id, |entry| entry.ordered = Some(number)));
+            self.record().await.map_err(Refusal::Unrecorded)?;
+        } else if self.are_several() && !is_there {
+            return Err(Refusal::OtherEngine);
+        }
+        if is_here { Ok(()) } else { Err(Refusal::NotHere) }
+    }
+
+    /// Begins or ends the drain of a disk. It gets no new replicas meanwhile.
+    pub async fn drain(&self, path: &str, is_draining: bool) -> Result<(), String> {
+        let number = self.find(path)?.1.ok_or_else(|| format!("{path} is not in use, so it has no replicas"))?;
+        if is_draining && self.with_state(|state| state.disks.len()) < 2 {
+            return Err(format!(
+                "{path} is the only disk of node {}. Add one to storage.disks, or empty the node with `chronik cluster drain`",
+                self.node
+            ));
+        }
+        self.with_state(|state| {
+            state.disks.entry(number).and_modify(|disk| disk.known.is_draining = is_draining);
+            state.places.note_change();
+            if !state.is_draining(number) {
+                let State { moves, places, .. } = state;
+                moves.retain(|id, _| places.disks(*id).first() != Some(&number) || places.ordered(*id).is_some());
+            }
+        });
+        self.record().await
+    }
+
+    /// The partitions of which only this disk is known to have all committed records.
+    pub fn only_copies(&self, path: &str) -> Result<Vec<String>, String> {
+        let (Some(number), Some((_, image))) = (self.find(path)?.1, self.engines().metadata()) else {
+            return Ok(Vec::new());
+        };
+        let on_disk = self.with_state(|state| Vec::from_iter(state.places.on(number)));
+        Ok(on_disk.into_iter().filter_map(|id| self.as_only_copy(&image, id, number)).collect())
+    }
+
+    fn as_only_copy(&self, image: &Image, id: LogId, number: Number) -> Option<String> {
+        let state = image.replica_of(self.node, id)?;
+        let serving = self.engines().paired_log(id).filter(|log| !log.is_retired()).map(|log| log.serving().engine);
+        let is_served_elsewhere = serving.is_some_and(|place| disk_of(&place) != Some(number));
+        let has_other = state.isr.iter().chain(&state.elr).any(|node| *node != self.node);
+        let topic = image.existing_or_kept(id.topic).filter(|_| !is_served_elsewhere && !has_other)?;
+        let deleted = if image.kept_topic(id.topic).is_some() { " (deleted)" } else { "" };
+        Some(format!("{}-{}{deleted}", topic.name, id.partition))
+    }
+
+    fn check_loss(&self, path: &str, gives_up: bool) -> Result<(), String> {
+        let lost = self.only_copies(path)?;
+        if lost.is_empty() {
+            return Ok(());
+        }
+        if !gives_up {
+            return Err(format!(
+                "no other node has all records of {}. Put the disk {path} back, or give up these records with --give-up",
+                named(&lost)
+            ));
+        }
+        tracing::warn!(path, "the records on a disk are given up, and no other node has all of them: {}", named(&lost));
+        Ok(())
+    }
+
+    /// Gives up the offline disk at this path, and makes what is mounted there a new disk.
+    pub async fn replace(&self, path: &str, gives_up: bool) -> Result<(), String> {
+        let (row, number) = self.find(path)?;
+        if number.is_some_and(|number| number == DATA_DIRECTORY || self.with_state(|state| state.is_online(number))) {
+            return Err(format!(
+                "{path} is online. To exchange a working disk, run `chronik disk drain` and `chronik disk forget`, and then mount the new one"
+            ));
+        }
+        let row = row.ok_or_else(|| format!("storage.disks does not name {path}. Run `chronik disk forget` for it"))?;
+        if !self.engines().has_release(RELEASE_0_4) {
+            return Err("an earlier release may still run this node: run `chronik cluster upgrade --finalize`".into());
+        }
+        self.check_loss(path, gives_up)?;
+        let replaced = self.engines().replace_disk(row, number, self.table.runtime()).await;
+        replaced.map_err(|why| format!("{path} cannot become a new disk: {why}"))?;
+        self.record().await
+    }
+
+    /// Gives up an offline disk, or stops using a drained one. Nothing on it is deleted.
+    pub async fn forget(&self, path: &str, gives_up: bool) -> Result<(), String> {
+        let Some(number) = self.find(path)?.1 else { return Ok(()) };
+        if number == DATA_DIRECTORY {
+            return Err(format!("{path} is the data directory, which has the metadata. It can only be drained"));
+        }
+        let set_aside = self.set_aside(number);
+        if !set_aside.is_empty() && !gives_up {
+            return Err(format!(
+                "{path} has logs that no replica uses, and that were kept for you: {}. Copy or delete them, or add --give-up",
+                named(&set_aside)
+            ));
+        }
+        if !self.with_state(|state| state.is_online(number)) {
+            self.check_loss(path, gives_up)?;
+        }
+        let engine = {
+            let Some(mut state) = self.engines().disk_state() else { return Ok(()) };
+            let logs = state.places.count(number) + state.former.iter().filter(|(_, on)| *on == number).count();
+            if state.is_online(number) && (logs > 0 || state.moves.values().any(|running| running.to == number)) {
+                return Err(format!("{path} is online, and has {logs} logs. Run `chronik disk drain` first"));
+            }
+            state.remove(number).and_then(|disk| disk.engine)
+        };
+        tracing::warn!(path, "a disk was forgotten");
+        self.engines().forget_strays_in(&place_of(number));
+        if let Some(engine) = engine {
+            self.table.runtime().spawn(async move { drop(engine.close().await) });
+        }
+        self.record().await
+    }
+}

@@ -1,0 +1,107 @@
+//! What [`crate::partitions::disks`] needs of the table.
+
+use super::PartitionTable;
+use crate::engines::Unsynced;
+use crate::runtime::lock;
+use chronik_core::causes::with_causes;
+use chronik_core::disks::Number;
+use chronik_core::ids::LogId;
+use chronik_core::metadata::Image;
+use chronik_core::pending::Pending;
+use chronik_core::wal::{OpenMode, OpenOptions, Wal};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+impl PartitionTable {
+    pub(in crate::partitions) fn assigned_logs(&self) -> Vec<LogId> {
+        lock(&self.wanted).keys().copied().collect()
+    }
+
+    /// Whether the replica's log has failed, or could not be opened.
+    pub(in crate::partitions) fn is_out_of_service(&self, id: LogId) -> bool {
+        let is_unopened = lock(&self.unopened).contains_key(&id);
+        is_unopened || self.get(id.topic, id.partition).is_some_and(|partition| partition.has_failed())
+    }
+
+    /// Like [`Self::offline`], with the replicas that a full disk stops while another node is in sync. They stay open, so that
+    /// their retention still frees room.
+    pub(crate) fn offline_or_full(&self, image: &Image) -> Vec<LogId> {
+        let mut logs = self.offline();
+        let refusing = self.engines.disk_state().map(|state| Vec::from_iter(state.refusing.keys().copied()));
+        let node = self.context.node;
+        let has_successor =
+            |id: &LogId| image.replica_of(node, *id).is_some_and(|state| state.isr.iter().any(|other| *other != node));
+        logs.extend(refusing.into_iter().flatten().filter(has_successor));
+        logs.sort_unstable();
+        logs.dedup();
+        logs
+    }
+
+    /// Lets a replica of an offline disk continue on another one, if nothing depends on its records or they are given up.
+    pub(in crate::partitions) async fn refill(&self, id: LogId, target: Option<Number>, is_given_up: bool) {
+        let _guard = self.assigning.lock().await;
+        let _claim = self.claim(&[id]);
+        let Some(wanted) = lock(&self.wanted).get(&id).cloned() else { return };
+        let is_allowed = if wanted.is_only_copy { is_given_up } else { self.is_replaced(&wanted) };
+        if !is_allowed || !self.is_out_of_service(id) || self.is_stopping.load(Ordering::Relaxed) {
+            return;
+        }
+        // A failed only copy stays until its log is reopened, since it must not lead again in the same epoch.
+        if !wanted.is_only_copy {
+            lock(&self.unopened).insert(id, None);
+            self.remove(id);
+            lock(&self.retries).refilling.insert(id);
+        }
+        self.totals().damage.forget(id);
+        self.engines.relocate(id, target, wanted.is_only_copy).await;
+        tracing::warn!(
+            topic = wanted.topic,
+            partition = id.partition,
+            "the replica continues without its offline disk"
+        );
+        self.retry_now(id);
+    }
+
+    /// Starts the task that moves an open replica, unless it runs.
+    pub(in crate::partitions) fn follow_move(&self, id: LogId) {
+        let _in_order = lock(&self.backlog);
+        let wanted = lock(&self.wanted).get(&id).cloned();
+        if let Some((wanted, partition)) = wanted.zip(self.get(id.topic, id.partition)) {
+            self.second_logs.assign(&wanted, &partition);
+        }
+    }
+
+    /// The same for a deleted topic, whose log is open only for its move. Takes and returns that log. `None`: the move has ended.
+    pub(in crate::partitions) async fn follow_kept_move(
+        &self,
+        id: LogId,
+        image: &Image,
+        open: Option<Arc<dyn Wal>>,
+    ) -> Result<Option<Arc<dyn Wal>>, String> {
+        let _guard = self.assigning.lock().await;
+        // A restored replica has taken the log over, or the log was deleted.
+        let is_free = !self.is_assigned(id) && !self.is_stopping.load(Ordering::Relaxed);
+        let Some((kept, topic)) = self.kept.get(id).zip(image.kept_topic(id.topic)).filter(|_| is_free) else {
+            return Ok(None);
+        };
+        kept.settle(&self.engines, id, self.runtime().wall()).await;
+        let config = &topic.config;
+        if self.engines.is_settled(id, &config.storage) {
+            if let Some(log) = open {
+                let _is_checked_at_a_restore = Pending::start(|done| log.close(done)).await;
+                self.engines.release(id);
+            }
+            return Ok(None);
+        }
+        let log = match open.filter(|_| self.engines.paired_log(id).is_some_and(|log| !log.is_retired())) {
+            Some(log) => log,
+            None => {
+                let options = OpenOptions { mode: OpenMode::Existing, segment_bytes: config.segment_bytes };
+                let opened = self.engines.open(&config.storage, None, id, options, Unsynced::BeforeOpening).await;
+                opened.map_err(|why| with_causes(&why))?
+            }
+        };
+        self.second_logs.assign_kept(id, topic);
+        Ok(Some(log))
+    }
+}

@@ -18,9 +18,9 @@ const MEASURED: Duration = Duration::from_secs(15);
 
 /// The first volume has the data directory. The last one must see all others.
 fn start(volumes: &[&Volume]) -> Broker {
-    let directories = Vec::from_iter(volumes.iter().map(|volume| volume.root().join("chronik")));
-    let data_dir = format!("node.data_dir={}", directories[0].display());
-    let disks = format!("storage.disks={directories:?}");
+    let directories = Vec::from_iter(volumes.iter().map(|volume| volume.root().join("chronik").display().to_string()));
+    let data_dir = format!("node.data_dir={}", directories[0]);
+    let disks = format!("storage.disks={}", directories.join(","));
     let mut settings = vec!["storage.engine=segment", &data_dir];
     if volumes.len() > 1 {
         settings.push(&disks);

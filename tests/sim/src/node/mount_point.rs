@@ -192,6 +192,10 @@ impl DiskLanes {
 }
 
 impl Threads for DiskLanes {
+    fn spares_callers(&self) -> bool {
+        true
+    }
+
     fn report_together(&self, report: &mut dyn FnMut()) {
         self.lanes.report_together(report);
     }

@@ -51,7 +51,9 @@ pub fn must(cluster: &Cluster, id: usize, line: &str) -> String {
 /// The row of a disk in `chronik disk list`. Null if there is none, or if the node does not answer.
 pub fn listed(cluster: &Cluster, id: usize, disk: &MountPoint) -> Value {
     let (_, said) = command(cluster, id, &format!("disk list {id} --json"));
-    let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
+    // Notes may follow the list.
+    let first = serde_json::Deserializer::from_str(&said).into_iter::<Vec<Value>>().next();
+    let rows = first.and_then(Result::ok).unwrap_or_default();
     rows.into_iter().find(|row| row["path"] == disk.name()).unwrap_or_default()
 }
 

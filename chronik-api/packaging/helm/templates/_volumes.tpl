@@ -27,7 +27,7 @@ StatefulSet is deleted before that number changes.
 {{- range include "chronik.furtherVolumes" $count | fromJsonArray }}
   {{- /* Otherwise the value would also confirm the next removal of this volume. */}}
   {{- if has (print "data-" .) $drained }}
-    {{- fail (printf "storage.drained names data-%s, which is in use with storage.volumes=%d: set storage.drained=null" . $count) }}
+    {{- fail (printf "storage.drained names data-%s, which is in use with storage.volumes=%d: set storage.drained= to empty the list" . $count) }}
   {{- end }}
 {{- end }}
 {{- range include "chronik.removedVolumes" . | fromJsonArray }}

@@ -160,6 +160,9 @@ fn the_number_of_volumes_changes_as_the_readme_says() {
     assert_eq!(items(&checks[2]["args"])[..5], ["disk", "drain", "3", "/disks/2/data", "--check"]);
     kubernetes.deploy(NAME, &chart, &format!("{}\n--no-hooks", set(fewer)));
     assert_eq!(kubernetes.next_replaced(NAME, &mut known), 3);
+    // The list confirms one removal only.
+    assert!(refusal("storage.volumes=3").contains("set storage.drained= "));
+    assert!(refusal("storage.volumes=3,storage.drained=").contains("--cascade=orphan"));
 }
 
 /// The objects and hooks of an upgrade, as `helm template` shows them if it may ask Kubernetes.

@@ -146,6 +146,8 @@ fn a_volume_is_removed_only_when_it_is_drained() {
     let check = format!("disk drain 1 {disk} --check");
     let why = pods.run(Command::new(binary()), &format!("{}:9092", host(1)), &check).expect_err("it is in use");
     assert!(why.contains("it has 2 replicas"), "{why}");
+    // The file system of the tests may be nearly full.
+    pods.command(1, "broker configure chronik.move.disk.percent=100");
     pods.command(1, &format!("disk drain 1 {disk}"));
     pods.command(1, &check);
     pods.kubernetes.run("kubectl delete statefulset c --cascade=orphan");

@@ -62,7 +62,7 @@ section! {
     pub struct Node {
         /// The broker's id, unique in its cluster.
         id: i32 = 1, 0..=I32_MAX;
-        /// The directory for all data. It is created at the first start.
+        /// The directory for all data, except the logs on `storage.disks`. It is created at the first start.
         data_dir: PathBuf = PathBuf::from("./chronik-data");
         /// The rack or zone of the machine. Replicas are spread over racks, and consumers read from a replica in
         /// their own rack (KIP-392).

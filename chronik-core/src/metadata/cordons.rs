@@ -1,7 +1,7 @@
 //! The broker configurations for the disks of a node: cordoned directories (KIP-1066), and the rate of moves between disks.
 //!
 //! The metadata does not know the disks of a node. So the paths in a change are compared with those that the node reports
-//! then. These are stored in [`KNOWN_DISKS`], from which the controller tells whether the node has a disk that is not cordoned.
+//! then. These are stored in `chronik.cordon.disks`, from which the controller tells whether the node has a disk that is not cordoned.
 
 use super::controller::{AlterConfigError, ConfigChange};
 use super::dynamic_broker_config;

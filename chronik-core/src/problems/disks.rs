@@ -63,7 +63,8 @@ impl DiskFacts {
             ),
             _ => format!(
                 "Mount or repair the node's own disk there: it returns without a restart. If it is lost, mount an empty one and \
-                 run `chronik disk replace {disk}`, or continue without it by `chronik disk forget {disk}`."
+                 run `chronik disk replace {disk}`, or run `chronik disk forget {disk}` and remove it from \
+                 storage.disks."
             ),
         }
     }

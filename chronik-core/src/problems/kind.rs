@@ -182,7 +182,8 @@ kinds! {
     #[doc(hidden)]
     ReadErrors: "read_errors", Some("ChronikReadErrors"),
         "The storage of a node keeps returning errors for reads.",
-        "Check the kernel's log. If the disk is failing, replace it, and start the node with an empty data directory.";
+        "Check the kernel's log. If the disk is failing, replace it, and start the node with an empty data directory. \
+         For a further disk, mount an empty one in its place, and run `chronik disk replace`.";
     #[doc(hidden)]
     RecordsDamaged: "records_damaged", Some("ChronikRecordsDamaged"),
         "Records of a replica are damaged or missing, and not repaired yet.",

@@ -47,6 +47,11 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         if !disk.is_draining {
             return Err(Failure::failed(format!("the {name} is not being drained: there is nothing to take back")));
         }
+        if !disk.is_listed {
+            return Err(Failure::failed(format!(
+                "storage.disks does not name the {name}: add it, and restart the node"
+            )));
+        }
         order(&mut client, &disk, false)?;
         return end("cancelled", format!("The {name} is no longer drained."));
     }

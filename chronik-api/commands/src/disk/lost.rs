@@ -15,7 +15,7 @@ const NAMED_MAX: usize = 20;
 pub struct LostArgs {
     #[command(flatten)]
     disk: DiskArgs,
-    /// Also give up the records of which the disk has the only copy. It cannot be undone
+    /// Also give up the records of which the disk has the only copy, and its damaged logs that were set aside. It cannot be undone
     #[arg(long)]
     give_up: bool,
     /// Do not wait until the node has a disk for each replica again
@@ -30,7 +30,11 @@ pub(super) fn replace(args: &LostArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn forget(args: &LostArgs) -> Result<(), Failure> {
-    run(args, "forget", "forgotten", |path, dry_run| ForgetDisk { path, gives_up: args.give_up, dry_run })
+    run(args, "forget", "forgotten", |path, dry_run| ForgetDisk { path, gives_up: args.give_up, dry_run })?;
+    if !args.dry_run.is_on {
+        output::note("If storage.disks still has the path, remove it before the next start of the node.");
+    }
+    Ok(())
 }
 
 /// `request` takes the path, and whether the node only lists the only copies.
@@ -67,8 +71,7 @@ where
         }
         if !args.no_wait {
             wait(&mut client, node, |answer| {
-                let cause = answer.disks.into_iter().find_map(|it| it.stuck.filter(|_| it.path == disk.path));
-                Ok((Left { replicas: answer.awaiting_refill, bytes: 0 }, cause))
+                Ok((Left { replicas: answer.awaiting_refill, bytes: 0 }, answer.refill_waits))
             })?;
         }
         if disk.replicas > only_copies.len() {

@@ -113,7 +113,10 @@ fn list(wanted: Option<i32>, args: &ClientArgs) -> Result<(), Failure> {
             Ok(answer) => {
                 if answer.awaiting_refill > 0 {
                     let waiting = counted(answer.awaiting_refill, "replica");
-                    output::note(&format!("Node {node} has {waiting} of former disks that no disk has taken yet."));
+                    let why = answer.refill_waits.map_or_else(String::new, |why| format!(": {why}"));
+                    output::note(&format!(
+                        "Node {node} has {waiting} of former disks that no disk has taken yet{why}."
+                    ));
                 }
                 disks.extend(answer.disks);
             }

@@ -12,6 +12,8 @@ fn with_two_disks() -> (Nodes, [String; 2]) {
     nodes.edit(1, "kafka.listen", &format!("storage.disks = {disks:?}\nkafka.listen"));
     nodes.start_first();
     nodes.wait("both disks are online", || column(&nodes, "state") == json!(["online", "online"]));
+    // The file system of the tests may be nearly full.
+    nodes.run("broker configure chronik.move.disk.percent=100", "");
     nodes.run("topic create t --partitions 2", "");
     for partition in [0, 1] {
         nodes.run(&format!("produce t --partition {partition}"), "kept\n");

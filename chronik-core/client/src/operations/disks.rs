@@ -6,6 +6,8 @@ crate::reports! {
         pub disks: Vec<Disk>,
         /// The replicas of replaced and forgotten disks that have no other disk yet.
         pub awaiting_refill: usize,
+        /// Why one of them waits.
+        pub refill_waits: Option<String>,
     }
 
     pub struct Disk {

@@ -80,7 +80,11 @@ impl Broker {
 }
 
 pub(super) async fn describe(call: Call, _: DescribeDisks) -> Outcome<NodeDisks> {
-    Ok(NodeDisks { disks: call.broker.describe_disks(), awaiting_refill: call.broker.disks.awaiting_refill().len() })
+    Ok(NodeDisks {
+        disks: call.broker.describe_disks(),
+        awaiting_refill: call.broker.disks.awaiting_refill().len(),
+        refill_waits: call.broker.disks.why_refill_waits(),
+    })
 }
 
 pub(super) async fn drain(call: Call, DrainDisk { path, drains }: DrainDisk) -> Outcome<()> {

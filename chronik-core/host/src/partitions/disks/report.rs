@@ -241,6 +241,13 @@ impl Disks {
         moves
     }
 
+    /// Why one of [`Self::awaiting_refill`] waits.
+    pub fn why_refill_waits(&self) -> Option<String> {
+        let mut stuck = lock(&self.stuck).clone();
+        self.with_state(|state| stuck.retain(|number, _| !state.disks.contains_key(number)));
+        stuck.into_values().next()
+    }
+
     /// The replicas whose disks were given up, and that have no other one yet.
     pub fn awaiting_refill(&self) -> Vec<LogId> {
         let mut waiting = self.with_state(|state| {

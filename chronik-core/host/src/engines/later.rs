@@ -21,7 +21,7 @@ pub struct Changes {
 pub struct Processes {
     /// The engines without a process, with the reasons.
     ended: Mutex<BTreeMap<String, String>>,
-    changes: Mutex<Changes>,
+    pub(super) changes: Mutex<Changes>,
 }
 
 impl Processes {

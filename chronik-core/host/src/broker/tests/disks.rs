@@ -194,8 +194,8 @@ async fn a_replica_that_fits_nowhere_gets_no_empty_log() {
 
 #[tokio::test]
 async fn a_full_disk_gives_up_only_replicas_that_another_node_has_in_sync() {
-    for (replicas, reported) in [(&[2, 1][..], &[LOG][..]), (&[1], &[])] {
-        let (cluster, node) = running(replicas).await;
+    for (replicas, reported) in [(vec![2, 1], vec![LOG]), (vec![1], Vec::new())] {
+        let (cluster, node) = running(&replicas).await;
         let table = &node.replicas.partitions;
         let refuse = |id| table.engines().note_refusal(id, table.runtime().monotonic());
         assert!(!refuse(LOG), "the other disk has room");
@@ -212,7 +212,7 @@ async fn a_move_that_is_interrupted_at_any_write_loses_nothing() {
         node.disks.move_to(LOG, &cluster.path("b")).await.expect("ordered");
         *lock(&cluster.failures.writes_left) = Some(writes);
         let has_ended = || *lock(&cluster.failures.writes_left) == Some(0);
-        node.until("it moves or ends", |_| has_ended() || cluster.holders(LOG) == ["b"]).await;
+        node.until("it moves or ends", |node| has_ended() || node.disk("b").replicas.contains(&LOG)).await;
         let is_complete = !has_ended();
         node.stop().await;
         *lock(&cluster.failures.writes_left) = None;
@@ -225,7 +225,7 @@ async fn a_move_that_is_interrupted_at_any_write_loses_nothing() {
         }
         let node = cluster.start_on(BOTH).await;
         assert_eq!((node.end(), &node.lost), (Some(Offset(1)), &Lost::NOTHING), "{writes} writes");
-        node.until("the move continues", |_| cluster.holders(LOG) == ["b"]).await;
+        node.until("the move continues", |node| node.disk("b").replicas.contains(&LOG)).await;
         assert_eq!(node.end(), Some(Offset(1)));
         node.stop().await;
         if is_complete {

@@ -99,6 +99,15 @@ impl Engines {
         number.map(place_of).ok_or_else(|| LogError::DiskOffline(NO_DISK.into()))
     }
 
+    /// Chooses and names the disk of a new log in one step, so that logs which are created together count each other.
+    fn claim_disk(&self, id: LogId) {
+        let cordoned = self.cordoned();
+        let Some(mut state) = self.disk_state() else { return };
+        if let Some(number) = state.disk_for_new_log(id, &cordoned).filter(|it| !state.former.contains(&(id, *it))) {
+            state.places.change_before_use(id, |entry| entry.disks.push(number));
+        }
+    }
+
     /// Creates the log of a replica that has none.
     pub(in crate::engines) async fn create(
         &self,
@@ -109,6 +118,9 @@ impl Engines {
     ) -> Result<Found, LogError> {
         self.await_new_disks().await;
         let is_new = self.places_in(engine, id).is_empty();
+        if is_new {
+            self.claim_disk(id);
+        }
         let place = self.place_for_log(engine, id)?;
         let created = match self.name_place(id, &place).await {
             Ok(()) => self.open_marked(&place, id, options, unsynced).await,
@@ -191,8 +203,9 @@ impl Engines {
     pub(crate) async fn relocate(&self, id: LogId, target: Option<Number>, is_only_copy: bool) {
         let replica = self.replica(id);
         let _turn = replica.turn.lock().await;
-        let failure = WalError::Failed(Cause::new("its disk was given up"));
-        lock(&replica.open).iter().for_each(|log| log.retire(failure.clone()));
+        if let Some(log) = self.paired_log(id) {
+            log.retire(WalError::Failed(Cause::new("its disk was given up")));
+        }
         self.observer.iter().for_each(|observer| observer.removed(id));
         let Some(mut state) = self.disk_state() else { return };
         let before = state.places.disks(id).to_vec();
@@ -200,7 +213,9 @@ impl Engines {
         if disks.is_empty() {
             disks.extend(state.former_disks(id).next().or(target));
         }
-        disks.iter().for_each(|number| drop(state.former.remove(&(id, *number))));
+        for number in &disks {
+            state.former.remove(&(id, *number));
+        }
         state.moves.remove(&id);
         let former_bytes = state.places.bytes(id);
         state.refills.insert(id, former_bytes);
@@ -248,7 +263,9 @@ impl Engines {
             Ok(()) | Err(EngineError::NotFound(_)) => {}
             Err(why) => return Err(why.into()),
         }
-        self.disk_state().into_iter().for_each(|mut state| drop(state.former.remove(&(id, number))));
+        if let Some(mut state) = self.disk_state() {
+            state.former.remove(&(id, number));
+        }
         Ok(())
     }
 

@@ -158,7 +158,9 @@ impl State {
                 self.moves.insert(id, Move { to, ..Move::default() });
             }
             let is_doubted = is_adopted && (!is_expected || disks.len() > 1);
-            disks.iter().for_each(|number| drop(self.former.remove(&(id, *number))));
+            for number in &disks {
+                self.former.remove(&(id, *number));
+            }
             self.places.change(id, |entry| {
                 entry.disks.clone_from(&disks);
                 entry.is_doubted |= is_doubted;

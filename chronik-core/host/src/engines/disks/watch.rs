@@ -159,7 +159,7 @@ impl Engines {
             if lock(&disks.state).is_closed {
                 return;
             }
-            if count % SIZES_EVERY_ROUNDS == 0 && std::mem::take(&mut have_sizes_changed) {
+            if count.is_multiple_of(SIZES_EVERY_ROUNDS) && std::mem::take(&mut have_sizes_changed) {
                 lock(&disks.state).places.note_change();
             }
             let _is_repeated = self.record_disks(None).await;
@@ -390,7 +390,9 @@ impl Engines {
             let _was_not_used = engine.close().await;
             return logs.map(drop);
         };
-        named.into_iter().for_each(|id| drop(lock(&self.replica(id).kept_by).insert(place_of(number))));
+        for id in named {
+            lock(&self.replica(id).kept_by).insert(place_of(number));
+        }
         lock(&self.processes.changes).has_new_engine = true;
         Ok(())
     }

@@ -98,9 +98,10 @@ impl Disks {
             Vec::from_iter(state.moves.keys().copied())
         });
         for id in running {
-            match image.kept_topic(id.topic) {
-                Some(_) => drop(mover.kept.entry(id).or_default()),
-                None => self.table.follow_move(id),
+            if image.kept_topic(id.topic).is_some() {
+                mover.kept.entry(id).or_default();
+            } else {
+                self.table.follow_move(id);
             }
         }
         for (id, log) in std::mem::take(&mut mover.kept) {

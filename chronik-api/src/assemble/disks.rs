@@ -5,15 +5,14 @@ use super::{LOGS_DIRECTORY, Purpose, engines_on_disks, segment_engine_with, segm
 use crate::config::Config;
 use chronik_core::causes::with_causes;
 use chronik_core::disks::DiskState;
-use chronik_core::ids::{LogId, NodeId};
+use chronik_core::ids::NodeId;
 use chronik_core::wal::WalEngine;
-use chronik_host::engines::disks::{self, Directory, IDENTITY_FILE, Setup};
+use chronik_host::engines::disks::{self, Directory, Examined, IDENTITY_FILE, Setup};
 use chronik_host::engines::notes::{self, Content, DISK_COUNTERS, DISKS, MARKED_LOGS};
 use chronik_host::metadata::settings::absolute;
 use chronik_host::runtime::lock;
 use chronik_storage_segment::SegmentOptions;
 use chronik_storage_segment::threads::ThreadPools;
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -163,21 +162,8 @@ pub(crate) fn have_logs(config: &Config) -> Result<bool, String> {
     }
 }
 
-/// A further disk of a node that need not run.
-pub(crate) struct Examined {
-    pub path: PathBuf,
-    pub state: DiskState,
-    /// It becomes a new disk.
-    pub is_new: bool,
-    pub why: String,
-    /// The logs of replicas, if it is online.
-    pub logs: BTreeSet<LogId>,
-}
-
 /// What a start would find. It blocks, writes nothing and takes no lock. The error says why the start would be refused.
 pub(crate) fn examine(config: &Config) -> Result<Vec<Examined>, String> {
     let Some(Setup { directories, .. }) = setup(config)? else { return Ok(Vec::new()) };
-    let all = disks::examine(&NoteFiles(config.node.data_dir.clone()), NodeId(config.node.id), &directories)?;
-    let with_path = |(path, disks::Examined { state, is_new, why, logs })| Examined { path, state, is_new, why, logs };
-    Ok(config.further_disks().into_iter().zip(all).map(with_path).collect())
+    disks::examine(&NoteFiles(config.node.data_dir.clone()), NodeId(config.node.id), &directories)
 }

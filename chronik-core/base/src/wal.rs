@@ -540,6 +540,12 @@ pub trait WalEngine: Send + Sync {
     /// Deletes a log and its set-aside copy. An open log is closed first. Durable on return.
     async fn delete(&self, id: LogId) -> Result<(), EngineError>;
 
+    /// Like [`WalEngine::delete`], for a log that continues on another disk. Its set-aside copy may stay.
+    #[doc(hidden)]
+    async fn delete_moved(&self, id: LogId) -> Result<(), EngineError> {
+        self.delete(id).await
+    }
+
     /// Moves the stored data of a log to a place that only an operator uses, replacing data that was set aside earlier.
     /// The log no longer exists afterwards and can be created again. An open log is released first. Durable on return.
     ///

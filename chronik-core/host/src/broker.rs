@@ -1,5 +1,6 @@
 //! Applies the metadata to this broker: opens logs, assigns roles, deletes logs, and starts and stops coordinators.
 
+use crate::engines::disks::is_loss_reported;
 use crate::groups::Groups;
 use crate::metadata::MetadataListener;
 use crate::metrics::Metrics;
@@ -199,8 +200,7 @@ impl ReplicaManager {
         self.assign(all).await;
         let missing = self.partitions.missing();
         damaged.extend(self.partitions.damaged());
-        let has_others = |log: &LogId| image.replica_of(self.node, *log).is_some_and(|it| !it.is_only_copy(self.node));
-        damaged.extend(engines.doubted().into_iter().filter(has_others));
+        damaged.extend(engines.doubted().into_iter().filter(|log| is_loss_reported(image, self.node, *log)));
         damaged.extend(missing.iter().filter(|log| engines.is_given_up(**log)));
         Lost { damaged: damaged.into_iter().collect(), missing }
     }

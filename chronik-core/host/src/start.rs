@@ -206,13 +206,13 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             handles = Some(cluster.handles);
         }
         engines.start_disks(node, &config.storage, &metadata.image(), &runtime).await.map_err(StartError::Disks)?;
-        engines.doubts_are_reported();
         let own_schemas = metadata.image().schemas_log().filter(|_| replicas.is_alone);
         if let Some(log) = own_schemas
-            && lost_schemas::is_missing(partitions.engines(), log).await
+            && (engines.doubted().contains(&log) || lost_schemas::is_missing(engines, log).await)
         {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
         }
+        engines.doubts_are_reported();
         metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
         if own_schemas.is_some_and(|log| partitions.damaged().contains(&log)) {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;

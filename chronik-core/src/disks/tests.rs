@@ -102,7 +102,8 @@ fn new_replicas_are_spread_over_the_disks_with_room() {
     let mut disks = spaces(&[300, 220, 700, 250]);
     disks[1].replicas = 40;
     for _ in 0..9 {
-        let disk = &mut disks[place(&disks.clone(), 0, 100).expect("there is room") as usize];
+        let chosen = place(&disks, 0, 100).expect("there is room");
+        let disk = &mut disks[chosen as usize];
         disk.of_topic += 1;
         disk.replicas += 1;
     }

@@ -20,16 +20,18 @@ const BUFFER_BYTES_MAX: usize = 2 << 20;
 pub const SCRATCH_BYTES: usize = 32 << 10;
 
 /// Free buffers. Their lengths are powers of two, and their contents are arbitrary.
-#[derive(Default)]
 pub struct ReadBuffers {
     free: Mutex<Vec<Vec<u8>>>,
+    free_bytes_max: usize,
 }
 
 impl ReadBuffers {
-    /// Several pools keep no more than the tail cache, whose default follows the container's memory.
-    pub fn pools(read_threads: usize, tail_cache_bytes: u64) -> Box<[Arc<Self>]> {
+    /// Several pools keep no more than the tail cache, whose default follows the container's memory. Both numbers are one
+    /// engine's share. If that is less than one pool, the engines share the size of one.
+    pub fn pools(read_threads: usize, tail_cache_bytes: u64, engines: usize) -> Box<[Arc<Self>]> {
         let count = (read_threads / THREADS_PER_POOL).min((tail_cache_bytes / FREE_BYTES_MAX as u64) as usize);
-        (0..count.clamp(1, POOLS_MAX)).map(|_| Arc::default()).collect()
+        let free_bytes_max = if count == 0 { (FREE_BYTES_MAX / engines).max(BUFFER_BYTES_MAX) } else { FREE_BYTES_MAX };
+        (0..count.clamp(1, POOLS_MAX)).map(|_| Arc::new(Self { free: Mutex::default(), free_bytes_max })).collect()
     }
 
     /// Reads from the file, up to its end or, with [`Wait::No`], up to the end of the cached data.
@@ -58,7 +60,7 @@ impl ReadBuffers {
         // The oldest are dropped: the sizes that are needed now remain.
         let mut bytes: usize = free.iter().map(Vec::len).sum();
         let dropped = free.iter().take_while(|buffer| {
-            let is_too_much = bytes > FREE_BYTES_MAX;
+            let is_too_much = bytes > self.free_bytes_max;
             bytes -= buffer.len();
             is_too_much
         });
@@ -112,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_buffer_is_reused_when_its_last_slice_is_dropped() {
-        let buffers = Arc::new(ReadBuffers::default());
+        let buffers = &ReadBuffers::pools(1, 0, 1)[0];
         let first = Bytes::from_owner(buffers.take(100_000));
         let (address, slice) = (first.as_ptr(), first.slice(10..20));
         drop(first);
@@ -123,15 +125,17 @@ mod tests {
 
     #[test]
     fn a_small_tail_cache_limits_the_pools() {
-        assert_eq!([2, 16, 128].map(|mib| ReadBuffers::pools(32, mib << 20).len()), [1, 2, 8]);
+        assert_eq!([2, 16, 128].map(|mib| ReadBuffers::pools(32, mib << 20, 1).len()), [1, 2, 8]);
     }
 
     #[test]
     fn free_buffers_are_bounded() {
-        let buffers = Arc::new(ReadBuffers::default());
-        let many: Vec<_> = (0..20).map(|_| buffers.take(1 << 20)).collect();
-        drop(many);
-        drop(buffers.take(BUFFER_BYTES_MAX + 1));
-        assert_eq!(buffers.free().iter().map(Vec::len).sum::<usize>(), FREE_BYTES_MAX);
+        for engines in [1, 4] {
+            let buffers = &ReadBuffers::pools(1, 0, engines)[0];
+            let many: Vec<_> = (0..20).map(|_| buffers.take(1 << 20)).collect();
+            drop(many);
+            drop(buffers.take(BUFFER_BYTES_MAX + 1));
+            assert_eq!(engines * buffers.free().iter().map(Vec::len).sum::<usize>(), FREE_BYTES_MAX);
+        }
     }
 }

@@ -90,7 +90,11 @@ impl SegmentEngine {
             io::ErrorKind::WouldBlock => StartError::InUse { dir: dir.clone() },
             _ => StartError::Io { dir: dir.clone(), source: Cause::new(error) },
         };
-        let disk = HostDisk::take(dir.clone()).map_err(failed)?;
+        let mut disk = HostDisk::take(dir.clone()).map_err(failed)?;
+        // The process outlives such a disk, so another one may be mounted at its path.
+        if threads.spares_callers() {
+            disk = disk.pinned().map_err(failed)?;
+        }
         Self::over(Arc::new(disk), Arc::new(threads), options).map_err(failed)
     }
 
@@ -185,6 +189,28 @@ impl SegmentEngine {
         };
         Ok(engine.run_for_caller(open).await?)
     }
+
+    async fn delete_with(&self, id: LogId, aside: Aside) -> Result<(), EngineError> {
+        let open_lock = self.engine.open_locks.acquire(id).await;
+        let known = self.engine.usable()?.known.get(&id).cloned();
+        let worker = self.engine.clone();
+        let delete = move || {
+            let deleted = match known {
+                Some(log) => worker.abandon(id, log).and_then(|()| worker.delete_dir(id, aside)).map(Ok),
+                None => worker.remove_remains(id, aside).map(|()| Err(EngineError::NotFound(id))),
+            };
+            drop(open_lock);
+            deleted.unwrap_or_else(|error| Err(io_error(format!("deleting log {id}"), error)))
+        };
+        self.engine.run_for_caller(delete).await
+    }
+}
+
+/// What the deletion of a log does with its set-aside copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Aside {
+    Delete,
+    Keep,
 }
 
 /// The log whose directory has this name.
@@ -323,10 +349,12 @@ impl Engine {
         self.shared.journal.void(&self.shared, id, Before::Removal)
     }
 
-    fn delete_dir(&self, id: LogId) -> io::Result<()> {
+    fn delete_dir(&self, id: LogId, aside: Aside) -> io::Result<()> {
         self.remove_if_there(id, Path::new(&id.to_string()))?;
         self.logs().forget(id);
-        self.remove_set_aside(id)?;
+        if aside == Aside::Delete {
+            self.remove_set_aside(id)?;
+        }
         self.shared.disk.sync_dir(Path::new(ROOT))
     }
 
@@ -341,12 +369,12 @@ impl Engine {
     }
 
     /// Removes the directories of a log that does not exist: its creation may have failed, or it may have been set aside.
-    fn remove_remains(&self, id: LogId) -> io::Result<()> {
+    fn remove_remains(&self, id: LogId, aside: Aside) -> io::Result<()> {
         if self.logs().untrusted.contains(&id) {
             self.remove_if_there(id, Path::new(&id.to_string()))?;
             self.logs().forget(id);
         }
-        self.remove_set_aside(id)
+        if aside == Aside::Delete { self.remove_set_aside(id) } else { Ok(()) }
     }
 
     fn remove_set_aside(&self, id: LogId) -> io::Result<()> {
@@ -417,18 +445,11 @@ impl WalEngine for SegmentEngine {
     }
 
     async fn delete(&self, id: LogId) -> Result<(), EngineError> {
-        let open_lock = self.engine.open_locks.acquire(id).await;
-        let known = self.engine.usable()?.known.get(&id).cloned();
-        let worker = self.engine.clone();
-        let delete = move || {
-            let deleted = match known {
-                Some(log) => worker.abandon(id, log).and_then(|()| worker.delete_dir(id)).map(Ok),
-                None => worker.remove_remains(id).map(|()| Err(EngineError::NotFound(id))),
-            };
-            drop(open_lock);
-            deleted.unwrap_or_else(|error| Err(io_error(format!("deleting log {id}"), error)))
-        };
-        self.engine.run_for_caller(delete).await
+        self.delete_with(id, Aside::Delete).await
+    }
+
+    async fn delete_moved(&self, id: LogId) -> Result<(), EngineError> {
+        self.delete_with(id, Aside::Keep).await
     }
 
     async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {

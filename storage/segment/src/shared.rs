@@ -88,7 +88,7 @@ impl Shared {
             logs: Logs::new(),
             failures: Failures::default(),
             cache: TailCache::new(options.tail_cache_bytes),
-            read_buffers: ReadBuffers::pools(options.read_threads, options.tail_cache_bytes),
+            read_buffers: ReadBuffers::pools(options.read_threads, options.tail_cache_bytes, threads.engines()),
             space_budget,
             syncer: Syncer::new(
                 options.sync.threads,

@@ -44,6 +44,12 @@ pub trait Threads: Send + Sync {
         false
     }
 
+    /// The number of engines that share the memory of the process.
+    #[doc(hidden)]
+    fn engines(&self) -> usize {
+        1
+    }
+
     /// Runs a write that its caller would otherwise make.
     #[doc(hidden)]
     fn run_write(&self, job: Job) {
@@ -66,8 +72,8 @@ const IDLE_STAY: Duration = Duration::from_secs(10);
 /// and waits for the device if the data is no longer cached.
 const WORK_THREADS: usize = 8;
 
-/// Number of threads that write in the place of callers. A write only copies to the page cache, and never waits for a sync.
-const WRITE_THREADS: usize = 2;
+/// The smallest share of these that an engine gets, so that one long job does not delay all others.
+const WORK_THREADS_MIN: usize = 2;
 
 /// Starts a thread with the given name. A program that embeds the engine may need special threads, for example threads
 /// that receive no signals.
@@ -125,6 +131,7 @@ pub struct ThreadPools {
     sync: Arc<Pool>,
     work: Arc<Pool>,
     write: Option<Arc<Pool>>,
+    engines: usize,
     started: Instant,
     report_together: fn(&mut dyn FnMut()),
 }
@@ -141,6 +148,7 @@ impl ThreadPools {
             sync: Pool::new("wal-sync", sync_threads, starter.clone()),
             work: Pool::new("wal-work", WORK_THREADS, starter),
             write: None,
+            engines: 1,
             started: Instant::now(),
             report_together: |report| report(),
         }
@@ -149,14 +157,18 @@ impl ThreadPools {
     /// Takes only a share of the threads for other work, because the process has so many engines.
     #[doc(hidden)]
     pub fn one_of(mut self, engines: usize) -> Self {
-        self.work = Pool::new(self.work.name, (WORK_THREADS / engines.max(1)).max(1), self.work.starter.clone());
+        self.engines = engines.max(1);
+        self.work = self.work.resized("wal-work", (WORK_THREADS / self.engines).max(WORK_THREADS_MIN));
         self
     }
 
-    /// See [`Threads::spares_callers`].
+    /// See [`Threads::spares_callers`]. Up to half of the threads for other work then write. A write only copies to the page
+    /// cache, and never waits for a sync.
     #[doc(hidden)]
     pub fn sparing_callers(mut self) -> Self {
-        self.write = Some(Pool::new("wal-write", WRITE_THREADS, self.work.starter.clone()));
+        let writers = self.work.threads_max / 2;
+        self.write = Some(self.work.resized("wal-write", writers));
+        self.work = self.work.resized("wal-work", (self.work.threads_max - writers).max(WORK_THREADS_MIN));
         self
     }
 
@@ -191,6 +203,10 @@ impl Threads for ThreadPools {
 
     fn spares_callers(&self) -> bool {
         self.write.is_some()
+    }
+
+    fn engines(&self) -> usize {
+        self.engines
     }
 
     fn run_write(&self, job: Job) {
@@ -235,6 +251,11 @@ struct Jobs {
 impl Pool {
     fn new(name: &'static str, threads_max: usize, starter: Starter) -> Arc<Self> {
         Arc::new(Self { name, threads_max, starter, jobs: Mutex::default(), wake: Condvar::new() })
+    }
+
+    /// A new pool whose threads are started in the same way.
+    fn resized(&self, name: &'static str, threads_max: usize) -> Arc<Self> {
+        Self::new(name, threads_max, self.starter.clone())
     }
 
     fn jobs(&self) -> MutexGuard<'_, Jobs> {
@@ -337,6 +358,16 @@ mod tests {
 
     /// Reached only if the test hangs.
     const SOON: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn engines_share_the_threads_for_work_and_writes() {
+        let threads_of = |engines| {
+            let pools = ThreadPools::new(1, 1).one_of(engines).sparing_callers();
+            (pools.work.threads_max, pools.write.as_ref().map(|pool| pool.threads_max))
+        };
+        assert_eq!([2, 3, 100].map(threads_of), [(2, Some(2)), (2, Some(1)), (2, Some(1))]);
+        assert_eq!(ThreadPools::new(1, 1).one_of(1).work.threads_max, 8);
+    }
 
     #[test]
     fn delayed_jobs_run_on_idle_busy_and_new_threads() {

@@ -3,7 +3,7 @@
 
 use crate::disk::{SHUT_DOWN, run};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;

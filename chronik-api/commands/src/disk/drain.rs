@@ -1,6 +1,6 @@
 //! `chronik disk drain`: empties a disk.
 
-use super::{DiskArgs, Left, wait};
+use super::{DiskArgs, Left, ask, wait};
 use crate::configs::{self, Operation, Owner};
 use crate::output::{self, Failure, counted, size};
 use chronik_client::operations::DrainDisk;
@@ -74,6 +74,10 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         }
         Ok((Left { replicas: now.left_to_drain, bytes: now.bytes_to_move }, now.stuck))
     })?;
+    let drained = args.disk.find(ask(&mut client, *node)?.disks)?;
+    if !drained.is_data_dir && !drained.set_aside.is_empty() {
+        return Err(Failure::failed(format!("the {name} has no replicas left, but {}", set_aside(&drained))));
+    }
     let next = if disk.is_data_dir {
         "It is the data directory, and keeps the node's metadata: do not remove it."
     } else {
@@ -87,13 +91,24 @@ fn order(client: &mut Client, disk: &Disk, drains: bool) -> Result<(), Failure> 
     Ok(client.retry(|client| client.operate_at(To::Node(disk.node), &request, "changing the drain of a disk"))?)
 }
 
+fn set_aside(disk: &Disk) -> String {
+    format!(
+        "its folder `logs` has logs that no replica uses, and that may have the last copy of records: {}. Move or delete them, \
+         or run `chronik disk forget {} {} --give-up`",
+        disk.set_aside.join(", "),
+        disk.node,
+        disk.path
+    )
+}
+
 /// Fails with the reason if the node needs the disk, or may put replicas on it.
 fn check(disk: &Disk) -> Result<(), String> {
     let command = format!("`chronik disk drain {} {}`", disk.node, disk.path);
     let left = counted(disk.left_to_drain, "replica");
     match (disk.is_draining, disk.left_to_drain) {
         _ if disk.state == DiskState::Unused.word() => Ok(()),
-        (true, 0) => Ok(()),
+        (true, 0) if disk.set_aside.is_empty() => Ok(()),
+        (true, 0) => Err(set_aside(disk)),
         (true, _) => Err(format!("it has {left}. {command} shows the progress of its drain")),
         (false, 0) => Err(format!("it is not drained, so new replicas may use it. Run {command} first")),
         (false, _) => Err(format!("it has {left}. Run {command} first")),

@@ -1,9 +1,10 @@
 //! What a start would find on the disks of `storage.disks`.
 
 use super::Finding;
-use crate::assemble::disks::{Examined, examine};
+use crate::assemble::disks::examine;
 use crate::config::Config;
 use chronik_core::disks::DiskState;
+use chronik_host::engines::disks::Examined;
 use rustix::fs::Access;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

@@ -167,6 +167,34 @@ fn the_only_replica_skips_ids_once_after_its_log_was_removed() {
 }
 
 #[test]
+fn the_only_replica_skips_ids_when_it_continues_with_an_older_copy_of_a_further_disk() {
+    for voters in [0, 1] {
+        let mut site = Site::new();
+        let disk = site.path("disk").display().to_string();
+        let flags = ["--set", &format!("storage.disks={disk}")];
+        let restart = |site: &mut Site| {
+            site.kill(1);
+            site.start(&[1], &flags);
+        };
+        site.voters = voters;
+        restart(&mut site);
+        assert_eq!(site.register("a", "kept"), 1);
+        site.kill(1);
+        copy(&site, "disk", "snapshot");
+        restart(&mut site);
+        assert_eq!(site.register("a", "lost"), 2);
+        site.kill(1);
+        fs::remove_dir_all(&disk).expect("removed");
+        fs::rename(site.path("snapshot"), &disk).expect("moved");
+        restart(&mut site);
+        site.admin(&format!("disk replace 1 {disk} --give-up --no-wait"));
+        restart(&mut site);
+        assert_eq!([1, 2].map(|id| site.schema("a", id)), [Some(text("kept")), None]);
+        assert_eq!(site.register("a", "new"), SKIPPED + 2, "{voters} voters");
+    }
+}
+
+#[test]
 fn an_older_disk_skips_ids_when_it_adopts_the_store() {
     let mut site = Site::started();
     site.admin(TIERED);

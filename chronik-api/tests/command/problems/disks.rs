@@ -89,6 +89,11 @@ fn a_drain_without_a_target_is_named_until_the_cordon_ends() {
     nodes.ends(Kind::DiskDrainWaits);
     assert_eq!(column(&nodes, "replicas"), json!([0, 2]));
     nodes.run(&format!("{drain} --check"), "");
+    fs::create_dir(format!("{drained}/logs/former.damaged")).expect("created");
+    nodes.wait("the folder is listed", || column(&nodes, "set_aside") == json!([["former.damaged"], []]));
+    for refused in [format!("{drain} --check"), drain.clone()] {
+        assert!(nodes.try_run(&refused, "").is_err_and(|why| why.contains("former.damaged")), "{refused}");
+    }
     assert_eq!(nodes.records("t"), "kept\nkept\n");
 
     nodes.run(&format!("{drain} --cancel"), "");

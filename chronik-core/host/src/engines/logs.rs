@@ -184,7 +184,8 @@ impl Engines {
                 Err(why) => drop(failure.get_or_insert(why)),
             }
         }
-        let (may_open_later, failure) = (transient.is_some(), transient.or(failure));
+        let may_open_later = transient.is_some() || matches!(failure, Some(LogError::DiskOffline(_)));
+        let failure = transient.or(failure);
         self.check_own(id, &found)?;
         if found.is_empty() && failure.is_none() {
             lock(&self.owner.unnamed).remove(&id);
@@ -412,6 +413,7 @@ impl Engines {
         if Mark::of(of).await.map_err(|why| unmarked(id, why))? != Mark::None {
             self.mark_serving(id, of).await?;
             let deleted = match self.engine(name) {
+                Ok(engine) if self.disks.is_some() && engine_of(name) == BUILT_IN => engine.delete_moved(id).await,
                 Ok(engine) => engine.delete(id).await,
                 // Its log is a former one if the disk returns.
                 Err(LogError::DiskOffline(_)) => Ok(()),

@@ -245,6 +245,12 @@ impl WalEngine for FailingEngine {
         }
         self.inner.delete(id).await
     }
+    async fn delete_moved(&self, id: LogId) -> Result<(), EngineError> {
+        if self.failures.deletions.load(Ordering::Relaxed) {
+            return Err(EngineError::Full);
+        }
+        self.inner.delete_moved(id).await
+    }
     async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
         match self.failures.device_bytes.load(Ordering::Relaxed) {
             0 => Err(EngineError::CannotSetAside),

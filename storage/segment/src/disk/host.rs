@@ -7,7 +7,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +29,8 @@ pub struct HostDisk {
     owns_filesystem: bool,
     sync_filesystem_reports_errors: bool,
     lock: File,
+    /// The device and the inode of the directory. See [`Self::pinned`].
+    pinned_to: Option<(u64, u64)>,
 }
 
 impl HostDisk {
@@ -47,7 +49,7 @@ impl HostDisk {
         let root_dir = File::open(&root)?;
         let owns_filesystem = platform::is_own_filesystem(&root);
         let sync_filesystem_reports_errors = platform::can_sync_filesystem(&root);
-        Ok(Self { root, root_dir, owns_filesystem, sync_filesystem_reports_errors, lock })
+        Ok(Self { root, root_dir, owns_filesystem, sync_filesystem_reports_errors, lock, pinned_to: None })
     }
 
     /// Whether a process uses this directory now. Changes nothing in it.
@@ -56,29 +58,45 @@ impl HostDisk {
         lock.is_ok_and(|lock| rustix::fs::flock(&lock, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
     }
 
-    fn at(&self, path: &Path) -> PathBuf {
-        self.root.join(path)
+    /// Lets all calls with a path fail once the directory's path leads elsewhere. Another disk may be mounted there, or none.
+    pub(crate) fn pinned(self) -> io::Result<Self> {
+        let directory = self.root_dir.metadata()?;
+        Ok(Self { pinned_to: Some((directory.dev(), directory.ino())), ..self })
+    }
+
+    fn at(&self, path: &Path) -> io::Result<PathBuf> {
+        if let Some(pinned_to) = self.pinned_to {
+            let found = match fs::metadata(&self.root) {
+                Ok(directory) => Some((directory.dev(), directory.ino())),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                Err(error) => return Err(error),
+            };
+            if found != Some(pinned_to) {
+                return Err(io::Error::other(format!("the disk of {} is no longer mounted", self.root.display())));
+            }
+        }
+        Ok(self.root.join(path))
     }
 }
 
 impl Disk for HostDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).open(self.at(path))?;
+        let file = OpenOptions::new().read(true).write(true).open(self.at(path)?)?;
         Ok(Arc::new(HostFile::new(file)))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).create_new(true).open(self.at(path))?;
+        let file = OpenOptions::new().read(true).write(true).create_new(true).open(self.at(path)?)?;
         Ok(Arc::new(HostFile::new(file)))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir(self.at(path))
+        fs::create_dir(self.at(path)?)
     }
 
     fn entries(&self, path: &Path) -> io::Result<Vec<DiskEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(self.at(path))? {
+        for entry in fs::read_dir(self.at(path)?)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             let is_dir = entry.file_type()?.is_dir();
@@ -89,24 +107,24 @@ impl Disk for HostDisk {
     }
 
     fn file_times(&self, path: &Path) -> io::Result<FileTimes> {
-        let file = fs::metadata(self.at(path))?;
+        let file = fs::metadata(self.at(path)?)?;
         Ok(FileTimes { created: file.created().ok(), modified: file.modified().ok() })
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(self.at(from), self.at(to))
+        fs::rename(self.at(from)?, self.at(to)?)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(self.at(path))
+        fs::remove_file(self.at(path)?)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir(self.at(path))
+        fs::remove_dir(self.at(path)?)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(self.at(path))?.sync_all()
+        File::open(self.at(path)?)?.sync_all()
     }
 
     fn sync_filesystem(&self) -> io::Result<()> {

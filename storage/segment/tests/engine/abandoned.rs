@@ -9,8 +9,10 @@ use chronik_conformance::wal::{Log, run_of};
 use chronik_kit::disk::SimDisk;
 use chronik_kit::threads::SimThreads;
 use chronik_storage_segment::SegmentEngine;
-use chronik_storage_segment::threads::{Job, Lane, Threads};
+use chronik_storage_segment::threads::{Job, Lane, ThreadPools, Threads};
 use futures::FutureExt;
+use futures::executor::block_on;
+use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,4 +74,18 @@ fn a_spared_caller_does_not_write() {
     log.wal.write_queued();
     assert_eq!(log.state().written_end, Offset(0));
     assert_eq!(threads.drive(written).expect("written").written_end, Offset(1));
+}
+
+#[test]
+fn the_engine_of_a_further_disk_writes_nothing_on_another_disk_at_its_path() {
+    let home = tempfile::tempdir().expect("a directory");
+    let path = home.path().join("logs");
+    let engine = SegmentEngine::start_with(ThreadPools::new(1, 1).sparing_callers(), path.clone(), options());
+    let engine = engine.expect("it starts");
+    fs::rename(&path, home.path().join("pulled")).expect("moved");
+    fs::create_dir(&path).expect("created");
+    let how = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 2000 };
+    assert!(matches!(block_on(engine.open(LOG, how)), Err(EngineError::Io { .. })));
+    let _has_failed = block_on(engine.close());
+    assert_eq!(fs::read_dir(&path).expect("it exists").count(), 0);
 }

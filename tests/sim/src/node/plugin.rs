@@ -54,6 +54,12 @@ impl WalEngine for Plugin {
         Ok(())
     }
 
+    async fn delete_moved(&self, id: LogId) -> Result<(), EngineError> {
+        self.inner.delete_moved(id).await?;
+        lock(&self.faults).damaged.remove(&(self.node, id));
+        Ok(())
+    }
+
     async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
         self.delete(id).await
     }

@@ -73,6 +73,10 @@ impl WalEngine for SizedEngine {
         self.inner.delete(id).await
     }
 
+    async fn delete_moved(&self, id: LogId) -> Result<(), EngineError> {
+        self.inner.delete_moved(id).await
+    }
+
     async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
         self.inner.set_aside(id).await
     }

@@ -80,7 +80,9 @@ impl Simulation {
     /// Returns whether the node has accepted the order.
     pub(super) async fn move_replica(&self, node: NodeId, log: LogId, to: &str) -> bool {
         let path = to.to_owned();
-        let is_accepted = self.order(node, async move |disks| disks.move_to(log, &path).await.is_ok()).await;
+        let is_accepted = self
+            .order(node, async move |disks| disks.move_to(log, &path).is_ok() && disks.record().await.is_ok())
+            .await;
         if is_accepted == Some(true) {
             self.note_order("move between disks ordered", node, to);
         }

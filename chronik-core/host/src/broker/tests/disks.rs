@@ -8,6 +8,7 @@ use crate::runtime::lock;
 use chronik_config::Rebalance;
 use chronik_core::disks::DiskState;
 use chronik_core::metadata::features::RELEASE;
+use chronik_core::metadata::log_comparison::ComparisonRecord;
 use chronik_core::metadata::records::{FeatureLevelRecord, PartitionRecord};
 use std::fs;
 use std::path::Path;
@@ -101,9 +102,87 @@ async fn an_older_copy_is_served_only_when_the_later_records_are_given_up() {
     assert_eq!((node.disk("a").state, node.offline()), (DiskState::OlderCopy, vec![LOG]));
     let refusal = node.disks.replace(&cluster.path("a"), false).await.expect_err("records would be lost");
     assert!(refusal.contains("t-0") && refusal.contains("--give-up"), "{refusal}");
-    node.disks.replace(&cluster.path("a"), true).await.expect("replaced");
+    // The node works before each call to the disk, also while it does not know the logs there.
+    let mount = &node.mounts[0];
+    *lock(&mount.hung) = Some(Vec::new());
+    let slow_disk = async {
+        while node.disk("a").state != DiskState::Online {
+            tokio::task::yield_now().await;
+            node.disks.work().await;
+            let jobs = lock(&mount.hung).replace(Vec::new());
+            jobs.into_iter().flatten().for_each(|job| job());
+        }
+        let jobs = lock(&mount.hung).take();
+        jobs.into_iter().flatten().for_each(|job| job());
+    };
+    let path = cluster.path("a");
+    tokio::join!(node.disks.replace(&path, true), slow_disk).0.expect("replaced");
     node.until("it continues", |node| node.offline().is_empty()).await;
-    assert_eq!((node.end(), node.disk("a").state), (Some(Offset(1)), DiskState::Online));
+    assert_eq!((node.end(), cluster.holders(LOG)), (Some(Offset(1)), vec!["a"]));
+}
+
+#[tokio::test]
+async fn a_disk_that_is_newer_than_the_data_directory_waits_for_a_restart() {
+    let mut cluster = stopped(&[1]).await;
+    copy(Path::new(&cluster.path("data")), Path::new(&cluster.path("snapshot")));
+    let snapshot_of_b = cluster.path("snapshot-b");
+    copy(Path::new(&cluster.path("b")), Path::new(&snapshot_of_b));
+    cluster.start_on(BOTH).await.stop().await;
+    for (disk, snapshot) in [("data", "snapshot"), ("b", "snapshot-b")] {
+        fs::remove_dir_all(cluster.path(disk)).expect("removed");
+        cluster.rename(snapshot, disk);
+    }
+    cluster.rename("a", "unmounted");
+    let node = cluster.start_on(BOTH).await;
+    cluster.rename("unmounted", "a");
+    let is_refused = |node: &Node| node.disk("a").why.is_some_and(|why| why.contains("restart the node"));
+    node.until("it is judged", |node| is_refused(node) || node.offline().is_empty()).await;
+    assert_eq!(node.offline(), [LOG]);
+    node.stop().await;
+    let node = cluster.start_on(BOTH).await;
+    assert_eq!((node.end(), node.was_clean), (Some(Offset(1)), false));
+}
+
+#[tokio::test]
+async fn the_log_of_a_returned_plugin_waits_for_the_disk_that_may_have_replaced_it() {
+    let mut cluster = stopped(&[2, 1]).await;
+    cluster.write("cold", 3, Some("serves 3")).await;
+    cluster.rename("a", "unmounted");
+    let node = cluster.start_on(BOTH).await;
+    assert_eq!((node.end(), node.offline()), (None, vec![LOG]));
+}
+
+#[tokio::test]
+async fn a_move_keeps_the_log_that_was_set_aside() {
+    let (cluster, node) = running(&[1]).await;
+    let folder = format!("{LOG}.damaged");
+    let aside = Path::new(&cluster.path("a")).join("logs").join(&folder);
+    fs::create_dir(&aside).expect("created");
+    node.disks.drain(&cluster.path("a"), true).await.expect("there is another");
+    node.until("it is drained", |node| node.disk("a").left_to_drain == 0).await;
+    assert!(aside.exists());
+    node.until("it is named", |node| node.disk("a").set_aside == [folder.as_str()]).await;
+    assert!(node.disks.forget(&cluster.path("a"), false).await.is_err_and(|why| why.contains(&folder)));
+}
+
+#[tokio::test]
+async fn a_replica_that_may_be_ahead_of_its_leader_counts_as_an_only_copy() {
+    let (mut cluster, node) = running(&[2, 1]).await;
+    assert_eq!(node.disks.only_copies(&cluster.path("a")), Ok(Vec::new()));
+    let state = cluster.image.partition(TOPIC, 0).expect("it exists");
+    let uncompared = PartitionRecord {
+        topic_id: TOPIC.0.to_vec(),
+        replicas: vec![2, 1],
+        isr: vec![2],
+        leader: 2,
+        leader_epoch: state.leader_epoch.0 + 1,
+        partition_epoch: state.partition_epoch + 1,
+        comparison: Some(Box::new(ComparisonRecord { awaited: vec![1], ..Default::default() })),
+        ..PartitionRecord::default()
+    };
+    let delta = cluster.apply(vec![Record::Partition(uncompared)]);
+    cluster.tell(&node.replicas, delta).await;
+    assert_eq!(node.disks.only_copies(&cluster.path("a")), Ok(vec!["t-0".to_owned()]));
 }
 
 #[tokio::test]
@@ -209,7 +288,8 @@ async fn a_full_disk_gives_up_only_replicas_that_another_node_has_in_sync() {
 async fn a_move_that_is_interrupted_at_any_write_loses_nothing() {
     for writes in 0.. {
         let (mut cluster, node) = running(&[1]).await;
-        node.disks.move_to(LOG, &cluster.path("b")).await.expect("ordered");
+        node.disks.move_to(LOG, &cluster.path("b")).expect("ordered");
+        node.disks.record().await.expect("recorded");
         *lock(&cluster.failures.writes_left) = Some(writes);
         let has_ended = || *lock(&cluster.failures.writes_left) == Some(0);
         node.until("it moves or ends", |node| has_ended() || node.disk("b").replicas.contains(&LOG)).await;
@@ -239,10 +319,10 @@ async fn a_move_that_is_interrupted_at_any_write_loses_nothing() {
 async fn orders_name_what_is_wrong_and_a_new_replica_gets_its_ordered_disk() {
     let mut cluster = Cluster::new(&[2]);
     let node = cluster.start_on(&["data", "a", "b"]).await;
-    assert_eq!(node.disks.move_to(LOG, "/elsewhere").await, Err(Refusal::UnknownDisk));
+    assert_eq!(node.disks.move_to(LOG, "/elsewhere"), Err(Refusal::UnknownDisk));
     node.disks.drain(&cluster.path("a"), true).await.expect("there are others");
-    assert_eq!(node.disks.move_to(LOG, &cluster.path("a")).await, Err(Refusal::Cordoned));
-    assert_eq!(node.disks.move_to(LOG, &cluster.path("b")).await, Err(Refusal::NotHere));
+    assert_eq!(node.disks.move_to(LOG, &cluster.path("a")), Err(Refusal::Cordoned));
+    assert_eq!(node.disks.move_to(LOG, &cluster.path("b")), Err(Refusal::NotHere));
     let delta = cluster.reassign(&[2, 1]);
     cluster.tell(&node.replicas, delta).await;
     assert_eq!(cluster.holders(LOG), ["b"]);

@@ -145,6 +145,11 @@ impl Cluster {
         let mounts = Vec::from_iter(disks.iter().filter(|disk| **disk != "data").map(mount).map(Arc::new));
         let mut engines = Engines::only("segment", engine(config.node.data_dir.join("logs"), &self.failures)?);
         engines.notes = Some(Arc::new(NoteFolder(config.node.data_dir.clone(), self.failures.clone())));
+        if Path::new(&self.path("cold")).exists() {
+            let cold = self.engine("cold");
+            engines.set_found("cold", cold.list().await.expect("listed"));
+            engines.add("cold", "cold".into(), cold);
+        }
         engines.set_disks(Setup {
             data_dir: self.path("data"),
             data_file_system: None,

@@ -18,6 +18,7 @@ pub(crate) mod state;
 mod watch;
 
 pub use list::{decode_identity, lists_replicas, recorded_counters};
+pub(crate) use start::is_loss_reported;
 pub use start::{Examined, examine};
 
 use super::{Engines, LogError};

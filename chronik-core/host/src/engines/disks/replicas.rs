@@ -258,7 +258,7 @@ impl Engines {
             Err(why) => return Err(why),
         };
         let engine = self.engine(&place)?;
-        match if keeps { engine.set_aside(id).await } else { engine.delete(id).await } {
+        match if keeps { engine.set_aside(id).await } else { engine.delete_moved(id).await } {
             Ok(()) if keeps => tracing::warn!(log = %id, disk = number, "a former log of a replica was set aside"),
             Ok(()) | Err(EngineError::NotFound(_)) => {}
             Err(why) => return Err(why.into()),

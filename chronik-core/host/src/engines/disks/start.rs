@@ -8,7 +8,7 @@
 
 use super::list::{Entry, StoredCounters, StoredList};
 use super::replicas::is_of_replica;
-use super::state::{Disk, Move, ROUNDS_PER_TIMEOUT, State};
+use super::state::{Disk, Move, ROUNDS_PER_TIMEOUT, START_TIMEOUTS, State};
 use super::watch::{log_of, look};
 use super::{Directory, place_of};
 use crate::engines::Engines;
@@ -26,11 +26,9 @@ use chronik_core::wal::{Cause, EngineError, WalEngine};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
-
-/// The start waits so many time-outs for the engine of a disk, which may read its journal. A later one still joins.
-const START_TIMEOUTS: u32 = 8;
 
 /// The two notes, as they were read.
 struct Recorded {
@@ -97,6 +95,7 @@ impl Recorded {
 
 /// A configured directory of a node that need not run.
 pub struct Examined {
+    pub path: PathBuf,
     pub state: DiskState,
     /// It becomes a new disk.
     pub is_new: bool,
@@ -113,11 +112,14 @@ pub fn examine(notes: &dyn Notes, node: NodeId, directories: &[Arc<dyn Directory
     let Decided { list, known, is_rebuilt } = recorded.decide(None, node, &rows)?;
     let verdicts = Owner { cluster: None, node, known: &known, used_paths: &list.used_paths }.judge(&rows);
     let entries: BTreeMap<LogId, Entry> = list.entries().collect();
+    let is_online = |number: &Number| *number == DATA_DIRECTORY || verdicts.contains(&Verdict::Own(*number));
     let examined = |((directory, found), verdict): ((&Arc<dyn Directory>, &Found), Verdict)| {
         let mut logs = BTreeSet::new();
         let state = match verdict {
             Verdict::Own(number) => {
-                let is_named = |id: &LogId| is_rebuilt || entries.get(id).is_some_and(|it| it.disks.contains(&number));
+                // During a move, the log on another disk may be the only complete one.
+                let has_all = |entry: &Entry| entry.disks.contains(&number) && entry.disks.iter().all(is_online);
+                let is_named = |id: &LogId| is_rebuilt || entries.get(id).is_some_and(has_all);
                 logs.extend(
                     directory.folders().unwrap_or_default().iter().filter_map(|it| log_of(it)).filter(is_named),
                 );
@@ -127,9 +129,15 @@ pub fn examine(notes: &dyn Notes, node: NodeId, directories: &[Arc<dyn Directory
             Verdict::Offline(state, _) => state,
         };
         let why = if let Found::Unreadable(why) = found { why.clone() } else { state.meaning().to_owned() };
-        Examined { state, is_new: verdict == Verdict::New, why, logs }
+        Examined { path: directory.path().into(), state, is_new: verdict == Verdict::New, why, logs }
     };
-    Ok(directories.iter().zip(&found).zip(verdicts).map(examined).collect())
+    Ok(directories.iter().zip(&found).zip(verdicts.iter().copied()).map(examined).collect())
+}
+
+/// Whether the controller must know that this replica may lack records. It then relies on another replica, or the schema
+/// registry skips ids. Any other only copy would just stay offline.
+pub(crate) fn is_loss_reported(image: &Image, node: NodeId, id: LogId) -> bool {
+    image.replica_of(node, id).is_some_and(|state| !state.is_only_copy(node) || image.schemas_log() == Some(id))
 }
 
 impl State {
@@ -219,9 +227,7 @@ impl Engines {
             }
             let in_data_dir = found.iter().filter(|(_, numbers)| numbers.contains(&DATA_DIRECTORY));
             state.former.extend(in_data_dir.map(|(id, _)| (*id, DATA_DIRECTORY)));
-            // The controller must know of these losses. An only copy would stay offline as a missing log.
-            let has_others = |id| image.replica_of(node, id).is_some_and(|state| !state.is_only_copy(node));
-            state.reconcile(&found, &unread, is_rebuilt, |id| has_others(id) || image.schemas_log() == Some(id))
+            state.reconcile(&found, &unread, is_rebuilt, |id| is_loss_reported(image, node, id))
         };
         for (id, numbers) in kept_by {
             let replica = self.replica(id);

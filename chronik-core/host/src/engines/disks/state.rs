@@ -19,6 +19,8 @@ use tokio::sync::oneshot;
 
 /// Each disk is tested so often in `storage.disk_timeout_ms`.
 pub(crate) const ROUNDS_PER_TIMEOUT: u32 = 4;
+/// The node waits so many time-outs for the engine of a disk, which may read its journal. A later one still joins.
+pub(super) const START_TIMEOUTS: u32 = 8;
 
 /// A disk that the node has.
 pub(crate) struct Disk {
@@ -67,6 +69,11 @@ impl Disk {
             closing: None,
             pause: Duration::ZERO,
         }
+    }
+
+    /// Whether it is offline only because its engine has not started yet, if its directory holds it.
+    pub(super) fn is_starting(&self) -> bool {
+        self.engine.is_none() && self.failure.is_none()
     }
 
     /// Whether it is full, and has not had room since. [`Room::is_full`] lasts longer.
@@ -293,6 +300,15 @@ impl State {
         let mut offline = self.places.disks(id).iter().filter(|number| !self.is_online(**number)).peekable();
         offline.peek().is_some()
             && offline.all(|number| self.disks.get(number).is_none_or(|disk| disk.since.monotonic + wait <= now))
+    }
+
+    /// Whether a disk is about to go online. Until then, it is unknown which former logs it has.
+    pub fn awaits_disk(&self, now: Monotonic) -> bool {
+        let limit = self.round * ROUNDS_PER_TIMEOUT * START_TIMEOUTS;
+        self.rows.iter().any(|row| {
+            let Verdict::Own(number) = row.verdict else { return false };
+            self.disks.get(&number).is_some_and(|disk| disk.is_starting() && now < disk.since.monotonic + limit)
+        })
     }
 
     /// Whether the operator has given up each offline disk of the replica.

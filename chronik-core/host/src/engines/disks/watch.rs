@@ -71,6 +71,9 @@ fn raise(directory: &dyn Directory, known: &Known, own: Identity) -> Result<Opti
     if found.id != known.id || known.is_older(&found) {
         return Err("another disk, or an older copy of it, was mounted in its place".into());
     }
+    if known.is_outdated_by(&found) {
+        return Err("it is newer than the data directory, which must be an older copy: restart the node".into());
+    }
     let counter = known.next_counter(&found);
     match encode_identity(Identity { counter, ..own }).and_then(|bytes| directory.write_identity(&bytes)) {
         Ok(()) => Ok(Some(counter)),
@@ -188,10 +191,9 @@ impl Engines {
             let now = runtime.monotonic();
             {
                 let mut state = lock(&disks.state);
-                let is_starting = |disk: &Disk| disk.engine.is_none() && disk.failure.is_none();
                 let is_coming = |row: &Row| match row.verdict {
                     Verdict::New => true,
-                    Verdict::Own(number) => state.disks.get(&number).is_some_and(is_starting),
+                    Verdict::Own(number) => state.disks.get(&number).is_some_and(Disk::is_starting),
                     Verdict::Offline(..) => false,
                 };
                 if !state.rows.iter().any(is_coming) || state.awaits_new_until.is_some_and(|until| until <= now) {
@@ -281,8 +283,6 @@ impl Engines {
     async fn test(&self, disks: &DiskSet, row: usize, number: Number, runtime: &Runtime) {
         let Some((known, own)) = disks.expected(number) else { return };
         let Ok(engine) = self.engine(&place_of(number)) else { return };
-        // The list of all folders is long, and only matters for a disk that may be removed.
-        let may_leave = known.is_draining || lock(&disks.state).places.count(number) == 0;
         let mounted = lock(&disks.state).disks.get(&number).and_then(|disk| disk.file_system);
         let test = move |directory: &dyn Directory| {
             // The engine still has its journal and its lock on the former mount.
@@ -290,7 +290,7 @@ impl Engines {
                 return Err("it was mounted again while it was in use".to_owned());
             }
             let counter = raise(directory, &known, own)?;
-            Ok((counter, engine.usage(), if may_leave { set_aside(directory) } else { None }))
+            Ok((counter, engine.usage(), set_aside(directory)))
         };
         let outcome: Option<Result<(Option<u64>, Usage, _), String>> = disks.run(row, test).await;
         match outcome {

@@ -31,7 +31,6 @@ impl Handler for AlterReplicaLogDirsRequest {
                 for (partition_index, path) in paths {
                     let code = if is_allowed {
                         order(&call.broker, disks.iter().find(|it| it.path == *path), &topic_name, partition_index)
-                            .await
                     } else {
                         ErrorCode::CLUSTER_AUTHORIZATION_FAILED
                     };
@@ -39,13 +38,20 @@ impl Handler for AlterReplicaLogDirsRequest {
                 }
                 results.push(AlterReplicaLogDirTopicResult { topic_name, partitions });
             }
+            if is_allowed && let Err(why) = call.broker.disks.record().await {
+                tracing::warn!("moves between disks were ordered, but {why}");
+                let all = results.iter_mut().flat_map(|topic| &mut topic.partitions);
+                for ordered in all.filter(|it| it.error_code == ErrorCode::NONE.0) {
+                    ordered.error_code = ErrorCode::KAFKA_STORAGE_ERROR.0;
+                }
+            }
             AlterReplicaLogDirsResponse { throttle_time_ms: 0, results }
         })
     }
 }
 
 /// Orders one move. As in Kafka, an error of the directory precedes one of the partition.
-async fn order(broker: &Broker, disk: Option<&DiskReport>, topic: &str, partition: i32) -> ErrorCode {
+fn order(broker: &Broker, disk: Option<&DiskReport>, topic: &str, partition: i32) -> ErrorCode {
     let Some(disk) = disk else { return ErrorCode::LOG_DIR_NOT_FOUND };
     if disk.state != DiskState::Online {
         return ErrorCode::KAFKA_STORAGE_ERROR;
@@ -59,12 +65,12 @@ async fn order(broker: &Broker, disk: Option<&DiskReport>, topic: &str, partitio
         };
     };
     let log = LogId { topic, partition };
-    let Err(refusal) = broker.disks.move_to(log, &disk.path).await else { return ErrorCode::NONE };
+    let Err(refusal) = broker.disks.move_to(log, &disk.path) else { return ErrorCode::NONE };
     let code = match refusal {
         // `kafka-reassign-partitions.sh` repeats the request only for this code.
         Refusal::NotHere => return ErrorCode::REPLICA_NOT_AVAILABLE,
         Refusal::UnknownDisk => ErrorCode::LOG_DIR_NOT_FOUND,
-        Refusal::Offline | Refusal::Unrecorded(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+        Refusal::Offline => ErrorCode::KAFKA_STORAGE_ERROR,
         Refusal::Cordoned | Refusal::OtherEngine => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
     };
     // The response has no field for the reason.

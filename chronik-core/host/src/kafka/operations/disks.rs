@@ -8,6 +8,7 @@ use chronik_client::operations::disks::{Disk, NodeDisks};
 use chronik_client::operations::{DescribeDisks, DrainDisk, ForgetDisk, ReplaceDisk};
 use chronik_core::ids::NodeId;
 use chronik_core::problems::disks::DiskFacts;
+use chronik_core::security::{Operation, Resource};
 use std::time::Duration;
 
 /// How long a change of `cordoned.log.dirs` waits for the disks of its node, which has them in memory.
@@ -80,11 +81,16 @@ impl Broker {
 }
 
 pub(super) async fn describe(call: Call, _: DescribeDisks) -> Outcome<NodeDisks> {
-    Ok(NodeDisks {
-        disks: call.broker.describe_disks(),
-        awaiting_refill: call.broker.disks.awaiting_refill().len(),
-        refill_waits: call.broker.disks.why_refill_waits(),
-    })
+    let mut disks = call.broker.describe_disks();
+    let mut refill_waits = call.broker.disks.why_refill_waits();
+    let shows = |topic: &str| call.shows(Operation::Describe, Resource::Topic(topic));
+    let image = call.broker.metadata.image();
+    if !image.topics().chain(image.kept_topics()).all(|topic| shows(&topic.name)) {
+        for why in disks.iter_mut().flat_map(|disk| &mut disk.stuck).chain(&mut refill_waits) {
+            *why = "a replica waits. The reason needs the right Describe on all topics".into();
+        }
+    }
+    Ok(NodeDisks { disks, awaiting_refill: call.broker.disks.awaiting_refill().len(), refill_waits })
 }
 
 pub(super) async fn drain(call: Call, DrainDisk { path, drains }: DrainDisk) -> Outcome<()> {

@@ -1,4 +1,4 @@
-//! What operators ask of the disks. Each order is durable when its call returns.
+//! What operators ask of the disks.
 
 use super::Disks;
 use crate::engines::disks::state::{State, is_among};
@@ -28,8 +28,6 @@ pub enum Refusal {
     NotHere,
     #[error("the replica is in another storage engine, or has a second one")]
     OtherEngine,
-    #[error("{0}")]
-    Unrecorded(String),
 }
 
 fn named(all: &[String]) -> String {
@@ -54,7 +52,8 @@ impl Disks {
         })
     }
 
-    async fn record(&self) -> Result<(), String> {
+    /// Returns when the orders so far are durable.
+    pub async fn record(&self) -> Result<(), String> {
         self.has_order.notify_one();
         let recorded = self.engines().record_disks(None).await;
         recorded.map_err(|why| {
@@ -62,8 +61,9 @@ impl Disks {
         })
     }
 
-    /// Moves a replica to a disk, and keeps it there unless that is drained. Its present disk cancels a move.
-    pub async fn move_to(&self, id: LogId, path: &str) -> Result<(), Refusal> {
+    /// Moves a replica to a disk, and keeps it there unless that is drained. Its present disk cancels a move. Call
+    /// [`Self::record`] after the last such order.
+    pub fn move_to(&self, id: LogId, path: &str) -> Result<(), Refusal> {
         let (_, number) = self.find(path).map_err(|_| Refusal::UnknownDisk)?;
         let number = number.ok_or(Refusal::Offline)?;
         let Some((_, image)) = self.engines().metadata() else { return Err(Refusal::NotHere) };
@@ -84,7 +84,6 @@ impl Disks {
         }
         if topic.config.storage == BUILT_IN && topic.config.second_engine.is_none() {
             self.with_state(|state| state.places.change(id, |entry| entry.ordered = Some(number)));
-            self.record().await.map_err(Refusal::Unrecorded)?;
         } else if self.are_several() && !is_there {
             return Err(Refusal::OtherEngine);
         }
@@ -124,7 +123,8 @@ impl Disks {
         let state = image.replica_of(self.node, id)?;
         let serving = self.engines().paired_log(id).filter(|log| !log.is_retired()).map(|log| log.serving().engine);
         let is_served_elsewhere = serving.is_some_and(|place| disk_of(&place) != Some(number));
-        let has_other = state.isr.iter().chain(&state.elr).any(|node| *node != self.node);
+        let may_be_ahead = state.comparison.awaited.contains(&self.node);
+        let has_other = !may_be_ahead && state.isr.iter().chain(&state.elr).any(|node| *node != self.node);
         let topic = image.existing_or_kept(id.topic).filter(|_| !is_served_elsewhere && !has_other)?;
         let deleted = if image.kept_topic(id.topic).is_some() { " (deleted)" } else { "" };
         Some(format!("{}-{}{deleted}", topic.name, id.partition))

@@ -81,6 +81,9 @@ impl Disks {
         let now = self.table.runtime().monotonic();
         let mut due = self.with_state(|state| {
             state.refills.retain(|id, _| !ended.contains(id));
+            if state.awaits_disk(now) {
+                return Vec::new();
+            }
             let all = state.places.iter().map(|(id, _)| id);
             Vec::from_iter(all.filter(|id| state.has_waited(*id, now, self.refill_after)))
         });

@@ -176,10 +176,10 @@ fn the_only_replica_skips_ids_when_it_continues_with_an_older_copy_of_a_further_
             site.kill(1);
             site.start(&[1], &flags);
         };
-        site.voters = voters;
         restart(&mut site);
         assert_eq!(site.register("a", "kept"), 1);
         site.kill(1);
+        site.voters = voters;
         copy(&site, "disk", "snapshot");
         restart(&mut site);
         assert_eq!(site.register("a", "lost"), 2);

@@ -77,6 +77,9 @@ impl Wal for Failing {
         }
         self.failures.has_ended().map_or_else(|| self.inner.append(run, done), Ok)
     }
+    fn write_queued(&self) {
+        self.inner.write_queued();
+    }
     fn sync(&self, upto: Offset, done: Done<Result<Offset, WalError>>) -> Started<Result<Offset, WalError>> {
         if self.failures.syncs.load(Ordering::Relaxed) {
             return Started::Now(Err(WalError::Failed(Cause::new("the disk is on fire"))));

@@ -282,7 +282,7 @@ async fn expired_below(
     if let Some(bytes) = keep_newest(&segments, start, retention) {
         let log = log.clone();
         let find = move || log.segmented().and_then(|segmented| segmented.start_of_last(bytes));
-        let newest = partition.runtime().blocking(find).await;
+        let newest = partition.unless_disk_fails(partition.runtime().blocking(find)).await?;
         start = start.max(newest.unwrap_or(start).min(status.high_watermark));
     }
     Ok(start)
@@ -351,7 +351,8 @@ async fn roll_if_due(partition: &Partition, rolling: &Rolling, known: &mut Known
 pub(crate) async fn times(partition: &Partition, base: Offset) -> SegmentTimes {
     let log = partition.log().clone();
     let look = move || log.segmented().map_or_else(SegmentTimes::default, |segmented| segmented.times(base));
-    let SegmentTimes { first_append, last_append } = partition.runtime().blocking(look).await;
+    let found = partition.unless_disk_fails(partition.runtime().blocking(look)).await;
+    let SegmentTimes { first_append, last_append } = found.unwrap_or_default();
     let corrected = |time| partition.runtime().corrected_file_time(time);
     SegmentTimes { first_append: first_append.map(corrected), last_append: last_append.map(corrected) }
 }

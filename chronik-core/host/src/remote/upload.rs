@@ -182,7 +182,8 @@ impl Leading {
             let enough = full.min(before + chunk_bytes);
             // An engine reads from the page cache in its caller's thread, which would delay requests.
             let waiting;
-            (waiting, reader) = runtime.background(move || (reader.read_cached(enough), reader)).await;
+            let cached = runtime.background(move || (reader.read_cached(enough), reader));
+            (waiting, reader) = partition.unless_disk_fails(cached).await.map_err(|_| RemoteError::Outdated)?;
             if let Some(read) = waiting.map_err(|why| self.unreadable(partition, why))? {
                 let read = read.await;
                 let added = runtime.background(move || reader.copy(&read?).map(|()| reader)).await;

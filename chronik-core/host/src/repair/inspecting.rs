@@ -1,6 +1,7 @@
 //! Checks a part of a log, in any storage engine.
 
 use super::Repairs;
+use crate::engines::Engines;
 use crate::partitions::damage::{PLACES_MAX, repairable};
 use crate::runtime::Runtime;
 use chronik_core::causes::with_causes;
@@ -30,6 +31,7 @@ pub(super) struct Stored {
     pub id: LogId,
     pub log: Arc<dyn Wal>,
     pub runtime: Runtime,
+    pub engines: Arc<Engines>,
     /// The check gets only the processor time that everything else leaves.
     pub is_background: bool,
 }
@@ -43,7 +45,16 @@ fn lacks_resources(why: &WalError) -> bool {
 impl Stored {
     pub fn of(repairs: &Repairs, id: LogId) -> Option<Self> {
         let log = repairs.partitions.engines().paired_log(id).filter(|_| repairs.partitions.is_assigned(id))?;
-        Some(Self { id, log, runtime: repairs.runtime.clone(), is_background: false })
+        let engines = repairs.partitions.engines().clone();
+        Some(Self { id, log, runtime: repairs.runtime.clone(), engines, is_background: false })
+    }
+
+    /// Runs a job with the files of the log. It fails if their disk goes offline meanwhile.
+    pub async fn blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, WalError> + Send + 'static,
+    ) -> Result<T, WalError> {
+        self.engines.unless_disk_fails(self.id, self.runtime.blocking(job)).await?
     }
 
     /// `None` if the log was never compacted.
@@ -103,8 +114,8 @@ impl Stored {
         if let Some(log) = repairable(&*self.log) {
             let inspect = move || log.inspect(range, PIECE_BYTES);
             return match self.is_background {
-                true => self.runtime.background(inspect).await,
-                false => self.runtime.blocking(inspect).await,
+                true => self.engines.unless_disk_fails(self.id, self.runtime.background(inspect)).await?,
+                false => self.blocking(inspect).await,
             };
         }
         let end = self.log.state().written_end;

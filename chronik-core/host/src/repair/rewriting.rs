@@ -143,7 +143,8 @@ pub(super) async fn rewrite(
     offset: Offset,
     substitutes: &Substitutes,
 ) -> Result<(), WalError> {
-    let Stored { log, runtime, .. } = sources.own;
+    let own = sources.own;
+    let log = &own.log;
     if let Some((_, false)) = segment_of(sources.own, offset) {
         match partition {
             Some(partition) => partition.roll().await,
@@ -153,7 +154,7 @@ pub(super) async fn rewrite(
     let ((segment, _), engine) = segment_of(sources.own, offset).zip(repairable(&**log)).ok_or(WalError::Closed)?;
     Pending::start(|done| log.sync(segment.end, done)).await?;
     let (left, end) = (segment.clone(), segment.start);
-    let mut output = Output { rewrite: runtime.blocking(move || engine.rewrite(segment)).await?, end, bytes: 0 };
+    let mut output = Output { rewrite: own.blocking(move || engine.rewrite(segment)).await?, end, bytes: 0 };
     // The epochs must be those of this segment. The engine notices later truncations.
     if let Some((epochs, partition)) = sources.epochs.as_mut().zip(partition) {
         partition.all_aborted().ok_or(WalError::Closed)?;
@@ -161,9 +162,9 @@ pub(super) async fn rewrite(
     }
     let mut content = Content { sources, substitutes, left, damage: None };
     while let Some(piece) = content.next().await? {
-        output = runtime.blocking(move || output.write(piece).map(|()| output)).await?;
+        output = own.blocking(move || output.write(piece).map(|()| output)).await?;
     }
-    runtime.blocking(move || output.rewrite.commit()).await
+    own.blocking(move || output.rewrite.commit()).await
 }
 
 struct Output {

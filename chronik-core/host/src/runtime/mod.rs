@@ -61,6 +61,9 @@ pub trait Platform: Send + Sync + 'static {
     fn run_background(&self, job: Box<dyn FnOnce() + Send>) {
         self.run_blocking(job);
     }
+    /// The background job that is running may never end, so the further ones must not wait for it.
+    #[doc(hidden)]
+    fn leave_background_job_behind(&self) {}
     /// Runs a short write of the current task, which may block if the disk is slow.
     fn write(&self, write: &mut dyn FnMut());
     fn random(&self) -> [u8; 16];
@@ -212,6 +215,11 @@ impl Runtime {
         result_of(receiver).await
     }
 
+    /// See [`Platform::leave_background_job_behind`].
+    pub(crate) fn leave_background_job_behind(&self) {
+        self.0.platform.leave_background_job_behind();
+    }
+
     /// Makes a job send its result or its panic.
     fn with_result<T: Send + 'static>(
         &self,
@@ -346,6 +354,10 @@ impl Platform for Tokio {
         if let Err(job) = self.background.run(job, &self.handle) {
             self.run_blocking(job);
         }
+    }
+
+    fn leave_background_job_behind(&self) {
+        self.background.leave_job_behind(&self.handle);
     }
 
     fn write(&self, write: &mut dyn FnMut()) {

@@ -86,7 +86,7 @@ fn a_replica_on_a_failed_disk_leaves_the_eligible_ones_only_while_another_leads(
 
 #[test]
 fn a_heartbeat_may_name_all_logs_of_a_large_disk() {
-    let cluster = Cluster::of(&[1]);
+    let mut cluster = Cluster::with_undo(&[1]);
     let (node, broker_epoch) = cluster.at(1);
     let offline = Vec::from_iter((0..50_000).map(|partition| LogId { partition, ..LogId::default() }));
     let heartbeat = Heartbeat { broker_epoch, offline, ..Heartbeat::default() };
@@ -94,6 +94,9 @@ fn a_heartbeat_may_name_all_logs_of_a_large_disk() {
     assert!(request.to_bytes().len() < crate::metadata::requests::REQUEST_BYTES_MAX);
     let now = crate::time::Monotonic::default();
     let mut liveness = Liveness::new(now, SESSION_DEFAULT, &cluster.image, None, Default::default());
+    let before_the_level = liveness.heartbeat(now, node, heartbeat.clone(), &cluster.image);
+    assert!(matches!(before_the_level, Err(HeartbeatError::TooManyOffline(50_000))));
+    cluster.set_level(crate::metadata::features::RELEASE, 1, UpdateKind::Upgrade).expect("supported");
     assert!(liveness.heartbeat(now, node, heartbeat, &cluster.image).is_ok());
 }
 

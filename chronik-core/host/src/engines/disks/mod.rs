@@ -76,6 +76,8 @@ pub(super) struct DiskSet {
     writing_counters: tokio::sync::Mutex<()>,
     /// Notified when a new log waits for new disks.
     is_awaited: tokio::sync::Notify,
+    /// Wakes all that wait when a disk goes offline.
+    went_offline: tokio::sync::Notify,
 }
 
 /// The name of the engine that a place belongs to.
@@ -106,6 +108,7 @@ impl Engines {
             writing_list: Default::default(),
             writing_counters: Default::default(),
             is_awaited: Default::default(),
+            went_offline: Default::default(),
         });
     }
 

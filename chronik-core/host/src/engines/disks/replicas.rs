@@ -293,6 +293,28 @@ impl Engines {
         disk_of(&self.paired_log(id)?.serving().engine)
     }
 
+    /// Stops waiting for work with a replica's files when its disk goes offline. A call to a disk that hangs never returns, and
+    /// the task that waits for it may also serve the replicas of other disks.
+    pub(crate) async fn unless_disk_fails<T>(&self, id: LogId, work: impl Future<Output = T>) -> Result<T, WalError> {
+        let failure = async {
+            let Some((disks, number)) = self.disks.as_ref().zip(self.serving_disk(id)) else {
+                return std::future::pending().await;
+            };
+            loop {
+                let went_offline = disks.went_offline.notified();
+                if !lock(&disks.state).is_online(number) {
+                    return;
+                }
+                went_offline.await;
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = work => Ok(outcome),
+            () = failure => Err(WalError::Failed(Cause::new("its disk is offline"))),
+        }
+    }
+
     /// A log has refused records for lack of room. Returns whether that concerns the whole node.
     pub(crate) fn note_refusal(&self, id: LogId, now: Monotonic) -> bool {
         let Some((number, mut state)) = self.serving_disk(id).zip(self.disk_state()) else { return true };

@@ -426,6 +426,8 @@ impl Engines {
         for (_, _, log) in self.logs_on_disks().into_iter().filter(|(_, on, _)| *on == number) {
             log.retire(WalError::Failed(Cause::new(format!("its disk has failed: {why}"))));
         }
+        self.disks.iter().for_each(|disks| disks.went_offline.notify_waiters());
+        runtime.leave_background_job_behind();
         self.forget_strays_in(&place_of(number));
         lock(&self.processes.changes).restarted.insert(place_of(number));
         runtime.spawn(async move {

@@ -200,11 +200,12 @@ impl Compactions {
         }
     }
 
-    /// Treats a panic as a failure of this log, so that the others are still compacted.
+    /// Treats a panic as a failure of this log, so that the others are still compacted. `None` also if its disk fails.
     async fn watched<T>(&self, partition: &Arc<Partition>, work: impl Future<Output = T>) -> Option<T> {
         let runtime = partition.runtime();
+        let work = partition.unless_disk_fails(work);
         match runtime.tasks().named(TASK).on(partition.topic(), partition.index()).attempt(work).await {
-            Ok(result) => Some(result),
+            Ok(result) => result.ok(),
             Err(panicked) => {
                 self.note_failure(partition, &WalError::Io(Cause::new(panicked)).into(), runtime.monotonic());
                 None

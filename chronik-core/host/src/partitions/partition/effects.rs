@@ -130,6 +130,15 @@ impl Partition {
         }
     }
 
+    /// See [`crate::engines::Engines::unless_disk_fails`].
+    pub(crate) async fn unless_disk_fails<T>(&self, work: impl Future<Output = T>) -> Result<T, WalError> {
+        let work = std::pin::pin!(work);
+        match self.engines() {
+            Some(engines) => engines.unless_disk_fails(self.id, work).await,
+            None => Ok(work.await),
+        }
+    }
+
     pub(super) fn report_no_room(&self) {
         self.context.totals.refusing.add_once(self.id, &self.has_refused);
         if self.engines().is_none_or(|engines| engines.note_refusal(self.id, self.context.runtime.monotonic())) {

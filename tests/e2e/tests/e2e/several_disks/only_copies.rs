@@ -2,10 +2,13 @@
 
 use super::faults::PULLED;
 use super::{WAIT, await_state, check_numbered, command, disks_setting, log_folders, move_to, must, write_numbered};
+use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::mounts::{Medium, MountPoint};
 use chronik_e2e::request::ask;
+use chronik_e2e::workload::client_of;
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::time::Duration;
 
 const REFILL_AFTER: Duration = Duration::from_secs(1);
@@ -83,4 +86,30 @@ fn an_only_copy_waits_for_its_disk_until_the_operator_gives_it_up() {
     restart(&mut cluster);
     check_numbered(&bootstrap, "moved", 10);
     check_numbered(&bootstrap, "staying", 100);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn the_logs_of_other_disks_are_compacted_while_a_disk_hangs() {
+    let Some(disk) = MountPoint::with_blank_disk() else { return };
+    let mut cluster = Cluster::start_alone();
+    let bootstrap = cluster.bootstrap();
+    let data = cluster.data(1);
+    cluster.set(1, &disks_setting([&*data, disk.path()]));
+    restart(&mut cluster);
+    await_state(&cluster, 1, &disk, &["online"]);
+    for (topic, path) in [("staying", &*data), ("hung", disk.path())] {
+        must(&cluster, 1, &format!("topic create {topic} --partitions 1 --config cleanup.policy=compact"));
+        move_to(&bootstrap, topic, path);
+        let producer: BaseProducer = client_of(&bootstrap).create().expect("a producer");
+        for value in ["first", "last"] {
+            producer.send(BaseRecord::to(topic).key("key").payload(value)).expect("the queue has room");
+            producer.flush(client::TIMEOUT).expect("it is acknowledged");
+        }
+    }
+    let _hang = disk.hang();
+    must(&cluster, 1, "topic compact hung");
+    await_state(&cluster, 1, &disk, &["failed"]);
+    must(&cluster, 1, "topic compact staying --wait=2m");
+    assert_eq!(client::values(&bootstrap, "staying"), "last\n");
 }

@@ -198,10 +198,17 @@ impl ReplicaManager {
         let engines = self.partitions.engines();
         engines.expect_replicas(self.node, image);
         self.assign(all).await;
-        let missing = self.partitions.missing();
+        let mut missing = self.partitions.missing();
         damaged.extend(self.partitions.damaged());
-        damaged.extend(engines.doubted().into_iter().filter(|log| is_loss_reported(image, self.node, *log)));
         damaged.extend(missing.iter().filter(|log| engines.is_given_up(**log)));
+        for log in engines.doubted().into_iter().filter(|log| is_loss_reported(image, self.node, *log)) {
+            if !image.replica_of(self.node, log).is_some_and(|state| state.is_only_copy(self.node)) {
+                damaged.insert(log);
+            } else if !missing.contains(&log) {
+                // The controller lets an only copy lead if its log is missing, but not if it is damaged.
+                missing.push(log);
+            }
+        }
         Lost { damaged: damaged.into_iter().collect(), missing }
     }
 

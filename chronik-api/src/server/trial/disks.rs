@@ -22,6 +22,13 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     let mut found = Vec::new();
     for Examined { path, state, is_new, why, .. } in &disks {
         let shown = path.display();
+        if *state == DiskState::Unlisted {
+            let what = format!(
+                "lacks {shown}, which has replicas. They are offline after a start. Add it again, and run `chronik disk drain` first"
+            );
+            found.push(finding(what, false));
+            continue;
+        }
         if !is_new && *state != DiskState::Online {
             found.push(finding(format!("has {shown}, which the node does not use: {why}"), false));
             continue;

@@ -103,7 +103,7 @@ fn a_drain_without_a_target_is_named_until_the_cordon_ends() {
 
 #[test]
 fn the_commands_for_a_stopped_node_know_all_disks() {
-    let (nodes, [_, disk]) = with_two_disks();
+    let (nodes, [first, disk]) = with_two_disks();
     // The numbers of the complete and the absent partitions of `t`, and of the offline disks.
     let recovered = || {
         let plan = with_configuration(&nodes, ["cluster", "recover"]);
@@ -117,6 +117,10 @@ fn the_commands_for_a_stopped_node_know_all_disks() {
     fs::rename(format!("{disk}-away"), &disk).expect("moved");
     assert_eq!(recovered(), [2, 0, 0]);
     assert!(warnings().contains(&format!("{disk}, which is on the same file system")), "{}", warnings());
+
+    nodes.edit(1, &format!("{:?}", [&first, &disk]), &format!("{:?}", [&first]));
+    assert_eq!(recovered(), [1, 1, 1]);
+    assert!(warnings().contains(&format!("lacks {disk}, which has replicas")), "{}", warnings());
 }
 
 #[test]

@@ -93,7 +93,7 @@ impl Recorded {
     }
 }
 
-/// A configured directory of a node that need not run.
+/// A directory of a node that need not run: a configured one, or an unlisted one with replicas.
 pub struct Examined {
     pub path: PathBuf,
     pub state: DiskState,
@@ -128,10 +128,26 @@ pub fn examine(notes: &dyn Notes, node: NodeId, directories: &[Arc<dyn Directory
             Verdict::New => DiskState::NotFinalized,
             Verdict::Offline(state, _) => state,
         };
-        let why = if let Found::Unreadable(why) = found { why.clone() } else { state.meaning().to_owned() };
+        let why = match found {
+            Found::Unreadable(why) => why.clone(),
+            // The id of the cluster is in the metadata, which was not read.
+            Found::Disk { .. } if state == DiskState::Unused => {
+                "it was forgotten, or belongs to another cluster".into()
+            }
+            _ => state.meaning().to_owned(),
+        };
         Examined { path: directory.path().into(), state, is_new: verdict == Verdict::New, why, logs }
     };
-    Ok(directories.iter().zip(&found).zip(verdicts.iter().copied()).map(examined).collect())
+    let mut all = Vec::from_iter(directories.iter().zip(&found).zip(verdicts.iter().copied()).map(examined));
+    for disk in known {
+        let is_listed = verdicts.iter().any(|verdict| verdict.number() == Some(disk.number));
+        if !is_listed && entries.values().any(|entry| entry.disks.contains(&disk.number)) {
+            let state = DiskState::Unlisted;
+            let why = state.meaning().to_owned();
+            all.push(Examined { path: disk.path.into(), state, is_new: false, why, logs: BTreeSet::new() });
+        }
+    }
+    Ok(all)
 }
 
 /// Whether the controller must know that this replica may lack records. It then relies on another replica, or the schema

@@ -117,7 +117,9 @@ fn a_blank_disk_is_used_only_after_the_operator_has_replaced_the_former_one() {
 #[test]
 #[ignore = "run by tests/run"]
 fn a_snapshot_from_the_same_run_never_serves() {
-    let Some(mut site) = Site::start(&[SOON_REFILLED]) else { return };
+    // Otherwise node 1 alone would have the last offsets of the groups, which would then wait for its disk.
+    let two_in_sync = "topics.min_insync_replicas=2";
+    let Some(mut site) = Site::start(&[SOON_REFILLED, two_in_sync]) else { return };
     let clients = Clients::start(&site.cluster);
     let disk = site.leading_disk(1);
     let snapshot = site.disk(1, disk).snapshot();

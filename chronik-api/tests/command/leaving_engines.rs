@@ -113,6 +113,9 @@ fn a_shadow_gets_the_replacements_of_a_compacted_topic() {
     let compared = wait_until_compared_beyond(compared);
     nodes.run("topic shadow t --kill", "");
     nodes.run("produce t --key-separator :", "c:1\n");
+    let compared = wait_until_compared_beyond(compared);
+    // The killed process may have got the former record. Only the new process gets this one.
+    nodes.run("produce t --key-separator :", "e:1\n");
     wait_until_compared_beyond(compared);
     nodes.wait("the shadow is equal", || nodes.run("topic shadow t", "").contains("No differences"));
 }

@@ -33,7 +33,10 @@ impl Task {
             self.note(|progress| (progress.phase, progress.offsets_left) = (Phase::Comparing, upto.0 - from.0));
             match self.paced(self.both(log, second).compare(from, upto)).await? {
                 _ if log.changes() != Some(changes) => {}
-                Compared::Equal(next, _) => from = next,
+                Compared::Equal(next, bytes) => {
+                    from = next;
+                    self.note(|progress| progress.compared_bytes += bytes);
+                }
                 Compared::Differs(at, why) => {
                     from = at;
                     break why;

@@ -88,6 +88,17 @@ async fn a_shadow_that_is_killed_in_a_replacement_must_keep_its_offsets() {
 }
 
 #[tokio::test]
+async fn the_bytes_that_are_compared_after_a_kill_are_reported() {
+    let node = Node::with_history_and(shadowed()).await;
+    let log_bytes = node.report().compared_bytes;
+    assert!(log_bytes > 0);
+    node.two.survives_process.store(true, Ordering::Relaxed);
+    node.set("one", Shadow::parse("two,kill,1").map(SecondEngine::Shadow)).await;
+    node.wait_until_equal().await;
+    assert_eq!(node.report().compared_bytes, 2 * log_bytes);
+}
+
+#[tokio::test]
 async fn segments_of_a_copy_are_not_merged_without_a_limit() {
     let keys: Vec<char> = ('A'..='Z').chain('a'..='z').collect();
     let node = Node::start(Disks::new(), wanted("one", None)).await;

@@ -14,6 +14,7 @@ use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::{Abandoned, Acks, Durability, Refused};
 use chronik_core::partition::replicas::Membership;
+use chronik_core::payload::Payload;
 use chronik_core::pending::Pending;
 use chronik_core::replication::{Event, Message, ReplicationChannel};
 use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, WalEngine};
@@ -220,24 +221,29 @@ impl Cluster {
     }
 
     async fn values(&self, node: i32) -> Vec<String> {
-        let replica = self.replica(node);
-        let status = replica.status();
-        let (from, upto) = (status.log_start, status.log_end);
-        let chunk = replica.read(ReadRange { from, upto, max_bytes: usize::MAX, min_one: true }).await.expect("read");
+        let bytes = Payload::from(self.bytes(node).await);
         let of = |batch: &batch::Batch| {
             let values = Records::new(&batch.records)
                 .map(|record| String::from_utf8_lossy(record.expect("a record").value.expect("a value")).into_owned());
             values.collect::<Vec<_>>()
         };
-        batch::batches(&chunk.bytes).flat_map(|batch| of(&batch.expect("whole"))).collect()
+        batch::batches(&bytes).flat_map(|batch| of(&batch.expect("whole"))).collect()
     }
 
-    /// The raw bytes of a node's log.
+    /// The raw bytes of a node's log. One read may return only a part of them, so that it does not wait for the device.
     async fn bytes(&self, node: i32) -> Bytes {
         let replica = self.replica(node);
-        let (from, upto) = (replica.status().log_start, replica.status().log_end);
-        let range = ReadRange { from, upto, max_bytes: usize::MAX, min_one: true };
-        replica.read(range).await.expect("read").bytes.to_bytes()
+        let status = replica.status();
+        let mut from = status.log_start;
+        let mut bytes = Vec::new();
+        while from < status.log_end {
+            let range = ReadRange { from, upto: status.log_end, max_bytes: usize::MAX, min_one: true };
+            let chunk = replica.read(range).await.expect("read");
+            assert!(chunk.next_offset > from, "node {node} returns nothing at offset {from}");
+            bytes.extend_from_slice(&chunk.bytes.to_bytes());
+            from = chunk.next_offset;
+        }
+        bytes.into()
     }
 
     /// Waits until the log end and the high watermark of a node are at an offset.

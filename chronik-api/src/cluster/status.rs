@@ -34,7 +34,7 @@ pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
         stopping: known.in_controlled_shutdown,
         drained: image.is_drained(known.id),
         rack: known.rack.clone(),
-        failed_logs: known.offline.len(),
+        failed_logs: image.failed_logs(known).count(),
         obstacles: obstacles.brokers.get(&known.id).into_iter().flat_map(|texts| texts.values().cloned()).collect(),
     });
     let members = quorum.members.iter().map(|(member, is_voter)| {

@@ -122,7 +122,19 @@ async fn a_log_that_has_vanished_is_not_served_as_an_empty_one() {
     }
     let mut test = GroupTest::again(on_disk(dir.path())).await;
     until("the topic without any log is erased", async || listed(&mut test.client).await == [TOPIC]).await;
-    restore(&mut test.client, TOPIC, first).await;
+    let restore = |allows_loss| Command::Restore(TopicId(first.0), Restore { replaces: false, allows_loss });
+    let value = Some(restore(false).to_string().into());
+    let set = incremental_alter_configs::AlterableConfig { name: UNDO.into(), config_operation: 0, value };
+    let resource = incremental_alter_configs::AlterConfigsResource {
+        resource_type: 2,
+        resource_name: TOPIC.into(),
+        configs: vec![set],
+    };
+    let request =
+        incremental_alter_configs::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let refusal = test.client.ask(request).await.responses.remove(0).error_message.expect("it is refused");
+    assert!(refusal.contains(&format!("Partition {TOPIC}-0 has")) && refusal.contains("--allow-loss"), "{refusal:?}");
+    send(&mut test.client, TOPIC, restore(true)).await;
     assert_eq!(test.client.fetch(TOPIC, 0, 0).await.error_code, ErrorCode::KAFKA_STORAGE_ERROR.0);
     test.broker.stop().await;
 }

@@ -126,7 +126,7 @@ impl Survey {
             let Some(broker) = image.broker(node).filter(|broker| broker.is_active()) else {
                 return Some(Trouble::Inactive);
             };
-            if answer.failed_logs > broker.offline.len() {
+            if answer.failed_logs > image.failed_logs(broker).count() {
                 return Some(Trouble::FailedLogs);
             }
             obstacles.brokers.get(&node)?.contains_key(&Obstacle::NoRoom).then_some(Trouble::NoRoom)

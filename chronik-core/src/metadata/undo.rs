@@ -14,7 +14,7 @@ mod command;
 pub use command::{Command, NotACommand, Restore};
 
 use super::apply::{ApplyError, Change, Delta};
-use super::image::{ConfigResource, Image, Topic};
+use super::image::{Broker, ConfigResource, Image, Topic};
 use super::records::Record;
 use super::topic_config::{CleanupPolicy, TopicConfig};
 use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
@@ -196,6 +196,12 @@ impl Image {
 
     pub fn kept_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.kept.get(id).map(|kept| &kept.topic)
+    }
+
+    /// The offline logs of a broker, without those of deleted topics. Those matter only to a restore.
+    #[doc(hidden)]
+    pub fn failed_logs<'a>(&'a self, broker: &'a Broker) -> impl Iterator<Item = &'a LogId> {
+        broker.offline.iter().filter(|log| self.kept_topic(log.topic).is_none())
     }
 
     /// A topic that exists or can be restored.

@@ -43,7 +43,7 @@ pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Prob
         return;
     };
     let mut counts = BTreeMap::<Option<&str>, usize>::new();
-    for log in &broker.offline {
+    for log in facts.image.failed_logs(broker) {
         let engine = facts.image.topic_by_id(log.topic).map(|topic| topic.config.storage.as_str());
         *counts.entry(engine.filter(|engine| ![BUILT_IN, "memory"].contains(engine))).or_default() += 1;
     }

@@ -1,6 +1,7 @@
 //! A node of a cluster that misses changes of the metadata, lacks a storage engine, or cannot delete its logs.
 
 mod disks;
+mod disks_kept;
 mod mounts;
 
 use super::*;

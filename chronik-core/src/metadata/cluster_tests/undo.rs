@@ -182,6 +182,21 @@ fn a_restore_that_loses_records_must_be_allowed_and_is_an_unclean_election() {
 }
 
 #[test]
+fn a_restore_does_not_count_on_logs_that_lack_their_disk() {
+    let mut cluster = Cluster::with_undo(&[1, 2]);
+    let (alone, shared) = (cluster.one(&[1], &[]), cluster.one(&[1, 2], &[]));
+    ["t0", "t1"].into_iter().for_each(|name| cluster.delete(name, 0));
+    let verdict = Verdict { offline: vec![(cluster.at(1), vec![alone, shared])], ..Verdict::default() };
+    cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    assert_eq!(cluster.image.failed_logs(cluster.image.broker(NodeId(1)).expect("registered")).count(), 0);
+    let refused = cluster.command("t0", Command::Restore(alone.topic, PLAIN)).expect_err("it is offline").to_string();
+    assert!(refused.contains("t0-0") && refused.contains("logs on node 1") && !refused.contains("Start"), "{refused}");
+    assert_eq!(cluster.command("t1", Command::Restore(shared.topic, PLAIN)), Ok(()));
+    let state = cluster.state(shared);
+    assert_eq!((state.leader, &state.isr, state.unclean_epoch), (Some(NodeId(2)), &nodes(&[2]), None));
+}
+
+#[test]
 fn the_oldest_topics_are_erased_beyond_the_limit() {
     let mut cluster = Cluster::with_undo(&[1]);
     let half: Vec<&[i32]> = vec![&[1]; KEPT_PARTITIONS_MAX / 2];

@@ -86,6 +86,11 @@ impl Engines {
         places.iter().all(|place| disk_of(place).is_some_and(|number| !state.is_online(number)))
     }
 
+    /// Whether a log of the replica is on a disk that is offline or was given up. It may be the one with its records.
+    pub(crate) fn lacks_disk(&self, id: LogId) -> bool {
+        self.disk_state().is_some_and(|state| state.places.disks(id).iter().any(|number| !state.is_online(*number)))
+    }
+
     /// The place in which the replica has or gets its log in this engine.
     pub(crate) fn place_for_log(&self, engine: &str, id: LogId) -> Result<String, LogError> {
         if self.disks.is_none() || engine != BUILT_IN {

@@ -15,7 +15,7 @@ use crate::error_codes::{KafkaError, with_message};
 use chronik_client::operations::reports::{Kept, Text};
 use chronik_client::operations::{ListKept, Undo};
 use chronik_core::ids::LogId;
-use chronik_core::metadata::controller::{self, ConfigChange};
+use chronik_core::metadata::controller::{self, ConfigChange, UndoError};
 use chronik_core::metadata::undo::{Command, Restorable, UNDO};
 use chronik_core::metadata::{ConfigResource, Image};
 use chronik_core::security::{Operation, Resource};
@@ -26,6 +26,20 @@ use std::convert::Infallible;
 fn is_gone(broker: &Broker, kept: &Restorable<'_>) -> bool {
     let mut logs = (0..).zip(&kept.topic.partitions).map(|(partition, _)| LogId { topic: kept.topic.id, partition });
     kept.is_topic() && logs.all(|log| broker.partitions.kept.is_missing(log))
+}
+
+/// Refuses a restore on a single broker that lacks logs of the topic. In a cluster, the controller knows of such logs.
+fn check_logs(broker: &Broker, name: &str, command: &Command) -> Result<(), UndoError> {
+    let Command::Restore(id, how) = command else { return Ok(()) };
+    if how.allows_loss || broker.cluster.is_some() {
+        return Ok(());
+    }
+    let image = broker.metadata.image();
+    let Some(topic) = image.kept_topic(*id).filter(|topic| *topic.name == *name) else { return Ok(()) };
+    let logs = (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: *id, partition });
+    let lacking = logs.filter(|log| broker.partitions.lacks_kept_log(*log));
+    let names = Vec::from_iter(lacking.map(|log| format!("{name}-{}", log.partition)));
+    if names.is_empty() { Ok(()) } else { Err(UndoError::without_logs(&names)) }
 }
 
 pub(super) async fn list_kept(call: Call, _: ListKept) -> Outcome<Vec<Kept>> {
@@ -59,6 +73,9 @@ pub(super) async fn run(call: Call, Undo { commands, dry_run }: Undo) -> Outcome
     if let Some((name, _)) = commands.iter().find(|(_, it)| matches!(it, Command::Restore(id, _) if is_lost(*id))) {
         let why = format!("topic {name} cannot be restored: its logs were deleted. Create it again");
         return Err(with_message(ErrorCode::UNKNOWN_TOPIC_ID, why));
+    }
+    for (name, command) in &commands {
+        check_logs(&call.broker, name, command).map_err(|why| why.code_and_message())?;
     }
     let (asked, now) = (commands.clone(), call.broker.runtime.wall());
     let decided = call.broker.metadata.propose_infallible::<_, Infallible>(move |image| {

@@ -61,6 +61,15 @@ impl State {
         }
     }
 
+    /// The replicas that are on two disks although their moves have ended. One of the disks is online.
+    fn with_left_copies(&self) -> Vec<LogId> {
+        let has_copy = |id: &LogId| {
+            let disks = self.places.disks(*id);
+            disks.len() > 1 && !self.moves.contains_key(id) && disks.iter().any(|number| self.is_online(*number))
+        };
+        self.places.iter().map(|(id, _)| id).filter(has_copy).collect()
+    }
+
     /// Whether there is still a reason for a move that has not handed over.
     fn is_move_wanted(&self, id: LogId, to: Number, round: &Round<'_>) -> bool {
         let disks = self.places.disks(id);
@@ -104,11 +113,20 @@ impl Disks {
                 self.table.follow_move(id);
             }
         }
+        for id in self.with_state(|state| state.with_left_copies()) {
+            // No task of a replica deletes it after its topic was deleted.
+            if image.kept_topic(id.topic).is_some() && !mover.failed.contains_key(&id) {
+                mover.kept.entry(id).or_default();
+            }
+        }
         for (id, log) in std::mem::take(&mut mover.kept) {
             match self.table.follow_kept_move(id, image, log).await {
                 Ok(None) => {}
                 Ok(log) => drop(mover.kept.insert(id, log)),
-                Err(why) => self.engines().note_failed_move(id, &why),
+                Err(why) if self.engines().move_target(id).is_some() => self.engines().note_failed_move(id, &why),
+                // It is tried again as soon as the disk returns.
+                Err(_) if self.engines().lacks_disk(id) => {}
+                Err(why) => drop(mover.failed.insert(id, (now + RETRY_AFTER, why))),
             }
         }
     }

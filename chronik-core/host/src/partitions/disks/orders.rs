@@ -5,7 +5,7 @@ use crate::engines::disks::state::{State, is_among};
 use crate::engines::disks::{disk_of, place_of};
 use crate::engines::notes::DISKS;
 use chronik_core::disks::{DATA_DIRECTORY, Number};
-use chronik_core::ids::LogId;
+use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::features::RELEASE_0_4;
@@ -124,9 +124,13 @@ impl Disks {
         let serving = self.engines().paired_log(id).filter(|log| !log.is_retired()).map(|log| log.serving().engine);
         let is_served_elsewhere = serving.is_some_and(|place| disk_of(&place) != Some(number));
         let may_be_ahead = state.comparison.awaited.contains(&self.node);
-        let has_other = !may_be_ahead && state.isr.iter().chain(&state.elr).any(|node| *node != self.node);
+        let is_kept = image.kept_topic(id.topic).is_some();
+        // A replica of a deleted topic stays eligible when its disk is given up.
+        let lacks_log = |node: NodeId| is_kept && image.broker(node).is_some_and(|it| it.offline.contains(&id));
+        let is_other = |node: &NodeId| *node != self.node && !lacks_log(*node);
+        let has_other = !may_be_ahead && state.isr.iter().chain(&state.elr).any(is_other);
         let topic = image.existing_or_kept(id.topic).filter(|_| !is_served_elsewhere && !has_other)?;
-        let deleted = if image.kept_topic(id.topic).is_some() { " (deleted)" } else { "" };
+        let deleted = if is_kept { " (deleted)" } else { "" };
         Some(format!("{}-{}{deleted}", topic.name, id.partition))
     }
 

@@ -63,11 +63,22 @@ impl Disks {
     /// Whether this node's replica has all committed records, and serves them.
     fn is_complete(&self, image: &Image, id: LogId) -> bool {
         let Some(state) = image.replica_of(self.node, id) else { return false };
-        if image.kept_topic(id.topic).is_some() {
-            return state.elr.contains(&self.node) && !self.engines().waits_for_disk(id);
-        }
         let works = self.table.get(id.topic, id.partition).is_some_and(|partition| !partition.is_offline());
         works && state.isr.contains(&self.node) && !self.table.totals().damage.holds(id)
+    }
+
+    /// Whether a replica no longer needs its former logs. That of a deleted topic cannot catch up, so another one may have the
+    /// committed records in its place.
+    fn may_remove_former(&self, image: &Image, id: LogId) -> bool {
+        let Some(state) = image.replica_of(self.node, id) else { return true };
+        if image.kept_topic(id.topic).is_none() {
+            return self.is_complete(image, id);
+        }
+        let has_all = |node: &NodeId| {
+            let is_running = image.broker(*node).is_some_and(|broker| broker.serves(id));
+            *node == self.node || is_running && !state.comparison.unverified.contains(node)
+        };
+        state.elr.iter().any(has_all) && !self.table.lacks_kept_log(id)
     }
 
     /// See [`Self::work`] for the result.
@@ -109,8 +120,7 @@ impl Disks {
 
     pub(super) async fn remove_former_logs(&self, image: &Image) {
         let former = self.engines().disk_state().map(|state| state.former.clone()).unwrap_or_default();
-        let is_due =
-            |(id, _): &(LogId, Number)| image.replica_of(self.node, *id).is_none() || self.is_complete(image, *id);
+        let is_due = |(id, _): &(LogId, Number)| self.may_remove_former(image, *id);
         for (id, number) in Vec::from_iter(former.into_iter().filter(is_due).take(REMOVALS_MAX)) {
             let Some(state) = image.replica_of(self.node, id) else {
                 self.engines().note_unnamed_former(id, number).await;

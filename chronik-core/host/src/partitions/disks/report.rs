@@ -154,8 +154,11 @@ impl Disks {
     /// The data directory comes first.
     pub fn report(&self) -> Vec<DiskReport> {
         let cordoned = self.engines().cordoned();
-        let kept = self.table.kept.logs();
-        let replicas = self.table.assigned_logs().into_iter().chain(kept.iter().copied());
+        let assigned = self.table.assigned_logs();
+        let mut kept = self.table.kept.logs();
+        // The log of a restored topic stays among them until it is open.
+        kept.retain(|id| assigned.binary_search(id).is_err());
+        let replicas = assigned.into_iter().chain(kept.iter().copied());
         let Some(mut all) = self.engines().disk_state().map(|state| state.rows_for_report(&self.data_dir, &cordoned))
         else {
             let usage = self.engines().usage();

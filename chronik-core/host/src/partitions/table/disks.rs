@@ -24,7 +24,8 @@ impl PartitionTable {
     }
 
     /// Like [`Self::offline`], with the replicas that a full disk stops while another node is in sync. They stay open, so that
-    /// their retention still frees room.
+    /// their retention still frees room. It also has the logs of deleted topics that lack their disks, so that a restore does not
+    /// count on them.
     pub(crate) fn offline_or_full(&self, image: &Image) -> Vec<LogId> {
         let mut logs = self.offline();
         let refusing = self.engines.disk_state().map(|state| Vec::from_iter(state.refusing.keys().copied()));
@@ -32,9 +33,17 @@ impl PartitionTable {
         let has_successor =
             |id: &LogId| image.replica_of(node, *id).is_some_and(|state| state.isr.iter().any(|other| *other != node));
         logs.extend(refusing.into_iter().flatten().filter(has_successor));
+        if self.engines.disk_state().is_some() {
+            logs.extend(self.kept.logs().into_iter().filter(|id| self.engines.lacks_disk(*id)));
+        }
         logs.sort_unstable();
         logs.dedup();
         logs
+    }
+
+    /// Whether the log of a deleted topic is known to be missing, or lacks its disk.
+    pub(crate) fn lacks_kept_log(&self, id: LogId) -> bool {
+        self.kept.is_missing(id) || self.engines.lacks_disk(id)
     }
 
     /// Lets a replica of an offline disk continue on another one, if nothing depends on its records or they are given up.
@@ -53,6 +62,8 @@ impl PartitionTable {
             lock(&self.retries).refilling.insert(id);
         }
         self.totals().damage.forget(id);
+        // If its topic was restored, the new log need not reach as far as the one that was kept.
+        self.kept.forget(id);
         self.engines.relocate(id, target, wanted.is_only_copy).await;
         tracing::warn!(
             topic = wanted.topic,

@@ -180,6 +180,10 @@ impl PartitionTable {
                 None if is_alone => {
                     (Some(Step::Inspect(Box::new(replica))), Known { promised: Some(Offset::ZERO), ..Known::default() })
                 }
+                // The controller has not learned whether the log is still on that disk. An empty one must not take its place.
+                None if self.engines.lacks_disk(id) && (!replica.is_only_copy || self.engines.was_created(id)) => {
+                    (None, Known { promised: Some(Offset::ZERO), ..Known::default() })
+                }
                 None => (None, Known::default()),
             };
             let log = KeptLog { storage, next: tokio::sync::Mutex::new(next), known: Mutex::new(known), trimming };

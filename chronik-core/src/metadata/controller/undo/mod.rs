@@ -14,6 +14,7 @@ use super::{AlterConfigError, Decision};
 use crate::metadata::image::{Image, Topic};
 use crate::metadata::records::{Record, TopicDeletedRecord};
 use crate::metadata::undo::{Command, UNDO, Undo};
+use crate::problems::words;
 use crate::time::Timestamp;
 
 /// Why a command was refused.
@@ -51,6 +52,16 @@ pub enum UndoError {
     #[doc(hidden)]
     #[error("The topic that has the name now cannot be replaced. {0}")]
     Guarded(super::DeleteTopicError),
+}
+
+impl UndoError {
+    /// A single broker lacks the logs of these partitions.
+    #[doc(hidden)]
+    pub fn without_logs(partitions: &[String]) -> Self {
+        let remedy = "The logs are missing, or their disk is offline or was given up. If `chronik disk list` shows an offline disk, \
+                      put it back, and repeat the command.";
+        Self::WouldLose { partitions: words::have(partitions), remedy: remedy.to_owned() }
+    }
 }
 
 /// Carries out commands, each for the topic with this name. Returns their results in order.

@@ -2,7 +2,7 @@
 //!
 //! The partitions of a deleted topic are like those whose brokers have all stopped: they have no leader, and the replicas
 //! with all committed records are eligible. A broker that registers with a lost log loses this place. So a restore elects by
-//! the usual rules, in a later leader epoch.
+//! the usual rules, in a later leader epoch. A running broker reports the logs on its offline disks, and is not elected for them.
 
 use super::{UndoError, erase, has_undo};
 use crate::ids::{LeaderEpoch, LogId, NodeId, TopicId};
@@ -114,27 +114,45 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
         draft.push(mirror.restored(epochs, now).to_record(topic.id));
     }
     let (mut incomplete, mut awaited) = (Vec::new(), BTreeSet::new());
+    let mut without_disk = BTreeSet::new();
     for (partition, was) in (0..).zip(&topic.partitions) {
+        let log = LogId { topic: topic.id, partition };
         let target = with_present_replicas(image, topic, was).ok_or(UndoError::NoReplicas(partition))?;
         let lead = if how.allows_loss { Lead::AnyReplica } else { Lead::Keep };
-        draft.update_from(LogId { topic: topic.id, partition }, target, None, lead);
+        draft.update_from(log, target, None, lead);
         let is = draft.image().partition(topic.id, partition);
         let has_clean_leader = is.is_some_and(|is| is.leader.is_some() && is.unclean_epoch == was.unclean_epoch);
         let compares_eligible =
             is.is_some_and(|is| is.comparison.is_pending() && is.elr.iter().any(|node| image.is_active(*node)));
         if !has_clean_leader && !compares_eligible {
             incomplete.push(format!("{name}-{partition}"));
-            awaited.extend(&was.elr);
+            for node in &was.elr {
+                if image.broker(*node).is_some_and(|broker| !broker.fenced && !broker.serves(log)) {
+                    without_disk.insert(*node);
+                } else {
+                    awaited.insert(*node);
+                }
+            }
         }
     }
     if incomplete.is_empty() || how.allows_loss {
         return Ok(draft.decide(()).records);
     }
-    let remedy = match awaited.is_empty() {
-        true => "All replicas may have lost records.".to_owned(),
-        false => format!("Start {}, and repeat the command.", words::nodes(&awaited)),
-    };
-    Err(UndoError::WouldLose { partitions: words::have(&incomplete), remedy })
+    let mut remedies = Vec::new();
+    if !awaited.is_empty() {
+        remedies.push(format!("Start {}, and repeat the command.", words::nodes(&awaited)));
+    }
+    if !without_disk.is_empty() {
+        remedies.push(format!(
+            "The logs on {} are offline, or their disk was given up. If `chronik disk list` shows an offline disk, put it back, and \
+             repeat the command.",
+            words::nodes(&without_disk)
+        ));
+    }
+    if remedies.is_empty() {
+        remedies.push("All replicas may have lost records.".to_owned());
+    }
+    Err(UndoError::WouldLose { partitions: words::have(&incomplete), remedy: remedies.join(" ") })
 }
 
 /// The state that a restored partition starts from: without the nodes that have left the cluster, and with all verified

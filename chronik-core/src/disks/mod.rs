@@ -56,7 +56,7 @@ impl DiskState {
             Self::Foreign => "it belongs to another node or cluster",
             Self::Clone => "it is a copy of another disk of this node",
             Self::Unidentified => "it has logs, and its file logs/disk.json is missing or damaged",
-            Self::Unused => "the disk at this path was forgotten",
+            Self::Unused => "the disk at this path was forgotten, or was left out when disks.json was written anew",
             Self::NotFinalized => "a new disk is used when the feature chronik.release is finalized",
             Self::Unlisted => "storage.disks no longer names it",
         }

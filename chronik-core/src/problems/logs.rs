@@ -51,10 +51,10 @@ pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Prob
         let (what, todo) = match plugin {
             None => (
                 format!("{count} logs have failed on node {node}."),
-                "Look at its disk. The log of the node names the partitions and the reason. They are reopened automatically \
-                 when the disk accepts writes. For a missing or damaged log, it names the remedy. If reads keep failing and other \
-                 nodes lead all its partitions, replace the disk, and start the node with an empty data directory. \
-                 For a further disk, mount an empty one in its place, and run `chronik disk replace`.",
+                "Look at its disks with `chronik disk list`. The log of the node names the partitions and the reason. They are \
+                 reopened automatically when the disk accepts writes. For a missing or damaged log, it names the remedy. If reads \
+                 keep failing and other nodes lead all its partitions, replace the disk. For a further disk, then run `chronik disk \
+                 replace`. Only for the disk of the data directory, start the node with an empty data directory.",
             ),
             Some(name) if node == facts.node && facts.logs.plugins.iter().any(|plugin| plugin.name == name) => continue,
             Some(name) => (

@@ -54,7 +54,8 @@ where
         if !args.give_up && !args.dry_run.is_on {
             let refusal = Failure::failed(format!("nothing was changed: the {name} has the only copy of {partitions}"));
             return Err(refusal.with_hint(
-                "Mount the disk again, or start the nodes of the other replicas. If these records are lost, add --give-up.",
+                "Mount the disk again, or bring back another replica that has all records. If they are lost, add --give-up. The \
+                 best other replica then leads, or an empty log if there is none.",
             ));
         }
         what += &format!(", and with --give-up lose the records of {partitions}");

@@ -66,7 +66,7 @@ fn a_damaged_leader_hands_over_only_to_its_successor_and_only_if_that_is_in_sync
 }
 
 #[test]
-fn a_replica_on_a_failed_disk_leaves_the_eligible_ones_only_while_another_leads() {
+fn a_replica_on_a_failed_disk_leaves_the_eligible_ones_only_in_the_epoch_that_it_has_seen() {
     let mut cluster = Cluster::of(&[1, 2]);
     let log = cluster.one(&[1, 2], MIN_2);
     let give_up = |cluster: &Cluster, epoch| give_up_logs(&cluster.image, NodeId(2), &[(log, epoch)]).records;
@@ -76,12 +76,28 @@ fn a_replica_on_a_failed_disk_leaves_the_eligible_ones_only_while_another_leads(
     cluster.carry_out(update_broker_states(&cluster.image, &verdict));
     assert!(cluster.state(log).depends_on(NodeId(2)));
     cluster.fence(&[1]);
-    assert_eq!(give_up(&cluster, cluster.state(log).leader_epoch), [], "no replica leads");
+    assert_eq!(give_up(&cluster, epoch), [], "the leader that it has seen is lost");
     cluster.unfence(&[1]);
     assert_eq!(give_up(&cluster, epoch), [], "the request is late");
     cluster.apply(&give_up(&cluster, cluster.state(log).leader_epoch));
     assert!(!cluster.state(log).depends_on(NodeId(2)));
     assert_eq!(cluster.state(log).leader, Some(NodeId(1)));
+}
+
+#[test]
+fn another_replica_leads_when_the_last_eligible_one_is_given_up() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    let log = cluster.one(&[1, 2], &[]);
+    cluster.fence(&[2]);
+    let verdict = Verdict { offline: vec![(cluster.at(1), vec![log])], ..Verdict::default() };
+    cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    cluster.unfence(&[2]);
+    assert_eq!(cluster.state(log).leader, None);
+    let epoch = cluster.state(log).leader_epoch;
+    cluster.apply(&give_up_logs(&cluster.image, NodeId(1), &[(log, epoch)]).records);
+    let is = cluster.state(log);
+    assert_eq!((is.leader, is.unclean_epoch), (Some(NodeId(2)), Some(is.leader_epoch)));
+    assert!(!is.depends_on(NodeId(1)));
 }
 
 #[test]

@@ -2,6 +2,9 @@
 //!
 //! While a partition has too few in-sync replicas, an offline one stays eligible. It must not get an empty log then, and so the
 //! partition would never have enough again.
+//!
+//! In a partition without a leader, a node asks for this only after the operator has given its disk up. If no other replica is
+//! eligible, the best one is then elected, as after the loss of a data directory.
 
 use super::Decision;
 use super::draft::Draft;
@@ -9,13 +12,14 @@ use super::partition_state::{Lead, Loss};
 use crate::ids::{LeaderEpoch, LogId, NodeId};
 use crate::metadata::image::{Image, Partition};
 
-/// Counts the offline logs of `node` as lost, in the partitions that another node still leads in these epochs.
+/// Counts the offline logs of `node` as lost, in the partitions that are still in these epochs. The loss of a leader begins a
+/// new epoch, so a request that has relied on that leader is ignored.
 pub(crate) fn give_up_logs(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
     let mut draft = Draft::new(image);
     for &(log, epoch) in logs {
         let is_offline = image.broker(node).is_some_and(|broker| broker.offline.binary_search(&log).is_ok());
-        let has_leader = |state: &Partition| state.leader_epoch == epoch && state.leader.is_some_and(|it| it != node);
-        if is_offline && draft.image().partition(log.topic, log.partition).is_some_and(has_leader) {
+        let is_as_seen = |state: &Partition| state.leader_epoch == epoch && state.leader != Some(node);
+        if is_offline && draft.image().partition(log.topic, log.partition).is_some_and(is_as_seen) {
             draft.update(log, Some(Loss { node, whole: true }), Lead::Keep);
         }
     }

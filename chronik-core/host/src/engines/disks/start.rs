@@ -85,7 +85,7 @@ impl Recorded {
             return Err(format!(
                 "{DISKS} in the data directory is damaged, missing or older than the disks, and {path} has no current disk of \
                  this node. So it is unknown which replicas are there. Mount that disk. If it is lost or new, leave it out of \
-                 storage.disks for one start"
+                 storage.disks for one start, which gives it up. If the node is to start anew, empty all its disks"
             ));
         }
         let last_number = known.last().map_or(DATA_DIRECTORY, |disk| disk.number);

@@ -86,7 +86,7 @@ impl Disks {
         let Some((_, image)) = self.engines().metadata() else { return Vec::new() };
         let mut stuck = BTreeMap::new();
         let counted_on = self.refill(&image, &mut stuck).await;
-        self.remove_former_logs(&image).await;
+        self.remove_former_logs(&image, &mut stuck).await;
         self.advance_moves(&image, &mut stuck).await;
         *lock(&self.stuck) = stuck;
         counted_on

@@ -124,13 +124,12 @@ impl Disks {
         let serving = self.engines().paired_log(id).filter(|log| !log.is_retired()).map(|log| log.serving().engine);
         let is_served_elsewhere = serving.is_some_and(|place| disk_of(&place) != Some(number));
         let may_be_ahead = state.comparison.awaited.contains(&self.node);
-        let is_kept = image.kept_topic(id.topic).is_some();
-        // A replica of a deleted topic stays eligible when its disk is given up.
-        let lacks_log = |node: NodeId| is_kept && image.broker(node).is_some_and(|it| it.offline.contains(&id));
+        // A replica stays eligible while its disk is offline.
+        let lacks_log = |node: NodeId| image.broker(node).is_some_and(|it| it.offline.binary_search(&id).is_ok());
         let is_other = |node: &NodeId| *node != self.node && !lacks_log(*node);
         let has_other = !may_be_ahead && state.isr.iter().chain(&state.elr).any(is_other);
         let topic = image.existing_or_kept(id.topic).filter(|_| !is_served_elsewhere && !has_other)?;
-        let deleted = if is_kept { " (deleted)" } else { "" };
+        let deleted = if image.kept_topic(id.topic).is_some() { " (deleted)" } else { "" };
         Some(format!("{}-{}{deleted}", topic.name, id.partition))
     }
 

@@ -44,6 +44,9 @@ impl State {
             "has no other replica. It waits for its disk, unless that is given up"
         } else if is_only_copy && image.schemas_log() == Some(id) {
             "is the log of the schema registry, which gets a new one when the node restarts"
+        } else if !is_only_copy && is_given_up && partition.leader.is_none() && partition.depends_on(node) {
+            // The other replicas wait for this one.
+            return Some(Step::Leave(partition.leader_epoch));
         } else if !is_only_copy && partition.leader.is_none_or(|leader| leader == node) {
             "has no leader to fill it"
         } else if !is_given_up && partition.comparison.awaited.contains(&node) {
@@ -118,16 +121,29 @@ impl Disks {
         counted_on
     }
 
-    pub(super) async fn remove_former_logs(&self, image: &Image) {
+    pub(super) async fn remove_former_logs(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) {
         let former = self.engines().disk_state().map(|state| state.former.clone()).unwrap_or_default();
-        let is_due = |(id, _): &(LogId, Number)| self.may_remove_former(image, *id);
-        for (id, number) in Vec::from_iter(former.into_iter().filter(is_due).take(REMOVALS_MAX)) {
+        let mut due = Vec::new();
+        for (id, number) in former {
+            if self.may_remove_former(image, id) {
+                due.push((id, number));
+            } else if let Some(topic) = image.kept_topic(id.topic)
+                && self.with_state(|state| state.is_draining(number))
+            {
+                stuck.entry(number).or_insert_with(|| {
+                    format!("a log of the deleted topic {} stays until that is restored or erased", topic.name)
+                });
+            }
+        }
+        for (id, number) in due.into_iter().take(REMOVALS_MAX) {
             let Some(state) = image.replica_of(self.node, id) else {
                 self.engines().note_unnamed_former(id, number).await;
                 continue;
             };
+            // No node reports whether its log of a deleted topic is intact.
+            let relies_on_others = image.kept_topic(id.topic).is_some() && !state.elr.contains(&self.node);
             // After an unclean election, the replica is in sync without all records.
-            let may_be_last = state.is_only_copy(self.node) || state.unclean_epoch.is_some();
+            let may_be_last = state.is_only_copy(self.node) || state.unclean_epoch.is_some() || relies_on_others;
             if let Err(why) = self.engines().remove_former(id, number, may_be_last).await {
                 tracing::warn!(log = %id, "a former log of a replica cannot be removed; retrying: {}", with_causes(&why));
             }

@@ -112,8 +112,8 @@ fn describe(image: &Image, cause: Cause, partitions: &[String], culprits: &BTree
     let (named, nodes) = (named(partitions), nodes(culprits));
     match cause {
         Cause::NoLeader => format!(
-            "{} no leader to copy from. Start {nodes}. If those records are lost, delete the topic, or elect another \
-             replica with `kafka-leader-election.sh --election-type unclean`.",
+            "{} no leader to copy from. Start {nodes}. If `chronik disk list` shows an offline disk, put it back or give it up. \
+             If those records are lost, delete the topic, or elect another replica with `kafka-leader-election.sh --election-type unclean`.",
             have(partitions)
         ),
         Cause::NoTarget if culprits.is_empty() => {

@@ -1,9 +1,10 @@
 //! Disks of a cluster fail or are mixed up, while three clients write and two groups read.
 
-use super::{Site, WAIT, command, listed, log_folders, must, partitions_on};
+use super::{Site, WAIT, check_numbered, command, listed, log_folders, must, partitions_on, write_numbered};
 use chronik_e2e::mounts::Medium;
 use chronik_e2e::workload::clients::Clients;
-use chronik_e2e::workload::leaders;
+use chronik_e2e::workload::{TOPIC, leaders};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SOON_REFILLED: &str = "storage.refill_after_ms=5s";
@@ -112,6 +113,42 @@ fn a_blank_disk_is_used_only_after_the_operator_has_replaced_the_former_one() {
     assert!(!site.partitions(3, 0).is_empty(), "the emptiest disk gets replicas");
     must(&site.cluster, 1, "cluster health --wait");
     site.finish(clients);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn the_last_eligible_replicas_are_given_up_only_on_request_and_another_one_then_leads() {
+    let Some(mut site) = Site::start(&[NEVER_REFILLED]) else { return };
+    write_numbered(&site.cluster.bootstrap_of(1), TOPIC, 1, 0..10);
+    let disk_of = |id| (0..3).find(|disk| site.partitions(id, *disk).contains(&0)).expect("it has the partition");
+    let [first, second, third] = [1, 2, 3].map(disk_of);
+    let await_set = |site: &Site, set: &str, nodes: &[u64]| {
+        WAIT.until(&format!("{set} is {nodes:?}"), || {
+            let rows = site.cluster.status(1).unwrap_or_default()["not_in_sync"].take();
+            let is_it = |row: &Value| {
+                let members = BTreeSet::from_iter(row[set].as_array().into_iter().flatten().filter_map(Value::as_u64));
+                row["topic"] == TOPIC && row["partition"] == 0 && members.iter().eq(nodes)
+            };
+            if rows.as_array().is_some_and(|all| all.iter().any(is_it)) { Ok(()) } else { Err(rows) }
+        });
+    };
+    let pulled = site.disk_mut(3, third).pull();
+    await_set(&site, "in_sync", &[1, 2]);
+    drop(site.disk_mut(2, second).pull());
+    await_set(&site, "in_sync", &[1]);
+    drop(site.disk_mut(1, first).pull());
+    await_set(&site, "eligible", &[1, 2]);
+    site.disk_mut(3, third).mount(pulled);
+    site.await_state(3, third, &["online"]);
+
+    for (id, disk) in [(1, first), (2, second)] {
+        let forget = format!("disk forget {id} {} --no-wait", site.disk(id, disk).name());
+        let (is_ok, said) = command(&site.cluster, id, &forget);
+        assert!(!is_ok && said.contains("only copy"), "{said}");
+        must(&site.cluster, id, &format!("{forget} --give-up"));
+    }
+    site.await_whole();
+    check_numbered(&site.cluster.bootstrap_of(1), TOPIC, 10);
 }
 
 #[test]

@@ -26,7 +26,13 @@ pub struct LostArgs {
 }
 
 pub(super) fn replace(args: &LostArgs) -> Result<(), Failure> {
-    run(args, "replace", "replaced", |path, dry_run| ReplaceDisk { path, gives_up: args.give_up, dry_run })
+    run(args, "replace", "replaced", |path, dry_run| ReplaceDisk { path, gives_up: args.give_up, dry_run })?;
+    if let Ok((_, disk)) = args.disk.connect()
+        && let Some(other) = disk.same_file_system_as
+    {
+        output::note(&format!("{} is on the same file system as {other}. Is the new disk mounted?", disk.path));
+    }
+    Ok(())
 }
 
 pub(super) fn forget(args: &LostArgs) -> Result<(), Failure> {

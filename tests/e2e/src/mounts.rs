@@ -103,13 +103,23 @@ impl MountPoint {
 
     /// No process may use the disk.
     pub fn unmount(&mut self) -> Medium {
-        run("umount", &[], &[self.mounted_path()]).expect("no process has open files there");
-        self.medium.take().expect("it was mounted")
+        self.try_unmount().expect("no process has open files there")
     }
 
-    /// Removes a disk that is in use. It loses what was not synced, calls for its open files fail, and the directory is empty.
-    pub fn pull(&mut self) -> Medium {
+    /// Fails while a process has open files there.
+    pub fn try_unmount(&mut self) -> Result<Medium, String> {
+        run("umount", &[], &[self.mounted_path()])?;
+        Ok(self.medium.take().expect("it was mounted"))
+    }
+
+    /// The disk loses what was not synced, and all calls for it fail until it is mounted again.
+    pub fn shut_down(&self) {
         run("python3", &["-c", SHUT_DOWN], &[self.mounted_path()]).expect("the file system shuts down");
+    }
+
+    /// Removes a disk that is in use. It is [shut down](Self::shut_down), and the directory is empty.
+    pub fn pull(&mut self) -> Medium {
+        self.shut_down();
         run("umount", &["--lazy"], &[self.mounted_path()]).expect("it is mounted");
         // While files are open, a mount of the same file would find the file system that was shut down.
         self.medium.take().expect("it was mounted").copy()

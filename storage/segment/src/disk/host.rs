@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 /// Maximum number of slices of one `pwritev` call. POSIX allows systems to differ; Linux and macOS have this value.
@@ -23,14 +23,20 @@ const LOCK_FILE: &str = "LOCK";
 #[derive(Debug)]
 pub struct HostDisk {
     root: PathBuf,
+    /// `None` after a pinned disk was released.
+    held: Mutex<Option<Arc<Held>>>,
+    owns_filesystem: bool,
+    sync_filesystem_reports_errors: bool,
+    /// The device and the inode of the directory. See [`Self::pinned`].
+    pinned_to: Option<(u64, u64)>,
+}
+
+#[derive(Debug)]
+struct Held {
     /// Open since before the first write, because the kernel reports a failed writeback of the file system only to
     /// descriptors that were open when it happened.
     root_dir: File,
-    owns_filesystem: bool,
-    sync_filesystem_reports_errors: bool,
     lock: File,
-    /// The device and the inode of the directory. See [`Self::pinned`].
-    pinned_to: Option<(u64, u64)>,
 }
 
 impl HostDisk {
@@ -49,7 +55,13 @@ impl HostDisk {
         let root_dir = File::open(&root)?;
         let owns_filesystem = platform::is_own_filesystem(&root);
         let sync_filesystem_reports_errors = platform::can_sync_filesystem(&root);
-        Ok(Self { root, root_dir, owns_filesystem, sync_filesystem_reports_errors, lock, pinned_to: None })
+        let held = Mutex::new(Some(Arc::new(Held { root_dir, lock })));
+        Ok(Self { root, held, owns_filesystem, sync_filesystem_reports_errors, pinned_to: None })
+    }
+
+    fn held(&self) -> io::Result<Arc<Held>> {
+        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        held.ok_or_else(|| io::Error::other(format!("{} is no longer in use", self.root.display())))
     }
 
     /// Whether a process uses this directory now. Changes nothing in it.
@@ -60,7 +72,7 @@ impl HostDisk {
 
     /// Lets all calls with a path fail once the directory's path leads elsewhere. Another disk may be mounted there, or none.
     pub(crate) fn pinned(self) -> io::Result<Self> {
-        let directory = self.root_dir.metadata()?;
+        let directory = self.held()?.root_dir.metadata()?;
         Ok(Self { pinned_to: Some((directory.dev(), directory.ino())), ..self })
     }
 
@@ -128,7 +140,7 @@ impl Disk for HostDisk {
     }
 
     fn sync_filesystem(&self) -> io::Result<()> {
-        Ok(platform::sync_filesystem(&self.root_dir)?)
+        Ok(platform::sync_filesystem(&self.held()?.root_dir)?)
     }
 
     fn owns_filesystem(&self) -> bool {
@@ -140,7 +152,7 @@ impl Disk for HostDisk {
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        let stat = rustix::fs::fstatvfs(&self.root_dir)?;
+        let stat = rustix::fs::fstatvfs(&self.held()?.root_dir)?;
         // As ramfs, and tmpfs without a limit.
         if stat.f_blocks == 0 {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system has no size"));
@@ -150,8 +162,13 @@ impl Disk for HostDisk {
     }
 
     fn release(&self) {
+        let Ok(held) = self.held() else { return };
         // Closing the file when the last log is dropped has the same effect.
-        let _ = rustix::fs::flock(&self.lock, FlockOperation::Unlock);
+        let _ = rustix::fs::flock(&held.lock, FlockOperation::Unlock);
+        if self.pinned_to.is_some() {
+            // Offline replicas keep their logs. Open files would keep the disk from being unmounted and mounted again.
+            *self.held.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        }
     }
 }
 

@@ -57,6 +57,10 @@ impl CountedDisk {
         self.counts.is_disconnected.store(true, Ordering::SeqCst);
     }
 
+    pub fn is_disconnected(&self) -> bool {
+        self.counts.check_connected().is_err()
+    }
+
     /// Number of syncs that have failed.
     pub fn failed_syncs(&self) -> u64 {
         self.counts.failed_syncs.load(Ordering::SeqCst)

@@ -477,6 +477,10 @@ impl Journal {
         }
         state.failed = true;
         state.closed = true;
+        if disk.is_disconnected() {
+            // No log can change any more. Open files would keep the disk from being unmounted.
+            state.slots = Default::default();
+        }
     }
 }
 

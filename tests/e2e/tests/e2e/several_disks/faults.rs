@@ -94,6 +94,20 @@ fn a_pulled_disk_that_returns_in_time_keeps_its_replicas() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn a_failed_disk_can_be_mounted_again_while_its_node_runs() {
+    let Some(mut site) = Site::start(&[NEVER_REFILLED]) else { return };
+    let clients = Clients::start(&site.cluster);
+    let disk = site.leading_disk(1);
+    site.disk(1, disk).shut_down();
+    site.await_state(1, disk, &["failed"]);
+    let medium = WAIT.until("the node has closed its files", || site.disk_mut(1, disk).try_unmount());
+    site.disk_mut(1, disk).mount(medium);
+    site.await_state(1, disk, &["online"]);
+    site.finish(clients);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn a_blank_disk_is_used_only_after_the_operator_has_replaced_the_former_one() {
     let Some(mut site) = Site::start(&[NEVER_REFILLED]) else { return };
     let clients = Clients::start(&site.cluster);
@@ -155,8 +169,8 @@ fn the_last_eligible_replicas_are_given_up_only_on_request_and_another_one_then_
 #[ignore = "run by tests/run"]
 fn a_snapshot_from_the_same_run_never_serves() {
     // Otherwise node 1 alone would have the last offsets of the groups, which would then wait for its disk.
-    let two_in_sync = "topics.min_insync_replicas=2";
-    let Some(mut site) = Site::start(&[SOON_REFILLED, two_in_sync]) else { return };
+    let settings = [SOON_REFILLED, "topics.default_replication_factor=3", "topics.min_insync_replicas=2"];
+    let Some(mut site) = Site::start(&settings) else { return };
     let clients = Clients::start(&site.cluster);
     let disk = site.leading_disk(1);
     let snapshot = site.disk(1, disk).snapshot();

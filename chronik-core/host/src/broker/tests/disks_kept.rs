@@ -64,6 +64,24 @@ async fn the_copy_of_a_move_that_has_ended_before_the_deletion_is_deleted() {
 }
 
 #[tokio::test]
+async fn the_former_log_of_a_replica_that_has_not_caught_up_is_set_aside() {
+    let (mut cluster, node, own, other) = running(&[2, 1]).await;
+    node.stop().await;
+    cluster.rename(own, "unmounted");
+    let node = cluster.start_on(BOTH).await;
+    cluster.hear(&node).await;
+    node.until("it gets a new log", |node| node.end().is_some()).await;
+    let fence = vec![(NodeId(2), cluster.image.broker(NodeId(2)).expect("registered").epoch)];
+    let fencing = controller::update_broker_states(&cluster.image, &Verdict { fence, ..Verdict::default() });
+    let delta = cluster.apply(fencing.records);
+    cluster.tell(&node.replicas, delta).await;
+    delete(&mut cluster, &node).await;
+    mount(&cluster, &node, own).await;
+    node.until("it is set aside", |node| node.disk(own).set_aside == [format!("{LOG}.damaged")]).await;
+    assert_eq!((cluster.holders(LOG), node.disk(own).copies), (vec![other], 0));
+}
+
+#[tokio::test]
 async fn a_restore_without_a_disk_must_be_allowed_and_continues_when_that_is_given_up() {
     for is_given_up_first in [false, true] {
         let (mut cluster, node, own, _) = running(&[1]).await;

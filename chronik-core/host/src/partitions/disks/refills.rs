@@ -70,18 +70,12 @@ impl Disks {
         works && state.isr.contains(&self.node) && !self.table.totals().damage.holds(id)
     }
 
-    /// Whether a replica no longer needs its former logs. That of a deleted topic cannot catch up, so another one may have the
-    /// committed records in its place.
+    /// Whether a replica no longer needs its former logs. That of a deleted topic cannot catch up, so it does not wait for that.
     fn may_remove_former(&self, image: &Image, id: LogId) -> bool {
-        let Some(state) = image.replica_of(self.node, id) else { return true };
-        if image.kept_topic(id.topic).is_none() {
-            return self.is_complete(image, id);
+        if image.replica_of(self.node, id).is_none() {
+            return true;
         }
-        let has_all = |node: &NodeId| {
-            let is_running = image.broker(*node).is_some_and(|broker| broker.serves(id));
-            *node == self.node || is_running && !state.comparison.unverified.contains(node)
-        };
-        state.elr.iter().any(has_all) && !self.table.lacks_kept_log(id)
+        if image.kept_topic(id.topic).is_some() { !self.table.lacks_kept_log(id) } else { self.is_complete(image, id) }
     }
 
     /// See [`Self::work`] for the result.
@@ -140,7 +134,7 @@ impl Disks {
                 self.engines().note_unnamed_former(id, number).await;
                 continue;
             };
-            // No node reports whether its log of a deleted topic is intact.
+            // The other replicas of a deleted topic may have lost records, too.
             let relies_on_others = image.kept_topic(id.topic).is_some() && !state.elr.contains(&self.node);
             // After an unclean election, the replica is in sync without all records.
             let may_be_last = state.is_only_copy(self.node) || state.unclean_epoch.is_some() || relies_on_others;

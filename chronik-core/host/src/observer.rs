@@ -43,6 +43,6 @@ pub trait LogObserver: Send + Sync {
     fn options(&self, options: OpenOptions) -> OpenOptions;
     /// Returns the log that the replica uses instead of this one.
     async fn opened(&self, id: LogId, log: Arc<dyn Wal>) -> Arc<dyn Wal>;
-    /// The log is about to be deleted or set aside.
+    /// The log is about to be deleted or set aside, or is left on an offline disk.
     fn removed(&self, id: LogId);
 }

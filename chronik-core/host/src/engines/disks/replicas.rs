@@ -198,6 +198,9 @@ impl Engines {
         let unnamed = Vec::from_iter(state.places.iter().map(|(id, _)| id).filter(|id| !is_named(*id)));
         drop(state);
         for id in unnamed {
+            if self.lacks_disk(id) {
+                self.observer.iter().for_each(|observer| observer.removed(id));
+            }
             self.places_in(BUILT_IN, id).iter().for_each(|place| self.leave(id, &self.replica(id), place));
             self.forget_places(id, true);
         }

@@ -66,7 +66,7 @@ impl Engines {
     }
 
     /// Whether an absent engine may have logs of the topic. A topic without these configurations has never left `segment`.
-    fn may_be_absent(&self, image: &Image, topic: &Topic) -> bool {
+    pub(super) fn may_be_absent(&self, image: &Image, topic: &Topic) -> bool {
         if lock(&self.absent.engines).is_empty() {
             return false;
         }

@@ -4,13 +4,14 @@
 //! then written anew from the disks, and the node starts only if each configured directory has a disk of its own.
 //!
 //! **Logs in other places.** If a replica's log is only on another disk than the recorded one, someone has moved its folder, or it
-//! is a former log. It is better than none, so it is used. The controller is told that it may lack records.
+//! is a former log. It is better than none, so it is used. The controller is told that it may lack records. If another engine may
+//! have a log of the replica, it stays a former log: its mark may be higher than that of the log which has replaced it.
 
 use super::list::{Entry, StoredCounters, StoredList};
 use super::replicas::is_of_replica;
 use super::state::{Disk, Move, ROUNDS_PER_TIMEOUT, START_TIMEOUTS, State};
 use super::watch::{log_of, look};
-use super::{Directory, place_of};
+use super::{Directory, engine_of, place_of};
 use crate::engines::Engines;
 use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
 use crate::runtime::{Runtime, lock};
@@ -159,10 +160,12 @@ pub(crate) fn is_loss_reported(image: &Image, node: NodeId, id: LogId) -> bool {
 impl State {
     /// Compares the entries with the logs that were found. `unread` are the disks whose logs are unknown. Returns the disks of each
     /// replica that have or may have a log. With `reports_loss`, a log on a disk that was given up counts as missing.
+    /// `in_other_engines` are the replicas that may have a log in another engine.
     fn reconcile(
         &mut self,
         found: &BTreeMap<LogId, Vec<Number>>,
         unread: &[Number],
+        in_other_engines: &BTreeSet<LogId>,
         is_rebuilt: bool,
         reports_loss: impl Fn(LogId) -> bool,
     ) -> Vec<(LogId, Vec<Number>)> {
@@ -175,7 +178,8 @@ impl State {
             let is_expected = disks.is_empty() && (is_rebuilt || found == [DATA_DIRECTORY]);
             let stays_given_up = |number: &Number| !self.disks.contains_key(number) && !reports_loss(id);
             disks.retain(|number| found.contains(number) || unread.contains(number) || stays_given_up(number));
-            let is_adopted = disks.is_empty() && !found.is_empty();
+            let may_be_replaced = !is_expected && in_other_engines.contains(&id);
+            let is_adopted = disks.is_empty() && !found.is_empty() && !may_be_replaced;
             if is_adopted {
                 disks = found;
             } else if let [_, .., to] = disks[..] {
@@ -228,6 +232,11 @@ impl Engines {
             let logs = engine.list().await.map_err(|why| format!("the logs of a disk cannot be listed: {why}"))?;
             logs.into_iter().filter(|id| is_of_replica(*id)).for_each(|id| found.entry(id).or_default().push(number));
         }
+        let may_be_in_other_engine = |id: &LogId| {
+            let may_be_absent = image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(image, topic));
+            may_be_absent || self.others_with(*id, "").iter().any(|place| engine_of(place) != BUILT_IN)
+        };
+        let in_other_engines = BTreeSet::from_iter(found.keys().copied().filter(may_be_in_other_engine));
         let kept_by = {
             let mut state = lock(&disks.state);
             if let Some(number) = unread.first().filter(|_| is_rebuilt) {
@@ -243,7 +252,7 @@ impl Engines {
             }
             let in_data_dir = found.iter().filter(|(_, numbers)| numbers.contains(&DATA_DIRECTORY));
             state.former.extend(in_data_dir.map(|(id, _)| (*id, DATA_DIRECTORY)));
-            state.reconcile(&found, &unread, is_rebuilt, |id| is_loss_reported(image, node, id))
+            state.reconcile(&found, &unread, &in_other_engines, is_rebuilt, |id| is_loss_reported(image, node, id))
         };
         for (id, numbers) in kept_by {
             let replica = self.replica(id);
@@ -380,5 +389,36 @@ impl Engines {
         let _only_lacks_what_can_wait = self.record_disks(None).await;
         let recorded = self.record_counters().await;
         recorded.map_err(|why| EngineError::Io { doing: format!("writing {DISK_COUNTERS}"), source: Cause::new(why) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::ids::TopicId;
+
+    const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 0 };
+
+    /// The disks of a replica with these recorded disks, whose only log in the built-in engine is on the disk `found`.
+    fn disks_after_a_start(recorded: &[Number], found: Number, is_in_other_engine: bool) -> Vec<Number> {
+        let mut state = State::default();
+        state.places.change(LOG, |entry| entry.disks = recorded.to_vec());
+        state.former.insert((LOG, found));
+        let in_other_engines = BTreeSet::from_iter(is_in_other_engine.then_some(LOG));
+        state.reconcile(&[(LOG, vec![found])].into(), &[], &in_other_engines, false, |_| true);
+        let disks = state.places.disks(LOG).to_vec();
+        assert_eq!(state.former.is_empty(), disks == [found]);
+        disks
+    }
+
+    #[test]
+    fn a_former_log_is_not_used_if_another_engine_has_the_replica() {
+        for recorded in [&[][..], &[1]] {
+            assert_eq!(disks_after_a_start(recorded, 2, false), [2]);
+            assert!(disks_after_a_start(recorded, 2, true).is_empty());
+        }
+        // These belong to a move between engines, so the marks decide.
+        assert_eq!(disks_after_a_start(&[2], 2, true), [2]);
+        assert_eq!(disks_after_a_start(&[], DATA_DIRECTORY, true), [DATA_DIRECTORY]);
     }
 }

@@ -14,6 +14,7 @@ use crate::remote::keys::Stamp;
 use crate::remote::{Floor, Head, Pointer};
 use crate::time::Timestamp;
 use prost::Message;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The feature without which no topic has a remote tier. Also the name under which DescribeConfigs reports a broker's uploads.
@@ -113,8 +114,27 @@ pub(super) fn pointer_record((log, Pointer { start, head }): (LogId, Pointer)) -
 
 /// Decides the commit of the broker `from`. Replies whether it holds.
 pub fn commit(image: &Image, from: NodeId, asked: &Commit) -> Decision<bool> {
+    let Decision { records, reply } = commit_all(image, from, std::slice::from_ref(asked));
+    Decision::new(records, reply == [true])
+}
+
+/// Decides commits of the broker `from`, each on the result of the earlier ones. Replies for each whether it holds.
+#[doc(hidden)]
+pub fn commit_all(image: &Image, from: NodeId, asked: &[Commit]) -> Decision<Vec<bool>> {
+    let mut changed = BTreeMap::new();
+    let mut hold = Vec::with_capacity(asked.len());
+    for commit in asked {
+        let was = changed.get(&commit.log).copied().or_else(|| image.pointer(commit.log)).unwrap_or_default();
+        let is = after_commit(image, from, was, commit);
+        changed.extend(is.filter(|is| *is != was).map(|is| (commit.log, is)));
+        hold.push(is.is_some());
+    }
+    Decision::new(changed.into_iter().map(pointer_record).collect(), hold)
+}
+
+/// What the commit makes of the pointer. `None` if it does not hold.
+fn after_commit(image: &Image, from: NodeId, was: Pointer, asked: &Commit) -> Option<Pointer> {
     let Commit { log, epoch, start, head } = *asked;
-    let was = image.pointer(log).unwrap_or_default();
     let accepts = |topic: &Arc<Topic>| {
         let leads =
             topic.partition(log.partition).is_some_and(|it| (it.leader, it.leader_epoch) == (Some(from), epoch));
@@ -126,8 +146,7 @@ pub fn commit(image: &Image, from: NodeId, asked: &Commit) -> Decision<bool> {
     };
     let holds = image.feature_level(REMOTE) > 0 && image.topic_by_id(log.topic).is_some_and(accepts);
     let head = head.unwrap_or(was.head);
-    let is = Pointer { start: was.start.max(start).max(head.start), head };
-    Decision::new((holds && is != was).then(|| pointer_record((log, is))).into_iter().collect(), holds)
+    holds.then(|| Pointer { start: was.start.max(start).max(head.start), head })
 }
 
 /// Removes the pointers of an erased topic, all of whose objects are deleted.

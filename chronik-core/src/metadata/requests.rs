@@ -68,6 +68,9 @@ pub enum Request {
     /// Where the sender's logs end, for elections that compare them.
     #[doc(hidden)]
     LogEnds { broker_epoch: Offset, ends: Vec<ReportedEnd> },
+    /// Several commits like [`Request::Remote`]. It needs the release level of 0.4.0.
+    #[doc(hidden)]
+    RemoteBatch(Vec<Commit>),
 }
 
 /// The client of a forwarded request, as the node that forwards it has authenticated it. The controller authorizes the
@@ -100,6 +103,9 @@ pub enum Answer {
     Remote(bool),
     /// The metadata shows the result.
     Decided,
+    /// Whether each commit holds, in the order of the request.
+    #[doc(hidden)]
+    RemoteBatch(Vec<bool>),
 }
 
 /// Why a request as a whole was refused.
@@ -226,6 +232,10 @@ mod tests {
                 start: Offset(0),
                 head: Some(Default::default()),
             }),
+            Request::RemoteBatch(vec![
+                Commit { log: LOG, epoch: LeaderEpoch(2), start: Offset(7), head: None },
+                Commit { log: LOG, epoch: LeaderEpoch(0), start: Offset(0), head: Some(Default::default()) },
+            ]),
             Request::Forward { listener: "main".into(), frame: Bytes::from_static(b"\x00\x13"), client: None },
             forwarded(IpAddr::from([10, 0, 0, 1])),
             forwarded(IpAddr::from([1; 16])),
@@ -282,6 +292,7 @@ mod tests {
             Answer::Registered { broker_epoch: Offset(0) },
             Answer::Remote(true),
             Answer::Remote(false),
+            Answer::RemoteBatch(vec![false, true, false]),
             Answer::Heartbeat(HeartbeatAnswer::default()),
             Answer::Heartbeat(HeartbeatAnswer { fenced: true, may_stop: true, obstacles: Arc::default() }),
             Answer::Heartbeat(HeartbeatAnswer { obstacles: Arc::new(obstacles), ..HeartbeatAnswer::default() }),

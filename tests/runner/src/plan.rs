@@ -206,7 +206,7 @@ pub const PARTS: &[Part] = &[
 
     Part { optimised: true, load: PerProcessor(1), ..long("sequences", Ci, Tests(&["chronik accidents::sequences::fixed"])) },
     Part { optimised: true, load: PerProcessor(1), ..long("random-sequences", Full, Tests(&["chronik accidents::sequences::drawn"])) },
-    part("backup-accidents", Ci, Tests(&["chronik accidents::backups::", "chronik accidents::lost_schemas::"])),
+    part("backup-accidents", Ci, Tests(&["chronik accidents::backups::", "chronik accidents::lost_schemas::", "chronik accidents::topics::"])),
     // Each of their many calls waits for another process.
     Part { load: PerProcessor(1), ..part("isolated-engines", Ci, Tests(&[
         "chronik isolation::conformance::in_c::",
@@ -279,7 +279,7 @@ pub const PARTS: &[Part] = &[
     real("faults-on-demand", Full, 2, Tests(e2e!["clients_faults::"])),
     real("procedures", Full, 2, Tests(e2e!["procedures::"])),
     real("backup", Full, 2, Tests(e2e!["backup::"])),
-    Part { needs: &["seaweedfs"], ..real("tiers", Full, 2, Tests(e2e!["tiers::"])) },
+    Part { needs: &["seaweedfs"], reads: &["chronik-api/docs/tiered-storage.md"], ..real("tiers", Full, 2, Tests(e2e!["tiers::"])) },
     real("main-job", Full, 1, Tests(e2e!["main_job::"])),
     Part { needs: &["prometheus", "helm"], reads: &[CHART], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },
     Part { needs: &["node", "browser"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
@@ -319,7 +319,7 @@ pub const PARTS: &[Part] = &[
     // It takes all processor time. Beside other clusters, nodes would wait for a processor until they are fenced.
     Part { load: Alone, clients: &[], ..real("full-load", Full, 1, Tests(e2e!["full_load::"])) },
     // Beside other tests, healthy nodes could be fenced, and the work would not be steady.
-    Part { load: Alone, limit: Duration::from_mins(30), ..real("large", Full, 1, Tests(e2e!["large::"])) },
+    Part { load: Alone, limit: Duration::from_mins(30), needs: &["seaweedfs"], ..real("large", Full, 1, Tests(e2e!["large::"])) },
     Part { load: Alone, limit: Duration::from_mins(45), clients: &[], ..real("aging", Named, 1, Tests(e2e!["aging::"])) },
     // It has its own directory, so that its build runs beside other parts. Its tests take all processors.
     Part { load: Alone, build: Some(PORTABLE_BUILD), ..check("portable", Full,

@@ -1,6 +1,7 @@
 //! Runs the metadata's Raft group.
 //!
 //! - [`controller`]: the controller, on the node that leads the group. [`reply`]: its answers.
+//! - [`commits`]: the controller's queue for the commits of tiered storage.
 //! - [`large`]: snapshots and entries that grow with the cluster.
 //! - [`members`]: the members of the group and their addresses.
 //! - [`messages`]: what other nodes send.
@@ -12,6 +13,7 @@
 //! The node has its own thread, so that serving clients does not delay Raft's heartbeats, and it never blocks: a task
 //! writes to the disk and reports back, and another task calls the listeners ([`super::publisher`]).
 
+mod commits;
 mod controller;
 mod large;
 mod members;
@@ -343,6 +345,14 @@ impl Node {
                 }
                 (index, image) = self.large.encoded() => self.snapshot_encoded(index, image),
                 (requested, answers) = self.address_probes.finished() => self.address_probed(requested, answers),
+                // These are few. The own broker's heartbeats do not wait until other nodes stop sending.
+                local = self.locals.recv() => match local {
+                    Some(LocalRequest { request, reply }) => {
+                        let own = self.raft.own().node();
+                        self.request(own, request, Reply::Local(reply));
+                    }
+                    None => return Ok(()),
+                },
                 event = self.events.recv() => match event {
                     Some(event) => self.handle_event(event),
                     None => return Ok(()),
@@ -356,14 +366,11 @@ impl Node {
                     }
                     None => return Ok(()),
                 },
-                local = self.locals.recv() => match local {
-                    Some(LocalRequest { request, reply }) => {
-                        let own = self.raft.own().node();
-                        self.request(own, request, Reply::Local(reply));
-                    }
-                    None => return Ok(()),
-                },
                 () = runtime.sleep_until(deadline) => self.raft.handle(self.runtime.monotonic(), Input::Tick),
+            }
+            // Nor do Raft's heartbeats. A follower reads its messages first, because they may prevent an election.
+            if self.controller.is_some() && self.raft.deadline() <= self.now() {
+                self.raft.handle(self.now(), Input::Tick);
             }
             self.run_effects()?;
         }

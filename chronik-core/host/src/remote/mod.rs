@@ -1,13 +1,16 @@
 //! Tiered storage on this broker. [`chronik_core::remote`] has the formats, the decisions and the invariants.
 //!
-//! - [`objects`]: requests to the store, with deadlines. [`index`]: finds the chunk with an offset or a time.
-//! - [`reads`]: downloads chunks for clients, and keeps them in memory.
+//! - [`objects`]: requests to the store, with deadlines, at a [`pace`]. [`index`]: finds the chunk with an offset or a time.
+//! - [`reads`]: downloads chunks for clients. [`chunks`]: which of them are in memory.
 //! - [`leader`]: what the leader of a partition does. [`upload`] writes what [`log_reader`] reads, and [`sweep`] deletes.
+//! - [`commits`]: sends the changes of all partitions to the controller.
 //! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics. [`earlier`] keeps copies of the state.
 //!   [`schemas`] uploads that of the schema registry.
 //! - [`owner`]: whether this cluster may change the store. [`inherited`]: the last uploads of a former owner.
 //! - [`health`]: what fails, and what lags. [`inspect`]: reads a store without a running cluster.
 
+mod chunks;
+mod commits;
 mod earlier;
 mod health;
 mod index;
@@ -17,6 +20,7 @@ mod leader;
 mod log_reader;
 pub mod objects;
 mod owner;
+mod pace;
 pub mod reads;
 mod schemas;
 mod state;
@@ -29,14 +33,14 @@ use crate::groups::Groups;
 use crate::metadata::MetadataLog;
 use crate::partitions::PartitionTable;
 use crate::runtime::{Runtime, TaskHandle};
+use crate::share_states::ShareStates;
 use chronik_config::Config;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::remote::{self, Commit};
-use chronik_core::metadata::requests::{Answer, Request};
 use chronik_core::remote::Damage;
 use chronik_core::remote::owner::NotOwner;
 use chronik_core::remote::store::{RemoteStore, StoreError};
+use commits::Commits;
 use health::Health;
 use index::Index;
 use leader::Leading;
@@ -44,16 +48,14 @@ use objects::Objects;
 use owner::Owner;
 use reads::Reads;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use upload::Uploads;
 
 /// The pause of tasks that have nothing to do, and after a first failure.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a commit waits for the controller, and then for this node's metadata.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Changes of the metadata within this time are looked at together, since that passes over all topics.
 const CHANGES_EVERY: Duration = Duration::from_millis(100);
 
@@ -111,6 +113,9 @@ pub struct Remote {
     partitions: Arc<PartitionTable>,
     objects: Arc<Objects>,
     uploads: Uploads,
+    commits: Commits,
+    /// One permit for each sweep that runs.
+    sweeps: Semaphore,
     health: Arc<Health>,
     owner: Owner,
     index: Arc<Index>,
@@ -136,13 +141,15 @@ impl Remote {
     ) -> Arc<Self> {
         let (runtime, remote) = (partitions.runtime().clone(), &config.remote);
         let objects = Arc::new(Objects::new(store, metadata.image().cluster_id(), remote, runtime.clone()));
-        let (index, health) = (Arc::new(Index::new(objects.clone())), Arc::new(Health::new(runtime.clone())));
+        let (index, health) = (Arc::new(Index::new(objects.clone())), Arc::new(Health::new(objects.clone())));
         let half = remote.memory_bytes.as_usize() / 2;
         Arc::new(Self {
             config: remote.clone(),
             retention_every: config.topics.retention_check_interval_ms.duration(),
             uploads: Uploads::new(half, u64::try_from(remote.upload_bytes_per_second.0).ok()),
             reads: Reads::new(index.clone(), health.clone(), half),
+            commits: Commits::default(),
+            sweeps: Semaphore::new(sweep::SWEEPS_MAX),
             owner: Owner::default(),
             runtime,
             metadata,
@@ -156,12 +163,20 @@ impl Remote {
 
     /// Runs forever. A node without a store runs the tasks of its partitions, too, so that they report it.
     pub async fn run(self: Arc<Self>, groups: Arc<Groups>) {
+        self.run_with(groups, None).await;
+    }
+
+    /// Like [`Remote::run`], and also uploads the progress of share groups.
+    pub(crate) async fn run_with(self: Arc<Self>, groups: Arc<Groups>, share_states: Option<Arc<ShareStates>>) {
+        let lead = futures_util::future::join(self.lead(), self.send_commits());
         if !self.objects.has_store() {
-            return self.lead().await;
+            lead.await;
+            return;
         }
-        let (check, purge, save) = (state::check(&self), state::purge(&self), state::save(&self, &groups));
+        let (check, purge) = (state::check(&self), state::purge(&self));
+        let save = state::save(&self, &groups, share_states.as_deref());
         let watch = futures_util::future::join(self.watch_owner(), self.release_idle());
-        futures_util::future::join5(self.lead(), watch, check, purge, save).await;
+        futures_util::future::join5(lead, watch, check, purge, save).await;
     }
 
     async fn release_idle(&self) {
@@ -207,34 +222,5 @@ impl Remote {
 
     fn is_controller(&self) -> bool {
         self.controller.as_ref().is_none_or(|controller| controller.is_controller())
-    }
-
-    /// Changes the pointer of a partition that this broker leads. Returns when this broker has applied the change.
-    pub async fn commit(&self, commit: Commit) -> Result<(), RemoteError> {
-        let holds = match &self.controller {
-            None => {
-                let node = self.metadata.node();
-                let decide = move |image: &Image| remote::commit(image, node, &commit);
-                self.metadata.propose_infallible::<_, Infallible>(decide).await.map_err(|why| why.to_string())
-            }
-            Some(controller) => match controller.send(&Request::Remote(commit), COMMIT_TIMEOUT).await {
-                Ok(Answer::Remote(holds)) => Ok(holds),
-                Ok(Answer::Refused(why)) => Err(why.to_string()),
-                Ok(other) => Err(format!("unexpected answer: {other:?}")),
-                Err(why) => Err(why.to_string()),
-            },
-        };
-        if !holds.map_err(RemoteError::Metadata)? {
-            return Err(RemoteError::Outdated);
-        }
-        let mut images = self.metadata.subscribe();
-        let applied = images.wait_for(|image| {
-            let is = image.pointer(commit.log).unwrap_or_default();
-            is.start >= commit.start && commit.head.is_none_or(|head| is.head.stamp.version >= head.stamp.version)
-        });
-        match self.runtime.timeout(COMMIT_TIMEOUT, applied).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(RemoteError::Metadata("this node lags behind the controller".into())),
-        }
     }
 }

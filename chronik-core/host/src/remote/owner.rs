@@ -17,6 +17,7 @@ use chronik_core::remote::owner::{Claim, NotOwner, Verdict, judge, node_key};
 use chronik_core::remote::{keys, seal};
 use chronik_core::time::Monotonic;
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -47,8 +48,10 @@ type Looked = Result<Arc<Look>, RemoteError>;
 /// What this node knows of the store's owner.
 #[derive(Default)]
 pub(super) struct Owner {
-    /// The last look, and when it began. It is locked during a look.
-    last: tokio::sync::Mutex<Option<(Monotonic, Looked)>>,
+    /// The last look, with its number and when it began. It is locked during a look.
+    last: tokio::sync::Mutex<Option<(u64, Monotonic, Looked)>>,
+    /// The number of the next look. A clock cannot tell which of two events at the same time was first.
+    next: AtomicU64,
     /// The last look that the store has answered, and since when looks have had this verdict.
     answered: Mutex<Option<Answered>>,
 }
@@ -88,16 +91,17 @@ fn claims(keys: &[String]) -> Vec<Claim> {
 impl Remote {
     /// Fails unless the cluster has owned the store a moment ago.
     pub(super) async fn check_owns(&self) -> Result<(), RemoteError> {
-        self.owns_since(Monotonic(self.runtime.monotonic().0.saturating_sub(REUSED_FOR))).await
+        self.owns(REUSED_FOR).await
     }
 
-    /// Fails unless the cluster owns the store after all requests that have ended.
+    /// Fails unless the cluster owns the store after all requests that have ended. Callers share a listing that begins after
+    /// all their calls.
     pub(super) async fn check_still_owns(&self) -> Result<(), RemoteError> {
-        self.owns_since(self.runtime.monotonic()).await
+        self.owns(Duration::ZERO).await
     }
 
-    async fn owns_since(&self, since: Monotonic) -> Result<(), RemoteError> {
-        match self.look(since).await?.verdict {
+    async fn owns(&self, reused_for: Duration) -> Result<(), RemoteError> {
+        match self.look(reused_for).await?.verdict {
             Verdict::Owns => Ok(()),
             Verdict::Refused(why) => Err(RemoteError::NotOwner(why)),
             Verdict::Unclaimed | Verdict::Inherits(_) | Verdict::Granted(_) => Err(RemoteError::Outdated),
@@ -132,13 +136,16 @@ impl Remote {
         lock(&self.owner.answered).as_ref().map(|answered| answered.look.verdict)
     }
 
-    /// Returns a look that began at `since` or later.
-    async fn look(&self, since: Monotonic) -> Looked {
+    /// Returns a look that begins after this call, or began less than `reused_for` before it.
+    async fn look(&self, reused_for: Duration) -> Looked {
+        let (called_at, first_after) = (self.runtime.monotonic(), self.owner.next.load(Ordering::SeqCst));
         let mut last = self.owner.last.lock().await;
-        if let Some((_, looked)) = last.as_ref().filter(|(began, _)| *began >= since) {
+        if let Some((number, began, looked)) = &*last
+            && (*number >= first_after || called_at < *began + reused_for)
+        {
             return looked.clone();
         }
-        let at = self.runtime.monotonic();
+        let (number, at) = (self.owner.next.fetch_add(1, Ordering::SeqCst), self.runtime.monotonic());
         let looked = self.compare().await.map(Arc::new).and_then(|look| {
             let mut answered = lock(&self.owner.answered);
             let is_newer = |verdict| matches!(verdict, Verdict::Refused(NotOwner::Newer(_)));
@@ -148,7 +155,7 @@ impl Remote {
             *answered = Some(Answered { look: look.clone(), at, since });
             if may_lag { Err(RemoteError::Outdated) } else { Ok(look) }
         });
-        *last = Some((at, looked.clone()));
+        *last = Some((number, at, looked.clone()));
         looked
     }
 
@@ -207,7 +214,7 @@ impl Remote {
             return if self.is_controller() { self.release(claiming).await } else { Ok(()) };
         }
         claiming.has_released = false;
-        let look = self.look(self.runtime.monotonic()).await?;
+        let look = self.look(Duration::ZERO).await?;
         match look.verdict {
             Verdict::Refused(why) => return Err(RemoteError::NotOwner(why)),
             Verdict::Owns if !image.has_marks() => return Ok(()),
@@ -305,5 +312,76 @@ impl Remote {
         }
         claiming.has_released = true;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engines::Engines;
+    use crate::metadata::{MetadataLog, Options};
+    use crate::partitions::PartitionTable;
+    use crate::partitions::tests::context;
+    use crate::runtime::clock::Clock;
+    use bytes::Bytes;
+    use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
+    use chronik_storage_memory::MemoryEngine;
+    use futures_util::FutureExt;
+    use futures_util::future::{join, join_all};
+    use std::ops::Range;
+    use std::pin::pin;
+
+    /// A listing has the keys from when it began.
+    #[derive(Default)]
+    struct SlowListings {
+        keys: Mutex<Vec<String>>,
+        listings: AtomicU64,
+    }
+
+    #[async_trait::async_trait]
+    impl RemoteStore for SlowListings {
+        async fn put(&self, key: &str, _: Bytes) -> Result<(), StoreError> {
+            lock(&self.keys).push(key.to_owned());
+            Ok(())
+        }
+
+        async fn get(&self, key: &str, _: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+            panic!("{key} is read")
+        }
+
+        async fn delete(&self, key: &str) -> Result<(), StoreError> {
+            panic!("{key} is deleted")
+        }
+
+        async fn list(&self, _: &str, _: Option<&str>) -> Result<Listing, StoreError> {
+            self.listings.fetch_add(1, Ordering::SeqCst);
+            let keys = lock(&self.keys).clone();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            Ok(Listing { keys, has_more: false })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn uploads_share_a_listing_of_the_claims_that_begins_after_their_manifests() {
+        let engine = Arc::new(MemoryEngine::new(1 << 20));
+        let engines = Arc::new(Engines::only("memory", engine.clone()));
+        let table = Arc::new(PartitionTable::new(engines, context(Clock::start())));
+        let options = Options::new(NodeId(1), Default::default());
+        let metadata = MetadataLog::open(engine, options, table.runtime().clone()).await.expect("it opens");
+        let store = Arc::new(SlowListings::default());
+        let remote = Remote::new(&Default::default(), Some(store.clone()), metadata, None, table);
+
+        let mut first = pin!(remote.check_still_owns());
+        assert_eq!(first.as_mut().now_or_never(), None);
+        assert_eq!(store.listings.load(Ordering::SeqCst), 1);
+        // The clock has not advanced since that listing began.
+        let grant = Claim::of_restore(7, [9; 16]);
+        remote.objects.put_claim(grant).await.expect("written");
+        let (later, first) = join(join_all((0..20).map(|_| remote.check_still_owns())), first).await;
+        let refused = Err(RemoteError::NotOwner(NotOwner::Other(grant)));
+        assert_ne!(first, refused);
+        assert_eq!(later, vec![refused.clone(); 20]);
+        assert_eq!(remote.check_owns().await, refused);
+        assert_eq!(store.listings.load(Ordering::SeqCst), 2);
     }
 }

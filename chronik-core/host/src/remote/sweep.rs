@@ -11,15 +11,21 @@ use chronik_core::remote::garbage::Sweep;
 use chronik_core::remote::keys::Kind;
 use chronik_core::remote::owner::may_delete;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// One of this many sweeps lists all objects, for writes that arrived late: once a day by default.
 const FULL_EVERY: u64 = 144;
+/// Sweeps of all partitions at the same time. They leave most turns for listings to those of the claims, which uploads wait for.
+pub(super) const SWEEPS_MAX: usize = 8;
 
 impl Leading {
     pub(super) async fn run_sweeps(&self) {
         if self.remote.metadata.image().ownership().is_read_only {
             return;
         }
+        let (runtime, delay) = (&self.remote.runtime, self.remote.config.delete_delay_ms.duration());
+        // All partitions begin together after a start or a change of leader. Each takes its own place in the interval.
+        runtime.sleep(Duration::from_millis(runtime.seed() % (delay.as_millis() as u64).max(1))).await;
         let mut swept: Option<Head> = None;
         for round in 0.. {
             let head = self.remote.metadata.image().pointer(self.log).unwrap_or_default().head;
@@ -27,8 +33,9 @@ impl Leading {
             let has_orphans = swept != Some(head) && self.may_have_orphans.swap(false, Ordering::Relaxed);
             let is_cleared = swept.is_none_or(|swept| swept.generation != head.generation);
             let is_full = has_orphans || is_cleared || round % FULL_EVERY == 0;
-            self.remote.runtime.sleep(self.remote.config.delete_delay_ms.duration()).await;
+            runtime.sleep(delay).await;
             if is_full || swept != Some(head) {
+                let _turn = self.remote.sweeps.acquire().await;
                 let outcome = Box::pin(self.sweep(head, is_full)).await;
                 self.note(Activity::Delete, &outcome);
                 swept = outcome.ok().map(|()| head);

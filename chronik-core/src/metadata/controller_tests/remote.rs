@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ids::LogId;
-use crate::metadata::remote::{Commit, commit, purged};
+use crate::metadata::remote::{Commit, commit, commit_all, purged};
 use crate::remote::Head;
 use crate::remote::keys::Stamp;
 use std::sync::Arc;
@@ -80,4 +80,35 @@ fn only_the_leader_commits_and_pointers_outlive_their_topic() {
     assert_eq!(update_features(&cluster.image, &Default::default(), &lower), Err(UpdateFeaturesError::HasRemote));
     cluster.carry_out(purged(&cluster.image, log.topic));
     assert!(update_features(&cluster.image, &Default::default(), &lower).is_ok());
+}
+
+#[test]
+fn each_commit_of_a_batch_sees_the_earlier_ones_and_has_its_own_answer() {
+    let (mut cluster, log) = with_store(Cluster::of(&[1]));
+    change(&mut cluster, ENABLE).expect("enabled");
+    let other = LogId { topic: cluster.create(named("u")).expect("created").id, partition: 0 };
+    let epoch = LeaderEpoch(0);
+    let head =
+        |nonce| Head { stamp: Stamp { epoch, version: 1, nonce }, end: Offset(10), objects: 1, ..Head::default() };
+    let upload = |nonce| Commit { log, epoch, start: Offset::ZERO, head: Some(head(nonce)) };
+    let expiry = |log, start| Commit { log, epoch, start: Offset(start), head: None };
+    let batch = [
+        expiry(log, 4),
+        expiry(LogId { partition: 99, ..log }, 4),
+        upload(1),
+        upload(2),
+        Commit { epoch: LeaderEpoch(1), ..expiry(log, 9) },
+        expiry(log, 2),
+        expiry(other, 3),
+    ];
+    let expected = [true, false, true, false, false, true, true];
+    let decision = commit_all(&cluster.image, NodeId(1), &batch);
+    assert_eq!(decision.records.len(), 2, "one for each changed partition");
+    assert_eq!(cluster.carry_out(decision).0, expected);
+    assert_eq!(cluster.image.pointer(log).map(|it| (it.start, it.head)), Some((Offset(4), head(1))));
+    assert_eq!(cluster.image.pointer(other).map(|it| it.start), Some(Offset(3)));
+
+    let repeated = commit_all(&cluster.image, NodeId(1), &batch);
+    assert_eq!(repeated.records, []);
+    assert_eq!(repeated.reply, expected);
 }

@@ -52,6 +52,10 @@ impl Request {
                 let Decision { records, reply } = remote::commit(image, from, asked);
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Remote(reply)))))
             }
+            Request::RemoteBatch(asked) => {
+                let Decision { records, reply } = remote::commit_all(image, from, asked);
+                Some(Ok(Decision::new(records, Outcome::Answer(Answer::RemoteBatch(reply)))))
+            }
             Request::LeadersLack(lacking) => {
                 let records = controller::replace_lacking_leaders(image, from, lacking).records;
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))

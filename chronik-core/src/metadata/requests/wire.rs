@@ -22,7 +22,7 @@ use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestEnvelope {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15")]
+    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 15")]
     ask: Option<Ask>,
 }
 
@@ -46,8 +46,16 @@ enum Ask {
     LogEnds(LogEndsAsk),
     #[prost(message, tag = "9")]
     GiveUpLogs(LeadersAsk),
+    #[prost(message, tag = "10")]
+    RemoteBatch(RemoteBatchAsk),
     #[prost(message, tag = "15")]
     LeadersLack(LeadersAsk),
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RemoteBatchAsk {
+    #[prost(message, repeated, tag = "1")]
+    commits: Vec<RemoteRecord>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -335,6 +343,9 @@ impl From<&Request> for RequestEnvelope {
                 Ask::LogEnds(LogEndsAsk { broker_epoch: broker_epoch.0, ends: ends.iter().map(one).collect() })
             }
             Request::Remote(commit) => Ask::Remote(commit.into()),
+            Request::RemoteBatch(commits) => {
+                Ask::RemoteBatch(RemoteBatchAsk { commits: commits.iter().map(RemoteRecord::from).collect() })
+            }
             Request::AllocateProducerIds { broker_epoch } => Ask::AllocateProducerIds(broker_epoch.0),
             Request::Forward { listener, frame, client } => Ask::Forward(ForwardAsk {
                 listener: listener.clone(),
@@ -382,6 +393,10 @@ impl TryFrom<RequestEnvelope> for Request {
                 Request::LogEnds { broker_epoch: Offset(asked.broker_epoch), ends }
             }
             Ask::Remote(record) => Request::Remote(record.to_commit(log_id(&record.log)?)),
+            Ask::RemoteBatch(asked) => {
+                let one = |record: &RemoteRecord| log_id(&record.log).map(|log| record.to_commit(log));
+                Request::RemoteBatch(asked.commits.iter().map(one).collect::<Result<_, _>>()?)
+            }
             Ask::AllocateProducerIds(epoch) => Request::AllocateProducerIds { broker_epoch: Offset(epoch) },
             Ask::Forward(ForwardAsk { listener, frame, client }) => {
                 let client = client.map(ForwardedClient::try_from).transpose()?;

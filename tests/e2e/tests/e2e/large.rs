@@ -3,6 +3,8 @@
 //! Nothing acknowledged may be lost, no healthy node may be fenced, and no node may exceed [`MEMORY_BYTES_MAX`]. The time of
 //! each step is printed and not checked. `CHRONIK_LARGE_TOPICS` scales the partitions and the bytes.
 
+mod tiered;
+
 use crate::restarts::restart;
 use chronik_e2e::cluster::{Cluster, TIMEOUT};
 use chronik_e2e::workload::clients::Clients;

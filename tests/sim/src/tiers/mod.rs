@@ -2,6 +2,8 @@
 
 pub mod owners;
 pub mod store;
+#[cfg(test)]
+mod tests;
 
 use crate::check::cluster_state::ClusterState;
 use crate::check::{Violation, violation};

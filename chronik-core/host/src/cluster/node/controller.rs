@@ -5,6 +5,7 @@
 //! entry has been applied. A node that stops being the leader discards pending decisions and answers that the outcome
 //! is unknown.
 
+use super::commits::QueuedCommits;
 use super::members::participants;
 use super::moves::MoveRounds;
 use super::reply::Reply;
@@ -26,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Proposals that are combined into one entry.
-const PROPOSALS_PER_ENTRY: usize = 256;
+pub(super) const PROPOSALS_PER_ENTRY: usize = 256;
 
 /// The proposals of one entry, each with its own outcome so far.
 pub(super) type Decided = Vec<(Box<dyn Proposal>, Outcome)>;
@@ -41,6 +42,7 @@ pub(super) struct ControllerState {
     pub(super) image: Image,
     /// Decisions whose entries have not been applied yet, in log order.
     waiting: VecDeque<(Mark, Decided)>,
+    pub(super) commits: QueuedCommits,
     liveness: Liveness,
     leader_return: LeaderReturn,
     comparisons: Comparisons,
@@ -113,6 +115,7 @@ impl Node {
                 image,
                 hands_over: !obstacles.is_empty(),
                 waiting: VecDeque::new(),
+                commits: QueuedCommits::default(),
                 liveness: Liveness::new(now, self.session, &self.image, silent, obstacles.clone()),
                 leader_return: LeaderReturn::new(self.leader_return_delay),
                 comparisons: Comparisons::new(self.log_comparison_timeout),
@@ -223,17 +226,15 @@ impl Node {
             self.propose_records("partitions led by their preferred replicas", records);
         }
         self.move_replicas();
+        self.propose_commits();
         self.run_effects()
     }
 
     /// Decides this proposal and the queued ones, as one entry.
     pub(super) fn propose(&mut self, first: Box<dyn Proposal>) {
-        let (index, term) = (self.raft.last_index() + 1, self.raft.role().term);
-        let (leader, bytes_max) = (self.raft.role().leader, self.entry_bytes_max());
-        let Some(state) = &mut self.controller else {
-            return first.answer(Err(ProposeError::NotController { leader }));
+        let Some(mut batch) = self.new_batch() else {
+            return first.answer(Err(ProposeError::NotController { leader: self.raft.role().leader }));
         };
-        let mut batch = ProposalBatch::new(&state.image, place(Mark { index, term }), bytes_max);
         batch.take(first);
         let mut behind = None;
         while behind.is_none() && !batch.is_full() && batch.len() < PROPOSALS_PER_ENTRY {
@@ -243,6 +244,32 @@ impl Node {
                 Err(_) => break,
             }
         }
+        self.write_batch(batch);
+        match behind {
+            Some(Command::Listen(listener, reply)) => self.publisher.listen(listener, reply),
+            // The loop in [`Node::run`] then sees a closed channel.
+            Some(Command::Close(reply)) => {
+                let _ = reply.send(());
+                self.commands.close();
+            }
+            Some(Command::Propose(_)) | None => {}
+        }
+    }
+
+    fn next_entry(&self) -> Mark {
+        Mark { index: self.raft.last_index() + 1, term: self.raft.role().term }
+    }
+
+    /// An empty batch for the next entry. `None` on other nodes than the controller.
+    pub(super) fn new_batch(&self) -> Option<ProposalBatch> {
+        let state = self.controller.as_ref()?;
+        Some(ProposalBatch::new(&state.image, place(self.next_entry()), self.entry_bytes_max()))
+    }
+
+    /// Proposes the batch as the next entry.
+    pub(super) fn write_batch(&mut self, batch: ProposalBatch) {
+        let Mark { index, term } = self.next_entry();
+        let Some(state) = &mut self.controller else { return };
         let ProposalBatch { image, records, decided, .. } = batch;
         if records.is_empty() {
             // The decision may depend on entries that are not committed yet: answer after the last of them.
@@ -271,15 +298,6 @@ impl Node {
                     decided.into_iter().for_each(|(proposal, _)| proposal.answer(refused()));
                 }
             }
-        }
-        match behind {
-            Some(Command::Listen(listener, reply)) => self.publisher.listen(listener, reply),
-            // The loop in [`Node::run`] then sees a closed channel.
-            Some(Command::Close(reply)) => {
-                let _ = reply.send(());
-                self.commands.close();
-            }
-            Some(Command::Propose(_)) | None => {}
         }
     }
 
@@ -335,10 +353,11 @@ impl Node {
             | Request::AlterPartitions(_)
             | Request::AllocateProducerIds { .. }
             | Request::LeadersLack(_)
-            | Request::GiveUpLogs(_)
-            | Request::Remote(_) => {
-                self.decide(from, request, reply);
+            | Request::GiveUpLogs(_) => {
+                let proposal = self.proposal(from, request, reply);
+                self.propose(proposal);
             }
+            Request::Remote(_) | Request::RemoteBatch(_) => self.queue_commits(from, request, reply),
             Request::LogEnds { broker_epoch, ends } => {
                 let Some(state) = &mut self.controller else { return };
                 state.comparisons.report(now, &state.image, from, broker_epoch, &ends);
@@ -393,14 +412,14 @@ impl Node {
         });
     }
 
-    /// Decides a broker's request that writes records. Answers it when the decision has been applied and its listeners
-    /// have run on this node.
-    fn decide(&mut self, from: NodeId, request: Request, reply: Reply) {
+    /// The proposal for a broker's request that writes records. The request is answered when the decision has been applied and
+    /// its listeners have run on this node.
+    pub(super) fn proposal(&self, from: NodeId, request: Request, reply: Reply) -> Box<dyn Proposal> {
         let (sender, outcome) = oneshot::channel();
         let decide = move |image: &Image| {
             request.decide(image, from).unwrap_or_else(|| Err(RequestError::Invalid("it writes no records".into())))
         };
-        self.propose(Box::new(DecisionProposal::new(decide, sender)));
+        let proposal: Box<dyn Proposal> = Box::new(DecisionProposal::new(decide, sender));
         let (transport, leader) = (self.transport.clone(), self.raft.role().leader);
         let applied = self.publisher.images();
         self.runtime.spawn(async move {
@@ -416,6 +435,7 @@ impl Node {
             };
             reply.send(&*transport, &answer);
         });
+        proposal
     }
 
     pub(super) fn reply(&self, reply: Reply, answer: &Answer) {

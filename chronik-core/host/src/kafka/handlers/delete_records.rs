@@ -14,18 +14,30 @@ use chronik_core::metadata::remote::Commit;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_records::*;
+use futures_util::future::join_all;
 use std::sync::Arc;
 
 const HIGH_WATERMARK: i64 = -1;
+/// The partitions of a request whose log starts move at the same time. Those with a remote tier share a request to the controller.
+const PARTITIONS_AT_ONCE: usize = 32;
 
 impl Handler for DeleteRecordsRequest {
     fn handle(self, call: Call) -> Reply<DeleteRecordsResponse> {
         Reply::exclusive(async move {
+            let mut all = Vec::new();
+            for topic in &self.topics {
+                all.extend(topic.partitions.iter().map(|requested| (&*topic.name, requested)));
+            }
+            let mut outcomes = Vec::with_capacity(all.len());
+            for some in all.chunks(PARTITIONS_AT_ONCE) {
+                outcomes.extend(join_all(some.iter().map(|(topic, requested)| delete(&call, topic, requested))).await);
+            }
+            let mut outcomes = outcomes.into_iter();
             let mut topics = Vec::with_capacity(self.topics.len());
             for topic in self.topics {
                 let mut partitions = Vec::with_capacity(topic.partitions.len());
-                for requested in &topic.partitions {
-                    let (low_watermark, code) = match delete(&call, &topic.name, requested).await {
+                for (requested, outcome) in topic.partitions.iter().zip(&mut outcomes) {
+                    let (low_watermark, code) = match outcome {
                         Ok(start) => (start.0, ErrorCode::NONE),
                         Err(code) => (-1, code),
                     };

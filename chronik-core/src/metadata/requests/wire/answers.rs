@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerEnvelope {
-    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7, 8, 15")]
+    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15")]
     said: Option<Said>,
 }
 
@@ -37,8 +37,16 @@ enum Said {
     Voter(i32),
     #[prost(bool, tag = "8")]
     Remote(bool),
+    #[prost(message, tag = "9")]
+    RemoteBatch(RemoteBatchAnswer),
     #[prost(message, tag = "15")]
     Decided(()),
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RemoteBatchAnswer {
+    #[prost(bool, repeated, tag = "1")]
+    hold: Vec<bool>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -179,6 +187,7 @@ impl From<&Answer> for AnswerEnvelope {
             }
             Answer::Forwarded { frame } => Said::Forwarded(frame.clone()),
             Answer::Remote(holds) => Said::Remote(*holds),
+            Answer::RemoteBatch(hold) => Said::RemoteBatch(RemoteBatchAnswer { hold: hold.clone() }),
             Answer::Decided => Said::Decided(()),
             Answer::Voter(step) => Said::Voter(VoterCode::from(*step).into()),
         };
@@ -215,6 +224,7 @@ impl TryFrom<AnswerEnvelope> for Answer {
                 Answer::Voter(code.into())
             }
             Said::Remote(holds) => Answer::Remote(holds),
+            Said::RemoteBatch(answer) => Answer::RemoteBatch(answer.hold),
             Said::Decided(()) => Answer::Decided,
             Said::ProducerIds(ProducerIdsAnswer { first, count }) => {
                 Answer::ProducerIds(ProducerIdBlock { first: ProducerId(first), count })

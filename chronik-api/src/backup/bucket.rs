@@ -4,16 +4,17 @@ use super::target::Target;
 use super::{BackupError, Progress, Report};
 use crate::assemble::{self, Purpose};
 use crate::config::Config;
+use chronik_core::batch::Batch;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::backup::{FromStore, NotABackup, Restored};
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
+use chronik_core::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use chronik_core::metadata::ownership::Ownership;
 use chronik_core::metadata::{Image, Topic};
-use chronik_core::remote::Pointer;
 use chronik_core::remote::earlier::Earlier;
 use chronik_core::remote::keys::{self, Name};
 use chronik_core::remote::owner::{Claim, generation_of, next_generation};
 use chronik_core::remote::store::{RemoteStore, StoreError};
+use chronik_core::remote::{Pointer, shares};
 use chronik_host::remote::RemoteError;
 use chronik_host::remote::objects::Objects;
 use chronik_host::restore::Restore;
@@ -24,8 +25,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Partitions or objects that are read at the same time.
-const CONCURRENT: usize = 8;
+/// Objects of records that are checked at the same time. Each takes the memory of a chunk.
+const CHECKS_MAX: usize = 8;
+/// Partitions or small objects that are read at the same time: enough to use all listings and reads that [`Objects`] allows at once.
+const CONCURRENT: usize = 64;
+/// Logs that are created at the same time. Each needs a few syncs and descriptors.
+const NEW_LOGS_MAX: usize = 32;
 /// The folders of a store in which a cluster is looked for.
 const FOLDERS_MAX: usize = 100;
 const SCHEMAS_LOST: &str = "the schemas of the registry, which an earlier state may have (`chronik remote states`)";
@@ -34,6 +39,8 @@ const SCHEMAS_LOST: &str = "the schemas of the registry, which an earlier state 
 pub struct Bucket {
     objects: Objects,
     pub image: Image,
+    /// It shows an earlier state.
+    is_earlier: bool,
 }
 
 /// The uploaded records of all topics, or of one.
@@ -46,7 +53,12 @@ pub struct Contents {
     pub damage: Vec<String>,
     /// One line for each group of objects that is not used.
     pub unused: Vec<String>,
+    /// The state may lack the progress of some share groups.
+    pub lacks_shares: bool,
 }
+
+/// Is called often during a restore, with what is being done to the partitions, to how many it is done, and their number.
+pub type Step<'a> = &'a mut dyn FnMut(&str, usize, usize);
 
 /// What a restored broker does with the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +99,7 @@ fn store(config: &Config) -> Result<(Arc<dyn RemoteStore>, &String), BackupError
 }
 
 fn objects(store: Arc<dyn RemoteStore>, cluster_id: &str, config: &Config) -> Objects {
-    Objects::new(Some(store), cluster_id, &config.remote, Runtime::tokio_without_writes(Clock::start()))
+    Objects::new(Some(store), cluster_id, &config.remote, Runtime::tokio_without_writes(Clock::start())).patient()
 }
 
 /// The objects of a cluster that has a state in the store. Without `cluster_id`, the store must have exactly one such cluster.
@@ -160,7 +172,7 @@ impl Bucket {
         let metadata = if_intact(read.await)?.map_err(|why| {
             BackupError::Refused(format!("{why}\n  Choose a state of `chronik remote states` with --state."))
         })?;
-        Ok(Self { objects, image: Image::from_backup(&metadata)? })
+        Ok(Self { objects, image: Image::from_backup(&metadata)?, is_earlier: state.is_some() })
     }
 
     /// The partitions with a remote tier, of topics that exist or can be restored.
@@ -196,7 +208,7 @@ impl Bucket {
                 Vec::new()
             });
             let checks = stream::iter(entries).map(async |entry| (entry, self.objects.check(log, &entry, drop).await));
-            let mut checks = checks.buffered(CONCURRENT);
+            let mut checks = checks.buffered(CHECKS_MAX);
             while let Some((entry, outcome)) = checks.next().await {
                 lost.extend(if_intact(outcome)?.err().map(|why| (entry.base..entry.end, why)));
                 bytes += entry.bytes;
@@ -211,10 +223,13 @@ impl Bucket {
             contents.damage.extend(damage.map(|why| format!("{}-{}, {why}", topic.name, log.partition)));
             contents.add(&pointer);
         }
-        for partition in self.offset_partitions().filter(|_| only.is_none()) {
+        for LogId { partition, .. } in self.logs_of(CONSUMER_OFFSETS).filter(|_| only.is_none()) {
             // A new coordinator may not have uploaded its offsets yet.
             let damage = if_intact(self.objects.restored_offsets(partition, &self.image).await)?.err();
             contents.damage.extend(damage.filter(|why| !why.is_missing()).map(|why| why.to_string()));
+        }
+        if only.is_none() {
+            self.share_starts(&mut contents).await?;
         }
         if only.is_none() && self.image.schemas_log().is_some() {
             let damage = if_intact(self.objects.restored_schemas().await)?.err();
@@ -232,15 +247,62 @@ impl Bucket {
         }
     }
 
-    fn offset_partitions(&self) -> impl Iterator<Item = i32> {
-        (0..).take(self.image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len()))
+    fn logs_of(&self, topic: &str) -> impl Iterator<Item = LogId> {
+        self.image.topic(topic).into_iter().flat_map(|topic| logs(topic))
+    }
+
+    /// The start offsets of all share groups. Earlier releases upload none, and a new coordinator may not have done so yet.
+    async fn share_starts(&self, contents: &mut Contents) -> Result<Vec<shares::Start>, RemoteError> {
+        let reads = stream::iter(self.logs_of(SHARE_GROUP_STATE)).map(|log| self.objects.share_starts(log.partition));
+        let mut starts = Vec::new();
+        for read in reads.buffered(CONCURRENT).collect::<Vec<_>>().await {
+            match if_intact(read)? {
+                Ok(read) => starts.extend(read),
+                Err(why) => {
+                    contents.lacks_shares = true;
+                    let damage = (!why.is_missing()).then(|| format!("the progress of some share groups: {why}"));
+                    contents.damage.extend(damage);
+                }
+            }
+        }
+        Ok(starts)
+    }
+
+    /// The batches of the coordinators and of the registry, in a broker with this metadata.
+    async fn internal_logs(
+        &self,
+        image: &Image,
+        contents: &mut Contents,
+    ) -> Result<BTreeMap<LogId, Vec<Batch>>, RemoteError> {
+        let mut logs = BTreeMap::new();
+        let reads = stream::iter(self.logs_of(CONSUMER_OFFSETS))
+            .map(async |log| (log, self.objects.restored_offsets(log.partition, image).await));
+        for (log, read) in reads.buffered(CONCURRENT).collect::<Vec<_>>().await {
+            match if_intact(read)? {
+                Ok(batches) => drop(logs.insert(log, batches)),
+                Err(why) => contents.damage.push(format!("the offsets of some groups: {why}")),
+            }
+        }
+        shares::restore(self.share_starts(contents).await?, image, Clock::start().wall(), &mut logs);
+        if let Some(log) = image.schemas_log() {
+            match if_intact(self.objects.restored_schemas().await)? {
+                Ok(batches) => drop(logs.insert(log, batches)),
+                Err(why) => contents.damage.push(format!("{SCHEMAS_LOST}: {why}")),
+            }
+        }
+        Ok(logs)
     }
 
     /// Writes the data directory of a single broker whose logs are empty, and begin after the uploaded records. Damage does not
     /// prevent that: it concerns single partitions. Only the restore of an owner writes to the store.
-    pub async fn restore(&self, role: Role, target: &Target) -> Result<(Restored, Contents), BackupError> {
+    pub async fn restore(
+        &self,
+        role: Role,
+        target: &Target,
+        step: Step<'_>,
+    ) -> Result<(Restored, Contents), BackupError> {
         // A directory that is refused must not cost the present owner its store.
-        target.write(async |restore| self.fill(restore, role, target).await).await
+        target.write(async |restore| self.fill(restore, role, target, step).await).await
     }
 
     /// The generation after all that the store has seen.
@@ -252,7 +314,7 @@ impl Bucket {
     }
 
     /// The pointers to the newest manifests.
-    async fn newest(&self) -> Result<(BTreeMap<LogId, Pointer>, Contents), RemoteError> {
+    async fn newest(&self, step: Step<'_>) -> Result<(BTreeMap<LogId, Pointer>, Contents), RemoteError> {
         let (mut pointers, mut contents) = (self.image.pointers().collect::<BTreeMap<_, _>>(), Contents::default());
         // The state of an earlier release does not show whether a deleted topic was erased.
         if !self.image.has_marks() {
@@ -273,12 +335,16 @@ impl Bucket {
             let damage: Vec<_> = lost.iter().map(|why| format!("{}-{}, {why}", topic.name, log.partition)).collect();
             Ok::<_, RemoteError>((log, pointer, damage, unnamed))
         });
-        for (log, pointer, damage, unnamed) in newest.buffered(CONCURRENT).try_collect::<Vec<_>>().await? {
+        let (mut newest, count) = (newest.buffer_unordered(CONCURRENT), self.partitions().count());
+        while let Some((log, pointer, damage, unnamed)) = newest.try_next().await? {
             pointers.insert(log, pointer);
             contents.add(&pointer);
             contents.damage.extend(damage);
             contents.unused.extend(unnamed);
+            step("found in the store", contents.partitions, count);
         }
+        contents.damage.sort();
+        contents.unused.sort();
         Ok((pointers, contents))
     }
 
@@ -287,6 +353,7 @@ impl Bucket {
         restore: Restore<'_>,
         role: Role,
         target: &Target,
+        step: Step<'_>,
     ) -> Result<(Restored, Contents), BackupError> {
         let broker = target.new_broker();
         let grant = Claim::of_restore(self.next_generation().await?, broker.cluster_id);
@@ -299,48 +366,43 @@ impl Bucket {
                 Ownership::of(grant)
             }
         };
-        let (pointers, mut contents) = self.newest().await?;
+        let (pointers, mut contents) = self.newest(step).await?;
         let store = FromStore { pointers: &pointers, history: grant.history, ownership, now: Clock::start().wall() };
-        let restored = self.image.restored_from(&broker, store).map_err(NotABackup::from)?;
-        let mut offsets = BTreeMap::new();
-        for partition in self.offset_partitions() {
-            match if_intact(self.objects.restored_offsets(partition, &restored.image).await)? {
-                Ok(batches) => drop(offsets.insert(partition, batches)),
-                Err(why) => contents.damage.push(format!("the offsets of some groups: {why}")),
-            }
-        }
-        let (schemas_log, mut schemas) = (restored.image.schemas_log(), Vec::new());
-        if schemas_log.is_some() {
-            match if_intact(self.objects.restored_schemas().await)? {
-                Ok(batches) => schemas = batches,
-                Err(why) => contents.damage.push(format!("{SCHEMAS_LOST}: {why}")),
-            }
+        let mut restored = self.image.restored_from(&broker, store).map_err(NotABackup::from)?;
+        let batches = self.internal_logs(&restored.image, &mut contents).await?;
+        // The topics of an earlier state get later records, for which later groups may have waited.
+        contents.lacks_shares |= self.is_earlier && self.image.topic(SHARE_GROUP_STATE).is_some();
+        if contents.lacks_shares {
+            restored.image.note_lost_shares(store.now).map_err(NotABackup::from)?;
         }
         if matches!(role, Role::Owner) && self.objects.claims().await?.iter().any(|claim| *claim > grant) {
             let why = "another restore or a recovery has taken the store meanwhile. To replace that cluster, stop it and repeat the command";
             return Err(BackupError::Refused(why.into()));
         }
-        let write = async {
-            for topic in restored.image.topics().chain(restored.image.kept_topics()) {
-                for (partition, _) in (0..).zip(&topic.partitions) {
-                    let id = LogId { topic: topic.id, partition };
-                    let mut log = restore.log(id, restored.image.floor(id).offset, topic.config.segment_bytes).await?;
-                    for batch in
-                        offsets.get(&partition).filter(|_| *topic.name == *CONSUMER_OFFSETS).into_iter().flatten()
-                    {
-                        log.append(batch).await?;
-                    }
-                    for batch in schemas.iter().filter(|_| schemas_log == Some(id)) {
-                        log.append(batch).await?;
-                    }
-                    log.finish().await?;
-                }
+        let (image, failed) = (&restored.image, |why| target.failed(why));
+        let topics = image.topics().chain(image.kept_topics());
+        let all = Vec::from_iter(topics.flat_map(|topic| logs(topic).map(|id| (id, topic.config.segment_bytes))));
+        let count = all.len();
+        let writes = stream::iter(all).map(async |(id, segment_bytes)| {
+            let mut log = restore.log(id, image.floor(id).offset, segment_bytes).await?;
+            for batch in batches.get(&id).into_iter().flatten() {
+                log.append(batch).await?;
             }
-            restore.finish(&restored.image, broker.directory_id).await
-        };
-        write.await.map_err(|why| target.failed(why))?;
+            log.finish().await
+        });
+        let mut writes = writes.buffer_unordered(NEW_LOGS_MAX).enumerate();
+        while let Some((before, written)) = writes.next().await {
+            written.map_err(failed)?;
+            step("created on the disk", before + 1, count);
+        }
+        drop(writes);
+        restore.finish(image, broker.directory_id).await.map_err(failed)?;
         Ok((restored, contents))
     }
+}
+
+fn logs(topic: &Topic) -> impl Iterator<Item = LogId> {
+    (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition })
 }
 
 /// Separates a store that fails, which ends a command, from an object that is lost.

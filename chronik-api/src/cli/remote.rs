@@ -2,7 +2,7 @@
 
 mod adopt;
 
-use super::backup::{LEFT_OUT, left_out, reporter, skipped_schema_ids, some_of};
+use super::backup::{LEFT_OUT, PRINT_EVERY, left_out, reporter, skipped_schema_ids, some_of};
 use super::{ConfigArgs, runtime};
 use crate::backup::BackupError;
 use crate::backup::bucket::{self, Bucket, Contents, Role};
@@ -15,12 +15,13 @@ use chronik_commands::earlier;
 use chronik_commands::hints::explained;
 use chronik_commands::output::{Failure, Table, counted, print_json, printable, rfc3339, size};
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::backup::Restored;
+use chronik_core::metadata::backup::{Restored, SHARES_LOST_DAYS};
 use chronik_core::remote::earlier::Earlier;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::time::Instant;
 
 const REPAIR: &str = "Put such an object back from a copy or an earlier version in the bucket. Otherwise consumers wait at these \
                       offsets, until you move them or delete the records up to there.";
@@ -231,7 +232,7 @@ fn partitions_table(partitions: &[RemotePartition]) -> Table {
 }
 
 /// The contents as a sentence and as JSON.
-fn summary(bucket: &Bucket, Contents { partitions, objects, bytes, damage, unused }: &Contents) -> (String, Value) {
+fn summary(bucket: &Bucket, Contents { partitions, objects, bytes, damage, unused, .. }: &Contents) -> (String, Value) {
     let json = json!({
         "cluster_id": bucket.image.cluster_id(),
         "partitions": partitions,
@@ -288,7 +289,15 @@ async fn restore(role: Role, state: Option<Earlier>, keeps_all_records: bool, ar
     let target =
         Target { data_directory: config.node.data_dir.clone(), node: NodeId(config.node.id), keeps_all_records };
     let bucket = Bucket::at(bucket::find(&config, args.cluster_id).await?, state).await?;
-    let (Restored { image, left_out: configs }, contents) = bucket.restore(role, &target).await?;
+    let mut printed_at = Instant::now();
+    let mut step = |what: &str, done: usize, count: usize| {
+        if done == count || printed_at.elapsed() >= PRINT_EVERY {
+            printed_at = Instant::now();
+            // The work goes on without a reader.
+            let _ = writeln!(io::stderr(), "{done} of {} {what}", counted(count, "partition"));
+        }
+    };
+    let (Restored { image, left_out: configs }, contents) = bucket.restore(role, &target, &mut step).await?;
     let deleted: Vec<_> = image.kept_topics().map(|topic| topic.name.to_string()).collect();
     let lost = bucket.image.kept_topics().filter(|topic| image.kept_topic(topic.id).is_none());
     let lost: Vec<_> = lost.map(|topic| topic.name.to_string()).collect();
@@ -298,6 +307,7 @@ async fn restore(role: Role, state: Option<Earlier>, keeps_all_records: bool, ar
     let schema_ids_skipped = image.schema_ids_skipped() - bucket.image.schema_ids_skipped();
     if args.json {
         json["schema_ids_skipped"] = schema_ids_skipped.into();
+        json["share_progress_lost"] = contents.lacks_shares.into();
         (json["empty_topics"], json["configs_left_out"]) = (empty.into(), configs.into());
         (json["deleted_topics"], json["deleted_topics_lost"]) = (deleted.into(), lost.into());
         (json["generation"], json["read_only"]) = (image.history().generation.into(), (role == Role::Reader).into());
@@ -315,6 +325,14 @@ async fn restore(role: Role, state: Option<Earlier>, keeps_all_records: bool, ar
         if !names.is_empty() {
             writeln!(out, "{what}: {}.", some_of(names, "; "))?;
         }
+    }
+    if contents.lacks_shares {
+        writeln!(
+            out,
+            "Warning: the state may lack the progress of some share groups. For {SHARES_LOST_DAYS} days, groups without progress begin at \
+             the start of their topics, and repeat finished jobs. To choose another start, run `chronik group reset-offsets GROUP \
+             --share --topic TOPIC` before you start their workers."
+        )?;
     }
     writeln!(out, "{}", skipped_schema_ids(schema_ids_skipped))?;
     match role {

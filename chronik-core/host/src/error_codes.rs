@@ -139,7 +139,9 @@ impl KafkaError for CreatePartitionsError {
             CreatePartitionsError::NoIncrease { .. }
             | CreatePartitionsError::HasThem(_)
             | CreatePartitionsError::Fixed(_) => ErrorCode::INVALID_PARTITIONS,
-            CreatePartitionsError::TooMany(_) | CreatePartitionsError::Mirrored(_) => ErrorCode::POLICY_VIOLATION,
+            CreatePartitionsError::TooMany(_)
+            | CreatePartitionsError::Mirrored(_)
+            | CreatePartitionsError::BeingRestored(_) => ErrorCode::POLICY_VIOLATION,
             CreatePartitionsError::BadReplication(_) => ErrorCode::INVALID_REPLICATION_FACTOR,
             CreatePartitionsError::BadAssignment(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
         }

@@ -13,6 +13,7 @@ use chronik_core::batch::{Batch, EndMarker};
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
+use chronik_core::partition::producers::{Producer, Producers};
 use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, Run, Wal, WalEngine};
@@ -20,6 +21,16 @@ use std::sync::Arc;
 
 /// Batches are collected up to this size for one write.
 const WRITE_BYTES: usize = 1 << 20;
+
+/// The markers that abort the open transactions of a log, without their offsets.
+#[doc(hidden)]
+pub fn abort_markers(producers: &Producers, now: Timestamp) -> Vec<Batch> {
+    let abort = |(id, producer): (_, &Producer)| {
+        let marker = EndMarker { commits: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
+        marker.to_batch(id, producer.epoch, now)
+    };
+    producers.iter().filter(|(_, producer)| producer.open.is_some()).map(abort).collect()
+}
 
 /// A restore that has begun. If it is dropped, it can only be begun again.
 pub struct Restore<'a> {
@@ -87,12 +98,7 @@ impl RestoredLog {
     /// Aborts the open transactions, makes the log durable and closes it. Returns the number of these transactions.
     pub async fn finish(mut self) -> Result<usize, RestoreError> {
         self.begin_at(self.start).await?;
-        let open = self.state.producers.iter().filter(|(_, producer)| producer.open.is_some());
-        let abort = |(id, producer): (_, &chronik_core::partition::producers::Producer)| {
-            let marker = EndMarker { commits: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
-            marker.to_batch(id, producer.epoch, self.now)
-        };
-        let mut markers: Vec<Batch> = open.map(abort).collect();
+        let mut markers = abort_markers(&self.state.producers, self.now);
         for marker in &mut markers {
             let state = self.log.state();
             (marker.header.base_offset, marker.header.leader_epoch) = (state.end, state.last_epoch);

@@ -32,7 +32,15 @@ pub const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
 /// [`record_backup`] sets it. No backup contains it, or each one would differ from the one before.
 pub(super) const LAST_BACKUP: &str = "chronik.backup.last.ms";
 
+/// The configuration of all brokers that has the time of a restore which has lost the progress of share groups.
+pub(super) const SHARES_LOST: &str = "chronik.shares.lost.ms";
+/// For how long after such a restore a share group without a state may be one of the old cluster: until all workers have returned.
+#[doc(hidden)]
+pub const SHARES_LOST_DAYS: i64 = 7;
+
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
+/// The configurations of topics whose defaults a backup has, since they decide which records are deleted.
+const DELETING: [&str; 3] = ["retention.bytes", "retention.ms", "cleanup.policy"];
 
 /// Why the metadata of a backup cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -98,9 +106,44 @@ impl Image {
         self.overrides(&ConfigResource::AllBrokers).get(LAST_BACKUP)?.parse().ok().map(Timestamp)
     }
 
-    /// The metadata for a backup. It contains the hashes of passwords and the secret of the delegation tokens.
+    /// Notes in the metadata of a restored broker that it lacks the progress of some share groups.
+    #[doc(hidden)]
+    pub fn note_lost_shares(&mut self, now: Timestamp) -> Result<(), ApplyError> {
+        let record = config_record(&ConfigResource::AllBrokers, SHARES_LOST, Some(now.0.to_string()));
+        let position = self.position();
+        self.apply(position.next, position.epoch, &record, &mut Delta::default())
+    }
+
+    /// Whether a share group without a state must begin at the start of a log, because a restore may have lost its place.
+    #[doc(hidden)]
+    pub fn may_have_lost_shares(&self, now: Timestamp) -> bool {
+        let restored = self.overrides(&ConfigResource::AllBrokers).get(SHARES_LOST).and_then(|ms| ms.parse().ok());
+        restored.is_some_and(|ms: i64| now.0.saturating_sub(ms) < SHARES_LOST_DAYS * 86_400_000)
+    }
+
+    /// The metadata for a backup. It contains the hashes of passwords and the secret of the delegation tokens. Topics that are being
+    /// restored are left out, since they cannot be read.
     pub fn to_backup(&self) -> Vec<u8> {
-        Facts { term: 0, records: [self.first_records(), self.topic_records()].concat() }.to_bytes()
+        let topics = self.topic_records(|topic| !topic.is_being_restored(), true);
+        Facts { term: 0, records: [self.first_records(), topics].concat() }.to_bytes()
+    }
+
+    /// The metadata for a backup of some topics, and of the internal ones. It has no users, tokens, rights or quotas.
+    #[doc(hidden)]
+    pub fn to_partial_backup(&self, is_selected: impl Fn(&str) -> bool) -> Vec<u8> {
+        let mut records = vec![Record::Cluster(ClusterRecord { cluster_id: self.cluster_id.to_string() })];
+        records.extend(self.feature_records());
+        records.push(Record::ProducerIds(ProducerIdsRecord { next: self.next_producer_id }));
+        records.extend(self.history_record());
+        records.extend(self.topic_records(|topic| topic.internal || is_selected(&topic.name), false));
+        Facts { term: 0, records }.to_bytes()
+    }
+
+    /// The defaults of the configurations that decide which records a topic deletes.
+    #[doc(hidden)]
+    pub fn deleting_defaults(&self) -> Vec<(String, String)> {
+        let defs = DELETING.into_iter().filter_map(topic_config::definition);
+        defs.map(|def| (def.name.to_owned(), self.topic_default(def))).collect()
     }
 
     /// Like [`Image::to_backup`], for the object store: with the pointers to its manifests, and with what can be undone.
@@ -110,7 +153,7 @@ impl Image {
         for kept in self.kept.values() {
             push_topic(&mut records, &kept.topic, &kept.configs);
         }
-        records.extend(self.topic_records());
+        records.extend(self.topic_records(|_| true, true));
         let with_undo = self.topics().filter(|topic| *topic.undo != Undo::default());
         records.extend(with_undo.map(|topic| topic.undo.to_record(topic.id)));
         records.extend(self.pointers().map(pointer_record));
@@ -124,23 +167,27 @@ impl Image {
         records
     }
 
-    /// The records of the existing topics, and of all configurations.
-    fn topic_records(&self) -> Vec<Record> {
+    /// The records of the wanted topics with their configurations. `with_others`: also the configurations of brokers and groups.
+    fn topic_records(&self, is_wanted: impl Fn(&Topic) -> bool, with_others: bool) -> Vec<Record> {
         let mut records = Vec::new();
-        for topic in self.topics() {
+        for topic in self.topics().filter(|topic| is_wanted(topic)) {
             records.push(topic_record(topic.id, &topic.name));
             records
                 .extend((0..).zip(&topic.partitions).map(|(number, state)| partition_record(topic.id, number, state)));
             records.extend(topic.mirror.as_ref().map(|mirror| mirror.to_record(topic.id)));
         }
         for (resource, values) in self.configs.iter() {
-            let values = values.iter().filter(|(name, _)| *name != LAST_BACKUP);
+            let is_kept = match resource {
+                ConfigResource::Topic(name) => self.topic(name).map_or(with_others, |topic| is_wanted(topic)),
+                _ => with_others,
+            };
+            let values = values.iter().filter(|(name, _)| is_kept && *name != LAST_BACKUP);
             records.extend(values.map(|(name, value)| config_record(resource, name, Some(value.clone()))));
         }
         // A restored broker with another configuration file would otherwise delete records that this cluster keeps.
-        for def in RETENTION.into_iter().chain(["cleanup.policy"]).filter_map(topic_config::definition) {
+        for def in DELETING.into_iter().filter_map(topic_config::definition) {
             let value = self.topic_default(def);
-            let is_set = |name: &&str| self.overrides(&ConfigResource::AllBrokers).contains_key(*name);
+            let is_set = |name: &&str| with_others && self.overrides(&ConfigResource::AllBrokers).contains_key(*name);
             if let Some(name) = def.synonym().filter(|name| !is_set(name) && value != table_default(def)) {
                 records.push(config_record(&ConfigResource::AllBrokers, name, Some(value)));
             }
@@ -153,12 +200,15 @@ impl Image {
         Ok(applied(Facts::from_bytes(bytes)?.records)?)
     }
 
-    /// The records of features, quotas, producer ids, users and rights.
-    fn settings_and_access(&self, next_producer_id: i64) -> Vec<Record> {
+    fn feature_records(&self) -> Vec<Record> {
         // The level that all other records depend on comes first.
         let (gate, others): (Vec<_>, Vec<_>) = self.features.iter().partition(|(name, _)| *name == METADATA_VERSION);
-        let features = gate.into_iter().chain(others).map(|(name, level)| controller::feature_level(name, *level));
-        let mut records: Vec<Record> = features.collect();
+        gate.into_iter().chain(others).map(|(name, level)| controller::feature_level(name, *level)).collect()
+    }
+
+    /// The records of features, quotas, producer ids, users and rights.
+    fn settings_and_access(&self, next_producer_id: i64) -> Vec<Record> {
+        let mut records = self.feature_records();
         records.extend(self.client_quotas.to_records());
         records.push(Record::ProducerIds(ProducerIdsRecord { next: next_producer_id }));
         records.extend(self.credentials.to_records());
@@ -205,6 +255,8 @@ impl Image {
         let mut configs = |records: &mut Vec<Record>, resource: &ConfigResource, values: &BTreeMap<String, String>| {
             for (name, value) in values {
                 let is_left_out = match (resource, Role::of(name)) {
+                    // The workers may not have returned since the last restore.
+                    _ if name == SHARES_LOST => false,
                     (_, Role::Private) => continue,
                     // No operator has chosen the engine of the registry.
                     (ConfigResource::Topic(topic), _) if name == STORAGE && topic == SCHEMAS => continue,
@@ -231,7 +283,11 @@ impl Image {
             records.extend((0..).zip(&partitions).map(|(number, state)| partition_record(topic.id, number, state)));
             let epochs = partitions.iter().map(|state| state.leader_epoch);
             let now = store.map_or(Timestamp::NONE, |store| store.now);
-            records.extend(topic.mirror.as_ref().map(|mirror| mirror.restored(epochs, now).to_record(topic.id)));
+            records.extend(topic.mirror.as_ref().map(|mirror| match topic.is_being_restored() {
+                // It stays closed until its own restore is repeated.
+                true => mirror.to_record(topic.id),
+                false => mirror.restored(epochs, now).to_record(topic.id),
+            }));
             let resource = ConfigResource::Topic(topic.name.to_string());
             configs(&mut records, &resource, of_kept.unwrap_or(self.overrides(&resource)));
             if broker.keeps_all_records && !topic.internal {

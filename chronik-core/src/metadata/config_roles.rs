@@ -1,6 +1,6 @@
 //! What a configuration is for. That decides whether it is listed, replaced and restored.
 
-use super::backup::LAST_BACKUP;
+use super::backup::{LAST_BACKUP, SHARES_LOST};
 use super::cordons::KNOWN_DISKS;
 use super::moves::{DEPARTED, MOVE_RATE_NEEDED};
 use super::rebalancing::DONE;
@@ -26,7 +26,9 @@ impl Role {
     /// The role of a configuration of topics, groups or brokers.
     pub fn of(name: &str) -> Self {
         // Only the controller sets these, so no table has them.
-        if [MOVE_RATE_NEEDED, DEPARTED, LAST_BACKUP, SKIPPED, KNOWN_DISKS].contains(&name) || name.starts_with(DONE) {
+        if [MOVE_RATE_NEEDED, DEPARTED, LAST_BACKUP, SHARES_LOST, SKIPPED, KNOWN_DISKS].contains(&name)
+            || name.starts_with(DONE)
+        {
             return Self::Private;
         }
         let of_topics = topic_config::definition(name).map(|def| def.role);

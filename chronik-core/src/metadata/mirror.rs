@@ -4,6 +4,9 @@
 //! late or second command does no harm. Each change of the [`State`] begins a leader epoch in all partitions, which fences
 //! the appends that were decided before.
 //!
+//! A topic that is restored from a backup uses the same states ([`Mirror::is_of_backup`]): it follows until it is complete, and
+//! is then [`State::Restored`].
+//!
 //! The decisions are in [`super::controller`], and the stored forms in [`records`].
 
 pub mod records;
@@ -194,6 +197,9 @@ pub struct Mirror {
     pub source_changes: Vec<SourceChange>,
     /// By number. Partitions that were added in a final state have no entry.
     pub partitions: Vec<MirroredPartition>,
+    /// The source is a backup, whose state [`Source::addresses`] describes. The commands of mirrors do not see the topic.
+    #[doc(hidden)]
+    pub is_of_backup: bool,
 }
 
 impl Mirror {
@@ -351,6 +357,12 @@ impl Topic {
         self.mirror.as_ref().map(|mirror| mirror.state)
     }
 
+    /// Whether the topic is being restored from a backup. Clients can neither read nor write.
+    #[doc(hidden)]
+    pub fn is_being_restored(&self) -> bool {
+        self.mirror.as_ref().is_some_and(|mirror| mirror.is_of_backup && !mirror.state.is_final())
+    }
+
     /// Whether the topic is mirrored and may still follow its source.
     pub fn is_tied_to_source(&self) -> bool {
         self.mirror_state().is_some_and(|state| !state.is_final())
@@ -360,7 +372,12 @@ impl Topic {
 impl Image {
     /// The mirrored topics, in the order of their names.
     pub fn mirrors(&self) -> impl Iterator<Item = (&Arc<Topic>, &Arc<Mirror>)> {
-        self.topics.mirrored().filter_map(|topic| Some((topic, topic.mirror.as_ref()?)))
+        self.topics.mirrored().filter_map(|topic| Some((topic, topic.mirror.as_ref().filter(|it| !it.is_of_backup)?)))
+    }
+
+    /// The topics that are being restored from a backup, in the order of their names.
+    pub(crate) fn being_restored(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.topics.mirrored().filter(|topic| topic.is_being_restored())
     }
 
     /// The name of a topic that needs the feature [`MIRROR`]. It may be deleted and kept.

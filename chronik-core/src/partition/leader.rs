@@ -80,7 +80,10 @@ pub enum Refused {
     /// The producer requires all in-sync replicas, but there are fewer than `min.insync.replicas`.
     #[error("{in_sync} replicas are in sync, but min.insync.replicas is {wanted}")]
     TooFewInSync { in_sync: usize, wanted: usize },
-    #[error("the topic is mirrored, and clients cannot write to it in the state {0}; see `chronik mirror status`")]
+    #[error(
+        "the topic is being restored, or it is mirrored and clients cannot write to it in the state {0}; see `chronik cluster \
+         status` and `chronik mirror status`"
+    )]
     ReadOnly(State),
     #[error("the transaction was copied from the topic's source, and can only be ended there")]
     CopiedTransaction,

@@ -239,4 +239,8 @@ kinds! {
         "The replicas of a disk that is being drained cannot move to the node's other disks.",
         "Remove the cause: make room on another disk, end its cordon, or add a disk. `chronik disk drain` with --cancel ends the \
          drain.";
+    #[doc(hidden)]
+    TopicBeingRestored: "topic_being_restored", None,
+        "The restore of a topic from a backup is not complete, so clients cannot use the topic.",
+        "Wait if `chronik backup restore-topic` still runs. Otherwise repeat it, or delete the topic.";
 }

@@ -72,6 +72,13 @@ impl<'a> MirrorFacts<'a> {
     }
 }
 
+/// Names the topics whose restore from a backup runs, or was interrupted.
+pub(super) fn of_restores(image: &Image) -> Option<Problem> {
+    let names = Vec::from_iter(image.being_restored().map(|topic| &*topic.name));
+    let what = format!("A restore from a backup is not complete, and clients cannot use {}.", topics(&names));
+    (!names.is_empty()).then(|| Problem::of(Kind::TopicBeingRestored, false, what))
+}
+
 /// At most one problem of each kind, since one cause often affects all topics.
 pub fn of_mirrors(all: &[MirrorFacts<'_>], now: Timestamp) -> Vec<Problem> {
     // The first topic with a problem, and the subject of a sentence about all that have it.

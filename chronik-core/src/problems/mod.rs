@@ -279,6 +279,7 @@ pub fn of_cluster(facts: &Facts<'_>, reporting: &BTreeSet<NodeId>) -> Vec<Proble
         brokers::find(facts, &mut found);
         obstacles::find(facts, &mut found);
         found.extend(of_mirrors(&MirrorFacts::all(facts.image), Timestamp(facts.now_ms)));
+        found.extend(mirrors::of_restores(facts.image));
     }
     transports::find(facts, &mut found);
     for node in facts.image.brokers().keys().filter(|node| !reporting.contains(node)) {

@@ -9,6 +9,7 @@
 //! state/metadata
 //! state/offsets/PARTITION
 //! state/schemas
+//! state/shares/PARTITION
 //! ```
 
 use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
@@ -21,6 +22,8 @@ pub const CHECK: &str = "state/check";
 pub const METADATA: &str = "state/metadata";
 pub const OFFSETS: &str = "state/offsets";
 pub const SCHEMAS: &str = "state/schemas";
+#[doc(hidden)]
+pub const SHARES: &str = "state/shares";
 /// The folder of [`super::owner`].
 pub const OWNERS: &str = "owners";
 /// The folder of [`super::earlier`].
@@ -30,6 +33,12 @@ pub const TOPICS: &str = "topics";
 /// The committed offsets of the groups in this partition of `__consumer_offsets`.
 pub fn offsets(partition: i32) -> String {
     format!("{OFFSETS}/{partition}")
+}
+
+/// The start offsets of the share partitions in this partition of `__share_group_state`.
+#[doc(hidden)]
+pub fn shares(partition: i32) -> String {
+    format!("{SHARES}/{partition}")
 }
 
 pub fn topic_folder(topic: TopicId) -> String {

@@ -17,7 +17,7 @@
 //! - **An object is deleted only if no current or future manifest can name it** ([`garbage`]).
 //! - **Only the owner of the store writes to it, deletes in it, and trims its local logs** ([`owner`]).
 //!
-//! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`schemas`], [`earlier`]: what is stored.
+//! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`schemas`], `shares`, [`earlier`]: what is stored.
 //! [`plan`]: when records are uploaded, and when they expire.
 
 pub mod earlier;
@@ -29,6 +29,8 @@ pub mod offsets;
 pub mod owner;
 pub mod plan;
 pub mod schemas;
+#[doc(hidden)]
+pub mod shares;
 #[cfg(test)]
 mod tests;
 

@@ -2,6 +2,7 @@
 
 use super::{Damage, seal, unseal};
 use crate::batch::{Batch, Builder, RecordOut};
+use crate::coordinator::RawRecord;
 use crate::coordinator::journal::Change as _;
 use crate::group::Coordinator;
 use crate::group::records::{Change, CommittedOffset};
@@ -35,17 +36,22 @@ pub fn restored(object: &Bytes, image: &Image, now: Timestamp) -> Result<Vec<Bat
             let end = image.pointer(LogId { topic: topic.id, partition }).unwrap_or_default().floor();
             // The groups have no members, so their offsets expire by this time.
             let is = CommittedOffset { offset: was.offset.min(end.0), leader_epoch: -1, committed: now, ..was };
-            records.push((key, is.encode()));
+            records.push((key, Some(is.encode())));
         }
     }
-    let batches = (0..).step_by(BATCH_RECORDS).zip(records.chunks(BATCH_RECORDS)).map(|(base, records)| {
+    Ok(in_batches(&records, Offset::ZERO, now))
+}
+
+/// The records of a coordinator, from this offset of its log on.
+pub(super) fn in_batches(records: &[RawRecord], from: Offset, now: Timestamp) -> Vec<Batch> {
+    let batches = (from.0..).step_by(BATCH_RECORDS).zip(records.chunks(BATCH_RECORDS)).map(|(base, records)| {
         let mut builder = Builder::new(now);
         for (key, value) in records {
-            builder.push(&RecordOut { key: Some(key), value: Some(value), ..RecordOut::default() });
+            builder.push(&RecordOut { key: Some(key), value: value.as_deref(), ..RecordOut::default() });
         }
         let mut batch = builder.build();
         (batch.header.base_offset, batch.header.leader_epoch) = (Offset(base), LeaderEpoch(0));
         batch
     });
-    Ok(batches.collect())
+    batches.collect()
 }

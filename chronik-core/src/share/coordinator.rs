@@ -65,6 +65,20 @@ pub struct Stored {
 structure!(Stored { snapshot_epoch, state_epoch, leader_epoch, start, created, written, batches; complete (-1) });
 
 impl Stored {
+    fn new(state_epoch: i32, start: i64, now: Timestamp) -> Self {
+        let new = Self {
+            snapshot_epoch: -1,
+            state_epoch,
+            leader_epoch: -1,
+            start,
+            created: now,
+            written: now,
+            batches: Vec::new(),
+            complete: 0,
+        };
+        new.with_state(ShareState::starting_at(start))
+    }
+
     fn with_state(self, state: ShareState) -> Self {
         let complete =
             if state.start == NOT_STARTED { -1 } else { i32::try_from(state.complete()).unwrap_or(i32::MAX) };
@@ -106,6 +120,12 @@ impl journal::Change for Change {
     fn filler() -> Self {
         Self(ShareKey::default(), None)
     }
+}
+
+/// The record that gives a share partition of a restored broker its start offset.
+pub(crate) fn first_record(share: ShareKey, start: i64, now: Timestamp) -> RawRecord {
+    let stored = Stored { snapshot_epoch: 0, ..Stored::new(FIRST_STATE_EPOCH, start, now) };
+    journal::Change::encode(&Change(share, Some(stored)))
 }
 
 type States = BTreeMap<ShareKey, Stored>;
@@ -194,6 +214,12 @@ impl<K> Coordinator<K> {
         self.journal.committed(share).map_or_else(|| self.states.get(share), |change| change.1.as_ref())
     }
 
+    /// The start offset of each share partition, or [`NOT_STARTED`].
+    #[doc(hidden)]
+    pub fn starts(&self) -> impl Iterator<Item = (&ShareKey, i64)> {
+        self.states.iter().map(|(share, stored)| (share, stored.start))
+    }
+
     /// Carries out a command. Each one writes a record, also if nothing changes: only its commit shows that this is still the
     /// coordinator, and it replaces a record whose commit is unknown.
     pub fn execute(&mut self, now: Now, share: ShareKey, command: Command, key: K) {
@@ -230,21 +256,7 @@ fn decide(now: Now, known: Option<&Stored>, command: Command) -> Result<Option<S
     };
     let next = match (command, known) {
         (Command::Delete, _) => return Ok(None),
-        (Command::Initialize { state_epoch, start }, None) => {
-            let (created, written) = (now.wall, now.wall);
-            let batches = Vec::new();
-            let new = Stored {
-                snapshot_epoch: -1,
-                state_epoch,
-                leader_epoch: -1,
-                start,
-                created,
-                written,
-                batches,
-                complete: 0,
-            };
-            new.with_state(ShareState::starting_at(start))
-        }
+        (Command::Initialize { state_epoch, start }, None) => Stored::new(state_epoch, start, now.wall),
         (Command::Initialize { state_epoch, start }, Some(known)) => match state_epoch.cmp(&known.state_epoch) {
             _ if start == NOT_STARTED || state_epoch == FIRST_STATE_EPOCH => known.clone(),
             std::cmp::Ordering::Less => return Err(StateError::FencedStateEpoch),

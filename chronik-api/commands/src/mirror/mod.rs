@@ -37,6 +37,11 @@ mod tombstones;
 mod topics;
 mod verify;
 
+#[doc(hidden)]
+pub use choice::{Choice, matches, pattern};
+#[doc(hidden)]
+pub use named_schemas::NamedSchemas;
+
 use crate::output::Failure;
 use chronik_client::Client;
 use chronik_core::metadata::mirror::Mirrored;

@@ -14,7 +14,7 @@ const IDS_MAX: usize = 1_000;
 
 /// The ids in the records of one topic or partition.
 #[derive(Debug, Default)]
-pub(super) struct NamedSchemas(BTreeSet<SchemaId>);
+pub struct NamedSchemas(BTreeSet<SchemaId>);
 
 impl NamedSchemas {
     pub fn add_record(&mut self, record: &Record<'_>) {
@@ -29,6 +29,10 @@ impl NamedSchemas {
 
     pub fn add_all(&mut self, other: Self) {
         other.0.into_iter().for_each(|id| self.add(id));
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = SchemaId> {
+        self.0.iter().copied()
     }
 
     /// Registries count from 1, so the lowest numbers are the likeliest to be ids.

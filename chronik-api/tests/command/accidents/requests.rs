@@ -48,7 +48,7 @@ fn check(code: i16, doing: &str) -> Result<(), String> {
 }
 
 impl Site {
-    fn ask<R: Request>(&self, node: i32, version: i16, request: &R) -> Result<R::Response, String> {
+    pub fn ask<R: Request>(&self, node: i32, version: i16, request: &R) -> Result<R::Response, String> {
         let exchange = || {
             let known = self.connections.borrow_mut().remove(&node);
             let mut stream = known.map_or_else(|| TcpStream::connect(self.address(node)), Ok)?;

@@ -93,3 +93,20 @@ fn a_group_on_both_sides_is_named_until_one_side_stops() {
     assert!(here.terminate(TIMEOUT).is_some());
     mirror.nodes.ends(Kind::GroupOnBothSides);
 }
+
+#[test]
+fn an_interrupted_restore_of_a_topic_is_named_until_it_is_repeated() {
+    let mut nodes = Nodes::first_of_pair("");
+    nodes.run("produce t", "first\n");
+    let [backup, records, aside] = ["backup", "backup/records", "aside"].map(|name| nodes.path(1, name));
+    nodes.run(&format!("backup create {}", backup.display()), "");
+    fs::rename(&records, &aside).expect("moved");
+    let restore = format!("backup restore-topic {} t --as copy", backup.display());
+    nodes.try_run(&restore, "").expect_err("the files are missing");
+    nodes.join(OTHER);
+    nodes.shows(OTHER, Kind::TopicBeingRestored, "Otherwise repeat it");
+    fs::rename(&aside, &records).expect("moved");
+    nodes.run(&restore, "");
+    nodes.ends(Kind::TopicBeingRestored);
+    assert_eq!(nodes.records("copy"), "first\n");
+}

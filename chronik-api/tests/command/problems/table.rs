@@ -57,6 +57,7 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::QueueJobsDeleted, "problems/queues", "jobs_that_retention_takes_are_counted_and_named_until_it_is_raised"),
     (Kind::DiskOffline, "problems/disks", "an_absent_disk_is_named_until_it_is_replaced"),
     (Kind::DiskDrainWaits, "problems/disks", "a_drain_without_a_target_is_named_until_the_cordon_ends"),
+    (Kind::TopicBeingRestored, "problems/mirrors", "an_interrupted_restore_of_a_topic_is_named_until_it_is_repeated"),
 ];
 
 /// The faults of these kinds need the tools of the end-to-end tests. `check` in that file asks another node, and ends the fault.

@@ -150,6 +150,12 @@ operations! {
     StoreSourceEpochs { topics: Vec<Packed<NewSourceEpochs>> } => Vec<Result<Packed<Mirrored>, String>>, Controller, [];
     /// Stores what the copier sees at the source.
     ReportMirrors { topics: Vec<Packed<(TopicId, Seen)>> } => (), Controller, [];
+    /// Creates a topic that is restored from a backup, or finds it again. Returns its id. This and the next one are only for super users.
+    #[doc(hidden)]
+    BeginRestore { topic: Packed<NewMirror>, defaults: Vec<(String, String)> } => [u8; 16], Controller, [];
+    /// Opens that topic for clients. False if it was open already.
+    #[doc(hidden)]
+    EndRestore { topic_id: [u8; 16], dry_run: bool } => bool, Controller, [];
     /// Asks the schema registry, which checks the rights on its subjects. Only nodes may name a `client`.
     Schemas { request: schemas::Request, client: Option<schemas::Forwarded> } => Result<schemas::Answer, schemas::Error>, Any, [], takes 15;
 }

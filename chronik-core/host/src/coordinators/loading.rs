@@ -5,6 +5,7 @@ use crate::runtime::yield_now;
 use chronik_core::batch::{Batch, EndMarker, NotABatch, Records, batches};
 use chronik_core::coordinator::{NotARecord, StateMachine};
 use chronik_core::driver::ReplicaStatus;
+use chronik_core::ids::LogId;
 use chronik_core::wal::{ReadRange, WalError};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -43,7 +44,7 @@ pub async fn load<M: StateMachine>(
         for batch in batches(&chunk.bytes) {
             let batch = batch?;
             let mut outcome = Ok(());
-            with(&mut |machine| outcome = replay(machine, &batch, partition));
+            with(&mut |machine| outcome = replay(machine, &batch, partition.id()));
             outcome?;
         }
         from = chunk.next_offset;
@@ -69,7 +70,9 @@ pub async fn all_committed(partition: &Arc<Partition>) -> Result<ReplicaStatus, 
     }
 }
 
-fn replay<M: StateMachine>(machine: &mut M, batch: &Batch, partition: &Partition) -> Result<(), LoadError> {
+/// Passes the records of the next batch of this log to the state machine.
+#[doc(hidden)]
+pub fn replay<M: StateMachine>(machine: &mut M, batch: &Batch, log: LogId) -> Result<(), LoadError> {
     let header = &batch.header;
     if header.attributes.is_control() {
         if let Some(marker) = EndMarker::of(batch) {
@@ -92,7 +95,7 @@ fn replay<M: StateMachine>(machine: &mut M, batch: &Batch, partition: &Partition
             Ok(()) => {}
             // A later release may store other records. Known records are still valid.
             Err(why @ NotARecord::Version(_)) => {
-                tracing::warn!(%why, log = %partition.id(), "skipped a record of an internal topic");
+                tracing::warn!(%why, %log, "skipped a record of an internal topic");
             }
             Err(why) => return Err(LoadError::Record(why.to_string())),
         }

@@ -111,6 +111,27 @@ fn consumer_settings(config: &ConsumerGroupsConfig) -> consumer::Settings {
     }
 }
 
+/// The settings of a coordinator.
+#[doc(hidden)]
+pub fn settings(config: &Config, snapshot: snapshot::Settings) -> Settings {
+    let groups = &config.groups;
+    Settings {
+        session_timeout_ms_min: groups.min_session_timeout_ms.as_i32(),
+        session_timeout_ms_max: groups.max_session_timeout_ms.as_i32(),
+        initial_rebalance_delay: groups.initial_rebalance_delay_ms.duration(),
+        group_members_max: usize::try_from(groups.max_size).unwrap_or(usize::MAX),
+        // Handlers check the sum over all coordinators.
+        groups_max: groups.max_groups as usize,
+        offset_metadata_bytes_max: groups.offset_metadata_bytes.as_usize(),
+        offsets_retention_ms: i64::try_from(groups.offsets_retention_minutes.duration().as_millis())
+            .unwrap_or(i64::MAX),
+        consumer: consumer_settings(&groups.consumer),
+        share_members_max: usize::try_from(groups.share.max_size).unwrap_or(usize::MAX),
+        streams_members_max: usize::try_from(groups.streams.max_size).unwrap_or(usize::MAX),
+        snapshot,
+    }
+}
+
 impl Groups {
     /// Starts the coordinators for the existing partitions of `__consumer_offsets`. Groups are loaded in the
     /// background. Until then, requests are answered with COORDINATOR_LOAD_IN_PROGRESS.
@@ -121,21 +142,7 @@ impl Groups {
         snapshot: snapshot::Settings,
     ) -> Arc<Self> {
         let groups = &config.groups;
-        let settings = Settings {
-            session_timeout_ms_min: groups.min_session_timeout_ms.as_i32(),
-            session_timeout_ms_max: groups.max_session_timeout_ms.as_i32(),
-            initial_rebalance_delay: groups.initial_rebalance_delay_ms.duration(),
-            group_members_max: usize::try_from(groups.max_size).unwrap_or(usize::MAX),
-            // Handlers check the sum over all coordinators.
-            groups_max: groups.max_groups as usize,
-            offset_metadata_bytes_max: groups.offset_metadata_bytes.as_usize(),
-            offsets_retention_ms: i64::try_from(groups.offsets_retention_minutes.duration().as_millis())
-                .unwrap_or(i64::MAX),
-            consumer: consumer_settings(&groups.consumer),
-            share_members_max: usize::try_from(groups.share.max_size).unwrap_or(usize::MAX),
-            streams_members_max: usize::try_from(groups.streams.max_size).unwrap_or(usize::MAX),
-            snapshot,
-        };
+        let settings = settings(config, snapshot);
         let assignors = settings.consumer.assignors.clone();
         let configs = vec![
             ("cleanup.policy".to_owned(), Some("compact".to_owned())),

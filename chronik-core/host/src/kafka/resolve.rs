@@ -59,6 +59,11 @@ pub fn topic_if<'a>(
     if is_allowed { found } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) }
 }
 
+/// Refuses reads of a topic that is being restored. All clients retry this error, and keep their offsets.
+pub(super) fn check_readable(topic: &Topic) -> Result<(), ErrorCode> {
+    if topic.is_being_restored() { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { Ok(()) }
+}
+
 /// The metadata of a partition.
 pub fn partition<'a>(image: &'a Image, wanted: &TopicRef, index: i32) -> Result<&'a Partition, ErrorCode> {
     topic(image, wanted)?.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)

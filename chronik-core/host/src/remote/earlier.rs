@@ -6,7 +6,11 @@ use super::objects::Objects;
 use bytes::Bytes;
 use chronik_core::remote::earlier::{Earlier, outdated};
 use chronik_core::remote::{keys, seal};
+use futures_util::{StreamExt, stream};
 use std::time::Duration;
+
+/// The objects of a state that are read at the same time. It has about a hundred, and consumers need the other requests.
+const READS_MAX: usize = 8;
 
 /// The objects of a state, each with its key.
 pub(super) type State = Vec<(String, Bytes)>;
@@ -29,9 +33,14 @@ impl Objects {
     pub async fn keep_state(&self, generation: u32) -> Result<(), RemoteError> {
         let mut state = State::new();
         let mut others = self.keys(keys::STATE).await?;
-        others.retain(|key| key.starts_with(keys::OFFSETS) || key == keys::SCHEMAS);
-        for key in [keys::METADATA.to_owned()].into_iter().chain(others) {
-            match self.get(&key, None).await {
+        others.retain(|key| key.starts_with(keys::OFFSETS) || key.starts_with(keys::SHARES) || key == keys::SCHEMAS);
+        let all = stream::iter([keys::METADATA.to_owned()].into_iter().chain(others));
+        let reads = all.map(|key| async move {
+            let content = self.get(&key, None).await;
+            (key, content)
+        });
+        for (key, content) in reads.buffered(READS_MAX).collect::<Vec<_>>().await {
+            match content {
                 Err(why) if why.is_missing() && state.is_empty() => return Ok(()),
                 Err(why) if why.is_missing() => {}
                 content => state.push((key, content?)),

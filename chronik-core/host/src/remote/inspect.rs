@@ -9,7 +9,7 @@ use chronik_core::metadata::Image;
 use chronik_core::remote::keys::{self, Kind, Name, Stamp};
 use chronik_core::remote::manifest::{Entry, Manifest};
 use chronik_core::remote::owner::generation_of;
-use chronik_core::remote::{Damage, Head, Pointer, offsets, schemas, unseal};
+use chronik_core::remote::{Damage, Head, Pointer, offsets, schemas, shares, unseal};
 use chronik_core::wal::ReadRange;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -147,6 +147,13 @@ impl Objects {
         let key = keys::offsets(partition);
         offsets::restored(&self.of_state(&key).await?, image, self.runtime.wall())
             .map_err(|why| self.damaged(&key, why))
+    }
+
+    /// The start offsets that this partition of `__share_group_state` has uploaded.
+    #[doc(hidden)]
+    pub async fn share_starts(&self, partition: i32) -> Result<Vec<shares::Start>, RemoteError> {
+        let key = keys::shares(partition);
+        shares::decode(&self.of_state(&key).await?).map_err(|why| self.damaged(&key, why))
     }
 
     /// See [`schemas::restored`].

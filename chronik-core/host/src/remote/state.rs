@@ -4,12 +4,16 @@ use super::health::Activity;
 use super::schemas::SchemaUploads;
 use super::{PAUSE, Remote, RemoteError};
 use crate::groups::Groups;
+use crate::share_states::ShareStates;
 use bytes::Bytes;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
+use chronik_core::metadata::names::SHARE_GROUP_STATE;
 use chronik_core::metadata::remote::purged;
 use chronik_core::remote::owner::Verdict;
-use chronik_core::remote::{keys, offsets, seal};
+use chronik_core::remote::{keys, offsets, seal, shares};
+use chronik_core::share::state::NOT_STARTED;
 use chronik_core::time::Monotonic;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -59,13 +63,19 @@ fn removals(image: &Image) -> Vec<(LogId, Option<Offset>)> {
     removals.collect()
 }
 
+/// The number of share partitions that have a start offset at this node's coordinators.
+fn started(share_states: &ShareStates) -> usize {
+    let shards = share_states.coordinators.shards();
+    shards.iter().map(|shard| shard.read(|it| it.starts().filter(|(_, start)| *start != NOT_STARTED).count())).sum()
+}
+
 /// While topics have a remote tier, writes the metadata on the controller, and the offsets of groups and the schemas on their
 /// coordinators.
-pub(super) async fn save(remote: &Remote, groups: &Groups) {
+pub(super) async fn save(remote: &Remote, groups: &Groups, share_states: Option<&ShareStates>) {
     let (mut saved, mut next, mut last_duties) = (Saved::new(), Monotonic::default(), None);
     let (interval, mut last_removals) = (remote.config.state_interval_ms.duration(), Vec::new());
     let (keep_every, mut next_kept) = (interval * INTERVALS_PER_EARLIER, Monotonic::default());
-    let mut schemas = SchemaUploads::default();
+    let (mut schemas, mut last_queues) = (SchemaUploads::default(), None);
     loop {
         remote.runtime.sleep(PAUSE).await;
         if !remote.metadata.image().ownership().is_read_only
@@ -83,14 +93,17 @@ pub(super) async fn save(remote: &Remote, groups: &Groups) {
         let duties = Some((is_controller, image.pointers().count(), ownership.generation(), registry));
         let removals = if is_controller { removals(&image) } else { Vec::new() };
         let has_removals = std::mem::replace(&mut last_removals, removals) != last_removals;
+        // A share group that the store does not know would skip its jobs after a restore.
+        let queues = share_states.filter(|_| has_topics && image.topic(SHARE_GROUP_STATE).is_some()).map(started);
+        let has_other_queues = std::mem::replace(&mut last_queues, queues) != queues;
         let keeps = is_controller && has_topics && image.has_marks();
         drop(image);
         if std::mem::replace(&mut last_duties, duties) != duties {
             saved.clear();
-        } else if remote.runtime.monotonic() < next && !has_removals {
+        } else if remote.runtime.monotonic() < next && !has_removals && !has_other_queues {
             continue;
         }
-        let mut outcome = save_once(remote, groups, &mut saved).await;
+        let mut outcome = save_once(remote, groups, share_states, &mut saved).await;
         if outcome.is_ok() && keeps && next_kept <= remote.runtime.monotonic() {
             outcome = keep(remote, keep_every).await;
             next_kept = remote.runtime.monotonic() + if outcome.is_ok() { keep_every } else { Duration::ZERO };
@@ -110,7 +123,12 @@ async fn keep(remote: &Remote, every: Duration) -> Result<(), RemoteError> {
     remote.objects.keep_state_if_due(remote.metadata.image().ownership().generation(), every).await
 }
 
-async fn save_once(remote: &Remote, groups: &Groups, saved: &mut Saved) -> Result<(), RemoteError> {
+async fn save_once(
+    remote: &Remote,
+    groups: &Groups,
+    share_states: Option<&ShareStates>,
+    saved: &mut Saved,
+) -> Result<(), RemoteError> {
     let (image, before) = (remote.metadata.image(), std::mem::take(saved));
     if !image.has_remote_topics() {
         return Ok(());
@@ -119,6 +137,7 @@ async fn save_once(remote: &Remote, groups: &Groups, saved: &mut Saved) -> Resul
     if remote.verdict().is_some_and(|verdict| verdict != Verdict::Owns) {
         return Err(RemoteError::Outdated);
     }
+    let share_states = share_states.filter(|_| image.feature_level(RELEASE) >= RELEASE_0_4);
     let mut contents = Vec::new();
     if remote.is_controller() {
         let encode = move || seal(&Bytes::from(image.to_remote_backup()));
@@ -127,6 +146,11 @@ async fn save_once(remote: &Remote, groups: &Groups, saved: &mut Saved) -> Resul
     for shard in groups.shards().into_iter().filter(|shard| shard.is_loaded()) {
         let key = keys::offsets(shard.partition().index());
         contents.push((key, remote.runtime.blocking(move || shard.read(offsets::encode)).await));
+    }
+    let share_shards = share_states.map(|states| states.coordinators.shards()).unwrap_or_default();
+    for shard in share_shards.into_iter().filter(|shard| shard.is_loaded()) {
+        let key = keys::shares(shard.partition().index());
+        contents.push((key, remote.runtime.blocking(move || shard.read(shares::encode)).await));
     }
     for (key, content) in contents {
         // A node without a controller may be outdated.

@@ -55,7 +55,9 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
                 storage.scrub_interval_ms.duration(),
             )
         }),
-        restarting(broker, "object store", |it| it.remote.clone().run(it.groups.clone())),
+        restarting(broker, "object store", |it| {
+            it.remote.clone().run_with(it.groups.clone(), Some(it.share_states.clone()))
+        }),
         restarting(broker, "expiry of offsets", move |it| {
             it.groups.clone().run_expiry(expiry_every, it.metrics.clone())
         }),

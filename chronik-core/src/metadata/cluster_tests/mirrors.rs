@@ -418,6 +418,7 @@ fn the_stored_records_of_level_1_are_read() {
         version: 7,
         since: Timestamp(2_000),
         created: Timestamp(1_000),
+        is_of_backup: false,
         source: wanted("t", &[]).source,
         source_changes: lock(),
         partitions: vec![partition(10_003, Some(10), Some(10_005), (3, 1)), partition(10_000, None, None, (4, 6))],
@@ -428,4 +429,34 @@ fn the_stored_records_of_level_1_are_read() {
     assert_eq!(cluster.mirrored(id), Mirrored { name: "t".into(), id, mirror, seen: Some(seen) });
     let names = "following stopped switching switched returning ending-return failed-over finished restored";
     assert_eq!(State::ALL.map(State::name).join(" "), names, "the positions are stored");
+}
+
+#[test]
+fn a_topic_that_is_restored_from_a_backup_is_no_mirror_and_only_its_own_restore_opens_it() {
+    use crate::metadata::features::{RELEASE, RELEASE_0_4};
+    let (mut cluster, id) = (Cluster::mirroring(&[1]).0, TopicId([99; 16]));
+    let new = wanted("r", &[3]);
+    let begin = |image: &Image, new: &NewMirror| begin_restore(image, new, &[], Timestamp(0), || id);
+    assert!(begin(&cluster.image, &new).is_err_and(|why| why.to_string().contains(RELEASE)));
+    cluster.set_level(RELEASE, RELEASE_0_4, UpdateKind::Upgrade).expect("supported");
+    let decision = begin(&cluster.image, &new).expect("created");
+    cluster.carry_out_and_compare(decision);
+    assert!(begin(&cluster.image, &new).expect("repeated").records.is_empty());
+    assert!(begin(&cluster.image, &wanted("t", &[3, -1])).is_err(), "it would take a mirrored topic over");
+
+    let stop = MirrorChange { reason: "x".into(), ..cluster.mirrored(id).change_to(Stopped) };
+    assert!(change_mirrors(&cluster.image, &[stop], Timestamp(0)).is_err());
+    assert_eq!(cluster.create(std::slice::from_ref(&new)), [Err(MirrorError::NotMirrored("r".into()))]);
+    assert_eq!(cluster.image.mirrors().count(), 1);
+    let broker = NewBroker { node: NodeId(1), cluster_id: [1; 16], directory_id: [1; 16], keeps_all_records: false };
+    let uploaded = Image::from_backup(&cluster.image.to_remote_backup()).expect("it is read");
+    let restored = uploaded.restored_with(&broker, Some(&Default::default())).expect("consistent").image;
+    assert!(restored.topic("r").is_some_and(|topic| topic.is_being_restored()));
+
+    let before = cluster.epochs(id);
+    let decision = end_restore(&cluster.image, id, Timestamp(0)).expect("opened");
+    cluster.carry_out_and_compare(decision);
+    assert_eq!((cluster.mirrored(id).mirror.state, cluster.epochs(id)), (Restored, vec![before[0] + 1]));
+    assert_eq!(end_restore(&cluster.image, id, Timestamp(0)).map(|it| it.reply), Ok(None));
+    assert!(begin(&cluster.image, &new).is_err());
 }

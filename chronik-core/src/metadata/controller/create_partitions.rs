@@ -38,6 +38,9 @@ pub enum CreatePartitionsError {
          mirror finish`."
     )]
     Mirrored(String),
+    #[doc(hidden)]
+    #[error("Topic {0} is being restored from a backup. Add partitions when that is complete.")]
+    BeingRestored(String),
     /// The limit of a request or of the cluster is exceeded.
     #[error("{0}")]
     TooMany(String),
@@ -82,6 +85,9 @@ pub(super) fn add_partitions(
         }
         if topic.internal {
             return Err(CreatePartitionsError::Fixed(more.topic.clone()));
+        }
+        if topic.is_being_restored() {
+            return Err(CreatePartitionsError::BeingRestored(more.topic.clone()));
         }
         if topic.is_tied_to_source() && !is_for_mirror {
             return Err(CreatePartitionsError::Mirrored(more.topic.clone()));

@@ -23,7 +23,7 @@ const SOURCE_CHANGES_MAX: usize = 64;
 /// The groups that a report names.
 const GROUPS_MAX: usize = 20;
 /// Leaves room for the elections here.
-const SOURCE_EPOCH_MAX: i32 = i32::MAX / 2;
+pub(super) const SOURCE_EPOCH_MAX: i32 = i32::MAX / 2;
 /// The time between two stored reports of a topic: if an operator may wait for the new one, if only its ends have moved, and if
 /// nothing has changed.
 const REPORT_PAUSES_MS: [u64; 3] = [1_000, 5_000, 30_000];
@@ -62,12 +62,15 @@ pub enum MirrorError {
     WrongState { name: String, from: State, to: State },
     #[error("the request for topic {name} is invalid: {why}")]
     Invalid { name: String, why: &'static str },
+    #[doc(hidden)]
+    #[error("{0}")]
+    Restore(String),
 }
 
 /// For each topic of a request, its new description or its refusal.
 pub type MirrorsReply = Vec<Result<Mirrored, MirrorError>>;
 
-fn cut(text: &str) -> String {
+pub(super) fn cut(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
@@ -76,7 +79,9 @@ fn described(image: &Image, id: TopicId) -> Result<Mirrored, MirrorError> {
 }
 
 fn find(image: &Image, id: TopicId) -> Result<(&Topic, &Mirror), MirrorError> {
-    let found = image.topic_by_id(id).and_then(|topic| Some((&**topic, topic.mirror.as_deref()?)));
+    let found = image
+        .topic_by_id(id)
+        .and_then(|topic| Some((&**topic, topic.mirror.as_deref().filter(|it| !it.is_of_backup)?)));
     found.ok_or(MirrorError::Deleted(id))
 }
 
@@ -145,7 +150,7 @@ fn check_new(image: &Image, new: &NewMirror) -> Result<(), MirrorError> {
     }
 }
 
-fn new_topic(new: &NewMirror) -> NewTopic {
+pub(super) fn new_topic(new: &NewMirror) -> NewTopic {
     NewTopic {
         name: new.name.clone(),
         partitions: i32::try_from(new.leader_epochs.len()).unwrap_or(i32::MAX),
@@ -160,14 +165,14 @@ fn base_epoch(at_source: LeaderEpoch) -> LeaderEpoch {
 }
 
 /// Makes a new partition begin with its base epoch.
-fn at_base_epoch(new: &NewMirror, partition: PartitionRecord) -> Record {
+pub(super) fn at_base_epoch(new: &NewMirror, partition: PartitionRecord) -> Record {
     let at_source = usize::try_from(partition.partition).ok().and_then(|number| new.leader_epochs.get(number));
     let leader_epoch = base_epoch(at_source.copied().unwrap_or_default()).0;
     Record::Partition(PartitionRecord { leader_epoch, ..partition })
 }
 
 /// Adds the partitions that `mirror` lacks, and sets the addresses.
-fn completed(mut mirror: Mirror, new: &NewMirror) -> Mirror {
+pub(super) fn completed(mut mirror: Mirror, new: &NewMirror) -> Mirror {
     let added = new.leader_epochs.iter().skip(mirror.partitions.len());
     let added = added.map(|epoch| MirroredPartition { base_epoch: base_epoch(*epoch), ..MirroredPartition::default() });
     mirror.partitions.extend(added);
@@ -178,7 +183,10 @@ fn completed(mut mirror: Mirror, new: &NewMirror) -> Mirror {
 /// Brings an existing topic up to date.
 fn grow(draft: &mut Draft, new: &NewMirror) -> Result<TopicId, MirrorError> {
     let name = new.name.clone();
-    let found = draft.image().topic(&name).and_then(|topic| Some((topic.id, topic.mirror.clone()?)));
+    let found = draft
+        .image()
+        .topic(&name)
+        .and_then(|topic| Some((topic.id, topic.mirror.clone().filter(|it| !it.is_of_backup)?)));
     let Some((id, mirror)) = found else { return Err(MirrorError::NotMirrored(name)) };
     let (has, asked) = (&mirror.source, &new.source);
     if has.cluster_id != asked.cluster_id {
@@ -265,7 +273,7 @@ fn changed(image: &Image, change: &MirrorChange, now: Timestamp) -> Result<Vec<R
     Ok(std::iter::once(is.to_record(topic.id)).chain(partitions).collect())
 }
 
-fn in_next_epoch(was: &Partition) -> Partition {
+pub(super) fn in_next_epoch(was: &Partition) -> Partition {
     let leader_epoch = LeaderEpoch(was.leader_epoch.0.saturating_add(1));
     Partition { leader_epoch, partition_epoch: was.partition_epoch.saturating_add(1), ..was.clone() }
 }

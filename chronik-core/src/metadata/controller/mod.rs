@@ -37,6 +37,7 @@ mod reassign;
 mod registry_topic;
 mod removals;
 mod scram_credentials;
+mod topic_restore;
 mod undo;
 mod unfinalized;
 mod update_features;
@@ -93,6 +94,8 @@ pub use removals::{DueRemoval, complete_removals, due_removals};
 pub use scram_credentials::{
     AlterScramError, AlterScramReply, OLD_PASSWORD_MAX, ScramAlteration, alter_scram_credentials, remove_old_passwords,
 };
+#[doc(hidden)]
+pub use topic_restore::{begin_restore, end_restore};
 pub use undo::{
     KEPT_CONFIG_BYTES_MAX, KEPT_PARTITIONS_MAX, UndoError, erase_expired, keep_deleted_topics, keep_removed_records,
     undo,

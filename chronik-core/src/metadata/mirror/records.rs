@@ -35,6 +35,8 @@ pub struct MirrorRecord {
     partitions: Vec<MirroredPartitionRecord>,
     #[prost(int64, tag = "9")]
     created_ms: i64,
+    #[prost(bool, tag = "10")]
+    is_of_backup: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -220,6 +222,7 @@ impl MirrorRecord {
             version: mirror.version,
             since_ms: mirror.since.0,
             created_ms: mirror.created.0,
+            is_of_backup: mirror.is_of_backup,
             source: SourceRecord::of(&mirror.source),
             source_changes: mirror.source_changes.iter().map(SourceChangeRecord::of).collect(),
             partitions: mirror.partitions.iter().map(partition).collect(),
@@ -239,6 +242,7 @@ impl MirrorRecord {
             version: self.version,
             since: Timestamp(self.since_ms),
             created: Timestamp(self.created_ms),
+            is_of_backup: self.is_of_backup,
             source: self.source.read()?,
             source_changes: self.source_changes.iter().map(SourceChangeRecord::read).collect::<Result<_, _>>()?,
             partitions: self.partitions.iter().map(partition).collect(),

@@ -66,6 +66,7 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
         if topic.config.cleanup_policy.compact && !topic.config.cleanup_policy.delete {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
+        resolve::check_readable(topic)?;
         // Its log start follows that of the source, and a return needs all records since the switch.
         if topic.is_tied_to_source() {
             return Err(ErrorCode::POLICY_VIOLATION);

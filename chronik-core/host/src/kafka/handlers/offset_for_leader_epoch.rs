@@ -36,6 +36,7 @@ impl Handler for OffsetForLeaderEpochRequest {
 fn find(call: &Call, topic: &str, requested: &OffsetForLeaderPartition) -> Result<EpochEndOffset, ErrorCode> {
     let image = call.broker.metadata.image();
     let topic = resolve::topic(&image, &TopicRef::Name(topic.into()))?;
+    resolve::check_readable(topic)?;
     let partition = resolve::leader(&call.broker, topic, requested.partition)?;
     let known = partition.with_leader(|leader| (leader.epoch(), leader.known_epochs(), leader.log_end()));
     let (current, epochs, log_end) = known.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;

@@ -62,6 +62,8 @@ impl Default for Operations {
         all.serve(mirrors::change);
         all.serve(mirrors::store_epochs);
         all.serve(mirrors::report);
+        all.serve(mirrors::begin_restore);
+        all.serve(mirrors::end_restore);
         all.serve(queues::describe);
         all.serve(queues::pause);
         all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });

@@ -1,11 +1,14 @@
-//! The handlers of the operations on mirrored topics ([`chronik_core::metadata::mirror`]).
+//! The handlers of the operations on mirrored topics ([`chronik_core::metadata::mirror`]), and on those that are restored
+//! from a backup.
 
 use super::Outcome;
 use crate::audit::{self, AuditEvent, Kind};
 use crate::error_codes::{KafkaError, with_message};
 use crate::kafka::handler::Call;
 use chronik_client::operations::mirrors::{Packed, pack, unpack};
+use chronik_client::operations::{BeginRestore, EndRestore};
 use chronik_client::operations::{ChangeMirrors, CreateMirrors, DescribeMirrors, ReportMirrors, StoreSourceEpochs};
+use chronik_core::ids::TopicId;
 use chronik_core::metadata::controller::{self, ConfigChange, Decision, MirrorsReply};
 use chronik_core::metadata::mirror::{MIRROR, Mirrored, State};
 use chronik_core::metadata::{ConfigResource, Image};
@@ -18,7 +21,7 @@ type EachTopic = Vec<Result<Packed<Mirrored>, String>>;
 /// No ACL grants these operations, as for the API that appends the copies. Only refusals are recorded here: the copier reports
 /// every second.
 fn require_super_user(call: &Call) -> Outcome<()> {
-    const WHY: &str = "only super users may mirror topics";
+    const WHY: &str = "only super users may mirror or restore topics";
     if call.broker.authorizer.allows_everything(&call.context) {
         return Ok(());
     }
@@ -103,4 +106,41 @@ pub(super) async fn report(call: Call, request: ReportMirrors) -> Outcome<()> {
     require_super_user(&call)?;
     let (reports, now) = (unpack(request.topics), call.broker.runtime.wall());
     decide(&call, move |image| controller::report_mirrors(image, &reports, now)).await
+}
+
+/// Writes a step of a restore to the log and to the audit log.
+fn record_restore(call: &Call, name: &str, step: &str) {
+    tracing::info!("the restore of topic {name} from a backup {step}");
+    if call.broker.audit.wants(Kind::Other, audit::Outcome::Allowed) {
+        let (resource, reason) = (Resource::Topic(name).type_and_name(), format!("its restore from a backup {step}"));
+        let event = AuditEvent::request(&call.context, Some(resource), audit::Outcome::Allowed, Some(reason.into()));
+        call.broker.audit.record(event);
+    }
+}
+
+pub(super) async fn begin_restore(call: Call, request: BeginRestore) -> Outcome<[u8; 16]> {
+    require_super_user(&call)?;
+    let BeginRestore { topic: Packed(new), defaults } = request;
+    let (name, runtime) = (new.name.clone(), call.broker.runtime.clone());
+    let decided = call
+        .broker
+        .metadata
+        .propose(move |image| controller::begin_restore(image, &new, &defaults, runtime.wall(), || runtime.topic_id()));
+    let id = decided.await.map_err(|why| why.code_and_message())?;
+    record_restore(&call, &name, "begins");
+    Ok(id.0)
+}
+
+pub(super) async fn end_restore(call: Call, EndRestore { topic_id, dry_run }: EndRestore) -> Outcome<bool> {
+    require_super_user(&call)?;
+    let now = call.broker.runtime.wall();
+    let decided = call.broker.metadata.propose(move |image| {
+        let decision = controller::end_restore(image, TopicId(topic_id), now);
+        decision.map(|it| if dry_run { Decision::new(Vec::new(), it.reply) } else { it })
+    });
+    let Some(name) = decided.await.map_err(|why| why.code_and_message())? else { return Ok(false) };
+    if !dry_run {
+        record_restore(&call, &name, "is complete");
+    }
+    Ok(true)
 }

@@ -20,7 +20,7 @@ use crate::cluster::forward;
 use crate::error_codes::{CodeAndMessage, with_message};
 use crate::runtime::lock;
 use bytes::Bytes;
-use chronik_client::operations::{ChangeMirrors, CreateMirrors, ReportMirrors, StoreSourceEpochs};
+use chronik_client::operations::{BeginRestore, ChangeMirrors, CreateMirrors, ReportMirrors, StoreSourceEpochs};
 use chronik_client::operations::{Operation, Place, Right, Schemas};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::Answer;
@@ -39,8 +39,14 @@ pub use handlers::share_samples;
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The same for a schema of 1 MiB with its escapes, references and metadata, and for thousands of mirrored topics.
 const LARGE_BYTES_MAX: usize = 4 << 20;
-const LARGE: [&str; 5] =
-    [Schemas::NAME, CreateMirrors::NAME, ChangeMirrors::NAME, StoreSourceEpochs::NAME, ReportMirrors::NAME];
+const LARGE: [&str; 6] = [
+    Schemas::NAME,
+    CreateMirrors::NAME,
+    ChangeMirrors::NAME,
+    StoreSourceEpochs::NAME,
+    ReportMirrors::NAME,
+    BeginRestore::NAME,
+];
 
 /// The report of an operation, or its refusal.
 pub type Outcome<T> = Result<T, CodeAndMessage>;

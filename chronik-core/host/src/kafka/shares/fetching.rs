@@ -189,6 +189,7 @@ async fn read(
     let (broker, image) = (&call.broker, call.broker.metadata.image());
     let may_read = |name: &str| call.shows(Operation::Read, Resource::Topic(name));
     let topic = resolve::topic_if(&image, &TopicRef::Id(log.topic), may_read)?;
+    resolve::check_readable(topic)?;
     let replica = resolve::replica(broker, topic, log.partition)?;
     due.watch(place, &replica.watchers);
     let status = replica.status();
@@ -286,7 +287,7 @@ async fn read_range(
     let Some(permit) = (if room.is_first { memory.take(bytes).await } else { memory.try_take(bytes) }) else {
         return Ok(None);
     };
-    let (chunk, aborted) = match reading::read(&call.broker, replica, range, config.read_committed).await {
+    let (chunk, aborted) = match reading::read_for(call, replica, range, config.read_committed).await {
         Ok(Some(read)) => read,
         // After the error, the next attempt moves the start offset.
         Ok(None) | Err(ErrorCode::OFFSET_OUT_OF_RANGE) => return Ok(None),

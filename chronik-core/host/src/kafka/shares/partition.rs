@@ -383,6 +383,9 @@ impl Led {
 
     /// Applies `share.auto.offset.reset`.
     async fn first_offset(&self, own: &OwnRequests) -> Result<i64, ErrorCode> {
+        if own.broker.metadata.image().may_have_lost_shares(own.broker.runtime.wall()) {
+            return Ok(self.replica.status().log_start.0);
+        }
         let config = own.broker.metadata.image().share_group_config(&self.key.group);
         let offset = async |time| {
             let mut found = states::list_offsets(own, &[self.key.log], time, config.read_committed).await;

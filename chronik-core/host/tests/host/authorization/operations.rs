@@ -89,7 +89,12 @@ async fn only_super_users_change_mirrors_and_the_audit_log_has_each_state() {
     };
     let create = CreateMirrors { topics: pack([new]) }.encode();
     let report = ReportMirrors { topics: Vec::new() }.encode();
-    let others = [ChangeMirrors { changes: Vec::new() }.encode(), StoreSourceEpochs { topics: Vec::new() }.encode()];
+    let others = [
+        ChangeMirrors { changes: Vec::new() }.encode(),
+        StoreSourceEpochs { topics: Vec::new() }.encode(),
+        BeginRestore { topic: mirrors::Packed(NewMirror::default()), defaults: Vec::new() }.encode(),
+        EndRestore { topic_id: [1; 16], dry_run: false }.encode(),
+    ];
     broker.set_rules("tester", &[Alter, Create, ClusterAction].map(|access| (true, access, Cluster))).await;
     for request in [&create, &report].into_iter().chain(&others) {
         assert_eq!(broker.ask("tester", 0, request).await.error_code, NO_CLUSTER.0, "{}", request.name);

@@ -116,5 +116,5 @@ pub fn erase_expired(image: &Image, now: Timestamp) -> Decision<Vec<String>> {
 
 /// Whether anything is kept of this topic. Coordinators could not use an earlier state of their topics.
 fn has_undo(image: &Image, topic: &Topic) -> bool {
-    image.feature_level(UNDO) > 0 && topic.config.undo_ms > 0 && !topic.internal
+    image.feature_level(UNDO) > 0 && topic.config.undo_ms > 0 && !topic.internal && !topic.is_being_restored()
 }

@@ -1,0 +1,88 @@
+//! `chronik backup restore-topic`.
+
+use super::{LEFT_OUT, LocationArgs, left_out, missing, reporter, some_of, summary};
+use crate::backup::reading::Backup;
+use crate::backup::topic::{Compared, RestoredTopic, Wanted};
+use chronik_client::Client;
+use chronik_commands::ClientArgs;
+use chronik_commands::output::{Failure, counted, date, print_json, printable, size};
+use chronik_core::metadata::names::topic_id_text;
+use clap::Args;
+use std::io::{self, Write};
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct RestoreTopicArgs {
+    #[command(flatten)]
+    pub(super) location: LocationArgs,
+    /// The name of the topic in the backup
+    topic: String,
+    /// The name that it gets in the cluster [default: the same]
+    #[arg(long = "as", value_name = "NAME")]
+    name: Option<String>,
+    /// Restore it from this earlier state instead of the latest one; `chronik backup list` shows them
+    #[arg(long, value_name = "NUMBER")]
+    state: Option<u64>,
+    /// Also restore the offsets of this group, which must have no members. * stands for any characters, and ? for one; repeatable
+    #[arg(long = "group", value_name = "GROUP")]
+    groups: Vec<String>,
+    /// The number of replicas [default: that of the cluster]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i16).range(1..))]
+    replicas: Option<i16>,
+    /// Set its retention.ms and retention.bytes to -1, so that the cluster does not delete old records
+    #[arg(long)]
+    no_retention: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(super) fn restore(args: RestoreTopicArgs) -> Result<(), Failure> {
+    let RestoreTopicArgs { location, topic, name, state, groups, replicas, no_retention, client: args } = args;
+    let name = name.unwrap_or_else(|| topic.clone());
+    let wanted = Wanted { topic, name, replicas, keeps_all_records: no_retention, groups };
+    let backup = Backup::open(&location.location()?, state)?;
+    let (mut client, (addresses, security), timeout) = (args.connect()?, args.chosen()?, args.timeout);
+    let connect = || Client::connect_with(addresses, timeout, security.clone());
+    let mut report = reporter("restored", Some(backup.bytes_of(&wanted.topic)));
+    let RestoredTopic { id, manifest, abort_markers, configs_left_out, has_expired, groups, schemas } =
+        backup.restore_topic(&connect, &mut client, &wanted, &mut report)?;
+    let Compared { missing: unknown, differing, failure } = schemas;
+    let (name, left_out, mut out) = (&wanted.name, left_out(&configs_left_out), io::stdout());
+    if args.json {
+        let (_, mut json) = summary(&manifest);
+        (json["topic"], json["topic_id"]) = (name.as_str().into(), topic_id_text(id).into());
+        (json["abort_markers"], json["groups"]) = (abort_markers.into(), groups.into());
+        (json["configs_left_out"], json["has_expired_records"]) = (left_out.into(), has_expired.into());
+        (json["schemas_missing"], json["schemas_differing"]) = (unknown.into(), differing.into());
+        json["schemas_not_compared"] = failure.into();
+        return Ok(print_json(&mut out, &json)?);
+    }
+    let (partitions, bytes) = (counted(manifest.logs.len(), "partition"), size(manifest.bytes()));
+    writeln!(out, "Restored topic {name}: {partitions}, {bytes}, as of {}.", date(manifest.taken_ms))?;
+    if let Some(missing) = missing(&manifest) {
+        writeln!(out, "Warning: {missing}")?;
+    }
+    if abort_markers > 0 {
+        writeln!(out, "Transactions that were open are aborted, with {}.", counted(abort_markers, "marker"))?;
+    }
+    for (what, names) in [
+        (LEFT_OUT, &left_out),
+        ("Groups with restored offsets", &groups),
+        ("Warning: its records name schema ids that this cluster's registry lacks", &unknown),
+        ("Warning: its records name schema ids that have other schemas in this cluster's registry", &differing),
+    ] {
+        if !names.is_empty() {
+            writeln!(out, "{what}: {}.", some_of(names, ", "))?;
+        }
+    }
+    if let Some(why) = failure {
+        writeln!(out, "Warning: the schemas of its records were not compared with those here: {}", printable(&why))?;
+    }
+    if has_expired {
+        writeln!(
+            out,
+            "Warning: the cluster will delete records that are older than the topic's retention. To keep them, delete topic {name} \
+             and restore it with --no-retention."
+        )?;
+    }
+    Ok(())
+}

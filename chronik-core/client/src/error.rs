@@ -52,8 +52,14 @@ pub enum ClientError {
     #[error("a batch cannot be compressed: {0}")]
     Compression(io::Error),
     /// An error code from the broker.
-    #[error("{doing}: {code}{}", explain(*code, message.as_deref()))]
+    #[error("{doing}{}{}", name(*code, message.as_deref()), explain(*code, message.as_deref()))]
     Refused { doing: String, code: ErrorCode, message: Option<String> },
+}
+
+/// The name of an error. The code of [`crate::fetcher::not_now`] only makes callers try again, and would mislead.
+fn name(code: ErrorCode, message: Option<&str>) -> String {
+    let is_explained = code == ErrorCode::LEADER_NOT_AVAILABLE && message.is_some_and(|it| !it.is_empty());
+    if is_explained { String::new() } else { format!(": {code}") }
 }
 
 /// The broker's message, and the meaning of known errors.

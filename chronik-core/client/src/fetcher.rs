@@ -1,7 +1,7 @@
 //! Fetches batches from the leaders of partitions.
 
 use crate::leaders::Led;
-use crate::{Client, ClientError, Isolation, check};
+use crate::{Client, ClientError, Isolation, Retries, check};
 use chronik_core::batch::Batch;
 use chronik_core::mirror::copying::whole_batches;
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -80,6 +80,32 @@ impl Fetcher {
         };
         positions.iter().map(data).collect()
     }
+
+    /// Like [`Fetcher::fetch`]. A leader that is downloading the records sends none: then it is asked again, within the timeout.
+    #[doc(hidden)]
+    pub fn fetch_awaiting_downloads(
+        &self,
+        client: &mut Client,
+        positions: &[Position<'_>],
+    ) -> Result<Vec<PartitionData>, ClientError> {
+        let has_nothing = |data: &PartitionData| {
+            data.error_code == 0
+                && data.diverging_epoch.end_offset < 0
+                && data.records.as_ref().is_none_or(Records::is_empty)
+        };
+        let end = |data: &PartitionData| match self.isolation {
+            Isolation::ReadCommitted => data.last_stable_offset,
+            Isolation::ReadUncommitted => data.high_watermark,
+        };
+        let mut retries = Retries::within(client.timeout());
+        loop {
+            let fetched = self.fetch(client, positions)?;
+            let lacks_records = positions.iter().zip(&fetched).any(|(position, data)| position.offset < end(data));
+            if !(lacks_records && fetched.iter().all(has_nothing) && retries.pause()) {
+                return Ok(fetched);
+            }
+        }
+    }
 }
 
 /// The [`whole_batches`] of a response. An error is a message for users.
@@ -107,6 +133,12 @@ mod tests {
     use super::*;
     use chronik_core::batch::{Builder, RecordOut};
     use chronik_core::time::Timestamp;
+
+    #[test]
+    fn a_condition_of_the_client_is_not_printed_as_an_error_of_the_broker() {
+        let why = not_now("reading t-0".into(), "the broker sends no records");
+        assert_eq!((why.to_string().as_str(), why.is_transient()), ("reading t-0: the broker sends no records", true));
+    }
 
     #[test]
     fn a_cut_batch_is_left_out_and_a_damaged_one_is_an_error() {

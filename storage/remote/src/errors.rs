@@ -86,6 +86,8 @@ pub fn failed(error: &(dyn Error + 'static)) -> StoreError {
         // The rest of the body may repeat the request, with its session token.
         let request = text.rsplit_once(body).map_or(&*text, |(before, _)| before).trim_end_matches([':', ' ', '\n']);
         text = format!("{status}: {reason} ({request})");
+    } else if let Some((status, _)) = response(error) {
+        text = format!("{status} ({text})");
     }
     let mut text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));

@@ -4,11 +4,19 @@ use http::header::PROXY_AUTHORIZATION;
 use http::uri::{Authority, Scheme};
 use http::{Request, Uri};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The default is no proxy. `Debug` shows no login.
 #[derive(Clone, Debug, Default)]
-pub struct Proxy(Option<Arc<Matcher>>);
+pub struct Proxy(Option<Arc<Rules>>);
+
+#[derive(Debug)]
+struct Rules {
+    usual: Matcher,
+    /// For the ports that exceptions name. A matcher knows only hosts.
+    of_ports: BTreeMap<u16, Matcher>,
+}
 
 impl Proxy {
     /// Reads the value of a key or an option: a URL, or `environment`. An error does not quote it.
@@ -19,7 +27,8 @@ impl Proxy {
             Some(url) if !url.contains("://") => Err("write http://HOST:PORT or environment".into()),
             Some(url) => {
                 check(url, "it")?;
-                Ok(Self(Some(Arc::new(Matcher::builder().all(url).build()))))
+                let rules = Rules { usual: Matcher::builder().all(url).build(), of_ports: BTreeMap::new() };
+                Ok(Self(Some(Arc::new(rules))))
             }
         }
     }
@@ -43,11 +52,19 @@ impl Proxy {
         if exceptions.split(',').any(|it| it.trim() == "*") {
             return Ok(Self::default());
         }
-        Ok(Self(Some(Arc::new(Matcher::builder().http(http).https(https).no(exceptions).build()))))
+        let mut hosts = BTreeMap::<u16, String>::new();
+        for (host, port) in exceptions.split(',').filter_map(host_and_port) {
+            hosts.entry(port).or_insert_with(|| exceptions.clone()).extend([",", host]);
+        }
+        let matcher = |exceptions: String| Matcher::builder().http(&http).https(&https).no(exceptions).build();
+        let of_ports = hosts.into_iter().map(|(port, exceptions)| (port, matcher(exceptions))).collect();
+        Ok(Self(Some(Arc::new(Rules { usual: matcher(exceptions), of_ports }))))
     }
 
     pub(crate) fn of(&self, url: &Uri) -> Option<Intercept> {
-        self.0.as_ref()?.intercept(url)
+        let rules = self.0.as_ref()?;
+        let port = url.port_u16().unwrap_or(if url.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 });
+        rules.of_ports.get(&port).unwrap_or(&rules.usual).intercept(url)
     }
 
     /// Prepares a request that has a whole URL. Returns whether the proxy forwards it: then it gets the proxy's login, and must be
@@ -60,6 +77,13 @@ impl Proxy {
         }
         true
     }
+}
+
+/// The parts of an exception that has a port. An IPv6 address has one only after its brackets.
+fn host_and_port(exception: &str) -> Option<(&str, u16)> {
+    let (host, port) = exception.trim().rsplit_once(':')?;
+    let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    Some((in_brackets.or((!host.contains(':')).then_some(host))?, port.parse().ok()?))
 }
 
 /// Variables may lack the scheme.

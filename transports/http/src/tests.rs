@@ -23,6 +23,9 @@ fn variables_choose_the_proxy_by_scheme_and_host() {
     let urls = ["https://x.test", "http://x.test", "https://x.own.test", "http://127.0.0.2"];
     assert_eq!(urls.map(|url| route("own.test, 127.0.0.0/8", url)), ["http://a:1/", "http://b/", "", ""]);
     assert_eq!(urls.map(|url| route("own.test, *", url)), [""; 4]);
+    assert_eq!(urls.map(|url| route("x.test:443, own.test, 127.0.0.2:9000", url)), ["", "http://b/", "", "http://b/"]);
+    let urls = ["http://127.0.0.2:9000", "http://[::1]:9000", "http://[::1]:9001", "http://[::2]:3"];
+    assert_eq!(urls.map(|url| route("127.0.0.2:9000,[::1]:9000,::2:3", url)), ["", "", "http://b/", "http://b/"]);
     assert!(of_variables(&[]).is_err_and(|why| why.contains("neither")));
 }
 

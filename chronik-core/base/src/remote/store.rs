@@ -21,6 +21,14 @@ pub enum StoreError {
     Failed(String),
 }
 
+impl StoreError {
+    /// Whether the store asks for fewer requests. The text of such a failure begins with the HTTP status 503 or 429.
+    #[doc(hidden)]
+    pub fn is_busy(&self) -> bool {
+        matches!(self, Self::Failed(why) if why.starts_with("503 ") || why.starts_with("429 "))
+    }
+}
+
 /// A part of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {

@@ -6,6 +6,7 @@ use super::redirects::Redirects;
 use super::shares::sessions::ConnectionGuard;
 use crate::identity::Identity;
 use crate::partitions::ack_latency::AckSampleSlot;
+use crate::remote::reads::Reader;
 use crate::runtime::lock;
 use crate::sasl::user_connections::{TooManyOfUser, UserConnections, UserPlace};
 use chronik_config::Listener;
@@ -42,6 +43,8 @@ pub struct ConnectionContext {
     /// Ends the share sessions of this connection with it.
     pub share_sessions: OnceLock<ConnectionGuard>,
     pub(super) redirects: Mutex<Redirects>,
+    /// Set at its first read of uploaded records.
+    pub(super) cold_reader: OnceLock<Reader>,
     software: Mutex<Option<(String, String)>>,
     is_own_command: AtomicBool,
     user_place: OnceLock<UserPlace>,
@@ -58,6 +61,7 @@ impl ConnectionContext {
             last_topic: LastTopic::default(),
             share_sessions: OnceLock::new(),
             redirects: Mutex::default(),
+            cold_reader: OnceLock::new(),
             software: Mutex::new(None),
             is_own_command: AtomicBool::new(false),
             user_place: OnceLock::new(),

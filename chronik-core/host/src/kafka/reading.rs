@@ -1,9 +1,11 @@
 //! Reads batches for responses, from the local log or from the remote tier.
 
 use super::broker::Broker;
+use super::handler::Call;
 use super::resolve;
 use crate::partitions::Partition;
 use crate::partitions::partition::Source;
+use crate::remote::reads::ReaderId;
 use crate::runtime::memory_budget::MemoryPermit;
 use bytes::Bytes;
 use chronik_core::ids::{LeaderEpoch, Offset};
@@ -23,13 +25,34 @@ pub async fn read(
     range: ReadRange,
     read_committed: bool,
 ) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode> {
+    read_as(broker, ReaderId::default, partition, range, read_committed).await
+}
+
+/// Like [`read`]. Downloaded records stay in memory until this connection has read them.
+pub(super) async fn read_for(
+    call: &Call,
+    partition: &Arc<Partition>,
+    range: ReadRange,
+    read_committed: bool,
+) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode> {
+    let reader = || call.context.connection.cold_reader.get_or_init(|| call.broker.remote.reads.reader()).id;
+    read_as(&call.broker, reader, partition, range, read_committed).await
+}
+
+async fn read_as(
+    broker: &Broker,
+    reader: impl FnOnce() -> ReaderId,
+    partition: &Arc<Partition>,
+    range: ReadRange,
+    read_committed: bool,
+) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode> {
     loop {
         match partition.source(range.from) {
             Source::NotYet => return Ok(None),
             // All clients retry this error, and keep their offsets.
             Source::Remote(head) => {
-                let read =
-                    broker.remote.reads.try_read(partition, &head, range).or(Err(ErrorCode::KAFKA_STORAGE_ERROR))?;
+                let read = broker.remote.reads.try_read_for(reader(), partition, &head, range);
+                let read = read.or(Err(ErrorCode::KAFKA_STORAGE_ERROR))?;
                 return Ok(read.map(|(chunk, aborted)| (chunk, if read_committed { aborted } else { Vec::new() })));
             }
             Source::Local => {

@@ -1,5 +1,6 @@
 //! What fails and what lags on this node, for the log, the metrics and `chronik remote status`.
 
+use super::objects::Objects;
 use super::{Remote, RemoteError};
 use crate::metrics::{RemoteFailure, RemotePartition, RemoteSample};
 use crate::runtime::{Runtime, lock};
@@ -9,7 +10,7 @@ use chronik_core::remote::owner::{Claim, Verdict};
 use chronik_core::remote::{Pointer, plan};
 use chronik_core::time::Monotonic;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A failed read is not repeated once its consumer has left. It counts for this long.
@@ -61,12 +62,13 @@ struct Known {
 
 pub(super) struct Health {
     runtime: Runtime,
+    objects: Arc<Objects>,
     known: Mutex<Known>,
 }
 
 impl Health {
-    pub fn new(runtime: Runtime) -> Self {
-        Self { runtime, known: Mutex::default() }
+    pub fn new(objects: Arc<Objects>) -> Self {
+        Self { runtime: objects.runtime.clone(), objects, known: Mutex::default() }
     }
 
     /// Records the outcome of an activity. `of` is its partition with the name of the topic.
@@ -93,8 +95,9 @@ impl Health {
             known.logged.insert(activity, now);
             tracing::warn!(activity = activity.name(), why, "tiered storage fails; retrying");
         }
-        let since =
-            known.failures.get(&key).filter(|it| counts(activity, it, now)).map_or(now, |earlier| earlier.since);
+        let waited = outcome.as_ref().err().map_or(Duration::ZERO, |why| self.objects.waited_for(why));
+        let earlier = known.failures.get(&key).filter(|it| counts(activity, it, now));
+        let since = earlier.map_or(Monotonic(now.0.saturating_sub(waited)), |earlier| earlier.since);
         known.failures.insert(key, Failure { since, last: now, why });
     }
 
@@ -152,7 +155,7 @@ impl Remote {
         let partitions: Vec<_> = partitions.collect();
         let mut failures = BTreeMap::<Activity, RemoteFailure>::new();
         for ((activity, _), failure) in &lock(&self.health.known).failures {
-            // A single failure has lasted no time, however long ago it was.
+            // A single failure has lasted as long as its request, however long ago it was.
             let lasts = failure.last.0.saturating_sub(failure.since.0);
             if counts(*activity, failure, now) && failures.get(activity).is_none_or(|other| other.lasts < lasts) {
                 let why = failure.why.clone();

@@ -1,4 +1,5 @@
-//! Finds chunks through manifests, pages and footers. These never change, so the latest ones stay in memory.
+//! Finds chunks through manifests, pages and footers. These never change, so the latest ones stay in memory. Each is
+//! loaded by one task at a time, and the others wait for it.
 
 use super::RemoteError;
 use super::objects::{Objects, Place};
@@ -10,8 +11,11 @@ use chronik_core::remote::keys::{Kind, Name};
 use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
 use chronik_core::remote::object::Footer;
 use chronik_core::time::Timestamp;
-use std::collections::{BTreeMap, VecDeque};
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
 
 /// The size of each of the three caches: the entries of 3 TB in objects of the default size.
 const CACHE_BYTES: usize = 8 << 20;
@@ -48,11 +52,49 @@ pub(super) struct Index {
     manifests: Mutex<Cache<Manifest>>,
     pages: Mutex<Cache<Vec<Entry>>>,
     footers: Mutex<Cache<Footer>>,
+    /// The objects that are being loaded.
+    loading: Mutex<BTreeSet<(LogId, Name)>>,
+    load_has_ended: Notify,
+}
+
+/// The right to load an object.
+struct Turn<'a>(&'a Index, (LogId, Name));
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.loading).remove(&self.1);
+        self.0.load_has_ended.notify_waiters();
+    }
 }
 
 impl Index {
     pub fn new(objects: Arc<Objects>) -> Self {
-        Self { objects, manifests: Mutex::default(), pages: Mutex::default(), footers: Mutex::default() }
+        let (manifests, pages, footers, loading, load_has_ended) = Default::default();
+        Self { objects, manifests, pages, footers, loading, load_has_ended }
+    }
+
+    /// Returns the cached value, or that of a load that is under way. Otherwise runs `load`, which adds it to the cache.
+    async fn shared<T>(
+        &self,
+        cache: &Mutex<Cache<T>>,
+        key: (LogId, Name),
+        load: impl Future<Output = Result<Arc<T>, RemoteError>>,
+    ) -> Result<Arc<T>, RemoteError> {
+        let _turn = loop {
+            let ended = self.load_has_ended.notified();
+            {
+                // A load fills the cache before it ends, and cannot end while this is locked.
+                let mut loading = lock(&self.loading);
+                if let Some(known) = lock(cache).get(key) {
+                    return Ok(known);
+                }
+                if loading.insert(key) {
+                    break Turn(self, key);
+                }
+            }
+            ended.await;
+        };
+        load.await
     }
 
     /// The manifest, if that needs no request.
@@ -63,10 +105,8 @@ impl Index {
     /// The manifest for reads. It has a later stamp if it stands in for a deleted one ([`Objects::manifest_or_later`]).
     pub async fn manifest(&self, log: LogId, head: &Head) -> Result<Arc<Manifest>, RemoteError> {
         let Some(name) = head.manifest() else { return Ok(Arc::new(Manifest::empty(head.stamp, head.end))) };
-        match self.known_manifest(log, head) {
-            Some(known) => Ok(known),
-            None => Ok(self.add_manifest(log, name, self.objects.manifest_or_later(log, name).await?)),
-        }
+        let load = async { Ok(self.add_manifest(log, name, self.objects.manifest_or_later(log, name).await?)) };
+        self.shared(&self.manifests, (log, name), load).await
     }
 
     /// The manifest that the next one and deletions are based on.
@@ -86,20 +126,62 @@ impl Index {
 
     pub async fn page(&self, log: LogId, page: &Entry) -> Result<Arc<Vec<Entry>>, RemoteError> {
         let key = (log, page.name(Kind::Page));
-        if let Some(known) = lock(&self.pages).get(key) {
-            return Ok(known);
-        }
-        let entries = self.objects.page(log, page).await?;
-        Ok(lock(&self.pages).add(key, size_of_val(&entries[..]), entries))
+        let load = async {
+            let entries = self.objects.page(log, page).await?;
+            Ok(lock(&self.pages).add(key, size_of_val(&entries[..]), entries))
+        };
+        self.shared(&self.pages, key, load).await
     }
 
     async fn footer(&self, log: LogId, object: &Entry) -> Result<Arc<Footer>, RemoteError> {
         let key = (log, object.name(Kind::Records));
-        if let Some(known) = lock(&self.footers).get(key) {
-            return Ok(known);
+        let load = async {
+            let footer = Footer { producers: Bytes::new(), ..self.objects.footer(log, object).await? };
+            let bytes = size_of_val(&footer.chunks[..]) + size_of_val(&footer.aborted[..]);
+            Ok(lock(&self.footers).add(key, bytes, footer))
+        };
+        self.shared(&self.footers, key, load).await
+    }
+
+    /// The first chunks that begin in `offsets`, up to these bytes and this count, and up to a footer that cannot be read. The
+    /// footers are loaded at the same time.
+    pub async fn first_chunks(
+        &self,
+        log: LogId,
+        head: &Head,
+        offsets: Range<Offset>,
+        bytes_max: u64,
+        count_max: usize,
+    ) -> Result<Vec<Place>, RemoteError> {
+        let manifest = self.manifest(log, head).await?;
+        let (mut objects, mut bytes, mut from) = (Vec::new(), 0, offsets.start);
+        while from < offsets.end && bytes < bytes_max && objects.len() < count_max {
+            let object = match from_offset(&manifest.pages, from).first() {
+                Some(page) => from_offset(&self.page(log, page).await?, from).first().copied(),
+                None => from_offset(&manifest.objects, from).first().copied(),
+            };
+            let Some(object) = object else { break };
+            // Only its footer tells how much of the first object is left.
+            bytes += if object.base < from { 0 } else { object.bytes };
+            from = object.end;
+            objects.push(object);
         }
-        let footer = Footer { producers: Bytes::new(), ..self.objects.footer(log, object).await? };
-        Ok(lock(&self.footers).add(key, size_of_val(&footer.chunks[..]) + size_of_val(&footer.aborted[..]), footer))
+        let footers = join_all(objects.iter().map(|object| self.footer(log, object))).await;
+        let (mut places, mut bytes) = (Vec::new(), 0);
+        for (object, footer) in objects.iter().zip(footers) {
+            let footer = match footer {
+                Err(_) if !places.is_empty() => break,
+                footer => footer?,
+            };
+            for &chunk in footer.chunks.iter().filter(|chunk| offsets.contains(&chunk.base)) {
+                bytes += chunk.bytes;
+                if bytes > bytes_max || places.len() == count_max {
+                    return Ok(places);
+                }
+                places.push(Place { log, object: object.name(Kind::Records), footer: footer.clone(), chunk });
+            }
+        }
+        Ok(places)
     }
 
     /// The first chunk that ends above `from`, and has a timestamp of at least `time` if that is given.

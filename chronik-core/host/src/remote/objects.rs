@@ -1,8 +1,9 @@
 //! Requests for the objects of one cluster. Each has a deadline and is counted, and all that is read is verified.
 
 use super::RemoteError;
+use super::pace::Pace;
 use crate::metrics::{Count, RemoteRequests};
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::ids::LogId;
 use chronik_core::record_fields::Field;
@@ -13,12 +14,12 @@ use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
 use chronik_core::remote::{Damage, unseal};
 use futures_util::future::try_join_all;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Requests of each kind at the same time. Each needs a connection.
-const REQUESTS_MAX: usize = 32;
+pub(super) const REQUESTS_MAX: usize = 32;
 /// How long a request may take while it makes progress.
 const TRANSFER_MAX: Duration = Duration::from_secs(6 * 3_600);
 
@@ -26,6 +27,9 @@ const TRANSFER_MAX: Duration = Duration::from_secs(6 * 3_600);
 struct Operation {
     verb: &'static str,
     turns: Semaphore,
+    pace: Pace,
+    /// How long the last request that failed has taken, up to the time limit.
+    waited: Mutex<Duration>,
     requests: Count,
     errors: Count,
     bytes: Count,
@@ -36,6 +40,7 @@ pub struct Objects {
     store: Option<Arc<dyn RemoteStore>>,
     prefix: String,
     timeout: Duration,
+    is_patient: bool,
     pub(super) runtime: Runtime,
     write: Operation,
     read: Operation,
@@ -53,11 +58,11 @@ impl Objects {
         runtime: Runtime,
     ) -> Self {
         let [write, read, delete, list] = ["write", "read", "delete", "list"].map(|verb| {
-            let (requests, errors, bytes) = Default::default();
-            Operation { verb, turns: Semaphore::new(REQUESTS_MAX), requests, errors, bytes }
+            let (pace, waited, requests, errors, bytes) = Default::default();
+            Operation { verb, turns: Semaphore::new(REQUESTS_MAX), pace, waited, requests, errors, bytes }
         });
         let (prefix, timeout) = (format!("{cluster_id}/"), config.request_timeout_ms.duration());
-        Self { store, prefix, timeout, runtime, write, read, delete, list, earlier: None }
+        Self { store, prefix, timeout, is_patient: false, runtime, write, read, delete, list, earlier: None }
     }
 
     pub(super) fn has_store(&self) -> bool {
@@ -76,35 +81,83 @@ impl Objects {
         format!("{}{key}", self.prefix)
     }
 
-    async fn request<T>(
+    /// For a command, which no task repeats: requests that the store refuses as too many are repeated, for the time-out of a request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn patient(self) -> Self {
+        Self { is_patient: true, ..self }
+    }
+
+    async fn request<T, F: Future<Output = Result<T, StoreError>>>(
+        &self,
+        operation: &Operation,
+        key: &str,
+        request: impl Fn() -> F,
+    ) -> Result<T, RemoteError> {
+        let mut deadline = None;
+        loop {
+            let outcome = self.request_once(operation, key, request()).await;
+            // The pace spaces the attempts.
+            let repeats = self.is_patient && matches!(&outcome, Err(RemoteError::Store { why, .. }) if why.is_busy());
+            if !repeats || self.runtime.monotonic() >= *deadline.get_or_insert(self.runtime.monotonic() + self.timeout)
+            {
+                return outcome;
+            }
+        }
+    }
+
+    async fn request_once<T>(
         &self,
         operation: &Operation,
         key: &str,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, RemoteError> {
         let _turn = operation.turns.acquire().await;
+        let failed = |why| RemoteError::Store { verb: operation.verb, key: key.to_owned(), why };
+        // The wait has a limit, since callers have checked a moment ago that they may change the store.
+        let Ok(round) = self.runtime.timeout(self.timeout, operation.pace.begin(&self.runtime)).await else {
+            return Err(failed(StoreError::Failed("the store asks for fewer requests (status 503 or 429)".into())));
+        };
         operation.requests.one();
         let late = |limit: Duration| {
             let ms = limit.as_millis();
             Err(StoreError::Failed(format!("the store has not answered in {ms} ms (remote.request_timeout_ms)")))
         };
         let limit = if self.store()?.has_time_limit() { TRANSFER_MAX.max(self.timeout) } else { self.timeout };
-        self.runtime.timeout(limit, request).await.unwrap_or_else(|_| late(limit)).map_err(|why| {
+        let began = self.runtime.monotonic();
+        let outcome = self.runtime.timeout(limit, request).await.unwrap_or_else(|_| late(limit));
+        operation.pace.end(round, outcome.as_ref().is_err_and(StoreError::is_busy));
+        outcome.map_err(|why| {
             operation.errors.one();
-            RemoteError::Store { verb: operation.verb, key: key.to_owned(), why }
+            if why != StoreError::NotFound {
+                *lock(&operation.waited) = self.runtime.monotonic().0.saturating_sub(began.0).min(self.timeout);
+            }
+            failed(why)
         })
+    }
+
+    fn operations(&self) -> [&Operation; 4] {
+        [&self.write, &self.read, &self.delete, &self.list]
+    }
+
+    /// For how long the store has hung before a failure that has just happened.
+    pub(super) fn waited_for(&self, failure: &RemoteError) -> Duration {
+        let RemoteError::Store { verb, why: StoreError::Failed(_), .. } = failure else { return Duration::ZERO };
+        self.operations().into_iter().find(|it| it.verb == *verb).map_or(Duration::ZERO, |it| *lock(&it.waited))
     }
 
     pub(super) async fn put(&self, key: &str, content: Bytes) -> Result<(), RemoteError> {
         let (key, bytes) = (self.full(key), content.len() as u64);
-        self.request(&self.write, &key, self.store()?.put(&key, content)).await?;
+        let store = self.store()?;
+        self.request(&self.write, &key, || store.put(&key, content.clone())).await?;
         self.write.bytes.add(bytes);
         Ok(())
     }
 
     pub(super) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, RemoteError> {
         let key = self.full(key);
-        let bytes = self.request(&self.read, &key, self.store()?.get(&key, range)).await?;
+        let store = self.store()?;
+        let bytes = self.request(&self.read, &key, || store.get(&key, range.clone())).await?;
         self.read.bytes.add(bytes.len() as u64);
         Ok(bytes)
     }
@@ -113,7 +166,7 @@ impl Objects {
         let store = self.store()?;
         for some in keys.chunks(REQUESTS_MAX) {
             let keys: Vec<_> = some.iter().map(|key| self.full(key)).collect();
-            try_join_all(keys.iter().map(|key| self.request(&self.delete, key, store.delete(key)))).await?;
+            try_join_all(keys.iter().map(|key| self.request_once(&self.delete, key, store.delete(key)))).await?;
         }
         Ok(())
     }
@@ -134,7 +187,8 @@ impl Objects {
 
     pub(super) async fn list(&self, folder: &str, after: Option<&str>) -> Result<Listing, RemoteError> {
         let (folder, after) = (self.full(folder), after.map(|key| self.full(key)));
-        let listing = self.request(&self.list, &folder, self.store()?.list(&folder, after.as_deref())).await?;
+        let store = self.store()?;
+        let listing = self.request(&self.list, &folder, || store.list(&folder, after.as_deref())).await?;
         let keys = listing.keys.iter().filter_map(|key| key.strip_prefix(&self.prefix)).map(str::to_owned);
         Ok(Listing { keys: keys.collect(), ..listing })
     }
@@ -212,14 +266,14 @@ impl Objects {
 
     pub async fn chunk(&self, Place { log, object, footer, chunk }: Place) -> Result<Batches, RemoteError> {
         let (key, range) = (self.full(&object.key(log)), chunk.position..chunk.position + chunk.bytes);
-        let bytes = self.request(&self.read, &key, self.store()?.get_chunk(&key, range, chunk.crc)).await?;
+        let bytes = self.request_once(&self.read, &key, self.store()?.get_chunk(&key, range, chunk.crc)).await?;
         self.read.bytes.add(bytes.len() as u64);
         let verified = self.runtime.blocking(move || Batches::new(&chunk, bytes, &footer.aborted)).await;
         verified.map_err(|why| RemoteError::Damaged { key, why })
     }
 
     pub(super) fn samples(&self) -> [RemoteRequests; 4] {
-        [&self.write, &self.read, &self.delete, &self.list].map(|operation| RemoteRequests {
+        self.operations().map(|operation| RemoteRequests {
             operation: operation.verb,
             requests: operation.requests.get(),
             errors: operation.errors.get(),
@@ -241,8 +295,6 @@ pub struct Place {
 mod tests {
     use super::*;
     use crate::runtime::clock::Clock;
-    use crate::runtime::lock;
-    use std::sync::Mutex;
 
     /// Lists two keys at a time, also those that were deleted.
     struct Lagging {

@@ -4,15 +4,18 @@
 //! outlives the request and wakes the partition's fetches at its end. So other partitions of the request are not delayed, and a
 //! consumer makes progress however slow the store is.
 //!
-//! **Memory.** Downloads get it in the order of their requests. A new chunk stays until it is read to its end, or for
-//! [`PROTECTED`]. So its reader finds it, and no reader blocks the others.
+//! **Memory.** The module `chunks` decides which downloads begin and which chunks stay. Downloads get their memory in the order
+//! of their requests.
 
+pub(crate) use super::chunks::ReaderId;
+
+use super::chunks::{Chunks, Content, Key, Purpose};
 use super::health::{Activity, Health};
 use super::index::Index;
-use super::objects::Place;
+use super::objects::{Place, REQUESTS_MAX};
 use super::{PAUSE, RemoteError};
 use crate::partitions::Partition;
-use crate::runtime::memory_budget::{MemoryBudget, MemoryPermit};
+use crate::runtime::memory_budget::{BUDGET_UNIT_BYTES, MemoryBudget, MemoryPermit};
 use crate::runtime::{Runtime, lock};
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::partition::transactions::AbortedTransaction;
@@ -23,50 +26,64 @@ use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{Chunk, ReadRange};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-use tokio::sync::OnceCell;
+use tokio::sync::{Semaphore, oneshot};
 
-/// Chunks that are downloaded ahead of a reader that has finished one. A connection to a cloud's store carries about 50 MB/s.
-const AHEAD: usize = 8;
-/// Downloads that one read starts. So the read-ahead grows by a chunk for each one that is read, and a short read costs little.
-const AHEAD_STARTS: usize = 2;
-/// Longer than consumers take between two fetches.
-const PROTECTED: Duration = Duration::from_secs(3);
-/// A chunk that is not read for this long is dropped.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+/// The searches of a node at the same time. Each has one request under way.
+pub(crate) const SEARCHES_MAX: usize = REQUESTS_MAX;
+/// The most chunks that are downloaded ahead in a partition. More small ones would only wait for their requests.
+const AHEAD_MAX: usize = REQUESTS_MAX;
 /// How often a download that waits for memory looks for a chunk to drop.
 const ROOM_EVERY: Duration = Duration::from_millis(20);
 /// The most tasks that look for chunks or download them. Further readers get no records, and fetch again.
 const TASKS_MAX: usize = 1_024;
 
-/// A partition, the [`Head::generation`] of its objects, and the end of a chunk.
-type Key = (LogId, i64, Offset);
-
-/// A chunk that is in memory, or is being downloaded.
-struct Slot {
-    base: Offset,
-    bytes: usize,
-    content: Arc<OnceCell<Loaded>>,
-    used_at: Option<Monotonic>,
-    /// It was read to its end.
-    is_finished: bool,
-}
-
 struct Loaded {
     batches: Arc<Batches>,
-    at: Monotonic,
     _memory: Option<MemoryPermit>,
 }
 
 /// What a task does at an offset of a partition.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 enum Task {
-    Download,
-    /// Starts downloads among this many chunks.
-    Ahead(usize),
+    Download {
+        reader: ReaderId,
+        purpose: Purpose,
+    },
+    /// Starts the downloads of this many bytes.
+    Ahead {
+        reader: ReaderId,
+        bytes: usize,
+    },
     Manifest,
+}
+
+/// One task of each kind runs at an offset, for all readers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Download,
+    Ahead,
+    Manifest,
+}
+
+/// A connection that reads uploaded records. It gives up its chunks when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    reads: Weak<Reads>,
+    pub id: ReaderId,
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        if let Some(reads) = self.reads.upgrade() {
+            lock(&reads.chunks).close(self.id);
+            lock(&reads.refused).remove(&self.id);
+        }
+    }
 }
 
 /// The chunks of all partitions that clients read.
@@ -75,51 +92,67 @@ pub struct Reads {
     health: Arc<Health>,
     runtime: Runtime,
     memory: MemoryBudget,
-    memory_bytes: usize,
-    slots: Mutex<BTreeMap<Key, Slot>>,
-    /// Each with its failure, until a client has got that.
-    tasks: Mutex<BTreeMap<(LogId, Offset, Task), Option<RemoteError>>>,
+    chunks: Mutex<Chunks<Loaded>>,
+    /// Each with its failure, until a client has got that. It is locked before `chunks`.
+    tasks: Mutex<BTreeMap<(LogId, Offset, Kind), Option<RemoteError>>>,
+    /// A partition of each reader that was refused a download in this second. No task would wake its fetch.
+    refused: Mutex<BTreeMap<ReaderId, Arc<Partition>>>,
+    searches: Semaphore,
+    next_reader: AtomicU64,
 }
 
 impl Reads {
     pub(super) fn new(index: Arc<Index>, health: Arc<Health>, memory_bytes: usize) -> Arc<Self> {
-        let (runtime, memory) = (index.objects.runtime.clone(), MemoryBudget::new(memory_bytes));
         Arc::new(Self {
+            runtime: index.objects.runtime.clone(),
             index,
             health,
-            runtime,
-            memory,
-            memory_bytes,
-            slots: Mutex::default(),
+            memory: MemoryBudget::new(memory_bytes),
+            chunks: Mutex::new(Chunks::new(memory_bytes)),
             tasks: Mutex::default(),
+            refused: Mutex::default(),
+            searches: Semaphore::new(SEARCHES_MAX),
+            next_reader: AtomicU64::new(1),
         })
     }
 
+    pub(crate) fn reader(self: &Arc<Self>) -> Reader {
+        Reader { reads: Arc::downgrade(self), id: ReaderId(self.next_reader.fetch_add(1, Ordering::Relaxed)) }
+    }
+
     /// Returns batches with the aborted transactions in them, or `None` while they are being downloaded. Each failed download
-    /// is reported once, so that clients do not retry without a pause.
+    /// is reported once, so that clients do not retry without a pause. All callers have one share of the memory together.
     pub fn try_read(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         head: &Head,
         range: ReadRange,
     ) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, RemoteError> {
-        let key = |end| (partition.id(), head.generation, end);
-        let found =
-            lock(&self.slots).range(key(range.from + 1)..=key(head.end)).next().and_then(|((.., end), slot)| {
-                slot.content.get().filter(|_| slot.base <= range.from).map(|loaded| (*end, loaded.batches.clone()))
-            });
-        let Some((end, batches)) = found else {
-            return self.start(partition, head, range.from, Task::Download).map(|()| None);
+        self.try_read_for(ReaderId::default(), partition, head, range)
+    }
+
+    /// Like [`Reads::try_read`], within the share of this reader.
+    pub(crate) fn try_read_for(
+        self: &Arc<Self>,
+        reader: ReaderId,
+        partition: &Arc<Partition>,
+        head: &Head,
+        range: ReadRange,
+    ) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, RemoteError> {
+        let now = self.runtime.monotonic();
+        let found = lock(&self.chunks).ask(reader, (partition.id(), head.generation, range.from), now);
+        let purpose = if found.is_some() { Purpose::KnownChunk } else { Purpose::NewChunk };
+        let Some((key, batches)) = found.and_then(|(key, content)| Some((key, content.get()?.batches.clone()))) else {
+            if !self.start(partition, head, range.from, Task::Download { reader, purpose })? {
+                lock(&self.refused).entry(reader).or_insert_with(|| partition.clone());
+            }
+            return Ok(None);
         };
         let (chunk, aborted) = batches.read(range);
-        let is_last = chunk.next_offset == end;
-        let is_first = lock(&self.slots).get_mut(&key(end)).is_some_and(|slot| {
-            slot.is_finished |= is_last;
-            slot.used_at.replace(self.runtime.monotonic()).is_none()
-        });
-        if (is_first || is_last) && end < head.end {
-            let _is_reported_when_needed =
-                self.start(partition, head, end, Task::Ahead(if is_last { AHEAD } else { 1 }));
+        let bytes = lock(&self.chunks).took(reader, key, chunk.next_offset, chunk.bytes.len(), now);
+        let (.., end) = key;
+        if bytes > 0 && end < only_uploaded_below(partition, head) {
+            let _is_reported_when_needed = self.start(partition, head, end, Task::Ahead { reader, bytes });
         }
         Ok(Some((chunk, aborted)))
     }
@@ -131,46 +164,65 @@ impl Reads {
         head: &Head,
     ) -> Result<Option<Arc<Manifest>>, RemoteError> {
         match self.index.known_manifest(partition.id(), head) {
-            None => self.start(partition, head, Offset::ZERO, Task::Manifest).map(|()| None),
+            None => self.start(partition, head, Offset::ZERO, Task::Manifest).map(|_| None),
             known => Ok(known),
         }
     }
 
-    /// Starts a task, unless it runs or has just failed.
+    /// Starts a task, unless it runs or has just failed. Returns false if a bound does not allow it.
     fn start(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         head: &Head,
         from: Offset,
         task: Task,
-    ) -> Result<(), RemoteError> {
+    ) -> Result<bool, RemoteError> {
+        let (kind, of_reader) = match task {
+            Task::Download { reader, purpose } => (Kind::Download, Some((reader, purpose))),
+            Task::Ahead { reader, .. } => (Kind::Ahead, Some((reader, Purpose::Ahead))),
+            Task::Manifest => (Kind::Manifest, None),
+        };
         let (log, mut tasks) = (partition.id(), lock(&self.tasks));
-        if let Some(failure) = tasks.get_mut(&(log, from, task)) {
-            return failure.take().map_or(Ok(()), Err);
+        if let Some(failure) = tasks.get_mut(&(log, from, kind)) {
+            return failure.take().map_or(Ok(true), Err);
         }
-        if tasks.len() >= TASKS_MAX {
-            return Ok(());
+        if tasks.len() >= TASKS_MAX
+            || of_reader.is_some_and(|(reader, purpose)| !lock(&self.chunks).begin_task(reader, purpose))
+        {
+            return Ok(false);
         }
-        tasks.insert((log, from, task), None);
+        tasks.insert((log, from, kind), None);
         let (reads, partition, head) = (self.clone(), partition.clone(), *head);
         self.runtime.spawn(async move {
             let outcome = match task {
-                Task::Download => reads.find(log, &head, from, None).await.map(drop),
-                Task::Ahead(chunks) => reads.ahead(log, &head, from, chunks).await,
-                Task::Manifest => reads.index.manifest(log, &head).await.map(drop),
+                Task::Download { reader, .. } => {
+                    reads.find(Some(reader), log, &head, from, None).await.map(|found| found.is_some())
+                }
+                Task::Ahead { reader, bytes } => {
+                    let offsets = from..only_uploaded_below(&partition, &head);
+                    reads.ahead(reader, log, &head, offsets, bytes).await.map(|()| false)
+                }
+                Task::Manifest => reads.index.manifest(log, &head).await.map(|_| false),
             };
-            if task == Task::Download && !partition.is_closed() {
+            // A download that found no room says nothing about the store.
+            if kind == Kind::Download && outcome != Ok(false) && !partition.is_closed() {
                 reads.health.note(Activity::Read, Some((log, partition.topic())), &outcome);
             }
             if let Err(why) = outcome {
-                lock(&reads.tasks).insert((log, from, task), Some(why));
+                lock(&reads.tasks).insert((log, from, kind), Some(why));
                 partition.wake_watchers();
                 reads.runtime.sleep(PAUSE).await;
             }
-            lock(&reads.tasks).remove(&(log, from, task));
-            partition.wake_watchers();
+            if let Some((reader, _)) = of_reader {
+                lock(&reads.chunks).end_task(reader);
+            }
+            lock(&reads.tasks).remove(&(log, from, kind));
+            // A fetch that is woken by its own read-ahead would start the next one.
+            if kind != Kind::Ahead {
+                partition.wake_watchers();
+            }
         });
-        Ok(())
+        Ok(true)
     }
 
     /// Waits for the first chunk that ends above `from`, and has a timestamp of at least `time` if that is given.
@@ -181,14 +233,38 @@ impl Reads {
         from: Offset,
         time: Option<Timestamp>,
     ) -> Result<Option<Arc<Batches>>, RemoteError> {
-        // A task of its own, since others may wait for the same chunk: a connection does not always run its requests.
-        let reads = self.clone();
-        let found = self.runtime.spawn_with_result(async move { reads.find(log, &head, from, time).await });
-        found.await.unwrap_or(Err(RemoteError::Outdated))
+        self.search(log, head, from, time, |batches| batches).await
     }
 
+    /// Like [`Reads::read`], and returns what `look` finds in the chunk. So a caller that does not run holds no chunk. If the
+    /// caller gives up, a search that has begun continues for its next attempt, and one that waits for its turn ends.
+    pub(crate) async fn search<T: Send + 'static>(
+        self: &Arc<Self>,
+        log: LogId,
+        head: Head,
+        from: Offset,
+        time: Option<Timestamp>,
+        look: impl FnOnce(Arc<Batches>) -> T + Send + 'static,
+    ) -> Result<Option<T>, RemoteError> {
+        let (mut sender, receiver) = oneshot::channel();
+        let reads = self.clone();
+        // A task of its own, since others may wait for its turn or its chunk: a connection does not always run its requests.
+        self.runtime.spawn(async move {
+            let _turn = tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                turn = reads.searches.acquire() => turn,
+            };
+            let found = reads.find(None, log, &head, from, time).await;
+            let _caller_may_have_left = sender.send(found.map(|found| found.map(look)));
+        });
+        receiver.await.unwrap_or(Err(RemoteError::Outdated))
+    }
+
+    /// `None` if there is no such chunk, or no room for it in the reader's share.
     async fn find(
         &self,
+        reader: Option<ReaderId>,
         log: LogId,
         head: &Head,
         from: Offset,
@@ -196,54 +272,40 @@ impl Reads {
     ) -> Result<Option<Arc<Batches>>, RemoteError> {
         let Some(place) = self.index.find(log, head, from, time).await? else { return Ok(None) };
         let key = (log, head.generation, place.chunk.end);
-        let batches = self.download(self.slot(key, &place), place).await?;
-        // A search by time has no later read.
-        lock(&self.slots).entry(key).and_modify(|slot| slot.is_finished |= time.is_some());
-        Ok(Some(batches))
+        let Some((content, _)) = self.admit(reader, key, &place) else { return Ok(None) };
+        self.download(key, content, place).await.map(Some)
     }
 
-    /// Starts downloads while the unfinished chunks use at most half of the memory.
+    /// Starts the downloads of the first chunks in `offsets` that have these bytes together.
     async fn ahead(
         self: &Arc<Self>,
+        reader: ReaderId,
         log: LogId,
         head: &Head,
-        mut from: Offset,
-        chunks: usize,
+        offsets: Range<Offset>,
+        bytes: usize,
     ) -> Result<(), RemoteError> {
-        let mut started = 0;
-        for _ in 0..chunks {
-            let Some(place) = self.index.find(log, head, from, None).await? else { break };
-            from = place.chunk.end;
-            let (key, slots) = ((log, head.generation, from), lock(&self.slots));
-            if slots.contains_key(&key) {
-                continue;
-            }
-            let unfinished: usize = slots.values().filter(|slot| !slot.is_finished).map(|slot| slot.bytes).sum();
-            if unfinished + place.chunk.bytes as usize > self.memory_bytes / 2 {
-                break;
-            }
-            drop(slots);
-            let (reads, content) = (self.clone(), self.slot(key, &place));
-            self.runtime.spawn(async move { drop(reads.download(content, place).await) });
-            started += 1;
-            if started == AHEAD_STARTS {
-                break;
+        for place in self.index.first_chunks(log, head, offsets, bytes as u64, AHEAD_MAX).await? {
+            let key = (log, head.generation, place.chunk.end);
+            let Some((content, is_new)) = self.admit(Some(reader), key, &place) else { break };
+            if is_new {
+                let reads = self.clone();
+                self.runtime.spawn(async move { drop(reads.download(key, content, place).await) });
             }
         }
         Ok(())
     }
 
-    fn slot(&self, key: Key, Place { chunk, .. }: &Place) -> Arc<OnceCell<Loaded>> {
-        let (base, bytes) = (chunk.base, chunk.bytes as usize);
-        let new = || Slot { base, bytes, content: Arc::default(), used_at: None, is_finished: false };
-        lock(&self.slots).entry(key).or_insert_with(new).content.clone()
+    fn admit(&self, reader: Option<ReaderId>, key: Key, place: &Place) -> Option<(Content<Loaded>, bool)> {
+        lock(&self.chunks).admit(reader, key, place.chunk.base, memory_of(place))
     }
 
-    async fn download(&self, content: Arc<OnceCell<Loaded>>, place: Place) -> Result<Arc<Batches>, RemoteError> {
+    async fn download(&self, key: Key, content: Content<Loaded>, place: Place) -> Result<Arc<Batches>, RemoteError> {
         let download = || async {
-            let memory = self.room(place.chunk.bytes as usize).await;
+            let memory = self.room(memory_of(&place)).await;
             let batches = Arc::new(self.index.objects.chunk(place).await?);
-            Ok(Loaded { batches, at: self.runtime.monotonic(), _memory: memory })
+            lock(&self.chunks).loaded(key, self.runtime.monotonic());
+            Ok(Loaded { batches, _memory: memory })
         };
         content.get_or_try_init(download).await.map(|loaded| loaded.batches.clone())
     }
@@ -254,29 +316,27 @@ impl Reads {
             if let Some(permit) = taken.as_mut().now_or_never() {
                 return permit;
             }
-            if !self.drop_one()
-                && let Ok(permit) = self.runtime.timeout(ROOM_EVERY, &mut taken).await
-            {
+            let has_dropped = lock(&self.chunks).drop_one(bytes, self.runtime.monotonic());
+            if !has_dropped && let Ok(permit) = self.runtime.timeout(ROOM_EVERY, &mut taken).await {
                 return permit;
             }
         }
     }
 
-    /// Drops the chunk that is least likely to be read. Returns whether there was one.
-    fn drop_one(&self) -> bool {
-        let (now, mut slots) = (self.runtime.monotonic(), lock(&self.slots));
-        let candidates = slots.iter().filter_map(|(key, slot)| {
-            let loaded = slot.content.get().filter(|loaded| slot.is_finished || loaded.at + PROTECTED <= now)?;
-            Some((!slot.is_finished, slot.used_at.unwrap_or(loaded.at), *key))
-        });
-        candidates.min().is_some_and(|(.., key)| slots.remove(&key).is_some())
-    }
-
-    /// Drops unused chunks and failed downloads.
+    /// Drops unused chunks and failed downloads, and lets the fetches that were refused a download ask again.
     pub(super) fn release_idle(&self, now: Monotonic) {
-        lock(&self.slots).retain(|_, slot| match slot.content.get() {
-            Some(loaded) => now < slot.used_at.unwrap_or(loaded.at) + IDLE_MAX,
-            None => Arc::strong_count(&slot.content) > 1,
-        });
+        let refused = std::mem::take(&mut *lock(&self.refused));
+        lock(&self.chunks).tick(refused.keys().copied(), now);
+        refused.values().for_each(|partition| partition.wake_watchers());
     }
+}
+
+/// What a chunk takes from the budget.
+fn memory_of(place: &Place) -> usize {
+    (place.chunk.bytes as usize).next_multiple_of(BUDGET_UNIT_BYTES)
+}
+
+/// From this offset on, readers get their records from the local log.
+fn only_uploaded_below(partition: &Partition, head: &Head) -> Offset {
+    head.end.min(partition.log_state().start)
 }

@@ -128,6 +128,29 @@ async fn only_a_missing_object_is_reported_as_missing() {
 }
 
 #[tokio::test]
+async fn a_request_for_a_lower_rate_is_recognised() {
+    for (status, body, is_busy) in [
+        (503, error("SlowDown"), true),
+        (503, String::new(), true),
+        (429, String::new(), true),
+        (500, error("InternalError"), false),
+    ] {
+        let why = answering("s3://b", status, body).get("k", None).await.expect_err("it is refused");
+        assert_eq!(why.is_busy(), is_busy, "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_listing_ends_if_the_store_ignores_its_first_key() {
+    let keys: Vec<_> = (0..1_500).map(|nth| format!("f/{nth:04}")).collect();
+    let rest = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
+    let contents: Vec<_> = keys.iter().map(|key| format!("<Contents><Key>{key}</Key>{rest}</Contents>")).collect();
+    let store = answering("s3://b", 200, format!("<ListBucketResult>{}</ListBucketResult>", contents.concat()));
+    assert_eq!(store.list("f", None).await, Ok(Listing { keys: keys[..1_000].to_vec(), has_more: true }));
+    assert_eq!(store.list("f", Some("f/0999")).await, Ok(Listing { keys: keys[1_000..].to_vec(), has_more: false }));
+}
+
+#[tokio::test]
 async fn a_refusal_begins_with_its_reason() {
     let body = error("AccessDenied").replace("</Error>", "<CanonicalRequest>token</CanonicalRequest></Error>");
     let store = answering("s3://b", 403, body);

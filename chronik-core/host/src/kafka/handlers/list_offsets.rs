@@ -28,6 +28,7 @@ use crate::kafka::reading::read_error;
 use crate::kafka::resolve;
 use crate::partitions::Partition;
 use crate::partitions::partition::AckReceiver;
+use crate::remote::reads::SEARCHES_MAX;
 use chronik_core::batch::{self, Batch, Records};
 use chronik_core::ids::Offset;
 use chronik_core::partition::leader::Leader;
@@ -92,14 +93,18 @@ impl Handler for ListOffsetsRequest {
                 read_committed: self.isolation_level == READ_COMMITTED,
                 remote_deadline,
             };
-            let partition_requests = partition_requests(self, &call);
-            let mut topics = Vec::with_capacity(partition_requests.len());
-            for (name, partition_requests) in partition_requests {
-                let responses = stream::iter(partition_requests).map(|it| respond(&call, it, reader, deadline));
-                let partitions = responses.buffered(remote::SEARCHES_MAX).collect().await;
-                topics.push(ListOffsetsTopicResponse { name, partitions });
+            let (mut counts, mut of_all_topics) = (Vec::new(), Vec::new());
+            for (name, partition_requests) in partition_requests(self, &call) {
+                counts.push((name, partition_requests.len()));
+                of_all_topics.extend(partition_requests);
             }
-            ListOffsetsResponse { topics, ..Default::default() }
+            let responses = stream::iter(of_all_topics).map(|it| respond(&call, it, reader, deadline));
+            let mut responses = responses.buffered(SEARCHES_MAX).collect::<Vec<_>>().await.into_iter();
+            let topics = counts.into_iter().map(|(name, count)| ListOffsetsTopicResponse {
+                name,
+                partitions: responses.by_ref().take(count).collect(),
+            });
+            ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
         })
     }
 }
@@ -166,6 +171,7 @@ fn find(
 ) -> Result<Arc<Partition>, ErrorCode> {
     let image = call.broker.metadata.image();
     let topic = resolve::authorized_topic(call, &image, &TopicRef::Name(topic.into()), Operation::Describe)?;
+    resolve::check_readable(topic)?;
     match replica_id {
         DEBUGGER => resolve::replica(&call.broker, topic, requested.partition_index),
         _ => resolve::leader(&call.broker, topic, requested.partition_index),
@@ -294,7 +300,7 @@ async fn by_time(
         if chunk.next_offset <= at {
             return Ok(None);
         }
-        if let Some(found) = first_in(call, &chunk, at, time)? {
+        if let Some(found) = first_in(inflated_max(call), &chunk, at, time)? {
             return Ok(Some(found));
         }
         from = chunk.next_offset;
@@ -331,13 +337,23 @@ async fn newest_before(
     Ok(Some(newest))
 }
 
-fn first_in(call: &Call, chunk: &Chunk, from: Offset, time: Timestamp) -> Result<Option<Found>, ErrorCode> {
-    let search =
-        |batch: Result<Batch, _>| first_at_or_after(call, &batch.or(Err(ErrorCode::CORRUPT_MESSAGE))?, from, time);
+fn inflated_max(call: &Call) -> usize {
+    call.broker.config.limits.inflated_batch_bytes.as_usize()
+}
+
+fn first_in(inflated_max: usize, chunk: &Chunk, from: Offset, time: Timestamp) -> Result<Option<Found>, ErrorCode> {
+    let search = |batch: Result<Batch, _>| {
+        first_at_or_after(inflated_max, &batch.or(Err(ErrorCode::CORRUPT_MESSAGE))?, from, time)
+    };
     batch::batches(&chunk.bytes).find_map(|batch| search(batch).transpose()).transpose()
 }
 
-fn first_at_or_after(call: &Call, batch: &Batch, from: Offset, time: Timestamp) -> Result<Option<Found>, ErrorCode> {
+fn first_at_or_after(
+    inflated_max: usize,
+    batch: &Batch,
+    from: Offset,
+    time: Timestamp,
+) -> Result<Option<Found>, ErrorCode> {
     let header = &batch.header;
     if header.max_timestamp < time {
         return Ok(None);
@@ -351,8 +367,7 @@ fn first_at_or_after(call: &Call, batch: &Batch, from: Offset, time: Timestamp) 
         return Ok(Some(found(header.base_offset.max(from), header.max_timestamp)));
     }
     let codec = header.attributes.compression().ok_or(ErrorCode::CORRUPT_MESSAGE)?;
-    let max_bytes = call.broker.config.limits.inflated_batch_bytes.as_usize();
-    let records = inflate(codec, &batch.records, max_bytes).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+    let records = inflate(codec, &batch.records, inflated_max).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
     for record in Records::new(&records) {
         let record = record.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
         let timestamp = Timestamp(header.base_timestamp.0.saturating_add(record.timestamp_delta));

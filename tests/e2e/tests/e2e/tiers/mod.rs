@@ -1,9 +1,13 @@
 //! Tiered storage on a cluster (`chronik-api/docs/tiered-storage.md`). `CHRONIK_TIERS_MB` is the size of the topic, of which a twentieth
 //! stays local. `CHRONIK_TIERS_OUTAGE` is the number of seconds for which the store is away.
 
+mod backups;
+mod costs;
+mod one_topic;
+pub mod proxy;
 mod records;
 mod speed;
-mod store;
+pub mod store;
 
 use chronik_e2e::client::{self, chronik};
 use chronik_e2e::cluster::{Cluster, TIMEOUT};

@@ -1,5 +1,6 @@
 //! The object stores of the tests: SeaweedFS as an S3 server, and a directory.
 
+use super::proxy::Proxy;
 use chronik_core::remote::store::RemoteStore;
 use chronik_e2e::broker::free_port;
 use chronik_e2e::client::{self, TIMEOUT};
@@ -106,6 +107,15 @@ impl Store {
         }
         block_on(store.client.delete("first")).expect("deleted");
         Some(store)
+    }
+
+    /// Like [`Store::s3`]. Its settings lead through the proxy, and its client does not.
+    pub fn s3_behind_proxy() -> Option<(Self, Proxy)> {
+        let mut store = Self::s3()?;
+        let setting = store.settings.iter_mut().find(|it| it.starts_with("remote.endpoint=")).expect("an endpoint");
+        let proxy = Proxy::before(setting.trim_start_matches("remote.endpoint=http://"));
+        *setting = format!("remote.endpoint={}", proxy.endpoint);
+        Some((store, proxy))
     }
 
     fn new(url: String, endpoint: Option<String>, server: Option<Process>, home: TempDir) -> Self {

@@ -4,7 +4,7 @@
 //! marker. So each of their transactions either reaches into the last read, or has lost its marker and must not be listed: the
 //! consumer would skip the next transaction of that producer.
 
-use crate::kafka::broker::Broker;
+use crate::kafka::handler::Call;
 use crate::kafka::reading;
 use crate::partitions::Partition;
 use crate::runtime::yield_now;
@@ -35,7 +35,7 @@ pub(super) enum Found {
 
 /// `first` is the result of reading `range`. Adds the size of the batches that are read and not sent to `skipped_bytes`.
 pub(super) async fn skip(
-    broker: &Broker,
+    call: &Call,
     partition: &Arc<Partition>,
     range: ReadRange,
     read_committed: bool,
@@ -45,7 +45,7 @@ pub(super) async fn skip(
     let (mut chunk, mut aborted) = first;
     let mut last_empty = None;
     loop {
-        let damaged = |_| reading::read_error(broker, partition, WalError::Corrupt { offset: chunk.base });
+        let damaged = |_| reading::read_error(&call.broker, partition, WalError::Corrupt { offset: chunk.base });
         let selected = select(&chunk.bytes, range.max_bytes, range.min_one).map_err(damaged)?;
         *skipped_bytes += chunk.bytes.len();
         match selected {
@@ -70,7 +70,7 @@ pub(super) async fn skip(
         // Memory is reserved for one read.
         drop(chunk);
         yield_now().await;
-        let Some(read) = reading::read(broker, partition, rest, read_committed).await? else {
+        let Some(read) = reading::read_for(call, partition, rest, read_committed).await? else {
             partition.note_uploaded_gap(range.from..rest.from);
             return Ok(Found::Downloading);
         };

@@ -31,6 +31,7 @@ pub(super) fn find(call: &Call, target: &Target) -> Result<Arc<Partition>, Error
     let image = call.broker.metadata.image();
     // The right may be revoked while the fetch waits. The audit log gets only the last decision.
     let topic = resolve::topic_if(&image, &target.topic, |name| call.shows(Operation::Read, Resource::Topic(name)))?;
+    resolve::check_readable(topic)?;
     resolve::replica(&call.broker, topic, target.partition)
 }
 
@@ -141,7 +142,7 @@ pub(super) async fn read(
     let memory = &call.broker.answer_memory;
     let permit = if min_one { memory.take(range.max_bytes).await } else { memory.try_take(range.max_bytes) };
     let Some(permit) = permit else { return Ok(outcome) };
-    let found = match reading::read(&call.broker, partition, range, parameters.read_committed).await? {
+    let found = match reading::read_for(call, partition, range, parameters.read_committed).await? {
         None => Found::Downloading,
         Some((chunk, aborted)) if parameters.wants_empty_batches || !may_have_empty(&chunk.bytes) => {
             Found::Records { bytes: chunk.bytes, next: chunk.next_offset, aborted }
@@ -149,8 +150,7 @@ pub(super) async fn read(
         Some(first) => {
             // In a box, so that other fetches need no memory for it.
             let skipped_bytes = &mut used.skipped_bytes;
-            Box::pin(gaps::skip(&call.broker, partition, range, parameters.read_committed, first, skipped_bytes))
-                .await?
+            Box::pin(gaps::skip(call, partition, range, parameters.read_committed, first, skipped_bytes)).await?
         }
     };
     Ok(match found {

@@ -1,10 +1,11 @@
 //! The parts of ListOffsets that need the remote tier.
 
-use super::{Found, first_in};
+use super::{Found, first_in, inflated_max};
 use crate::kafka::handler::Call;
 use crate::partitions::Partition;
 use crate::partitions::partition::Source;
 use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::remote::object::Batches;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::ErrorCode;
@@ -13,8 +14,6 @@ use std::time::Duration;
 
 /// How long a request waits for the store. Kafka's default.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
-/// Partitions of a topic that are searched at the same time. Each may need a chunk.
-pub(super) const SEARCHES_MAX: usize = 8;
 
 /// The leader epoch of an uploaded record, if it is known without waiting for the store. Clients do not need it.
 pub(super) fn epoch_at(call: &Call, partition: &Arc<Partition>, offset: Offset) -> Option<LeaderEpoch> {
@@ -44,15 +43,18 @@ pub(super) async fn by_time(
             Source::Remote(head) if head.max_timestamp < time => head.end,
             Source::Remote(_) if broker.runtime.monotonic() >= deadline => return Err(ErrorCode::REQUEST_TIMED_OUT),
             Source::Remote(head) => {
-                let read = broker.remote.reads.read(partition.id(), head, from, Some(time));
-                let read = broker.runtime.timeout_at(deadline, read).await.or(Err(ErrorCode::REQUEST_TIMED_OUT))?;
-                let range = ReadRange { from, upto, max_bytes: usize::MAX, min_one: true };
-                match read.or(Err(ErrorCode::KAFKA_STORAGE_ERROR))?.map(|batches| batches.read(range).0) {
+                let (range, inflated_max) =
+                    (ReadRange { from, upto, max_bytes: usize::MAX, min_one: true }, inflated_max(call));
+                let look = move |batches: Arc<Batches>| {
+                    let (chunk, _) = batches.read(range);
+                    (first_in(inflated_max, &chunk, from, time), chunk.next_offset)
+                };
+                let search = broker.remote.reads.search(partition.id(), head, from, Some(time), look);
+                let search = broker.runtime.timeout_at(deadline, search).await.or(Err(ErrorCode::REQUEST_TIMED_OUT))?;
+                match search.or(Err(ErrorCode::KAFKA_STORAGE_ERROR))? {
                     None => head.end,
-                    Some(chunk) => match first_in(call, &chunk, from, time)? {
-                        None if chunk.next_offset > from => chunk.next_offset,
-                        found => return Ok(found),
-                    },
+                    Some((Ok(None), next)) if next > from => next,
+                    Some((found, _)) => return found,
                 }
             }
         };

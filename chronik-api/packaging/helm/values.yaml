@@ -137,6 +137,16 @@ backup:
   deadlineSeconds: 82800
   # The number of earlier states.
   keep: 7
+  # A bucket instead of a volume, like "s3://bucket/prefix". A restored or recovered cluster needs a new prefix.
+  url: ""
+  # Keys of [remote] for that bucket, like { region: eu-central-1 }. Those of the brokers do not apply, but `envFrom` does.
+  remote: {}
+  # A Secret with the key credentials, as in secrets.remote. Its files are in /etc/chronik/bucket.
+  secret: ""
+  # Take the credentials from the service account instead.
+  workloadIdentity: false
+  # How long the bucket keeps objects that are no longer needed, like "7d". Empty: as before, at first two days.
+  deleteAfter: ""
   # The directory in the volume. A restored or recovered cluster needs a new one.
   directory: chronik
   # An existing PersistentVolumeClaim. Empty: the chart creates one with this size and class, and never deletes it.

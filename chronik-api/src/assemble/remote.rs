@@ -1,4 +1,4 @@
-//! Creates the object store of tiered storage.
+//! Creates the object store of tiered storage, or that of a backup.
 
 use super::Purpose;
 use crate::config::{Config, RemoteCredentials};
@@ -6,6 +6,7 @@ use crate::tls::client;
 use chronik_core::causes::with_causes;
 use chronik_core::remote::store::RemoteStore;
 use chronik_http::Proxy;
+use chronik_storage_remote::backups::Bucket;
 use chronik_storage_remote::{BucketOptions, Credentials, OpenError, Options};
 use std::sync::Arc;
 
@@ -14,8 +15,19 @@ const CACHE_FILE: &str = "remote-cache";
 
 /// `None` without `remote.url`. Only a store for serving uses the data directory, which this process must own then.
 pub fn store(config: &Config, purpose: Purpose) -> Result<Option<Arc<dyn RemoteStore>>, OpenError> {
+    let Some(url) = config.remote.url.clone() else { return Ok(None) };
+    let (options, bucket) = options(url, config, purpose)?;
+    chronik_storage_remote::open_with(&options, &bucket).map(Some)
+}
+
+/// The bucket of a backup, with the credentials and the other keys of `[remote]`.
+pub(crate) fn for_backups(url: String, config: &Config) -> Result<Bucket, OpenError> {
+    let (options, bucket) = options(url, config, Purpose::Trial)?;
+    Bucket::open(&options, &bucket)
+}
+
+fn options(url: String, config: &Config, purpose: Purpose) -> Result<(Options, BucketOptions), OpenError> {
     let remote = &config.remote;
-    let Some(url) = remote.url.clone() else { return Ok(None) };
     let credentials = match remote.credentials {
         RemoteCredentials::File => Credentials::File(remote.credentials_file.clone().unwrap_or_default()),
         RemoteCredentials::Instance => Credentials::Instance,
@@ -52,5 +64,5 @@ pub fn store(config: &Config, purpose: Purpose) -> Result<Option<Arc<dyn RemoteS
         identity: remote.identity.clone(),
         proxy: Proxy::new(remote.proxy.as_deref()).map_err(|why| OpenError::new("remote.proxy", why))?,
     };
-    chronik_storage_remote::open_with(&options, &bucket).map(Some)
+    Ok((options, bucket))
 }

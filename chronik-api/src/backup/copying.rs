@@ -7,20 +7,21 @@
 //! | has a later start | loses the files below it; all files, if it ends below that start |
 //! | differs from some offset on, after an unclean election | loses the files that end above that offset |
 //! | lacks records in the range that is new since an earlier run | begins again, since it may lack a tombstone or a marker |
+//! | lacks records that are new since an unfinished run | the same, if the copy began more than `delete.retention.ms` ago |
 //! | has lost an object of its remote tier | gets batches without records there, and notes their offsets |
 
 use super::BackupError;
-use super::manifest::{LogCopy, Missing, Part, Stored};
-use super::store::{self, Store};
+use super::manifest::{Began, LogCopy, Missing, Part, Stored};
+use super::store::{Folder, Store};
 use chronik_client::check;
 use chronik_client::fetcher::not_now;
 use chronik_client::leaders::Led;
 use chronik_core::batch::Batch;
-use chronik_core::crc32c::crc32c_append;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::mirror::copying::{continuation, fillers, lacks_records};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::fetch::PartitionData;
+use std::ops::Range;
 
 /// A file is not continued beyond this size. The space of deleted records is freed by whole files.
 const PART_BYTES: u64 = 64 << 20;
@@ -43,7 +44,9 @@ pub struct Copy {
     pub log: LogCopy,
     /// It ends where an earlier run has ended, or has not reached the leader's end since.
     is_behind_since_earlier_run: bool,
-    /// This run has copied it from its start.
+    /// The same for an unfinished run.
+    is_resumed: bool,
+    /// This run, with the unfinished ones before it, has copied it from its start.
     is_whole: bool,
 }
 
@@ -63,19 +66,43 @@ impl Copy {
     pub fn new(partition: &Led) -> Self {
         let (topic, topic_id) = (partition.topic.to_string(), partition.id.topic);
         let log = LogCopy { topic, topic_id, partition: partition.id.partition, ..LogCopy::default() };
-        Self { log, is_behind_since_earlier_run: false, is_whole: true }
+        Self { log, is_behind_since_earlier_run: false, is_resumed: false, is_whole: true }
     }
 
     /// Continues the copy of an earlier run, as far as its files are there.
     pub fn continued(log: LogCopy, store: &Store, is_compacted: bool) -> Self {
-        let id = log.id();
-        let mut copy = Self { log, is_behind_since_earlier_run: true, is_whole: false };
-        copy.keep_while(|part| store.has_part(id, part));
+        let mut copy = Self { log, is_behind_since_earlier_run: true, is_resumed: false, is_whole: false };
+        copy.keep_stored(store);
         let growth = copy.log.bytes().saturating_sub(copy.log.whole_bytes);
         if is_compacted && growth > copy.log.whole_bytes.max(COMPACTED_GROWTH_MIN) {
             copy.begin_again(copy.log.start);
         }
         copy
+    }
+
+    /// Continues the copy of an unfinished first run, as far as its files are there.
+    pub fn resumed(log: LogCopy, store: &Store) -> Self {
+        let mut copy = Self { log, is_behind_since_earlier_run: false, is_resumed: true, is_whole: true };
+        copy.keep_stored(store);
+        copy
+    }
+
+    fn keep_stored(&mut self, store: &Store) {
+        let folder = Folder::Records(self.log.id());
+        self.keep_while(|part| store.has(folder, &part.file));
+    }
+
+    /// Is called before a response is taken, with the times of its request and its arrival. The time for tombstones may run out
+    /// long after the copy was resumed.
+    pub fn note_time(&mut self, fetch_ms: Range<i64>, delete_retention_ms: i64) {
+        if self.log.parts.is_empty() {
+            self.log.began = Some(Began { at_ms: fetch_ms.start, delete_retention_ms });
+            self.is_resumed = false;
+        }
+        let Some(began) = &mut self.log.began else { return };
+        began.delete_retention_ms = began.delete_retention_ms.min(delete_retention_ms);
+        let has_tombstones = (0..began.delete_retention_ms).contains(&fetch_ms.end.saturating_sub(began.at_ms));
+        self.is_behind_since_earlier_run |= self.is_resumed && !has_tombstones;
     }
 
     /// Drops the first file that is not wanted, and all later ones.
@@ -156,6 +183,7 @@ impl Copy {
         self.append(&batches, files)?;
         let is_complete = batches.last().map_or(from, |last| last.header.next_offset().0) >= end;
         self.is_behind_since_earlier_run &= !is_complete;
+        self.is_resumed &= !is_complete;
         Ok(Taken { is_complete, has_changed: !batches.is_empty(), met_compaction, met_deletion: false })
     }
 
@@ -166,15 +194,20 @@ impl Copy {
             bytes.extend_from_slice(&batch.header.to_bytes());
             bytes.extend_from_slice(&batch.records);
         }
-        let is_open = |part: &mut Part| part.file.number >= files.first_new && part.file.bytes < PART_BYTES;
+        let folder = Folder::Records(self.log.id());
+        let previous = self.log.parts.last().copied();
+        let is_open = |Part { file, .. }: &mut Part| {
+            file.number >= files.first_new && file.bytes < PART_BYTES && files.store.can_append(folder, file)
+        };
         let mut part = self.log.parts.pop_if(is_open).unwrap_or_else(|| {
             let file = Stored { number: files.next, ..Stored::default() };
             files.next += 1;
             Part { base: first.header.base_offset.0, file, ..Part::default() }
         });
-        store::append(&files.store.part_path(self.log.id(), &part.file), part.file.bytes == 0, &bytes)?;
-        part.file.bytes += bytes.len() as u64;
-        part.file.crc32c = crc32c_append(part.file.crc32c, &bytes);
+        files.store.append(folder, &mut part.file, &bytes)?;
+        if let Some(outcomes) = &mut self.log.outcomes {
+            outcomes.follow(previous.as_ref(), batches, part.file.number);
+        }
         (part.end, part.last_epoch) = (last.header.next_offset().0, last.header.leader_epoch.0);
         self.log.parts.push(part);
         files.written_bytes += bytes.len() as u64;
@@ -186,7 +219,7 @@ impl Copy {
         if self.is_whole {
             self.log.whole_bytes = self.log.bytes();
         }
-        self.log
+        LogCopy { began: None, ..self.log }
     }
 }
 

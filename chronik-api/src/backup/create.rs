@@ -2,29 +2,45 @@
 //!
 //! A run first copies up to the current ends, which may take hours. Then it chooses a consistent [`Cut`] and copies the little
 //! that was written meanwhile. If anything interferes, it repeats both steps, and keeps what it has copied.
+//!
+//! A first run also stores its progress now and then, as an unfinished manifest. The next run continues from there.
 
 use super::copying::{Copy, Files, Taken};
 use super::cut::Cut;
-use super::manifest::{LogCopy, Manifest, Missing, Stored};
+use super::location::Location;
+use super::manifest::{LogCopy, Manifest, Missing};
 use super::source::{self, View};
-use super::store::{self, Store};
-use super::{BackupError, Progress, Report, origin, states};
+use super::store::{Folder, Store};
+use super::topic::selection;
+use super::{BackupError, Progress, Report, merging, origin, states};
 use chronik_client::fetcher::{Position, not_now};
 use chronik_client::leaders::{Led, by_leader};
 use chronik_client::operations::{Operation, RecordBackup};
 use chronik_client::{Client, ClientError};
-use chronik_core::crc32c::crc32c;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
+use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::history::History;
 use chronik_host::runtime::clock::Clock;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The pause after a failure. Delayed commits get through meanwhile.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The bounds of the time after which a first run stores its progress again. Between them it is a tenth of the run's age.
+const SAVE_PAUSE_MIN: Duration = Duration::from_secs(1);
+const SAVE_PAUSE_MAX: Duration = Duration::from_mins(5);
+
+/// What a run changes for itself and for the later ones.
+pub struct Settings {
+    /// The number of earlier states.
+    pub keep: Option<usize>,
+    /// How long a bucket keeps unused objects.
+    pub delete_after: Option<Duration>,
+    /// The names and patterns of a partial backup. Without any, the backup keeps its selection.
+    pub topics: Vec<String>,
+}
 
 /// The result of a run.
 pub struct Created {
@@ -34,34 +50,62 @@ pub struct Created {
     pub kept: Option<states::Earlier>,
 }
 
-/// Creates the backup in this directory, or adds what is new to it. `keep` changes the number of earlier states.
+/// Creates the backup at this location, or adds what is new to it.
 pub fn create(
     client: &mut Client,
-    directory: &Path,
-    keep: Option<usize>,
+    location: &Location,
+    settings: Settings,
     report: Report<'_>,
 ) -> Result<Created, BackupError> {
     // A client without the right creates no directory.
     let mut retries = Retries::within(client.timeout());
     let view = loop {
-        match View::take(client) {
+        match View::read(client, &[]) {
             Ok(view) => break view,
             Err(why) => retries.after(why, 0, report)?,
         }
     };
-    let store = Store::for_writing(directory)?;
-    let previous = store.manifest()?;
+    // The previous state, or what an unfinished first run has stored.
+    let (store, known) = Store::for_writing(location)?;
+    let selection = selection::chosen(&settings.topics, known.as_ref(), &view.image)?;
     origin::check_never_older(&store)?;
     store.remove_unused()?;
+    let is_first = known.as_ref().is_none_or(|known| known.is_unfinished);
     let is_compacted = |id: LogId| view.image.topic_by_id(id.topic).is_some_and(|it| it.config.cleanup_policy.compact);
-    let logs = || previous.iter().flat_map(|previous| &previous.logs);
-    let copies = logs().map(|log| (log.id(), Copy::continued(log.clone(), &store, is_compacted(log.id())))).collect();
+    let copy_of = |log: &LogCopy| {
+        if is_first {
+            Copy::resumed(log.clone(), &store)
+        } else {
+            Copy::continued(log.clone(), &store, is_compacted(log.id()))
+        }
+    };
+    let logs = || known.iter().flat_map(|known| &known.logs);
+    let copies = logs().map(|log| (log.id(), copy_of(log))).collect();
     let to_retry = logs().filter(|log| !log.missing.is_empty()).map(LogCopy::id).collect();
-    let first_new = previous.as_ref().map_or(0, |previous| previous.next_file);
-    let files = Files { store: &store, first_new, next: first_new, written_bytes: 0 };
-    let source = (view.image.cluster_id().to_owned(), view.history());
-    let run = Run { client, source, previous, copies, to_retry, files, completed: BTreeSet::new(), advance: 0, report };
-    let created = run.finish(keep);
+    let first_new = known.as_ref().map_or(0, |known| known.next_file);
+    let delete_after_ms = settings.delete_after.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+    let header = Manifest {
+        cluster_id: view.image.cluster_id().to_owned(),
+        mark: view.mark.clone().or_else(|| known.as_ref()?.mark.clone()),
+        keep: settings.keep.or_else(|| known.as_ref()?.keep),
+        delete_after_ms: delete_after_ms.or_else(|| known.as_ref()?.delete_after_ms),
+        selection,
+        ..Manifest::default()
+    };
+    let run = Run {
+        client,
+        header,
+        history: view.history(),
+        known,
+        saving: is_first.then(|| Saving { began: Instant::now(), due: Instant::now(), written_bytes: 0 }),
+        copies,
+        to_retry,
+        files: Files { store: &store, first_new, next: first_new, written_bytes: 0 },
+        completed: BTreeSet::new(),
+        advance: 0,
+        report,
+    };
+    let created = run.finish(location.is_bucket());
     // This also frees the space of a failed run.
     let removed = store.remove_unused();
     created.and_then(|created| removed.map(|()| created))
@@ -103,11 +147,22 @@ impl Retries {
     }
 }
 
+/// When a first run stores its progress.
+struct Saving {
+    began: Instant,
+    due: Instant,
+    /// What the run had written at the last time.
+    written_bytes: u64,
+}
+
 struct Run<'a> {
     client: &'a mut Client,
-    /// The id and the history of the cluster at the beginning of the run.
-    source: (String, History),
-    previous: Option<Manifest>,
+    /// The fields of the next manifest that do not name files. The id of the cluster is that at the beginning of the run.
+    header: Manifest,
+    history: History,
+    known: Option<Manifest>,
+    /// `None` if the backup has a complete state.
+    saving: Option<Saving>,
     copies: BTreeMap<LogId, Copy>,
     /// The partitions in which the previous run has missed records that may be readable now.
     to_retry: BTreeSet<LogId>,
@@ -121,35 +176,56 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn finish(mut self, keep: Option<usize>) -> Result<Created, BackupError> {
+    fn finish(mut self, is_bucket: bool) -> Result<Created, BackupError> {
+        if self.known.is_none() {
+            // From now on the location has its cluster and its settings.
+            self.publish_unfinished()?;
+        }
         let mut retries = Retries::within(self.client.timeout());
         let (cut, taken_ms) = loop {
-            match self.attempt() {
+            let why = match self.attempt() {
                 Ok(done) => break done,
-                Err(why) => retries.after(why, self.advance, self.report)?,
+                Err(why) => why,
+            };
+            // After other failures, the copies may not match their files.
+            if matches!(why, BackupError::Client(_)) {
+                self.save()?;
             }
+            retries.after(why, self.advance, self.report)?;
         };
-        let Self { files, mut copies, previous, source: (cluster_id, _), .. } = self;
-        let bytes = &cut.view.metadata;
-        let metadata = Stored { number: files.next, bytes: bytes.len() as u64, crc32c: crc32c(bytes) };
-        store::append(&files.store.metadata_path(&metadata), true, bytes)?;
+        let Self { files, mut copies, known, header, .. } = self;
+        let store = files.store;
         // Deleted topics are left out.
         let logs = cut.view.partitions.iter().filter_map(|partition| copies.remove(&partition.id)).map(Copy::finish);
-        let mut manifest = Manifest {
-            cluster_id,
-            taken_ms,
-            next_file: files.next + 1,
-            metadata,
-            logs: logs.collect(),
-            mark: cut.view.mark.clone().or_else(|| previous.as_ref()?.mark.clone()),
-            has_marks: cut.view.image.has_marks(),
-            keep,
-            ..Manifest::default()
-        };
-        states::succeed(files.store, previous, &mut manifest)?;
-        files.store.publish(&manifest, files.first_new)?;
+        let mut manifest = Manifest { taken_ms, next_file: files.next, logs: logs.collect(), ..header };
+        manifest.metadata = store.add(&mut manifest, Folder::Metadata, &cut.view.metadata)?;
+        states::succeed(store, known.filter(|known| !known.is_unfinished), &mut manifest)?;
+        // Until the upgrade is finalized, an earlier release may have to continue a directory.
+        let replaces = is_bucket || cut.view.image.feature_level(RELEASE) > 0;
+        merging::merge(store, &mut manifest, files.written_bytes, replaces)?;
+        store.publish(&mut manifest)?;
         let kept = manifest.earlier.last().filter(|earlier| earlier.file.number >= files.first_new).cloned();
         Ok(Created { manifest, written_bytes: files.written_bytes, kept })
+    }
+
+    fn publish_unfinished(&self) -> Result<(), BackupError> {
+        let logs = self.copies.values().map(|copy| copy.log.clone()).collect();
+        let mut manifest = Manifest { is_unfinished: true, next_file: self.files.next, logs, ..self.header.clone() };
+        self.files.store.publish(&mut manifest)
+    }
+
+    /// Stores the progress of a first run, if there is any.
+    fn save(&mut self) -> Result<(), BackupError> {
+        let written_bytes = self.files.written_bytes;
+        let Some(Saving { began, .. }) = self.saving.take_if(|saving| saving.written_bytes < written_bytes) else {
+            return Ok(());
+        };
+        let saved_at = Instant::now();
+        self.publish_unfinished()?;
+        // Saving may be slow, and must leave most of the time for copying.
+        let pause = (began.elapsed() / 10).max(saved_at.elapsed() * 5).clamp(SAVE_PAUSE_MIN, SAVE_PAUSE_MAX);
+        self.saving = Some(Saving { began, due: Instant::now() + pause, written_bytes });
+        Ok(())
     }
 
     /// Returns the cut up to which all partitions are copied, and its time.
@@ -173,15 +249,15 @@ impl Run<'_> {
     }
 
     fn view(&mut self) -> Result<View, BackupError> {
-        let view = View::take(self.client)?;
+        let view = View::take(self.client, &self.header.selection)?;
         self.check(&view).map(|()| view)
     }
 
     fn check(&self, view: &View) -> Result<(), BackupError> {
-        if view.image.cluster_id() != self.source.0 || view.history() != self.source.1 {
+        if view.image.cluster_id() != self.header.cluster_id || view.history() != self.history {
             return Err(BackupError::Refused("another cluster answers now: check the addresses in --bootstrap".into()));
         }
-        self.previous.as_ref().map_or(Ok(()), |previous| origin::check(self.files.store, previous, view))
+        self.known.as_ref().map_or(Ok(()), |known| origin::check(self.files.store, known, view))
     }
 
     /// Lets each copy end before its first missing records that can be read again.
@@ -210,9 +286,7 @@ impl Run<'_> {
     fn find_outcomes(&mut self, cut: &Cut) -> Result<(), BackupError> {
         for partition in &cut.view.partitions {
             let Some(Copy { log, .. }) = self.copies.get_mut(&partition.id) else { continue };
-            let is_tiered =
-                cut.view.image.topic_by_id(partition.id.topic).is_some_and(|it| it.config.tiering.is_some());
-            let Some(mut outcomes) = log.outcomes.take().or_else(|| is_tiered.then(Default::default)) else { continue };
+            let Some(mut outcomes) = log.outcomes.take() else { continue };
             outcomes.catch_up(log, self.files.store)?;
             let outcomes = log.outcomes.insert(outcomes);
             for stretch in outcomes.questions(cut.stable.get(&partition.id).copied().unwrap_or(0)) {
@@ -226,10 +300,16 @@ impl Run<'_> {
 
     /// Copies all partitions up to the cut. Returns one whose copy may not have the state of the cut, if there is one.
     fn copy(&mut self, cut: &Cut) -> Result<Option<Led>, BackupError> {
+        self.header.mark = cut.view.mark.clone().or(self.header.mark.take());
+        self.header.has_marks = cut.view.image.has_marks();
+        let config_of = |partition: &Led| cut.view.image.topic_by_id(partition.id.topic).map(|topic| &topic.config);
         let partitions = cut.view.of(is_backed_up);
         for partition in &partitions {
             let copy = self.copies.entry(partition.id).or_insert_with(|| Copy::new(partition));
             copy.set_start(cut.starts[&partition.id]);
+            if config_of(partition).is_some_and(|config| config.tiering.is_some()) {
+                copy.log.outcomes.get_or_insert_default();
+            }
         }
         let (mut partitions_left, mut disturbed) = (partitions.len(), None);
         for mut left in by_leader(partitions).into_values() {
@@ -239,10 +319,13 @@ impl Run<'_> {
                     let copy = &self.copies[&partition.id];
                     Position { partition, offset: copy.log.end(), last_epoch: copy.last_epoch() }
                 });
+                let asked_ms = Clock::start().wall().0;
                 let fetched = source::fetch(self.client, positions)?;
+                let answered_ms = Clock::start().wall().0;
                 let (mut complete, mut has_changed) = (BTreeSet::new(), fetched.is_empty());
                 for (partition, data) in fetched {
                     let Some(copy) = self.copies.get_mut(&partition.id) else { continue };
+                    copy.note_time(asked_ms..answered_ms, config_of(partition).map_or(0, |it| it.delete_retention_ms));
                     let (end, written_bytes) = (cut.ends[&partition.id], self.files.written_bytes);
                     let missing = match ErrorCode(data.error_code) {
                         ErrorCode::KAFKA_STORAGE_ERROR => source::missing(self.client, partition, copy.log.end())?,
@@ -274,6 +357,9 @@ impl Run<'_> {
                 left.retain(|partition| !complete.contains(&partition.id));
                 self.completed.append(&mut complete);
                 (self.report)(Progress::Working { bytes: self.files.written_bytes, partitions_left });
+                if self.saving.as_ref().is_some_and(|saving| saving.due <= Instant::now()) {
+                    self.save()?;
+                }
             }
         }
         Ok(disturbed)

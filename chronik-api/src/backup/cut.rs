@@ -69,7 +69,7 @@ impl Cut {
         for node in coordinators {
             let _ends_by_itself = source::hold_commits(client, node, Duration::ZERO);
         }
-        let (ends, view) = (ends?, View::take(client)?);
+        let (ends, view) = (ends?, View::take(client, &before.selection)?);
         if view.partitions != before.partitions {
             return Err(interfered("topics or leaders have changed meanwhile".into()).into());
         }

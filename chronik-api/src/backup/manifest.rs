@@ -2,17 +2,23 @@
 
 use super::outcomes::Outcomes;
 use super::states::Earlier;
+use super::store::Index;
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::history::Mark;
 use chronik_core::metadata::names;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The beginning of the first line, before the number of the format.
 const MAGIC: &str = "chronik-backup";
 /// Releases that know only this format skip the fields that were added later. See [`Manifest::format`].
 const FIRST_FORMAT: u32 = 1;
-const FORMAT: u32 = 2;
+const MARKS_FORMAT: u32 = 2;
+/// Files may lie inside others, or in objects, and a manifest may be unfinished.
+const LAYOUT_FORMAT: u32 = 3;
+/// The backup has only some topics.
+const FORMAT: u32 = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -38,6 +44,36 @@ pub struct Manifest {
     /// The oldest comes first. Their own manifests have no such list.
     #[serde(default)]
     pub earlier: Vec<Earlier>,
+    /// The sorted names and patterns of the topics of a partial backup. Empty for the whole cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub selection: Vec<String>,
+    /// It has only what a first run has copied so far, without metadata. It cannot be restored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unfinished: bool,
+    /// By number, the files of earlier states that were joined with others. Only the store uses it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub merged: BTreeMap<u64, Inside>,
+    /// Only in a bucket. Only the store uses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objects: Option<Index>,
+    /// How long a bucket keeps unused objects, if a run has named it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delete_after_ms: Option<u64>,
+}
+
+/// The place of a file within a later one of its partition. That may have been joined with others, too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inside {
+    pub file: Stored,
+    pub position: u64,
+}
+
+/// The beginning of the copy of a partition. A tombstone for one of its records stays at least until `delete_retention_ms` later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Began {
+    pub at_ms: i64,
+    /// The lowest value that a run has seen since then.
+    pub delete_retention_ms: i64,
 }
 
 /// A file.
@@ -68,6 +104,9 @@ pub struct LogCopy {
     /// Only for partitions that have had a remote tier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcomes: Option<Outcomes>,
+    /// Only in an unfinished manifest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began: Option<Began>,
 }
 
 /// Records that the cluster could not read, because an object in its store is missing or damaged.
@@ -107,6 +146,11 @@ impl LogCopy {
         names::is_internal(&self.topic) || names::is_registry(&self.topic, self.topic_id)
     }
 
+    /// The parts, as the store takes them.
+    pub fn each_part(&self) -> impl Iterator<Item = (LogId, Part)> {
+        self.parts.iter().map(move |part| (self.id(), *part))
+    }
+
     pub fn end(&self) -> i64 {
         self.parts.last().map_or(self.start, |part| part.end)
     }
@@ -135,8 +179,14 @@ impl Manifest {
 
     /// The first format while the cluster can return to an earlier release, unless that release would restore wrong records.
     fn format(&self) -> u32 {
+        if !self.selection.is_empty() {
+            return FORMAT;
+        }
+        if self.is_unfinished || !self.merged.is_empty() || self.objects.is_some() {
+            return LAYOUT_FORMAT;
+        }
         let is_plain = |log: &LogCopy| log.missing.is_empty() && !log.outcomes.iter().any(Outcomes::has_unmarked);
-        if !self.has_marks && self.logs.iter().all(is_plain) { FIRST_FORMAT } else { FORMAT }
+        if !self.has_marks && self.logs.iter().all(is_plain) { FIRST_FORMAT } else { MARKS_FORMAT }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -207,7 +257,7 @@ mod tests {
             changed[at] ^= 1;
             assert!(Manifest::decode(&changed).is_err() && Manifest::decode(&bytes[..at]).is_err(), "byte {at}");
         }
-        assert_eq!(Manifest::decode(b"chronik-backup 3\nanything"), Err(NotAManifest::Format(3)));
+        assert_eq!(Manifest::decode(b"chronik-backup 5\nanything"), Err(NotAManifest::Format(5)));
     }
 
     #[test]

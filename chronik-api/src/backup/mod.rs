@@ -1,21 +1,25 @@
-//! Backups of a running cluster in a directory.
+//! Backups of a running cluster in a directory or a bucket.
 //!
 //! - [`create`]: copies what is new, up to a [`cut`] at which no transaction is partly committed. [`source`]: its requests to the
 //!   cluster. [`copying`]: what it does with their responses. [`origin`]: which clusters may continue a backup. [`outcomes`]:
 //!   transactions whose markers the cluster has lost.
 //! - [`manifest`]: what a backup consists of. [`states`]: what it keeps of earlier runs.
-//!   [`store`]: its directory. [`part`]: its files of batches.
+//!   [`store`]: its files at a [`location`]. [`part`]: its files of batches. [`merging`]: joins small ones.
 //! - [`reading`]: checks a backup, and restores a single broker from it. [`bucket`]: the same for the object store of tiered
 //!   storage. [`target`]: the data directory that they write.
+//! - [`topic`]: backups of some topics, and the restore of one into a running cluster.
 //!
 //! **Invariant.** Files that the manifest names never change, and the manifest is replaced in one step when all its files are
-//! durable. So a run that is interrupted leaves the backup of the previous run.
+//! durable. So a run that is interrupted leaves the backup of the previous run. The first run stores unfinished manifests, from
+//! which the next one continues.
 
 pub mod bucket;
 mod copying;
 pub mod create;
 mod cut;
+pub mod location;
 pub mod manifest;
+mod merging;
 mod origin;
 mod outcomes;
 mod part;
@@ -24,6 +28,7 @@ mod source;
 pub mod states;
 mod store;
 pub mod target;
+pub mod topic;
 
 use chronik_client::ClientError;
 use chronik_core::metadata::backup::NotABackup;
@@ -39,10 +44,15 @@ pub enum BackupError {
     Io { path: PathBuf, why: io::Error },
     #[error("{} is damaged: {why}", path.display())]
     Damaged { path: PathBuf, why: String },
+    /// A request to the bucket of a backup has failed, or another run has interfered. The text has the remedy.
+    #[error("{}: {why}", path.display())]
+    Store { path: PathBuf, why: String },
     #[error("this release cannot use the metadata of the cluster: {0}\n  Run this command with the cluster's release.")]
     Metadata(#[from] NotABackup),
     #[error("{0}\n  Run the command again when the store works.")]
     Remote(#[from] chronik_host::remote::RemoteError),
+    #[error("{why}\n  Clients cannot use topic {topic} yet. Repeat the command with --state {state}, or delete the topic.")]
+    Unfinished { topic: String, state: u64, why: Box<BackupError> },
     /// The text has the cause and the remedy.
     #[error("{0}")]
     Refused(String),

@@ -11,8 +11,7 @@ use chronik_core::metadata::history::History;
 /// Fails if an earlier run has met older metadata. A broker from an old disk later passes the position of the backup, with
 /// other records.
 pub fn check_never_older(store: &Store) -> Result<(), BackupError> {
-    let path = store.older_source_path();
-    if !path.try_exists().map_err(BackupError::io(&path))? {
+    if !store.has_older_source()? {
         return Ok(());
     }
     Err(older(store, "an earlier run has found that the cluster runs from an older copy of its disks"))

@@ -10,8 +10,7 @@
 //! another result, the restore takes these batches out of their transaction. Offsets stay.
 
 use super::BackupError;
-use super::manifest::LogCopy;
-use super::part::PartReader;
+use super::manifest::{LogCopy, Part};
 use super::store::Store;
 use chronik_core::batch::{Attributes, Batch, EndMarker};
 use chronik_core::compaction::gaps;
@@ -52,11 +51,9 @@ impl Outcomes {
         if !log.parts.iter().any(|part| Some(part.file.number) == self.file) {
             *self = Self::default();
         }
-        for part in &log.parts {
-            if part.end <= self.end {
-                continue;
-            }
-            let mut reader = PartReader::open(store.part_path(log.id(), &part.file), *part)?;
+        let parts: Vec<_> = log.each_part().filter(|(_, part)| part.end > self.end).collect();
+        for ((_, part), reader) in parts.iter().zip(store.readers(parts.clone())) {
+            let mut reader = reader?;
             while let Some(batch) = reader.next_batch()? {
                 self.note(&batch);
             }
@@ -66,6 +63,24 @@ impl Outcomes {
         self.doubtful.retain(|stretch| stretch.last >= log.start);
         self.unmarked.retain(|stretch| stretch.last >= log.start);
         Ok(())
+    }
+
+    /// Takes batches that are appended to `file` after the part `last`, unless earlier ones are unread. That saves their download.
+    pub fn follow(&mut self, last: Option<&Part>, batches: &[Batch], file: u64) {
+        match last {
+            None => *self = Self::default(),
+            Some(last) if self.file == Some(last.file.number) && self.end == last.end => {}
+            Some(_) => return,
+        }
+        batches.iter().for_each(|batch| self.note(batch));
+        self.file = Some(file);
+    }
+
+    /// The batches of the file `original` are now in `joined`.
+    pub fn note_merge(&mut self, original: u64, joined: u64) {
+        if self.file == Some(original) {
+            self.file = Some(joined);
+        }
     }
 
     fn note(&mut self, batch: &Batch) {

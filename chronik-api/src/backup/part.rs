@@ -2,36 +2,25 @@
 
 use super::BackupError;
 use super::manifest::Part;
+use super::store::Content;
 use chronik_core::batch::{Batch, HEADER_BYTES, Header};
 use chronik_core::crc32c::crc32c_append;
-use std::fs::File;
-use std::io::{BufReader, Read};
+use std::io::Read;
 use std::path::PathBuf;
-
-/// Bytes read at a time.
-const READ_BYTES: usize = 256 << 10;
 
 pub struct PartReader {
     path: PathBuf,
-    file: BufReader<File>,
+    file: Box<dyn Read>,
     expected: Part,
     /// What was read so far.
     found: Part,
 }
 
 impl PartReader {
-    pub fn open(path: PathBuf, expected: Part) -> Result<Self, BackupError> {
-        let file = File::open(&path).map_err(BackupError::io(&path))?;
-        let bytes = file.metadata().map_err(BackupError::io(&path))?.len();
-        if bytes != expected.file.bytes {
-            return Err(BackupError::damaged(
-                &path,
-                format!("it has {bytes} bytes instead of {}", expected.file.bytes),
-            ));
-        }
+    pub fn new(content: Content, expected: Part) -> Self {
         let mut found = Part { end: expected.base, ..expected };
         (found.file.bytes, found.file.crc32c) = (0, 0);
-        Ok(Self { path, file: BufReader::with_capacity(READ_BYTES, file), expected, found })
+        Self { path: content.path, file: content.reader, expected, found }
     }
 
     /// The next batch. The file as a whole is only known to be intact when this returns `None`.

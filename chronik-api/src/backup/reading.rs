@@ -1,11 +1,12 @@
 //! Checks a backup, and restores a single broker from it. Neither needs a running broker, or changes the backup.
 
-use super::manifest::Manifest;
-use super::part::PartReader;
+use super::location::Location;
+use super::manifest::{LogCopy, Manifest};
 use super::states::Earlier;
-use super::store::Store;
+use super::store::{Folder, Store};
 use super::target::Target;
 use super::{BackupError, Progress, Report};
+use chronik_core::batch::Batch;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::backup::{NotABackup, Restored, is_backed_up};
 use chronik_core::metadata::{ConfigResource, Image};
@@ -19,7 +20,7 @@ use std::path::Path;
 pub struct Backup {
     store: Store,
     pub manifest: Manifest,
-    image: Image,
+    pub(super) image: Image,
 }
 
 /// The result of a check.
@@ -45,15 +46,22 @@ pub struct RestoredBroker {
     pub schema_ids_skipped: i32,
 }
 
-fn open(directory: &Path) -> Result<(Store, Manifest), BackupError> {
-    let store = Store::for_reading(directory)?;
-    let manifest = store.manifest()?.ok_or_else(|| {
+fn open(location: &Location) -> Result<(Store, Manifest), BackupError> {
+    let (store, manifest) = Store::for_reading(location)?;
+    let manifest = manifest.filter(|manifest| !manifest.is_unfinished).ok_or_else(|| {
         BackupError::Refused(format!(
-            "{} has no complete backup: name the directory of a `chronik backup create` that has finished",
-            directory.display()
+            "{location} has no complete backup: name the directory or the URL of a `chronik backup create` that has finished"
         ))
     })?;
     Ok((store, manifest))
+}
+
+/// Keeps the outcome of reading a file, unless the bucket has failed. That says nothing about the file.
+fn unless_store_fails<T>(read: Result<T, BackupError>) -> Result<Result<T, BackupError>, BackupError> {
+    match read {
+        Err(why @ BackupError::Store { .. }) => Err(why),
+        read => Ok(read),
+    }
 }
 
 /// The latest state of a backup, and the earlier ones with their manifests. The oldest comes first.
@@ -63,16 +71,19 @@ pub struct States {
 }
 
 impl States {
-    pub fn read(directory: &Path) -> Result<Self, BackupError> {
-        let (store, latest) = open(directory)?;
-        let earlier = latest.earlier.iter().map(|it| (it.clone(), store.state(&it.file))).collect();
+    pub fn read(location: &Location) -> Result<Self, BackupError> {
+        let (store, latest) = open(location)?;
+        let mut earlier = Vec::new();
+        for it in &latest.earlier {
+            earlier.push((it.clone(), unless_store_fails(store.state(&it.file))?));
+        }
         Ok(Self { latest, earlier })
     }
 }
 
 /// The metadata of a state. Fails unless the manifest, which is at `path`, has all its partitions and offsets.
 fn image_of(store: &Store, manifest: &Manifest, path: &Path) -> Result<Image, BackupError> {
-    let image = Image::from_backup(&store.metadata(&manifest.metadata)?)?;
+    let image = Image::from_backup(&store.read(Folder::Metadata, &manifest.metadata)?)?;
     let topics = image.topics().filter(|topic| is_backed_up(&topic.name));
     let expected = topics
         .flat_map(|topic| (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition }));
@@ -94,43 +105,51 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    fn damage_in(&mut self, manifest: &Manifest) -> Vec<BackupError> {
-        let mut damage = Vec::new();
+    fn damage_in(&mut self, manifest: &Manifest) -> Result<Vec<BackupError>, BackupError> {
+        let mut parts = Vec::new();
+        let mut partitions_left = Vec::new();
         for (done, log) in manifest.logs.iter().enumerate() {
-            for part in &log.parts {
-                if !self.checked.insert(part.file.number) {
-                    continue;
-                }
-                let read =
-                    PartReader::open(self.store.part_path(log.id(), &part.file), *part).and_then(|mut reader| {
-                        while reader.next_batch()?.is_some() {
-                            self.batches += 1;
-                        }
-                        Ok(())
-                    });
-                damage.extend(read.err());
-                self.bytes += part.file.bytes;
-                (self.report)(Progress::Working { bytes: self.bytes, partitions_left: manifest.logs.len() - done });
-            }
+            parts.extend(log.each_part().filter(|(_, part)| self.checked.insert(part.file.number)));
+            partitions_left.resize(parts.len(), manifest.logs.len() - done);
         }
-        damage
+        let store = self.store;
+        let mut damage = Vec::new();
+        for (at, reader) in store.readers(parts.clone()).enumerate() {
+            let read = reader.and_then(|mut reader| {
+                while reader.next_batch()?.is_some() {
+                    self.batches += 1;
+                }
+                Ok(())
+            });
+            damage.extend(unless_store_fails(read)?.err());
+            self.bytes += parts[at].1.file.bytes;
+            (self.report)(Progress::Working { bytes: self.bytes, partitions_left: partitions_left[at] });
+        }
+        Ok(damage)
+    }
+}
+
+/// A batch of this copy, as a restored log gets it.
+fn as_restored(log: &LogCopy, batch: Batch) -> Batch {
+    match &log.outcomes {
+        Some(outcomes) => outcomes.restored(batch),
+        None => batch,
     }
 }
 
 impl Backup {
     /// Opens the state with this number, or else the latest one.
-    pub fn open(directory: &Path, state: Option<u64>) -> Result<Self, BackupError> {
-        let (store, latest) = open(directory)?;
+    pub fn open(location: &Location, state: Option<u64>) -> Result<Self, BackupError> {
+        let (store, latest) = open(location)?;
         let (manifest, path) = match state.filter(|state| *state != latest.state) {
             None => (latest, store.manifest_path()),
             Some(state) => {
                 let earlier = latest.earlier.iter().find(|it| it.state == state).ok_or_else(|| {
-                    let directory = directory.display();
                     BackupError::Refused(format!(
-                        "{directory} has no state {state}: see `chronik backup list {directory}`"
+                        "{location} has no state {state}: see `chronik backup list {location}`"
                     ))
                 })?;
-                (store.state(&earlier.file)?, store.state_path(&earlier.file))
+                (store.state(&earlier.file)?, store.path(Folder::States, &earlier.file))
             }
         };
         let image = image_of(&store, &manifest, &path)?;
@@ -138,16 +157,35 @@ impl Backup {
     }
 
     /// Reads and checks every batch, also of the earlier states that had all their files at the last run.
-    pub fn verify(&self, report: Report<'_>) -> Verified {
+    pub fn verify(&self, report: Report<'_>) -> Result<Verified, BackupError> {
         let store = &self.store;
         let mut check = Check { store, report, checked: BTreeSet::new(), batches: 0, bytes: 0 };
-        let (damage, mut earlier_damage) = (check.damage_in(&self.manifest), Vec::new());
+        let (damage, mut earlier_damage) = (check.damage_in(&self.manifest)?, Vec::new());
         for Earlier { state, file, .. } in self.manifest.earlier.iter().rev().filter(|it| !it.lacks_files) {
-            let manifest = store.state(file).and_then(|it| image_of(store, &it, &store.state_path(file)).map(|_| it));
-            let damage = manifest.map_or_else(|why| vec![why], |manifest| check.damage_in(&manifest));
+            let path = store.path(Folder::States, file);
+            let manifest = store.state(file).and_then(|it| image_of(store, &it, &path).map(|_| it));
+            let damage = match unless_store_fails(manifest)? {
+                Ok(manifest) => check.damage_in(&manifest)?,
+                Err(why) => vec![why],
+            };
             earlier_damage.extend(damage.into_iter().map(|why| (*state, why)));
         }
-        Verified { batches: check.batches, damage, earlier_damage }
+        Ok(Verified { batches: check.batches, damage, earlier_damage })
+    }
+
+    /// Visits the checked batches of a partition, as a restored log gets them.
+    pub fn each_batch(
+        &self,
+        log: &LogCopy,
+        visit: &mut dyn FnMut(Batch) -> Result<(), BackupError>,
+    ) -> Result<(), BackupError> {
+        for reader in self.store.readers(log.each_part().collect()) {
+            let mut reader = reader?;
+            while let Some(batch) = reader.next_batch()? {
+                visit(as_restored(log, batch))?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes the data directory of a single broker.
@@ -168,19 +206,18 @@ impl Backup {
         done.schema_ids_skipped = image.schema_ids_skipped() - self.image.schema_ids_skipped();
         let now = Clock::start().wall();
         let (mut bytes, mut partitions_left) = (0, self.manifest.logs.len());
-        for log in &self.manifest.logs {
-            let Some(topic) = image.topic_by_id(log.topic_id) else { continue };
+        let logs = || self.manifest.logs.iter().filter_map(|log| Some((log, image.topic_by_id(log.topic_id)?)));
+        let mut readers = self.store.readers(logs().flat_map(|(log, _)| log.each_part()).collect());
+        for (log, topic) in logs() {
             let (config, start) = (&topic.config, Offset(log.start));
             let retention_ms = config.retention_ms.filter(|_| config.cleanup_policy.delete && !topic.internal);
             let expired = Timestamp(0)..Timestamp(retention_ms.map_or(0, |ms| now.0.saturating_sub(ms)));
             let mut has_expired = false;
             let mut restored = restore.log(log.id(), start, config.segment_bytes).await.map_err(failed)?;
-            for part in &log.parts {
-                let mut reader = PartReader::open(self.store.part_path(log.id(), &part.file), *part)?;
-                while let Some(mut batch) = reader.next_batch()? {
-                    if let Some(outcomes) = &log.outcomes {
-                        batch = outcomes.restored(batch);
-                    }
+            for (part, reader) in log.parts.iter().zip(&mut readers) {
+                let mut reader = reader?;
+                while let Some(batch) = reader.next_batch()? {
+                    let batch = as_restored(log, batch);
                     has_expired |= batch.header.next_offset() > start && expired.contains(&batch.header.max_timestamp);
                     restored.append(&batch).await.map_err(failed)?;
                 }

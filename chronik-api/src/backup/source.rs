@@ -2,6 +2,7 @@
 
 use super::BackupError;
 use super::manifest::Missing;
+use super::topic::selection;
 use bytes::Bytes;
 use chronik_client::fetcher::{Fetcher, Position, millis, not_now};
 use chronik_client::leaders::{Led, by_leader, partitions_of};
@@ -35,6 +36,8 @@ pub struct View {
     pub is_latest: bool,
     /// All partitions, by topic.
     pub partitions: Vec<Led>,
+    /// The fields above have only these topics, and the internal ones. See [`selection`].
+    pub selection: Vec<String>,
 }
 
 fn ask_for_backup(
@@ -110,19 +113,26 @@ pub fn is_committed(
 }
 
 impl View {
-    /// Asks the controller, which has the latest metadata. Fails if a partition has no leader.
-    pub fn take(client: &mut Client) -> Result<Self, BackupError> {
+    /// Asks the controller, which has the latest metadata.
+    pub fn read(client: &mut Client, selection: &[String]) -> Result<Self, BackupError> {
         let controller = client.controller()?;
         let request = ChronikBackupRequest { include_metadata: true, ..Default::default() };
         let answer = ask_for_backup(client, controller, &request)?;
-        let (metadata, mark, is_latest) = (answer.metadata.0, Mark::from_bytes(&answer.mark), answer.is_latest);
+        let (mark, is_latest) = (Mark::from_bytes(&answer.mark), answer.is_latest);
+        let metadata = selection::metadata(answer.metadata.0, selection)?;
         let image = Image::from_backup(&metadata)?;
         let partitions = Vec::from_iter(partitions_of(&image));
-        if let Some(led) = partitions.iter().find(|led| led.leader < 0) {
+        Ok(Self { metadata, image, mark, is_latest, partitions, selection: selection.to_vec() })
+    }
+
+    /// Like [`View::read`]. Fails if a partition has no leader.
+    pub fn take(client: &mut Client, selection: &[String]) -> Result<Self, BackupError> {
+        let view = Self::read(client, selection)?;
+        if let Some(led) = view.partitions.iter().find(|led| led.leader < 0) {
             let why = "it has no leader. `chronik cluster status` shows which nodes are missing";
             return Err(not_now(format!("reading {led}"), why).into());
         }
-        Ok(Self { metadata, image, mark, is_latest, partitions })
+        Ok(view)
     }
 
     pub fn history(&self) -> History {
@@ -162,6 +172,6 @@ pub fn fetch<'a>(
     positions: impl Iterator<Item = Position<'a>>,
 ) -> Result<Vec<(&'a Led, PartitionData)>, ClientError> {
     let positions: Vec<Position<'_>> = positions.take(FETCH_PARTITIONS).collect();
-    let fetched = Fetcher::up_to(FETCH_BYTES).fetch(client, &positions)?;
+    let fetched = Fetcher::up_to(FETCH_BYTES).fetch_awaiting_downloads(client, &positions)?;
     Ok(positions.iter().map(|position| position.partition).zip(fetched).collect())
 }

@@ -4,8 +4,7 @@
 
 use super::BackupError;
 use super::manifest::{LogCopy, Manifest, Stored};
-use super::store::{self, Store};
-use chronik_core::crc32c::crc32c;
+use super::store::{Folder, Store};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,19 +32,16 @@ pub(super) fn succeed(store: &Store, previous: Option<Manifest>, next: &mut Mani
     };
     let mut earlier = std::mem::take(&mut previous.earlier);
     // A state whose manifest was deleted is gone.
-    earlier.retain(|it| store.state_path(&it.file).try_exists().unwrap_or(true));
+    earlier.retain(|it| !store.lacks(Folder::States, &it.file));
     for it in &mut earlier {
         it.lacks_files = store.state(&it.file).is_ok_and(|manifest| !store.has_files(&manifest));
     }
     let content = |file: &Stored| (file.bytes, file.crc32c);
     let has_changed = previous.logs != next.logs || content(&previous.metadata) != content(&next.metadata);
-    (next.state, next.keep) = (previous.state + u64::from(has_changed), next.keep.or(previous.keep));
+    next.state = previous.state + u64::from(has_changed);
     let keep = next.keep.unwrap_or(KEEP_DEFAULT);
     if has_changed && keep > 0 {
-        let bytes = previous.encode();
-        let file = Stored { number: next.next_file, bytes: bytes.len() as u64, crc32c: crc32c(&bytes) };
-        next.next_file += 1;
-        store::append(&store.state_path(&file), true, &bytes)?;
+        let file = store.add(next, Folder::States, &previous.encode())?;
         let (dropped, lacks_files) = (dropped(&previous, next), !store.has_files(&previous));
         earlier.push(Earlier { state: previous.state, file, dropped, lacks_files });
     }

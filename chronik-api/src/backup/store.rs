@@ -1,246 +1,317 @@
-//! The directory of a backup. Only its owner can read what is created here.
+//! The numbered files of a backup, in a [`directory`] or in the [`objects`] of a bucket.
 //!
-//! ```text
-//! chronik-backup.lock                        marks the directory as that of a backup
-//! manifest
-//! older-source                               exists after a run has met older metadata than the backup's
-//! states/<number>.bin                        the manifests of earlier states
-//! metadata/<number>.bin
-//! records/<topic id>-<partition>/<number>.bin
-//! ```
+//! A file that was [merged](super::merging) lies inside a later one. Earlier states still name it, and it is looked up here.
+
+mod directory;
+mod objects;
+
+pub use directory::{create_private, names};
+pub use objects::Index;
 
 use super::BackupError;
-use super::manifest::{Manifest, NotAManifest, Part, Stored};
-use chronik_core::crc32c::crc32c;
+use super::location::Location;
+use super::manifest::{Inside, LogCopy, Manifest, NotAManifest, Part, Stored};
+use super::part::PartReader;
+use chronik_core::crc32c::{crc32c, crc32c_append};
 use chronik_core::ids::LogId;
-use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use directory::Directory;
+use objects::Objects;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-const LOCK: &str = "chronik-backup.lock";
-const MANIFEST: &str = "manifest";
-const NEXT_MANIFEST: &str = "manifest.next";
-const METADATA: &str = "metadata";
-const STATES: &str = "states";
 const OLDER_SOURCE: &str = "older-source";
-const RECORDS: &str = "records";
 const SUFFIX: &str = ".bin";
+/// The requests that are under way for one job. They hide the latency of a bucket.
+const CONCURRENT: usize = 16;
+/// A reader begins no further download while it has so much ahead. With the file in use, it needs about 200 MiB.
+const AHEAD_BYTES: u64 = 64 << 20;
 
-/// A directory that no other command changes while this value exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Folder {
+    Metadata,
+    States,
+    Records(LogId),
+}
+
+/// A file. No two have the same number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    folder: Folder,
+    number: u64,
+}
+
+/// Some bytes of a file that has `file_bytes`.
+#[derive(Clone, Copy)]
+struct Span {
+    name: Name,
+    file_bytes: u64,
+    position: u64,
+    bytes: u64,
+}
+
+/// The bytes of a [`Span`]. The path is for errors.
+pub struct Content {
+    pub path: PathBuf,
+    pub reader: Box<dyn Read>,
+}
+
+/// Waits for a read that may have begun.
+type Opening<'a> = Box<dyn FnOnce() -> Result<Content, BackupError> + 'a>;
+
+/// What the states of a backup need.
+#[derive(Default)]
+struct Used {
+    /// With their lengths.
+    files: BTreeMap<Name, u64>,
+    /// The numbers of the files that lie inside these.
+    merged: BTreeSet<u64>,
+    /// The manifest of a state cannot be read. Any file with a lower number may belong to it.
+    all_below: u64,
+}
+
+/// What keeps the files.
+trait Medium: Send + Sync {
+    fn path(&self, name: Name) -> PathBuf;
+
+    fn manifest_path(&self) -> PathBuf;
+
+    /// The latest manifest, which may be unfinished.
+    fn manifest(&self) -> Result<Option<Manifest>, BackupError>;
+
+    /// `None` if the file is missing. Only a run that writes may ask.
+    fn length(&self, name: Name) -> io::Result<Option<u64>>;
+
+    fn read(&self, span: Span) -> Opening<'_>;
+
+    fn append(&self, name: Name, is_new: bool, bytes: &[u8]) -> Result<(), BackupError>;
+
+    /// Whether a file of this run can still grow.
+    fn can_append(&self, name: Name) -> bool;
+
+    /// Makes the used files durable, and then this manifest the latest one.
+    fn publish(&self, manifest: &mut Manifest, used: &Used) -> Result<(), BackupError>;
+
+    /// Deletes what is no longer needed, as far as that is safe now.
+    fn remove_unused(&self, used_by: &dyn Fn(&Manifest) -> Used) -> Result<(), BackupError>;
+
+    fn has_older_source(&self) -> Result<bool, BackupError>;
+
+    fn note_older_source(&self, why: &str) -> Result<(), BackupError>;
+}
+
+/// An open backup.
 pub struct Store {
     root: PathBuf,
-    _lock: Option<File>,
+    medium: Box<dyn Medium>,
+    /// [`Manifest::merged`] of the manifest that was the latest one at the opening.
+    merged: BTreeMap<u64, Inside>,
 }
 
-/// Creates a directory with its parents, for its owner only. Its name is durable on return.
-pub fn create_private(path: &Path) -> Result<(), BackupError> {
-    let path = std::path::absolute(path).map_err(BackupError::io(path))?;
-    let missing: Vec<&Path> = path.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
-    create_directory(&path)?;
-    missing.iter().filter_map(|created| created.parent()).try_for_each(sync)
+fn decode(path: &Path, bytes: &[u8]) -> Result<Manifest, BackupError> {
+    Manifest::decode(bytes).map_err(|why| match why {
+        NotAManifest::Format(_) => BackupError::Refused(format!("{}: {why}", path.display())),
+        NotAManifest::Damaged(_) => BackupError::damaged(path, format!("{why}. Create a backup in a new directory")),
+    })
 }
 
-fn create_directory(path: &Path) -> Result<(), BackupError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(BackupError::io(path))
+/// Opens these spans one after the other, and lets the medium fetch the next ones meanwhile.
+fn read_ahead(medium: &dyn Medium, spans: Vec<Span>) -> impl Iterator<Item = Result<Content, BackupError>> {
+    let mut left = spans.into_iter();
+    let mut begun: VecDeque<(u64, Opening<'_>)> = VecDeque::new();
+    std::iter::from_fn(move || {
+        while begun.len() < CONCURRENT
+            && begun.iter().map(|(bytes, _)| bytes).sum::<u64>() < AHEAD_BYTES
+            && let Some(span) = left.next()
+        {
+            begun.push_back((span.bytes, medium.read(span)));
+        }
+        begun.pop_front().map(|(_, opening)| opening())
+    })
 }
 
-/// The names in a directory, which may be missing. The folder that file systems have at their root does not count.
-pub fn names(directory: &Path) -> Result<Vec<String>, BackupError> {
-    let entries = match fs::read_dir(directory) {
-        Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(BackupError::io(directory))?,
-    };
-    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-    let mut names = names.collect::<io::Result<Vec<_>>>().map_err(BackupError::io(directory))?;
-    names.retain(|name| name != "lost+found");
-    names.sort();
-    Ok(names)
+/// The files that this one lies inside, from the smallest to the one that exists.
+fn around<'a>(merged: &'a BTreeMap<u64, Inside>, file: &Stored) -> impl Iterator<Item = &'a Inside> + use<'a> {
+    let next = move |number: u64| merged.get(&number).filter(|inside| inside.file.number > number);
+    std::iter::successors(next(file.number), move |inside| next(inside.file.number))
 }
 
-/// Makes a file, or the names in a directory, durable.
-fn sync(path: &Path) -> Result<(), BackupError> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(BackupError::io(path))
+fn files(manifest: &Manifest) -> impl Iterator<Item = (Folder, Stored)> {
+    let parts = manifest.logs.iter().flat_map(LogCopy::each_part).map(|(log, part)| (Folder::Records(log), part.file));
+    let states = manifest.earlier.iter().map(|earlier| (Folder::States, earlier.file));
+    parts.chain(states).chain((!manifest.is_unfinished).then_some((Folder::Metadata, manifest.metadata)))
 }
 
-/// Appends to a file. If `is_new`, creates it and its directory.
-pub fn append(path: &Path, is_new: bool, bytes: &[u8]) -> Result<(), BackupError> {
-    if let Some(directory) = path.parent().filter(|_| is_new) {
-        create_directory(directory)?;
+impl Content {
+    fn into_bytes(mut self) -> Result<Vec<u8>, BackupError> {
+        let mut bytes = Vec::new();
+        self.reader.read_to_end(&mut bytes).map_err(BackupError::io(&self.path))?;
+        Ok(bytes)
     }
-    let file = File::options().append(true).create_new(is_new).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(bytes)).map_err(BackupError::io(path))
+
+    fn checked(self, file: &Stored) -> Result<Vec<u8>, BackupError> {
+        let path = self.path.clone();
+        let bytes = self.into_bytes()?;
+        let is_intact = bytes.len() as u64 == file.bytes && crc32c(&bytes) == file.crc32c;
+        if is_intact { Ok(bytes) } else { Err(BackupError::damaged(&path, "its checksum is wrong")) }
+    }
 }
 
-fn has_length(path: &Path, file: &Stored) -> bool {
-    fs::metadata(path).is_ok_and(|found| found.len() == file.bytes)
-}
-
-fn read(path: &Path, file: &Stored) -> Result<Vec<u8>, BackupError> {
-    let bytes = fs::read(path).map_err(BackupError::io(path))?;
-    let is_intact = bytes.len() as u64 == file.bytes && crc32c(&bytes) == file.crc32c;
-    if is_intact { Ok(bytes) } else { Err(BackupError::damaged(path, "its checksum is wrong")) }
+impl Used {
+    fn add(&mut self, state: &Manifest, merged: &BTreeMap<u64, Inside>) {
+        for (folder, mut file) in files(state) {
+            for inside in around(merged, &file) {
+                self.merged.insert(file.number);
+                file = inside.file;
+            }
+            self.files.insert(Name { folder, number: file.number }, file.bytes);
+        }
+    }
 }
 
 impl Store {
-    /// Opens a directory for a run that writes. It must be missing, empty, or that of a backup.
-    pub fn for_writing(root: &Path) -> Result<Self, BackupError> {
-        let found = names(root)?;
-        if let Some(other) = found.first().filter(|_| !found.iter().any(|name| name == LOCK)) {
-            return Err(BackupError::Refused(format!(
-                "{} is not a backup and has other files, such as {other}: name a new or empty directory",
-                root.display()
-            )));
-        }
-        create_private(root)?;
-        let path = root.join(LOCK);
-        let lock = File::options().append(true).create(true).mode(0o600).open(&path).map_err(BackupError::io(&path))?;
-        let locked = lock.try_lock();
-        let store = Self::locked(root, lock, locked)?;
-        sync(root)?;
-        Ok(store)
-    }
-
-    /// Opens a directory for a command that only reads. It may be on a read-only medium.
-    pub fn for_reading(root: &Path) -> Result<Self, BackupError> {
-        let path = root.join(LOCK);
-        match File::open(&path) {
-            Ok(lock) => {
-                let locked = lock.try_lock_shared();
-                Self::locked(root, lock, locked)
-            }
-            Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Self { root: root.to_owned(), _lock: None }),
-            Err(why) => Err(BackupError::Io { path, why }),
+    /// Opens a backup for a run that writes, and returns its latest manifest. The location must be empty, or that of a backup.
+    pub fn for_writing(location: &Location) -> Result<(Self, Option<Manifest>), BackupError> {
+        match location {
+            Location::Directory(path) => Self::new(location, Box::new(Directory::for_writing(path)?)),
+            Location::Bucket { url, bucket } => Self::new(location, Box::new(Objects::for_writing(url, bucket)?)),
         }
     }
 
-    fn locked(root: &Path, lock: File, locked: Result<(), TryLockError>) -> Result<Self, BackupError> {
-        match locked {
-            Ok(()) => Ok(Self { root: root.to_owned(), _lock: Some(lock) }),
-            Err(TryLockError::WouldBlock) => Err(BackupError::Refused(format!(
-                "another `chronik backup` uses {}: try again when it has ended",
-                root.display()
-            ))),
-            Err(TryLockError::Error(why)) => Err(BackupError::Io { path: root.join(LOCK), why }),
+    /// The same for a command that only reads.
+    pub fn for_reading(location: &Location) -> Result<(Self, Option<Manifest>), BackupError> {
+        match location {
+            Location::Directory(path) => Self::new(location, Box::new(Directory::for_reading(path)?)),
+            Location::Bucket { url, bucket } => Self::new(location, Box::new(Objects::for_reading(url, bucket))),
         }
     }
 
-    pub fn manifest_path(&self) -> PathBuf {
-        self.root.join(MANIFEST)
+    fn new(location: &Location, medium: Box<dyn Medium>) -> Result<(Self, Option<Manifest>), BackupError> {
+        let mut manifest = medium.manifest()?;
+        let merged = manifest.as_mut().map(|manifest| std::mem::take(&mut manifest.merged)).unwrap_or_default();
+        Ok((Self { root: location.root().to_owned(), medium, merged }, manifest))
     }
 
-    pub fn metadata_path(&self, file: &Stored) -> PathBuf {
-        self.root.join(METADATA).join(format!("{}{SUFFIX}", file.number))
-    }
-
-    pub fn state_path(&self, file: &Stored) -> PathBuf {
-        self.root.join(STATES).join(format!("{}{SUFFIX}", file.number))
-    }
-
-    pub fn older_source_path(&self) -> PathBuf {
-        self.root.join(OLDER_SOURCE)
-    }
-
-    /// Creates the file [`Store::older_source_path`] durably.
-    pub fn note_older_source(&self, why: &str) -> Result<(), BackupError> {
-        append(&self.older_source_path(), true, why.as_bytes())?;
-        sync(&self.older_source_path())?;
-        sync(&self.root)
+    fn span(&self, folder: Folder, file: &Stored) -> Span {
+        let mut span =
+            Span { name: Name { folder, number: file.number }, file_bytes: file.bytes, position: 0, bytes: file.bytes };
+        for inside in around(&self.merged, file) {
+            span.name.number = inside.file.number;
+            span.file_bytes = inside.file.bytes;
+            span.position = span.position.saturating_add(inside.position);
+        }
+        span
     }
 
     pub fn root(&self) -> &Path {
         &self.root
     }
 
+    pub fn path(&self, folder: Folder, file: &Stored) -> PathBuf {
+        self.medium.path(self.span(folder, file).name)
+    }
+
+    pub fn manifest_path(&self) -> PathBuf {
+        self.medium.manifest_path()
+    }
+
+    pub fn older_source_path(&self) -> PathBuf {
+        self.root.join(OLDER_SOURCE)
+    }
+
+    pub fn has_older_source(&self) -> Result<bool, BackupError> {
+        self.medium.has_older_source()
+    }
+
+    /// Creates the file [`Store::older_source_path`] durably.
+    pub fn note_older_source(&self, why: &str) -> Result<(), BackupError> {
+        self.medium.note_older_source(why)
+    }
+
     /// Whether the file is there with its length.
-    pub fn has_part(&self, log: LogId, part: &Part) -> bool {
-        has_length(&self.part_path(log, &part.file), &part.file)
+    pub fn has(&self, folder: Folder, file: &Stored) -> bool {
+        let span = self.span(folder, file);
+        self.medium.length(span.name).is_ok_and(|bytes| bytes == Some(span.file_bytes))
     }
 
-    /// Like [`Store::has_part`], for all files of a state.
+    /// Like [`Store::has`], for all files of a state.
     pub fn has_files(&self, manifest: &Manifest) -> bool {
-        self.files(manifest).all(|(file, path)| has_length(&path, file))
+        files(manifest).all(|(folder, file)| self.has(folder, &file))
     }
 
-    pub fn part_path(&self, log: LogId, file: &Stored) -> PathBuf {
-        self.root.join(RECORDS).join(log.to_string()).join(format!("{}{SUFFIX}", file.number))
+    /// Whether the file is known to be missing.
+    pub fn lacks(&self, folder: Folder, file: &Stored) -> bool {
+        matches!(self.medium.length(self.span(folder, file).name), Ok(None))
     }
 
-    /// `None` if no run has finished.
-    pub fn manifest(&self) -> Result<Option<Manifest>, BackupError> {
-        let path = self.manifest_path();
-        match fs::read(&path).map(|bytes| Manifest::decode(&bytes)) {
-            Ok(Ok(manifest)) => Ok(Some(manifest)),
-            Ok(Err(why @ NotAManifest::Format(_))) => Err(BackupError::Refused(format!("{}: {why}", path.display()))),
-            Ok(Err(why)) => Err(BackupError::damaged(&path, format!("{why}. Create a backup in a new directory"))),
-            Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(why) => Err(BackupError::Io { path, why }),
-        }
-    }
-
-    pub fn metadata(&self, file: &Stored) -> Result<Vec<u8>, BackupError> {
-        read(&self.metadata_path(file), file)
+    /// Reads and checks a whole file.
+    pub fn read(&self, folder: Folder, file: &Stored) -> Result<Vec<u8>, BackupError> {
+        self.medium.read(self.span(folder, file))()?.checked(file)
     }
 
     /// The manifest of an earlier state.
     pub fn state(&self, file: &Stored) -> Result<Manifest, BackupError> {
-        let path = self.state_path(file);
-        Manifest::decode(&read(&path, file)?).map_err(|why| BackupError::damaged(&path, why))
+        let bytes = self.read(Folder::States, file)?;
+        Manifest::decode(&bytes).map_err(|why| BackupError::damaged(&self.path(Folder::States, file), why))
     }
 
-    /// Makes the files from the number `first_new` on durable, and then replaces the manifest.
-    pub fn publish(&self, manifest: &Manifest, first_new: u64) -> Result<(), BackupError> {
-        let new = self.files(manifest).filter(|(file, _)| file.number >= first_new);
-        // Each file, and each directory above it.
-        let mut paths = BTreeSet::new();
-        for (_, path) in new {
-            paths.extend(path.ancestors().take_while(|above| *above != self.root).map(Path::to_owned));
-        }
-        paths.iter().try_for_each(|path| sync(path))?;
-        let next = self.root.join(NEXT_MANIFEST);
-        append(&next, true, &manifest.encode())?;
-        sync(&next)?;
-        sync(&self.root)?;
-        fs::rename(&next, self.manifest_path()).map_err(BackupError::io(&next))?;
-        sync(&self.root)
+    fn open_parts(&self, parts: Vec<(LogId, Part)>) -> impl Iterator<Item = (Result<Content, BackupError>, Part)> {
+        let spans = parts.iter().map(|(log, part)| self.span(Folder::Records(*log), &part.file)).collect();
+        read_ahead(&*self.medium, spans).zip(parts.into_iter().map(|(_, part)| part))
     }
 
-    fn files<'a>(&'a self, manifest: &'a Manifest) -> impl Iterator<Item = (&'a Stored, PathBuf)> {
-        let parts = manifest
-            .logs
-            .iter()
-            .flat_map(move |log| log.parts.iter().map(move |part| (&part.file, self.part_path(log.id(), &part.file))));
-        let states = manifest.earlier.iter().map(|earlier| (&earlier.file, self.state_path(&earlier.file)));
-        parts.chain(states).chain([(&manifest.metadata, self.metadata_path(&manifest.metadata))])
+    /// A reader for each of these parts.
+    pub fn readers(&self, parts: Vec<(LogId, Part)>) -> impl Iterator<Item = Result<PartReader, BackupError>> {
+        self.open_parts(parts).map(|(content, part)| Ok(PartReader::new(content?, part)))
     }
 
-    /// Deletes the numbered files that no state names: those of interrupted runs, and those that are no longer
-    /// needed.
-    pub fn remove_unused(&self) -> Result<(), BackupError> {
-        // After a power failure, the manifest that is read here must still be the valid one.
-        sync(&self.root)?;
-        let manifest = self.manifest()?;
-        let mut used: BTreeSet<PathBuf> = manifest.iter().flat_map(|it| self.files(it)).map(|(_, path)| path).collect();
-        let mut first_removed = 0;
-        for (manifest, earlier) in manifest.iter().flat_map(|it| it.earlier.iter().map(move |earlier| (it, earlier))) {
+    /// The checked bytes of each of these parts.
+    pub fn contents(&self, parts: Vec<(LogId, Part)>) -> impl Iterator<Item = Result<Vec<u8>, BackupError>> {
+        self.open_parts(parts).map(|(content, part)| content?.checked(&part.file))
+    }
+
+    /// Whether a file of this run can still grow.
+    pub fn can_append(&self, folder: Folder, file: &Stored) -> bool {
+        self.medium.can_append(Name { folder, number: file.number })
+    }
+
+    /// Appends to a file. An empty one is created.
+    pub fn append(&self, folder: Folder, file: &mut Stored, bytes: &[u8]) -> Result<(), BackupError> {
+        self.medium.append(Name { folder, number: file.number }, file.bytes == 0, bytes)?;
+        file.bytes += bytes.len() as u64;
+        file.crc32c = crc32c_append(file.crc32c, bytes);
+        Ok(())
+    }
+
+    /// Writes a file with the next number of this manifest.
+    pub fn add(&self, manifest: &mut Manifest, folder: Folder, bytes: &[u8]) -> Result<Stored, BackupError> {
+        let mut file = Stored { number: manifest.next_file, ..Stored::default() };
+        manifest.next_file += 1;
+        self.append(folder, &mut file, bytes).map(|()| file)
+    }
+
+    fn used_by(&self, manifest: &Manifest) -> Used {
+        let mut used = Used::default();
+        used.add(manifest, &manifest.merged);
+        for earlier in &manifest.earlier {
             match self.state(&earlier.file) {
-                Ok(state) => used.extend(self.files(&state).map(|(_, path)| path)),
-                // Any file of a finished run may belong to that state.
-                Err(_) => first_removed = manifest.next_file,
+                Ok(state) => used.add(&state, &manifest.merged),
+                Err(_) => used.all_below = manifest.next_file,
             }
         }
-        let records = self.root.join(RECORDS);
-        let logs = names(&records)?.into_iter().map(|name| records.join(name)).filter(|path| path.is_dir());
-        let is_numbered = |name: &String| {
-            name.strip_suffix(SUFFIX).is_some_and(|it| it.parse::<u64>().is_ok_and(|number| number >= first_removed))
-        };
-        let remove = |path: PathBuf| fs::remove_file(&path).map_err(BackupError::io(&path));
-        for directory in logs.chain([METADATA, STATES].map(|name| self.root.join(name))) {
-            let numbered = names(&directory)?.into_iter().filter(is_numbered).map(|name| directory.join(name));
-            numbered.filter(|path| !used.contains(path)).try_for_each(remove)?;
-            let _only_if_it_is_empty = fs::remove_dir(&directory);
-        }
-        Some(self.root.join(NEXT_MANIFEST)).filter(|next| next.exists()).map_or(Ok(()), remove)
+        used
+    }
+
+    /// Makes the new files durable, and then this manifest the latest one. Its `merged` has only the merges of this run.
+    pub fn publish(&self, manifest: &mut Manifest) -> Result<(), BackupError> {
+        manifest.merged.extend(&self.merged);
+        let used = self.used_by(manifest);
+        manifest.merged.retain(|number, _| *number < used.all_below || used.merged.contains(number));
+        self.medium.publish(manifest, &used)
+    }
+
+    /// Deletes the files that no state names: those of interrupted runs, and those that are no longer needed.
+    pub fn remove_unused(&self) -> Result<(), BackupError> {
+        self.medium.remove_unused(&|manifest| self.used_by(manifest))
     }
 }

@@ -1,25 +1,32 @@
-//! `chronik backup create|list|verify|restore`.
+//! `chronik backup create|list|verify|restore|restore-topic`.
 
-use super::runtime;
-use crate::backup::create::{self, Created};
+mod topic;
+
+use super::{ConfigArgs, runtime};
+use crate::assemble;
+use crate::backup::create::{self, Created, Settings};
+use crate::backup::location::Location;
 use crate::backup::manifest::Manifest;
 use crate::backup::reading::{Backup, RestoredBroker, States, Verified};
 use crate::backup::target::Target;
+use crate::backup::topic::selection;
 use crate::backup::{BackupError, Progress};
 use chronik_client::ClientError;
-use chronik_commands::ClientArgs;
 use chronik_commands::hints::explained;
 use chronik_commands::output::{Failure, Table, counted, date, note, print_json, printable, size};
+use chronik_commands::{ClientArgs, values};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ConfigResource;
-use clap::Subcommand;
+use chronik_core::text::scheme_of;
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-const PRINT_EVERY: Duration = Duration::from_secs(2);
+pub(super) const PRINT_EVERY: Duration = Duration::from_secs(2);
 /// Longer lists are complete only with --json.
 const NAMED_MAX: usize = 10;
 pub(super) const LEFT_OUT: &str = "Left out, because they are about other nodes or storage engines";
@@ -29,33 +36,41 @@ const REPAIR_STORE: &str = "All other records can be restored. Put the objects b
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
-    /// Copy topics, schemas, configurations, users, rights and the offsets of groups to a directory, while the cluster runs
+    /// Copy topics, schemas, configurations, users, rights and the offsets of groups to a directory or a bucket, while the cluster runs
     ///
-    /// A backup that the directory already has is brought up to date: only new records are copied, and deleted topics and
+    /// A backup that is already there is brought up to date: only new records are copied, and deleted topics and
     /// records are removed from it. Its previous state is kept, and can be restored: see `chronik backup list`.
     ///
     /// The backup contains all records and the hashes of passwords. Only a super user may create it.
     Create {
-        /// A new or empty directory, or that of an earlier backup of this cluster
-        directory: PathBuf,
+        #[command(flatten)]
+        place: LocationArgs,
+        /// Back up only this topic, and no users or rights. * stands for any characters, and ? for one; repeatable. The backup
+        /// remembers its topics
+        #[arg(long = "topic", value_name = "TOPIC", value_parser = chronik_commands::mirror::pattern)]
+        topics: Vec<String>,
         /// How many earlier states are kept; 0 erases them. The backup remembers the number, which is 7 at first
         #[arg(long, value_name = "NUMBER")]
         keep: Option<usize>,
+        /// How long a bucket keeps objects that are no longer needed, for restores that have begun. The backup remembers the time,
+        /// which is 2d at first
+        #[arg(long, value_name = "TIME", value_parser = values::span)]
+        delete_after: Option<Duration>,
         #[command(flatten)]
         client: Box<ClientArgs>,
     },
     /// List the states of a backup: the latest one, and the earlier ones that it keeps
     List {
-        /// The directory of the backup
-        directory: PathBuf,
+        #[command(flatten)]
+        place: LocationArgs,
         /// Print JSON
         #[arg(long)]
         json: bool,
     },
     /// Read a backup with its earlier states, and check every batch
     Verify {
-        /// The directory of the backup
-        directory: PathBuf,
+        #[command(flatten)]
+        place: LocationArgs,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -64,8 +79,8 @@ pub(super) enum BackupCommand {
     ///
     /// Offsets stay as they were. Transactions that were open are aborted. The broker can then grow into a cluster.
     Restore {
-        /// The directory of the backup
-        directory: PathBuf,
+        #[command(flatten)]
+        place: LocationArgs,
         /// The new or empty directory that becomes the broker's node.data_dir
         #[arg(long, value_name = "DIRECTORY")]
         data_dir: PathBuf,
@@ -82,17 +97,82 @@ pub(super) enum BackupCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Restore one topic from a backup into a running cluster
+    ///
+    /// Offsets stay as they were. Transactions that were open are aborted. An existing topic is never overwritten, and clients cannot
+    /// use the new one before it is complete. After a failure, the same command continues. Only a super user may run it.
+    RestoreTopic(Box<topic::RestoreTopicArgs>),
+}
+
+/// The options that say where a backup is.
+#[derive(Args, Debug)]
+pub(super) struct LocationArgs {
+    /// The directory of the backup, or s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. A bucket takes its
+    /// credentials and the other keys of the section `remote` from the configuration
+    #[arg(value_name = "DIRECTORY|URL")]
+    directory: OsString,
+    #[command(flatten)]
+    pub source: ConfigArgs,
+}
+
+impl LocationArgs {
+    /// Sends no request.
+    pub fn location(self) -> Result<Location, Failure> {
+        let Self { directory, mut source } = self;
+        let url = directory.to_string_lossy().into_owned();
+        let path = match scheme_of(&url) {
+            _ if url.is_empty() => return Err(Failure::usage("the name of the backup is empty")),
+            None if ["s3:/", "gs:/", "az:/"].iter().any(|beginning| url.starts_with(beginning)) => {
+                return Err(Failure::usage(format!(
+                    "{url} is no URL: write :// for a bucket, or ./{url} for a directory"
+                )));
+            }
+            None => PathBuf::from(directory),
+            Some("file") if url.starts_with("file:///") => PathBuf::from(&url["file://".len()..]),
+            Some(scheme) => {
+                let unusable = |why: String| {
+                    Failure::usage(format!(
+                        "the bucket cannot be used: {why}\n\n  It takes the keys of [remote] from --config, --set and variables \
+                         like CHRONIK_REMOTE__REGION. A backup in a local folder `{scheme}:` opens as ./{scheme}:/…"
+                    ))
+                };
+                source.set.push(format!("remote.url={url}"));
+                let config = source.load().map_err(|why| unusable(why.text().into()))?.config;
+                let bucket =
+                    assemble::remote::for_backups(url.clone(), &config).map_err(|why| unusable(why.to_string()))?;
+                return Ok(Location::Bucket { url: url.clone(), bucket });
+            }
+        };
+        if !source.set.is_empty() {
+            return Err(Failure::usage("--set has no effect for a backup in a directory: remove it, or name a bucket"));
+        }
+        Ok(Location::Directory(path))
+    }
+}
+
+impl BackupCommand {
+    /// The options that name the configuration.
+    pub fn source(&mut self) -> &mut ConfigArgs {
+        match self {
+            Self::Create { place, .. } | Self::List { place, .. } => &mut place.source,
+            Self::Verify { place, .. } | Self::Restore { place, .. } => &mut place.source,
+            Self::RestoreTopic(args) => &mut args.location.source,
+        }
+    }
 }
 
 pub(super) fn run(command: BackupCommand) -> Result<(), Failure> {
     match command {
-        BackupCommand::Create { directory, keep, client } => create(&directory, keep, &client),
-        BackupCommand::List { directory, json } => list(&directory, json),
-        BackupCommand::Verify { directory, json } => verify(&directory, json),
-        BackupCommand::Restore { directory, data_dir, state, node, no_retention, json } => {
-            let target = Target { data_directory: data_dir, node: NodeId(node), keeps_all_records: no_retention };
-            restore(&directory, state, &target, json)
+        BackupCommand::Create { place, topics, keep, delete_after, client } => {
+            create(&place.location()?, Settings { keep, delete_after, topics }, &client)
         }
+        BackupCommand::List { place, json } => list(&place.location()?, json),
+        BackupCommand::Verify { place, json } => verify(&place.location()?, json),
+        BackupCommand::Restore { place, data_dir, state, node, no_retention, json } => {
+            let target = Target { data_directory: data_dir, node: NodeId(node), keeps_all_records: no_retention };
+            restore(&place.location()?, state, &target, json)
+        }
+        BackupCommand::RestoreTopic(args) => topic::restore(*args),
     }
 }
 
@@ -143,6 +223,7 @@ fn summary(manifest: &Manifest) -> (String, Value) {
         "bytes": manifest.bytes(),
         "state": manifest.state,
         "missing": manifest.missing(),
+        "selection": manifest.selection,
     });
     (text, json)
 }
@@ -173,9 +254,14 @@ pub(super) fn skipped_schema_ids(count: i32) -> String {
     format!("The schema registry skips {count} ids in every context, so that no new schema gets the id of a lost one.")
 }
 
-fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<(), Failure> {
+fn create(location: &Location, settings: Settings, args: &ClientArgs) -> Result<(), Failure> {
+    if settings.delete_after.is_some() && !location.is_bucket() {
+        return Err(Failure::usage(
+            "--delete-after is for buckets. A directory has a lock, and needs no delay: remove it",
+        ));
+    }
     let mut client = args.connect()?;
-    let created = create::create(&mut client, directory, keep, &mut reporter("copied", None));
+    let created = create::create(&mut client, location, settings, &mut reporter("copied", None));
     let Created { manifest, written_bytes, kept } = created.map_err(|why| {
         let hint = match &why {
             BackupError::Client(why) if why.is_transient() => "Run the command again, or with a longer --timeout. `chronik cluster status` names offline partitions and damaged records.",
@@ -186,11 +272,12 @@ fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<()
             _ => return why.into(),
         };
         Failure::failed(format!(
-            "{}\n  If the directory had a backup, that is still complete. {hint}",
+            "{}\n  If {location} had a backup, that is still complete. {hint}",
             Failure::from(why).text()
         ))
     })?;
     if manifest.missing().is_empty()
+        && manifest.selection.is_empty()
         && let Err(why) = create::record(&mut client, &manifest)
     {
         let why = explained(&why);
@@ -202,10 +289,17 @@ fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<()
             (json["copied_bytes"], json["kept_state"]) = (written_bytes.into(), kept.map(|it| it.state).into());
             return print_json(&mut io::stdout(), &json);
         }
-        writeln!(io::stdout(), "{} has {text}. {} were copied.", directory.display(), size(written_bytes))?;
+        writeln!(io::stdout(), "{location} has {text}. {} were copied.", size(written_bytes))?;
         if let Some(kept) = kept.filter(|kept| !kept.dropped.is_empty()) {
             let topics = some_of(&Vec::from_iter(kept.dropped), ", ");
             writeln!(io::stdout(), "State {} is kept, with what was removed or replaced in: {topics}.", kept.state)?;
+        }
+        if !manifest.selection.is_empty() {
+            let topics = selection::described(&manifest.selection);
+            return writeln!(
+                io::stderr(),
+                "It contains {topics}, unencrypted. It does not count as a backup of the cluster."
+            );
         }
         writeln!(io::stderr(), "It contains all records and the hashes of passwords, unencrypted. Keep it private.")
     })();
@@ -215,8 +309,8 @@ fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<()
     }
 }
 
-fn list(directory: &Path, as_json: bool) -> Result<(), Failure> {
-    let States { latest, earlier } = States::read(directory)?;
+fn list(location: &Location, as_json: bool) -> Result<(), Failure> {
+    let States { latest, earlier } = States::read(location)?;
     let (mut table, mut states) = (Table::new(&["#STATE", "CONTENT", "NOTE"]), Vec::new());
     let earlier = earlier.iter().map(|(it, manifest)| (it.state, manifest.as_ref(), Some(it)));
     for (state, manifest, earlier) in earlier.chain([(latest.state, Ok(&latest), None)]) {
@@ -225,6 +319,7 @@ fn list(directory: &Path, as_json: bool) -> Result<(), Failure> {
         let has_files = manifest.is_ok() && !earlier.is_some_and(|it| it.lacks_files);
         let notes = [
             earlier.is_none().then(|| "latest".to_owned()),
+            (!latest.selection.is_empty()).then(|| selection::described(&latest.selection)),
             (!has_files).then(|| "cannot be restored: files are missing or damaged".to_owned()),
             manifest.ok().and_then(missing).map(|_| "lacks records that the object store has lost".to_owned()),
             (!dropped.is_empty()).then(|| format!("later removed or replaced in: {}", some_of(&dropped, ", "))),
@@ -236,11 +331,11 @@ fn list(directory: &Path, as_json: bool) -> Result<(), Failure> {
     Ok(if as_json { print_json(&mut io::stdout(), &states.into()) } else { table.print(&mut io::stdout()) }?)
 }
 
-fn verify(directory: &Path, as_json: bool) -> Result<(), Failure> {
-    let backup = Backup::open(directory, None)?;
+fn verify(location: &Location, as_json: bool) -> Result<(), Failure> {
+    let backup = Backup::open(location, None)?;
     let manifest = &backup.manifest;
     let total_bytes = manifest.earlier.is_empty().then(|| manifest.bytes());
-    let Verified { batches, damage, earlier_damage } = backup.verify(&mut reporter("checked", total_bytes));
+    let Verified { batches, damage, earlier_damage } = backup.verify(&mut reporter("checked", total_bytes))?;
     let damage: Vec<String> = damage.iter().map(ToString::to_string).collect();
     let earlier_damage: Vec<_> = earlier_damage.iter().map(|(state, why)| format!("state {state}: {why}")).collect();
     let (incomplete, complete): (Vec<_>, Vec<_>) = manifest.earlier.iter().partition(|it| it.lacks_files);
@@ -259,20 +354,26 @@ fn verify(directory: &Path, as_json: bool) -> Result<(), Failure> {
     } else if problems.is_empty() {
         let mut more = format!(" Earlier states checked: {}.", complete.len());
         more.extend(incomplete.iter().map(|it| format!(" State {} lacks files, and cannot be restored.", it.state)));
-        writeln!(io::stdout(), "{} is intact: {text}. Batches checked: {batches}.{more}", directory.display())
+        writeln!(io::stdout(), "{location} is intact: {text}. Batches checked: {batches}.{more}")
     } else {
         Ok(())
     };
     if problems.is_empty() { Ok(printed?) } else { Err(Failure::failed(problems.join("\n"))) }
 }
 
-fn restore(directory: &Path, state: Option<u64>, target: &Target, as_json: bool) -> Result<(), Failure> {
-    let backup = Backup::open(directory, state)?;
+fn restore(location: &Location, state: Option<u64>, target: &Target, as_json: bool) -> Result<(), Failure> {
+    let backup = Backup::open(location, state)?;
+    if !backup.manifest.selection.is_empty() {
+        let topics = selection::described(&backup.manifest.selection);
+        note(&format!(
+            "Warning: {location} has {topics}. The broker gets no other topics, and no users, ACLs or quotas."
+        ));
+    }
     let restored =
         runtime()?.block_on(backup.restore(target, &mut reporter("restored", Some(backup.manifest.bytes()))));
     let data = target.data_directory.display();
     let restored = restored.map_err(|why| match &why {
-        BackupError::Damaged { path, .. } | BackupError::Io { path, .. } if path.starts_with(directory) => {
+        BackupError::Damaged { path, .. } | BackupError::Io { path, .. } if path.starts_with(location.root()) => {
             Failure::failed(format!(
                 "{why}\n  No broker starts from {data} until a restore to it has finished. Restore another copy of the backup. \
                  `chronik backup verify` lists all damaged files."

@@ -34,6 +34,7 @@ use crate::config::Sources;
 use crate::config::kafka_variables::Container;
 use chronik_commands::output::Failure;
 use chronik_commands::{acl, broker, consume, group, produce, quota, topic, transaction, user, with_commit};
+use chronik_core::text::check_path;
 use chronik_proto_kafka::Uuid;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -95,7 +96,7 @@ enum Command {
     /// List, add and remove the rules for what clients may do
     #[command(subcommand)]
     Acl(acl::AclCommand),
-    /// Copy a running cluster to a directory, check the copy, or restore a broker from it
+    /// Copy a running cluster to a directory or a bucket, check the copy, or restore a broker from it
     #[command(subcommand)]
     Backup(backup::BackupCommand),
     /// Follow topics of Kafka or of another chronik with equal offsets, and move their clients here and back
@@ -221,6 +222,7 @@ impl Cli {
             words.extend(options_file::read(file).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?);
             matches = grammar.try_get_matches_from_mut(&words)?;
         }
+        check_paths(&matches).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|wrong| wrong.format(&mut grammar))?;
         let Some(command) = &mut cli.command else { return Ok(cli) };
         check_lengths(innermost(&matches)).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?;
@@ -271,6 +273,13 @@ fn innermost(matches: &ArgMatches) -> &ArgMatches {
     matches.subcommand().map_or(matches, |(_, inner)| innermost(inner))
 }
 
+/// Refuses a URL in each option that takes a path.
+fn check_paths(matches: &ArgMatches) -> Result<(), String> {
+    let mut paths = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?).flatten();
+    paths.try_for_each(|path| check_path(&path.to_string_lossy()).map_err(|why| format!("an argument {why}")))?;
+    matches.subcommand().map_or(Ok(()), |(_, inner)| check_paths(inner))
+}
+
 /// Checks the names and values of a command that sends requests. All such commands have a time-out.
 fn check_lengths(matches: &ArgMatches) -> Result<(), String> {
     /// These options are parts of records, which may be longer.
@@ -306,6 +315,10 @@ impl ServeArgs {
                 config::ConfigCommand::Check { source, .. } | config::ConfigCommand::Print { source, .. },
             ) => (Some(&mut source.config), Some(&mut source.set)),
             Command::Remote(command) => command.source().map(|it| (&mut it.config, &mut it.set)).unzip(),
+            Command::Backup(command) => {
+                let source = command.source();
+                (Some(&mut source.config), Some(&mut source.set))
+            }
             Command::Dev(args) => (None, Some(&mut args.set)),
             _ => (None, None),
         };

@@ -74,6 +74,23 @@ fn options_of_the_broker_may_precede_the_command() {
 }
 
 #[test]
+fn options_that_take_a_path_refuse_a_url() {
+    for line in [
+        "chronik backup restore s3://b/x --data-dir PATH",
+        "chronik --config PATH config print",
+        "chronik dev --dir PATH",
+        "chronik produce orders --file PATH",
+        "chronik log dump PATH",
+    ] {
+        let why = parse(&line.replace("PATH", "gs://b/x")).expect_err(line).to_string();
+        assert!(why.contains("begins with gs://") && why.contains("./gs:/"), "{line}: {why}");
+        assert!(parse(&line.replace("PATH", "./gs://b/x")).is_ok(), "{line}");
+    }
+    let why = crate::config::load(&Sources { sets: vec!["node.data_dir=s3://b".into()], ..Sources::default() });
+    assert!(why.is_err_and(|why| why.to_string().contains("begins with s3://")));
+}
+
+#[test]
 fn bench_passes_all_arguments_on() {
     let Some(Command::Bench(_)) = parse("chronik bench produce --quick --bootstrap x:1").expect("right").command else {
         panic!("it is bench");

@@ -21,6 +21,21 @@ pub fn read_file(file: impl Read) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
+/// `SCHEME`, if the text begins with `SCHEME://`.
+#[doc(hidden)]
+pub fn scheme_of(text: &str) -> Option<&str> {
+    let (scheme, _) = text.split_once("://")?;
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "+-.".contains(it);
+    (scheme.starts_with(|it: char| it.is_ascii_alphabetic()) && scheme.chars().all(is_allowed)).then_some(scheme)
+}
+
+/// Refuses a URL. As a path, it would name a local folder `SCHEME:`. The error omits the rest, which may have a password.
+#[doc(hidden)]
+pub fn check_path(text: &str) -> Result<(), String> {
+    let Some(scheme) = scheme_of(text) else { return Ok(()) };
+    Err(format!("begins with {scheme}://, but must be a local path. For a folder `{scheme}:`, write ./{scheme}:/…"))
+}
+
 /// Why bytes are no text in UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {

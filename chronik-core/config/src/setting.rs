@@ -260,6 +260,7 @@ impl Leaf for PathBuf {
         "a path".into()
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
+        chronik_core::text::check_path(text).map_err(Some)?;
         if text.is_empty() { Err(Some("must not be empty".into())) } else { Ok(text.into()) }
     }
     fn json(&self) -> serde_json::Value {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Hides single failures, such as a 503 or a closed connection. The broker repeats and reports longer ones.
-const RETRY: RetryConfig = RetryConfig {
+pub const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(1), base: 2.0 },
     max_retries: 2,
     retry_timeout: Duration::from_secs(10),
@@ -54,6 +54,7 @@ pub fn open(
     bucket: &str,
     options: &Options,
     more: &BucketOptions,
+    retry: RetryConfig,
 ) -> Result<Arc<dyn ObjectStore>, OpenError> {
     let Options { region, account, credentials, .. } = options;
     let endpoint = options.endpoint.as_deref().map(checked_endpoint).transpose()?;
@@ -62,7 +63,7 @@ pub fn open(
     // The builders have the same methods, but no common trait.
     macro_rules! build {
         ($builder:expr, $methods:expr, $($name:literal = $value:expr),*) => {{
-            let mut builder = $builder.with_http_connector(client).with_retry(RETRY);
+            let mut builder = $builder.with_http_connector(client).with_retry(retry);
             let others = [$($value.map(|value: &str| ($name.to_owned(), value.to_owned()))),*].into_iter().flatten();
             for (name, value) in credentials.settings($methods)?.into_iter().chain(others).chain(more.settings()) {
                 builder = builder.with_config(name.parse().map_err(unusable)?, value);

@@ -5,7 +5,10 @@
 //!
 //! `buckets`: S3, Google Cloud Storage and Azure, with `credentials` and an `http` client. `directory`: a local or mounted
 //! directory. `cache`: a file for chunks that are read repeatedly. `progress`: the time limit. `errors`: what responses mean.
+//! `backups`: what the commands of backups need of a bucket.
 
+#[doc(hidden)]
+pub mod backups;
 mod buckets;
 mod cache;
 mod credentials;
@@ -27,7 +30,7 @@ use chronik_base::remote::store::{Listing, RemoteStore, StoreError};
 use errors::{failed, if_found, is_beyond_end};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use progress::Progress;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -102,34 +105,11 @@ pub fn open(options: &Options) -> Result<Arc<dyn RemoteStore>, OpenError> {
 
 /// Like [`open`], for a bucket with further requirements.
 pub fn open_with(options: &Options, more: &BucketOptions) -> Result<Arc<dyn RemoteStore>, OpenError> {
-    let (scheme, path) = options.url.split_once("://").unwrap_or_default();
-    let (backend, prefix, cache) = if scheme == "file" {
-        (Backend::Directory(Arc::new(directory::Directory::new(path, options.request_timeout))), String::new(), None)
-    } else {
-        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
-        let prefix = Path::parse(prefix).map_err(|why| OpenError::new("remote.url", why))?;
-        let prefix = prefix.parts().map(|part| format!("{}/", part.as_ref())).collect();
-        let cache = options.cache.clone().and_then(|(file, bytes)| Cache::new(file, bytes));
-        (Backend::Bucket(buckets::open(scheme, bucket, options, more)?), prefix, cache)
-    };
-    let threads = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(PROCESSORS_PER_THREAD)))
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .thread_name("remote")
-        .on_thread_start(options.prepare_thread)
-        .enable_all()
-        .build()
-        .map_err(|why| OpenError::new("remote.url", format!("a thread cannot be started: {why}")))?;
-    let (timeout, looks_for_versions) = (options.request_timeout, AtomicBool::new(scheme != "gs"));
-    Ok(Arc::new(Store {
-        backend,
-        prefix,
-        cache,
-        timeout,
-        looks_for_versions,
-        handle: threads.handle().clone(),
-        threads: Some(threads),
-    }))
+    Ok(Arc::new(Store::open(options, more, buckets::RETRY)?))
+}
+
+fn in_parts(content: &Bytes) -> PutPayload {
+    content.chunks(PART_BYTES).map(|part| content.slice_ref(part)).collect()
 }
 
 impl Drop for Store {
@@ -139,6 +119,43 @@ impl Drop for Store {
 }
 
 impl Store {
+    fn open(options: &Options, more: &BucketOptions, retry: RetryConfig) -> Result<Self, OpenError> {
+        let (scheme, path) = options.url.split_once("://").unwrap_or_default();
+        let (backend, prefix, cache) = if scheme == "file" {
+            (
+                Backend::Directory(Arc::new(directory::Directory::new(path, options.request_timeout))),
+                String::new(),
+                None,
+            )
+        } else {
+            let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+            let prefix = Path::parse(prefix).map_err(|why| OpenError::new("remote.url", why))?;
+            let prefix = prefix.parts().map(|part| format!("{}/", part.as_ref())).collect();
+            let cache = options.cache.clone().and_then(|(file, bytes)| Cache::new(file, bytes));
+            (Backend::Bucket(buckets::open(scheme, bucket, options, more, retry)?), prefix, cache)
+        };
+        let threads = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(
+                std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(PROCESSORS_PER_THREAD)),
+            )
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name("remote")
+            .on_thread_start(options.prepare_thread)
+            .enable_all()
+            .build()
+            .map_err(|why| OpenError::new("remote.url", format!("a thread cannot be started: {why}")))?;
+        let (timeout, looks_for_versions) = (options.request_timeout, AtomicBool::new(scheme != "gs"));
+        Ok(Self {
+            backend,
+            prefix,
+            cache,
+            timeout,
+            looks_for_versions,
+            handle: threads.handle().clone(),
+            threads: Some(threads),
+        })
+    }
+
     fn path(&self, key: &str) -> Result<Path, StoreError> {
         Path::parse(format!("{}{key}", self.prefix)).map_err(|why| failed(&why))
     }
@@ -201,7 +218,7 @@ impl RemoteStore for Store {
         if let Backend::Directory(directory) = self.backend.clone() {
             return self.blocking(move |progress| directory.put(path.as_ref(), &content, progress)).await;
         }
-        let content = content.chunks(PART_BYTES).map(|part| content.slice_ref(part)).collect();
+        let content = in_parts(&content);
         let written = self.request(|store| async move { store.put(&path, content).await }).await?;
         self.note_version(written.version.as_deref());
         Ok(())
@@ -258,8 +275,13 @@ impl RemoteStore for Store {
         };
         let (folder, after) = (self.path(folder)?, after.map(|key| self.path(key)).transpose()?);
         let listed = self.request(move |store| {
-            let all =
-                after.map_or_else(|| store.list(Some(&folder)), |after| store.list_with_offset(Some(&folder), &after));
+            let all = match &after {
+                Some(after) => store.list_with_offset(Some(&folder), after),
+                None => store.list(Some(&folder)),
+            };
+            // Some stores ignore the key at which a listing begins.
+            let is_later = move |key: &Path| after.as_ref().is_none_or(|after| key > after);
+            let all = all.try_filter(move |object| std::future::ready(is_later(&object.location)));
             all.take(keys_max).map_ok(|object| String::from(object.location)).try_collect::<Vec<_>>()
         });
         let mut keys: Vec<_> =

@@ -54,7 +54,7 @@ mod transactions;
 mod transports;
 
 use broker::{BrokerError, Local};
-use clap::{Args, Parser, Subcommand};
+use clap::{ArgMatches, Args, CommandFactory, Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 #[cfg(not(feature = "librdkafka"))]
@@ -318,7 +318,17 @@ impl Target {
     }
 }
 
+/// Refuses a URL in each option that takes a path.
+fn check_paths(matches: &ArgMatches) -> Result<(), String> {
+    let mut paths = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?).flatten();
+    paths.try_for_each(|path| chronik_core::text::check_path(&path.to_string_lossy()))?;
+    matches.subcommand().map_or(Ok(()), |(_, inner)| check_paths(inner))
+}
+
 fn main() -> ExitCode {
+    if let Err(why) = check_paths(&Cli::command().get_matches()) {
+        Cli::command().error(clap::error::ErrorKind::InvalidValue, format!("an argument {why}")).exit();
+    }
     let result = match Cli::parse().command {
         #[cfg(feature = "librdkafka")]
         Command::Produce(common) => common.measured_by(produce::run),

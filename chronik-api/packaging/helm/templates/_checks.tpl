@@ -82,6 +82,20 @@
 {{- if and $remote.workloadIdentity (not (include "chronik.serviceAccount" .)) }}
   {{- fail "remote.workloadIdentity needs a service account: set serviceAccount.create=true, or serviceAccount.name" }}
 {{- end }}
+{{- $backup := .Values.backup | default dict }}
+{{- if $backup.url }}
+  {{- if ne 1 (len (compact (list $backup.secret $backup.workloadIdentity ($backup.remote).credentials))) }}
+    {{- fail "backup.url needs one source of credentials: set backup.secret, backup.workloadIdentity=true, or backup.remote.credentials" }}
+  {{- end }}
+  {{- if and $backup.workloadIdentity (not (include "chronik.serviceAccount" .)) }}
+    {{- fail "backup.workloadIdentity needs a service account: set serviceAccount.create=true, or serviceAccount.name" }}
+  {{- end }}
+  {{- if or $backup.claim $backup.className }}
+    {{- fail "backup.claim and backup.className have no effect with backup.url: remove them" }}
+  {{- end }}
+{{- else if or $backup.secret $backup.workloadIdentity $backup.remote $backup.deleteAfter }}
+  {{- fail "backup.secret, backup.workloadIdentity, backup.remote and backup.deleteAfter have no effect without backup.url: name the bucket" }}
+{{- end }}
 {{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) }}
   {{- fail "serviceAccount.annotations have no effect on an existing account: set serviceAccount.create=true" }}
 {{- end }}

@@ -149,7 +149,7 @@ securityContext:
 
 {{/*
 The pod of a job that runs commands against the cluster, from a dictionary: the context `top`, `purpose` for errors, the arguments of each
-container in `commands`, and optionally the `claim` of a volume for /backups, the Secret for the `source` of a mirror, the `name` in the
+container in `commands`, and optionally the `claim` of a volume for /backups or the values of a `bucket`, the Secret for the `source` of a mirror, the `name` in the
 labels, and a `restartPolicy`.
 */}}
 {{- define "chronik.job" -}}
@@ -175,21 +175,36 @@ labels, and a `restartPolicy`.
   {{- $mounts = append $mounts (dict "name" "source" "mountPath" "/etc/chronik/source" "readOnly" true) }}
   {{- $volumes = append $volumes (dict "name" "source" "secret" (dict "secretName" . "defaultMode" 0440)) }}
 {{- end }}
+{{- $bucket := .bucket | default dict }}
+{{- with $bucket.secret }}
+  {{- $mounts = append $mounts (dict "name" "bucket" "mountPath" "/etc/chronik/bucket" "readOnly" true) }}
+  {{- $volumes = append $volumes (dict "name" "bucket" "secret" (dict "secretName" . "defaultMode" 0440)) }}
+{{- end }}
+{{- $labels := dict "app.kubernetes.io/name" (.name | default "chronik-job") "app.kubernetes.io/instance" (include "chronik.name" $top) }}
+{{- if and $bucket.workloadIdentity (hasPrefix "az:" $bucket.url) }}
+  {{- $_ := set $labels "azure.workload.identity/use" "true" }}
+{{- end }}
 {{- with .claim }}
   {{- $mounts = append $mounts (dict "name" "backups" "mountPath" "/backups") }}
   {{- $volumes = append $volumes (dict "name" "backups" "persistentVolumeClaim" (dict "claimName" .)) }}
 {{- end -}}
 metadata:
   # With the labels of the brokers, their Services and their disruption budget would select this pod.
-  labels: {{ toJson (merge (dict "app.kubernetes.io/name" (.name | default "chronik-job") "app.kubernetes.io/instance" (include "chronik.name" $top)) ($top.Values.labels | default dict)) }}
+  labels: {{ toJson (merge $labels ($top.Values.labels | default dict)) }}
 spec:
   {{- include "chronik.pod" $top | nindent 2 }}
+  {{- if $bucket.workloadIdentity }}
+  serviceAccountName: {{ include "chronik.serviceAccount" $top | quote }}
+  {{- end }}
   restartPolicy: {{ .restartPolicy | default "Never" }}
   containers:
     {{- range $name, $args := .commands }}
     - name: {{ $name }}
       {{- include "chronik.container" $top | nindent 6 }}
       args: {{ toJson (concat $args $options) }}
+      {{- if and $bucket $top.Values.envFrom }}
+      envFrom: {{ toJson $top.Values.envFrom }}
+      {{- end }}
       resources: {{ toJson ($top.Values.jobResources | default dict) }}
       volumeMounts: {{ toJson $mounts }}
     {{- end }}

@@ -1,8 +1,21 @@
 {{- $backup := .Values.backup | default dict }}
 {{- if $backup.schedule }}
 {{- $name := print (include "chronik.name" .) "-backup" }}
-{{- $args := list "backup" "create" (print "/backups/" ($backup.directory | default "chronik")) }}
+{{- $args := list "backup" "create" ($backup.url | default (print "/backups/" ($backup.directory | default "chronik"))) }}
 {{- $args = append $args (printf "--keep=%d" (int (dig "keep" 7 $backup))) }}
+{{- $job := dict "top" . "purpose" "backup.schedule" }}
+{{- if $backup.url }}
+  {{- $remote := deepCopy ($backup.remote | default dict) }}
+  {{- if $backup.secret }}{{ $_ := set $remote "credentials_file" "/etc/chronik/bucket/credentials" }}{{ end }}
+  {{- if $backup.workloadIdentity }}{{ $_ := set $remote "credentials" (ternary "instance" "environment" (hasPrefix "gs:" $backup.url)) }}{{ end }}
+  {{- range $key, $value := $remote }}
+    {{- $args = append $args (printf "--set=remote.%s=%s" $key (ternary (toString $value) (toJson $value) (kindIs "string" $value))) }}
+  {{- end }}
+  {{- with $backup.deleteAfter }}{{ $args = append $args (print "--delete-after=" .) }}{{ end }}
+  {{- $_ := set $job "bucket" $backup }}
+{{- else }}
+  {{- $_ := set $job "claim" ($backup.claim | default $name) }}
+{{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -20,8 +33,8 @@ spec:
       activeDeadlineSeconds: {{ . }}
       {{- end }}
       template:
-        {{- include "chronik.job" (dict "top" . "purpose" "backup.schedule" "commands" (dict "backup" $args) "claim" ($backup.claim | default $name)) | nindent 8 }}
-{{- if not $backup.claim }}
+        {{- include "chronik.job" (set $job "commands" (dict "backup" $args)) | nindent 8 }}
+{{- if not (or $backup.claim $backup.url) }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

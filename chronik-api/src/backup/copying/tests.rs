@@ -1,13 +1,13 @@
 //! Copies of a partition whose leader's log changes between two runs.
 
 use super::*;
-use crate::backup::part::PartReader;
+use crate::backup::location::Location;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::compaction::gaps;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::fetch::EpochEndOffset;
-use std::ops::Range;
+use std::path::PathBuf;
 
 fn led() -> Led {
     Led { id: LogId { topic: TopicId([7; 16]), partition: 0 }, topic: "t".into(), leader: 1, epoch: 9 }
@@ -41,7 +41,7 @@ impl Bench {
     /// After two runs, which have copied the offsets 0..4 and 4..8.
     fn new() -> Self {
         let home = tempfile::tempdir().expect("a directory");
-        let store = Store::for_writing(home.path()).expect("it is empty");
+        let (store, _) = Store::for_writing(&Location::Directory(home.path().into())).expect("it is empty");
         let mut bench = Self { store, copy: Copy::new(&led()), numbers: 0..0, _home: home };
         for offsets in [0..4, 4..8] {
             assert!(bench.take(response(&[batch(offsets.clone(), 1)]), offsets.end).is_complete);
@@ -68,8 +68,12 @@ impl Bench {
         self.try_take(data, end).expect("it is taken")
     }
 
+    fn path(&self, part: &Part) -> PathBuf {
+        self.store.path(Folder::Records(led().id), &part.file)
+    }
+
     fn read(&self, part: &Part) -> Result<Vec<Batch>, BackupError> {
-        let mut reader = PartReader::open(self.store.part_path(led().id, &part.file), *part)?;
+        let mut reader = self.store.readers(vec![(led().id, *part)]).next().expect("a reader")?;
         std::iter::from_fn(|| reader.next_batch().transpose()).collect()
     }
 
@@ -123,9 +127,28 @@ fn a_compaction_since_the_last_run_begins_the_copy_again() {
 }
 
 #[test]
+fn a_resumed_copy_passes_a_compaction_only_while_its_tombstones_must_exist() {
+    // The copy began at 1,000 with a delete.retention.ms of 500. Each response is taken at this time and with this value.
+    for (now_ms, delete_retention_ms, goes_on) in
+        [(1_499, 500, true), (1_500, 500, false), (1_500, 9_000, false), (1_200, 100, false), (999, 500, false)]
+    {
+        let mut bench = Bench::new();
+        bench.copy.log.began = Some(Began { at_ms: 1_000, delete_retention_ms: 500 });
+        bench.copy = Copy::resumed(bench.copy.log.clone(), &bench.store);
+        bench.copy.note_time(1_100..1_101, 500);
+        assert!(!bench.take(response(&[batch(8..9, 1)]), 11).is_complete);
+        // It is interrupted again, which gains no time.
+        bench.copy = Copy::resumed(bench.copy.log.clone(), &bench.store);
+        bench.copy.note_time(1_102..now_ms, delete_retention_ms);
+        bench.take(response(&[filler(9..10), batch(10..11, 1)]), 11);
+        assert_eq!(bench.copy.log.end(), if goes_on { 11 } else { 0 }, "{now_ms}, {delete_retention_ms}");
+    }
+}
+
+#[test]
 fn a_compacted_copy_that_has_doubled_and_missing_files_are_copied_again() {
     let mut bench = Bench::new();
-    std::fs::remove_file(bench.store.part_path(led().id, &bench.copy.log.parts[1].file)).expect("removed");
+    std::fs::remove_file(bench.path(&bench.copy.log.parts[1])).expect("removed");
     bench.next_run(true);
     assert_eq!(bench.copy.log.end(), 4);
     let mut large = Builder::new(Timestamp(1));
@@ -149,7 +172,7 @@ fn damaged_batches_are_neither_stored_nor_read() {
     assert_eq!(bench.copy.log.end(), 8);
     bench.take(response(&[batch(8..9, 2), batch(9..10, 3)]), 10);
     let part = bench.copy.log.parts[2];
-    let path = bench.store.part_path(led().id, &part.file);
+    let path = bench.path(&part);
     let bytes = std::fs::read(&path).expect("read");
     for at in 0..bytes.len() {
         let mut changed = bytes.clone();

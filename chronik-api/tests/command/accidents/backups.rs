@@ -1,5 +1,7 @@
 //! Backups after a mistake, a restore, a rollback, a lost log or a lost object (`chronik-api/docs/backup.md`).
 
+mod buckets;
+
 use super::requests::{EARLIEST_LOCAL, LATEST, LATEST_TIERED, Place, Producer};
 use super::site::{Site, ensure, files, until};
 use crate::broker::unpack;
@@ -13,7 +15,7 @@ use std::process::Command;
 /// records, each with its number in 400 digits.
 const FORMAT_1: &[u8] = include_bytes!("backup_format_1.zst");
 /// The directory `backup` at the end of [`transactions_whose_markers_are_lost_keep_their_outcomes`].
-const FORMAT_2: &[u8] = include_bytes!("backup_format_2.zst");
+pub(super) const FORMAT_2: &[u8] = include_bytes!("backup_format_2.zst");
 const T: Place<'static> = ("t", 0);
 const TIERED: &str = "topic create t --config remote.storage.enable=true";
 /// A batch of this size fills a segment.

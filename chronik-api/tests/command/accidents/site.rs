@@ -194,12 +194,18 @@ transactions = {{ state_partitions = 1 }}
         self.until_all_vote();
     }
 
-    /// Runs a command in the directory of the site. Returns its exit code, its standard output, and its standard error.
-    pub fn try_run(&self, line: &str) -> (Option<i32>, String, String) {
+    /// A command that runs in the directory of the site.
+    pub fn command_of(&self, line: &str) -> Command {
         let mut command = self.command();
         let bootstrap: Vec<_> = self.running.keys().map(|node| self.address(*node)).collect();
         command.env("CHRONIK_BOOTSTRAP", if bootstrap.is_empty() { self.address(1) } else { bootstrap.join(",") });
-        let output = command.args(line.split_whitespace()).output().expect("it runs");
+        command.args(line.split_whitespace());
+        command
+    }
+
+    /// Returns the exit code of a command, its standard output, and its standard error.
+    pub fn try_run(&self, line: &str) -> (Option<i32>, String, String) {
+        let output = self.command_of(line).output().expect("it runs");
         let text = |bytes| String::from_utf8(bytes).expect("text");
         (output.status.code(), text(output.stdout), text(output.stderr))
     }

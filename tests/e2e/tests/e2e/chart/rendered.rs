@@ -183,6 +183,10 @@ fn wrong_values_are_refused() {
         ("secrets.remote=a", "without remote.url"),
         ("remote.url=s3://a,remote.workloadIdentity=true", "needs a service account"),
         ("backup.schedule=@daily,secrets.firstUser=a", "needs secrets.client"),
+        ("backup.url=s3://a", "one source of credentials"),
+        ("backup.url=s3://a,backup.workloadIdentity=true", "needs a service account"),
+        ("backup.url=s3://a,backup.secret=a,backup.claim=a", "no effect with backup.url"),
+        ("backup.secret=a", "without backup.url"),
         ("plugins[0].name=a,plugins[0].path=/a,config=[[storage.plugins]]", "would replace"),
         ("mirror.from=a:1,secrets.firstUser=a", "needs secrets.client"),
         ("mirror.secret=a", "without mirror.from"),
@@ -196,6 +200,29 @@ fn wrong_values_are_refused() {
         let why = chart.render(&format!("{CLUSTER},{values}")).expect_err(values);
         assert!(why.contains(reason), "{values}: {why}");
     }
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn the_backup_job_uses_a_bucket_instead_of_a_volume() {
+    if is_unprepared() {
+        return;
+    }
+    let chart = Chart::new();
+    let job = |values: &str| {
+        let all = chart.install(&format!("{CLUSTER},backup.schedule=@daily,{values}"));
+        assert!(all.0.iter().all(|object| object["kind"] != "PersistentVolumeClaim"));
+        all.get("CronJob", "c-backup")["spec"]["jobTemplate"]["spec"]["template"].clone()
+    };
+    let with_key = job("backup.url=s3://b/x,backup.secret=key,backup.remote.region=r,backup.deleteAfter=7d");
+    let args = with_key["spec"]["containers"][0]["args"].as_array().expect("a list");
+    let file = "--set=remote.credentials_file=/etc/chronik/bucket/credentials";
+    assert_eq!(args[2..7], ["s3://b/x", "--keep=7", file, "--set=remote.region=r", "--delete-after=7d"]);
+    assert_eq!(with_key["spec"]["volumes"][0]["secret"]["secretName"], "key");
+    let with_identity = job("backup.url=az://c,backup.workloadIdentity=true,serviceAccount.name=account");
+    assert_eq!(with_identity["spec"]["containers"][0]["args"][4], "--set=remote.credentials=environment");
+    assert_eq!(with_identity["spec"]["serviceAccountName"], "account");
+    assert_eq!(with_identity["metadata"]["labels"]["azure.workload.identity/use"], "true");
 }
 
 #[test]

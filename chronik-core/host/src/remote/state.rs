@@ -15,12 +15,15 @@ use chronik_core::remote::owner::Verdict;
 use chronik_core::remote::{keys, offsets, seal, shares};
 use chronik_core::share::state::NOT_STARTED;
 use chronik_core::time::Monotonic;
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The objects of the state that are written at the same time. It has about a hundred, and uploads need the other requests.
+const WRITES_MAX: usize = 8;
 /// An earlier state is kept for this many times `remote.state_interval_ms`: one for each hour by default.
 const INTERVALS_PER_EARLIER: u32 = 60;
 
@@ -152,19 +155,26 @@ async fn save_once(
         let key = keys::shares(shard.partition().index());
         contents.push((key, remote.runtime.blocking(move || shard.read(shares::encode)).await));
     }
-    for (key, content) in contents {
+    for some in contents.chunks(WRITES_MAX) {
         // A node without a controller may be outdated.
         let is_connected = remote.controller.as_ref().is_none_or(|client| client.controller().is_some());
         if !is_connected || !remote.metadata.image().has_remote_topics() {
             return Err(RemoteError::Outdated);
         }
-        let written_twice = before.get(&key).filter(|(written, _)| *written == content).map(|(_, twice)| *twice);
-        // Each content is written twice, in case an earlier write arrives after the first one.
-        if written_twice != Some(true) {
-            remote.check_owns().await?;
-            remote.objects.put(&key, content.clone()).await?;
+        let (mut writes, mut written) = (Vec::new(), Saved::new());
+        for (key, content) in some {
+            let written_twice = before.get(key).filter(|(earlier, _)| earlier == content).map(|(_, twice)| *twice);
+            // Each content is written twice, in case an earlier write arrives after the first one.
+            if written_twice != Some(true) {
+                writes.push(remote.objects.put(key, content.clone()));
+            }
+            written.insert(key.clone(), (content.clone(), written_twice.is_some()));
         }
-        saved.insert(key, (content, written_twice.is_some()));
+        if !writes.is_empty() {
+            remote.check_owns().await?;
+            join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        saved.append(&mut written);
     }
     Ok(())
 }

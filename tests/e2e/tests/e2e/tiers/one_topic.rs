@@ -6,6 +6,7 @@ use super::{on_store, run};
 use chronik_e2e::broker::binary;
 use chronik_e2e::cluster::{Cluster, TIMEOUT};
 use chronik_e2e::workload::{self, Rng};
+use chronik_kit::wait::Wait;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
@@ -136,7 +137,10 @@ fn a_topic_with_aborted_transactions_is_restored_from_s3_through_kills_and_refus
         assert!(was == is && is.len() == each * PARTITIONS as usize, "{isolation}: {} and {}", was.len(), is.len());
     }
     let expected = places("copy", Offset::Offset(4));
-    let found = group.committed_offsets(expected.clone(), TIMEOUT).expect("an answer");
+    // The consumer may still know a coordinator that was killed.
+    let found = Wait::at_most(TIMEOUT)
+        .pause_ms(200)
+        .until("the offsets", || group.committed_offsets(expected.clone(), TIMEOUT).map_err(|why| why.to_string()));
     assert_eq!(found.to_topic_map(), expected.to_topic_map());
     // The restore has aborted the open transaction, which would hide this record.
     let plain: BaseProducer = workload::client(&cluster).create().expect("a producer");

@@ -117,7 +117,7 @@ impl Proxy {
         }
     }
 
-    /// Returns the head and the body of the response. The end of the connection shows where that ends.
+    /// Returns the head and the body of the response. SeaweedFS sometimes keeps the connection open afterwards.
     fn forward(&self, head: &str, body: &[u8]) -> io::Result<(String, Vec<u8>)> {
         let mut server = TcpStream::connect(&self.server)?;
         server.set_nodelay(true)?;
@@ -125,8 +125,11 @@ impl Proxy {
         server.write_all(body)?;
         let mut server = BufReader::new(server);
         let answer = read_head(&mut server)?;
-        let mut content = Vec::new();
-        server.read_to_end(&mut content)?;
+        let mut content = vec![0; if head.starts_with("HEAD") { 0 } else { content_length(&answer) }];
+        server.read_exact(&mut content)?;
+        if answer.to_lowercase().contains("transfer-encoding: chunked") {
+            content = read_chunks(&mut server)?;
+        }
         Ok((answer, content))
     }
 }
@@ -149,6 +152,22 @@ fn read_head(socket: &mut impl BufRead) -> io::Result<String> {
         }
         if !line.to_lowercase().starts_with("connection:") {
             head.push_str(&line);
+        }
+    }
+}
+
+/// A body in chunks, with their sizes.
+fn read_chunks(socket: &mut impl BufRead) -> io::Result<Vec<u8>> {
+    let mut body = Vec::new();
+    loop {
+        let mut line = String::new();
+        socket.read_line(&mut line)?;
+        let size = usize::from_str_radix(line.trim(), 16).map_err(io::Error::other)?;
+        let mut chunk = vec![0; size + "\r\n".len()];
+        socket.read_exact(&mut chunk)?;
+        body.extend(line.bytes().chain(chunk));
+        if size == 0 {
+            return Ok(body);
         }
     }
 }

@@ -4,8 +4,11 @@
 //! then written anew from the disks, and the node starts only if each configured directory has a disk of its own.
 //!
 //! **Logs in other places.** If a replica's log is only on another disk than the recorded one, someone has moved its folder, or it
-//! is a former log. It is better than none, so it is used. The controller is told that it may lack records. If another engine may
-//! have a log of the replica, it stays a former log: its mark may be higher than that of the log which has replaced it.
+//! is a former log. The node uses it, and reports to the controller that the replica may lack records. The node does not use it if
+//! another engine may have a log of the replica, because that log may be newer and have a lower mark.
+//!
+//! **Several logs and a lost list.** The marks then choose among the logs, and can choose a former one. So the node reports
+//! to the controller that the replica may lack records.
 
 use super::list::{Entry, StoredCounters, StoredList};
 use super::replicas::is_of_replica;
@@ -178,14 +181,16 @@ impl State {
             let is_expected = disks.is_empty() && (is_rebuilt || found == [DATA_DIRECTORY]);
             let stays_given_up = |number: &Number| !self.disks.contains_key(number) && !reports_loss(id);
             disks.retain(|number| found.contains(number) || unread.contains(number) || stays_given_up(number));
-            let may_be_replaced = !is_expected && in_other_engines.contains(&id);
+            let is_in_other_engine = in_other_engines.contains(&id);
+            let may_be_replaced = !is_expected && is_in_other_engine;
             let is_adopted = disks.is_empty() && !found.is_empty() && !may_be_replaced;
             if is_adopted {
                 disks = found;
             } else if let [_, .., to] = disks[..] {
                 self.moves.insert(id, Move { to, ..Move::default() });
             }
-            let is_doubted = is_adopted && (!is_expected || disks.len() > 1);
+            let has_several_logs = disks.len() > 1 || is_rebuilt && is_in_other_engine;
+            let is_doubted = is_adopted && (!is_expected || has_several_logs);
             for number in &disks {
                 self.former.remove(&(id, *number));
             }
@@ -420,5 +425,19 @@ mod tests {
         // These belong to a move between engines, so the marks decide.
         assert_eq!(disks_after_a_start(&[2], 2, true), [2]);
         assert_eq!(disks_after_a_start(&[], DATA_DIRECTORY, true), [DATA_DIRECTORY]);
+    }
+
+    #[test]
+    fn without_the_list_a_replica_with_several_logs_may_lack_records() {
+        let is_doubted = |found: &[Number], is_in_other_engine: bool| {
+            let mut state = State::default();
+            let in_other_engines = BTreeSet::from_iter(is_in_other_engine.then_some(LOG));
+            state.reconcile(&[(LOG, found.to_vec())].into(), &[], &in_other_engines, true, |_| true);
+            assert_eq!(state.places.disks(LOG), found);
+            state.places.iter().any(|(_, entry)| entry.is_doubted)
+        };
+        assert!(!is_doubted(&[2], false));
+        assert!(is_doubted(&[1, 2], false));
+        assert!(is_doubted(&[2], true));
     }
 }

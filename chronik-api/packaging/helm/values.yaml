@@ -139,7 +139,8 @@ backup:
   keep: 7
   # A bucket instead of a volume, like "s3://bucket/prefix". A restored or recovered cluster needs a new prefix.
   url: ""
-  # Keys of [remote] for that bucket, like { region: eu-central-1 }. Those of the brokers do not apply, but `envFrom` does.
+  # Keys of [remote] for that bucket, like { region: eu-central-1 }. Those of the brokers do not apply.
+  # The job gets `envFrom`, and the variables of `env` that do not begin with CHRONIK_.
   remote: {}
   # A Secret with the key credentials, as in secrets.remote. Its files are in /etc/chronik/bucket.
   secret: ""

@@ -371,7 +371,7 @@ impl Bucket {
         let mut restored = self.image.restored_from(&broker, store).map_err(NotABackup::from)?;
         let batches = self.internal_logs(&restored.image, &mut contents).await?;
         // The topics of an earlier state get later records, for which later groups may have waited.
-        contents.lacks_shares |= self.is_earlier && self.image.topic(SHARE_GROUP_STATE).is_some();
+        contents.lacks_shares |= self.is_earlier;
         if contents.lacks_shares {
             restored.image.note_lost_shares(store.now).map_err(NotABackup::from)?;
         }

@@ -48,6 +48,8 @@ pub struct Created {
     pub written_bytes: u64,
     /// The previous state, if this run has kept it.
     pub kept: Option<states::Earlier>,
+    /// The files of this state that the run could not read.
+    pub damage: Vec<BackupError>,
 }
 
 /// Creates the backup at this location, or adds what is new to it.
@@ -202,10 +204,10 @@ impl Run<'_> {
         states::succeed(store, known.filter(|known| !known.is_unfinished), &mut manifest)?;
         // Until the upgrade is finalized, an earlier release may have to continue a directory.
         let replaces = is_bucket || cut.view.image.feature_level(RELEASE) > 0;
-        merging::merge(store, &mut manifest, files.written_bytes, replaces)?;
+        let damage = merging::merge(store, &mut manifest, files.written_bytes, replaces)?;
         store.publish(&mut manifest)?;
         let kept = manifest.earlier.last().filter(|earlier| earlier.file.number >= files.first_new).cloned();
-        Ok(Created { manifest, written_bytes: files.written_bytes, kept })
+        Ok(Created { manifest, written_bytes: files.written_bytes, kept, damage })
     }
 
     fn publish_unfinished(&self) -> Result<(), BackupError> {

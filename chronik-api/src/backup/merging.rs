@@ -46,7 +46,14 @@ fn due(log: &LogCopy) -> Vec<Range<usize>> {
 
 /// With `replaces`, earlier states find their files inside the joined ones, which earlier releases cannot. Without it, the originals
 /// stay as long as a state names them.
-pub fn merge(store: &Store, manifest: &mut Manifest, copied_bytes: u64, replaces: bool) -> Result<(), BackupError> {
+///
+/// Returns the damage of the files that cannot be read. Their groups stay as they are.
+pub fn merge(
+    store: &Store,
+    manifest: &mut Manifest,
+    copied_bytes: u64,
+    replaces: bool,
+) -> Result<Vec<BackupError>, BackupError> {
     let mut bytes_left = BYTES_PER_RUN + 4 * copied_bytes;
     let mut groups = Vec::new();
     let mut parts = Vec::new();
@@ -61,8 +68,21 @@ pub fn merge(store: &Store, manifest: &mut Manifest, copied_bytes: u64, replaces
         }
     }
     let mut contents = store.contents(parts);
+    let mut damage = Vec::new();
     for (at, group) in groups {
-        let bytes = contents.by_ref().take(group.len()).collect::<Result<Vec<_>, _>>()?.concat();
+        let damaged_before = damage.len();
+        let mut bytes = Vec::new();
+        // All files of a group are taken, so that the next group begins with its own.
+        for content in contents.by_ref().take(group.len()) {
+            match content {
+                Ok(content) => bytes.extend(content),
+                Err(why @ (BackupError::Damaged { .. } | BackupError::Io { .. })) => damage.push(why),
+                Err(why) => return Err(why),
+            }
+        }
+        if damage.len() > damaged_before {
+            continue;
+        }
         let folder = Folder::Records(manifest.logs[at].id());
         let file = store.add(manifest, folder, &bytes)?;
         let log = &mut manifest.logs[at];
@@ -78,7 +98,7 @@ pub fn merge(store: &Store, manifest: &mut Manifest, copied_bytes: u64, replaces
             position += original.file.bytes;
         }
     }
-    Ok(())
+    Ok(damage)
 }
 
 #[cfg(test)]

@@ -19,10 +19,10 @@ pub fn check_never_older(store: &Store) -> Result<(), BackupError> {
 
 /// Fails unless the metadata of this view continues that of the backup.
 pub fn check(store: &Store, backup: &Manifest, view: &View) -> Result<(), BackupError> {
-    let directory = store.root().display();
+    let place = store.root().display();
     if backup.cluster_id != view.image.cluster_id() {
         return Err(BackupError::Refused(format!(
-            "{directory} has the backup of cluster {}, and this is cluster {}: name another directory. A restored broker is a new cluster",
+            "{place} has the backup of cluster {}, and this is cluster {}: name another directory or prefix. A restored broker is a new cluster",
             backup.cluster_id,
             view.image.cluster_id()
         )));
@@ -31,9 +31,9 @@ pub fn check(store: &Store, backup: &Manifest, view: &View) -> Result<(), Backup
     let (was, is) = (backup.mark.as_ref().map_or(History::default(), |mark| mark.history), view.history());
     if was != is {
         return Err(BackupError::Refused(format!(
-            "{directory} has the backup of another history of this cluster: it is of {was}, and the cluster is of {is}. A restore \
+            "{place} has the backup of another history of this cluster: it is of {was}, and the cluster is of {is}. A restore \
              from the object store or a recovery begins a new history.\n  \
-             The backup is unchanged, and may have records that the cluster lacks. Name another directory."
+             The backup is unchanged, and may have records that the cluster lacks. Name another directory or prefix."
         )));
     }
     let Some(why) = why_older(backup, view) else { return Ok(()) };
@@ -68,8 +68,8 @@ fn why_older(backup: &Manifest, view: &View) -> Option<String> {
 fn older(store: &Store, why: &str) -> BackupError {
     BackupError::Refused(format!(
         "{} is newer than the cluster, because {why}.\n  \
-         The backup is unchanged, and may have records that the cluster lacks. Name another directory. If the cluster has its \
-         latest disks again, delete {} instead.",
+         The backup is unchanged, and may have records that the cluster lacks. Name another directory or prefix. If the cluster \
+         has its latest disks again, delete {} instead.",
         store.root().display(),
         store.older_source_path().display()
     ))

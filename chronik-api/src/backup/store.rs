@@ -111,7 +111,9 @@ pub struct Store {
 fn decode(path: &Path, bytes: &[u8]) -> Result<Manifest, BackupError> {
     Manifest::decode(bytes).map_err(|why| match why {
         NotAManifest::Format(_) => BackupError::Refused(format!("{}: {why}", path.display())),
-        NotAManifest::Damaged(_) => BackupError::damaged(path, format!("{why}. Create a backup in a new directory")),
+        NotAManifest::Damaged(_) => {
+            BackupError::damaged(path, format!("{why}. Create a backup in a new directory or prefix"))
+        }
     })
 }
 

@@ -18,7 +18,7 @@ use chronik_commands::{ClientArgs, values};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ConfigResource;
 use chronik_core::text::scheme_of;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueHint};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -31,6 +31,8 @@ pub(super) const PRINT_EVERY: Duration = Duration::from_secs(2);
 const NAMED_MAX: usize = 10;
 pub(super) const LEFT_OUT: &str = "Left out, because they are about other nodes or storage engines";
 const REPAIR: &str = "While the cluster runs, delete each such file and run `chronik backup create` again.";
+const REPAIR_BUCKET: &str = "An object also has files of other topics and states, which are lost with it. So first restore what you \
+                             need. Then, while the cluster runs, delete each such object and run `chronik backup create` again.";
 const REPAIR_STORE: &str = "All other records can be restored. Put the objects back and run `chronik backup create` again, or give \
                             these records up with `chronik topic delete-records`.";
 
@@ -109,7 +111,7 @@ pub(super) enum BackupCommand {
 pub(super) struct LocationArgs {
     /// The directory of the backup, or s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. A bucket takes its
     /// credentials and the other keys of the section `remote` from the configuration
-    #[arg(value_name = "DIRECTORY|URL")]
+    #[arg(value_name = "DIRECTORY|URL", value_hint = ValueHint::AnyPath)]
     directory: OsString,
     #[command(flatten)]
     pub source: ConfigArgs,
@@ -228,6 +230,11 @@ fn summary(manifest: &Manifest) -> (String, Value) {
     (text, json)
 }
 
+/// What to do about damaged files.
+fn repair(location: &Location) -> &'static str {
+    if location.is_bucket() { REPAIR_BUCKET } else { REPAIR }
+}
+
 /// What the backup lacks because the object store has lost it, if anything.
 fn missing(manifest: &Manifest) -> Option<String> {
     let missing = Some(manifest.missing()).filter(|missing| !missing.is_empty())?;
@@ -262,12 +269,12 @@ fn create(location: &Location, settings: Settings, args: &ClientArgs) -> Result<
     }
     let mut client = args.connect()?;
     let created = create::create(&mut client, location, settings, &mut reporter("copied", None));
-    let Created { manifest, written_bytes, kept } = created.map_err(|why| {
+    let Created { manifest, written_bytes, kept, damage } = created.map_err(|why| {
         let hint = match &why {
             BackupError::Client(why) if why.is_transient() => "Run the command again, or with a longer --timeout. `chronik cluster status` names offline partitions and damaged records.",
             BackupError::Io { .. } => "Run the command again when the directory can be written.",
             BackupError::Damaged { path, .. } if path.extension().is_some() => {
-                return Failure::failed(format!("{why}\n  {REPAIR}"));
+                return Failure::failed(format!("{why}\n  {}", repair(location)));
             }
             _ => return why.into(),
         };
@@ -276,7 +283,9 @@ fn create(location: &Location, settings: Settings, args: &ClientArgs) -> Result<
             Failure::from(why).text()
         ))
     })?;
-    if manifest.missing().is_empty()
+    let damage: Vec<String> = damage.iter().map(ToString::to_string).collect();
+    if damage.is_empty()
+        && manifest.missing().is_empty()
         && manifest.selection.is_empty()
         && let Err(why) = create::record(&mut client, &manifest)
     {
@@ -303,10 +312,16 @@ fn create(location: &Location, settings: Settings, args: &ClientArgs) -> Result<
         }
         writeln!(io::stderr(), "It contains all records and the hashes of passwords, unencrypted. Keep it private.")
     })();
-    match missing(&manifest) {
-        None => Ok(printed?),
-        Some(missing) => Err(Failure::failed(format!("{missing}\n  {REPAIR_STORE}"))),
+    let mut problems = Vec::new();
+    if !damage.is_empty() {
+        let files = some_of(&damage, "\n  ");
+        problems.push(format!(
+            "the new records are copied, but the backup has files that cannot be read:\n  {files}\n  {}",
+            repair(location)
+        ));
     }
+    problems.extend(missing(&manifest).map(|missing| format!("{missing}\n  {REPAIR_STORE}")));
+    if problems.is_empty() { Ok(printed?) } else { Err(Failure::failed(problems.join("\n"))) }
 }
 
 fn list(location: &Location, as_json: bool) -> Result<(), Failure> {
@@ -341,7 +356,7 @@ fn verify(location: &Location, as_json: bool) -> Result<(), Failure> {
     let (incomplete, complete): (Vec<_>, Vec<_>) = manifest.earlier.iter().partition(|it| it.lacks_files);
     let mut problems = Vec::new();
     for (what, damage) in [("this backup", &damage), ("an earlier state", &earlier_damage)] {
-        let problem = || format!("{what} cannot be restored:\n  {}\n  {REPAIR}", some_of(damage, "\n  "));
+        let problem = || format!("{what} cannot be restored:\n  {}\n  {}", some_of(damage, "\n  "), repair(location));
         problems.extend((!damage.is_empty()).then(problem));
     }
     problems.extend(missing(manifest).map(|missing| format!("{missing}\n  {REPAIR_STORE}")));

@@ -389,7 +389,8 @@ fn an_earlier_state_is_restored_when_the_last_one_is_damaged() {
     let states: Value = serde_json::from_str(&new.run("remote states --json")).expect("JSON");
     let state = states["states"][0]["state"].as_str().expect("a state");
     new.run(&format!("remote verify --state {state}"));
-    new.run(&format!("remote restore --old-cluster-is-gone --state {state}"));
+    let said = new.run(&format!("remote restore --old-cluster-is-gone --state {state}"));
+    assert!(said.contains("may lack the progress of some share groups"), "they may have begun later: {said}");
     new.start().serves("t", 0..200);
 }
 

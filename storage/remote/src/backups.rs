@@ -113,7 +113,14 @@ async fn create(store: Arc<Store>, key: String, content: Bytes) -> Result<Option
 
 async fn list(store: Arc<Store>, folder: &'static str, entries_max: usize) -> Result<Vec<Entry>, StoreError> {
     let folder = store.path(folder)?;
-    let listed = store.request(move |bucket| bucket.list(Some(&folder)).take(entries_max).try_collect::<Vec<_>>());
+    let prefix = store.prefix.clone();
+    let listed = store.request(move |bucket| {
+        // Consoles create an object for the prefix itself. It must not count as an entry.
+        let is_below = move |key: &str| key.starts_with(&prefix);
+        let below =
+            bucket.list(Some(&folder)).try_filter(move |object| std::future::ready(is_below(object.location.as_ref())));
+        below.take(entries_max).try_collect::<Vec<_>>()
+    });
     let mut entries = Vec::new();
     for object in listed.await? {
         if let Some(key) = String::from(object.location).strip_prefix(&store.prefix) {

@@ -176,6 +176,11 @@ labels, and a `restartPolicy`.
   {{- $volumes = append $volumes (dict "name" "source" "secret" (dict "secretName" . "defaultMode" 0440)) }}
 {{- end }}
 {{- $bucket := .bucket | default dict }}
+{{- /* A bucket may need variables like HTTPS_PROXY. The configuration of the brokers does not apply. */}}
+{{- $env := list }}
+{{- range $top.Values.env }}
+  {{- if not (hasPrefix "CHRONIK_" .name) }}{{ $env = append $env . }}{{ end }}
+{{- end }}
 {{- with $bucket.secret }}
   {{- $mounts = append $mounts (dict "name" "bucket" "mountPath" "/etc/chronik/bucket" "readOnly" true) }}
   {{- $volumes = append $volumes (dict "name" "bucket" "secret" (dict "secretName" . "defaultMode" 0440)) }}
@@ -202,6 +207,9 @@ spec:
     - name: {{ $name }}
       {{- include "chronik.container" $top | nindent 6 }}
       args: {{ toJson (concat $args $options) }}
+      {{- if and $bucket $env }}
+      env: {{ toJson $env }}
+      {{- end }}
       {{- if and $bucket $top.Values.envFrom }}
       envFrom: {{ toJson $top.Values.envFrom }}
       {{- end }}

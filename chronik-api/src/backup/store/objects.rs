@@ -8,11 +8,12 @@
 //! ```
 //!
 //! **Runs at the same time.** No object is overwritten. A run reads the latest manifest, its *base*, and creates the one with the
-//! next number. If another run has done that, it fails. So a manifest names only objects of its predecessor, and new ones.
+//! next number. If another run has done that, or its base is gone, it fails. So a manifest names only objects of its predecessor,
+//! and new ones.
 //!
 //! **Deletion.** An object whose base is below a manifest, and which that manifest does not name, is therefore never named again.
 //! This needs no clock. The delay is for commands that still read: a run deletes by the latest manifest that is older than the
-//! delay, by the clock of the store.
+//! delay, by the clock of the store. Only the objects that no manifest has ever named are deleted at once, by their own run.
 
 use super::{CONCURRENT, Content, Folder, Medium, Name, OLDER_SOURCE, Opening, SUFFIX, Span, Used, decode, read_ahead};
 use crate::backup::BackupError;
@@ -20,7 +21,7 @@ use crate::backup::manifest::Manifest;
 use bytes::Bytes;
 use chronik_core::remote::store::StoreError;
 use chronik_host::runtime::random;
-use chronik_storage_remote::backups::{Bucket, Entry};
+use chronik_storage_remote::backups::{Bucket, Entry, Pending};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor};
@@ -29,6 +30,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const MARKER: &str = "chronik-backup";
 const MARKER_TEXT: &str = "This prefix has a backup of chronik. Only `chronik backup` may change it.\n";
+const NEEDS_CONDITIONS: &str = "Use a store with conditional writes, or a directory. A proxy must pass that header on.";
 const MANIFESTS: &str = "manifests";
 const DATA: &str = "data";
 /// New files wait in memory until they have this size together.
@@ -66,9 +68,13 @@ pub struct Objects {
 struct State {
     /// The number of the manifest that was last read or written; 0 for none.
     base: u64,
+    /// The [`Index::nonce`] of that manifest.
+    base_nonce: String,
     files: BTreeMap<u64, Slice>,
     /// The sizes of the objects in `data`, by their keys. Only for a run that writes.
     sizes: BTreeMap<String, u64>,
+    /// The objects of this run that are in no manifest that it has sent. No other run knows them.
+    unnamed: BTreeSet<String>,
     /// Files that are not uploaded yet.
     staged: BTreeMap<Name, Vec<u8>>,
     staged_bytes: usize,
@@ -110,7 +116,14 @@ impl Objects {
                 other.key.escape_debug()
             )));
         }
-        let create = || bucket.create(MARKER.into(), MARKER_TEXT.into()).wait().map_err(objects.failed(MARKER));
+        let failed = |why: StoreError| BackupError::Store {
+            path: objects.url.join(MARKER),
+            why: format!(
+                "{why}\n  Run the command again when the store works. Status 501 means that it lacks the condition \
+                 If-None-Match of a write.\n  {NEEDS_CONDITIONS}"
+            ),
+        };
+        let create = || bucket.create(MARKER.into(), MARKER_TEXT.into()).wait().map_err(failed);
         if !has_marker {
             create()?;
         }
@@ -120,7 +133,7 @@ impl Objects {
             }
             return Err(BackupError::Refused(format!(
                 "the store of {url} ignores the condition If-None-Match of a write, so two runs could destroy the backup.\n  \
-                 Use a store with conditional writes, or a directory. A proxy must pass that header on."
+                 {NEEDS_CONDITIONS}"
             )));
         }
         Ok(objects)
@@ -175,6 +188,81 @@ impl Objects {
         Ok(self.manifests()?.into_keys().next_back().unwrap_or(0))
     }
 
+    /// The sizes of the objects in `data`. The listing may be out of date, so an object of these files that it lacks is asked for
+    /// its last needed byte. Its size then counts up to that byte.
+    fn sizes(&self, files: &BTreeMap<u64, Slice>) -> Result<BTreeMap<String, u64>, BackupError> {
+        let mut sizes: BTreeMap<String, u64> =
+            self.list(DATA, usize::MAX)?.into_iter().map(|entry| (entry.key, entry.bytes)).collect();
+        let mut ends: BTreeMap<&str, u64> = BTreeMap::new();
+        for slice in files.values().filter(|slice| slice.bytes > 0 && !sizes.contains_key(&slice.key)) {
+            let end = ends.entry(&slice.key).or_default();
+            *end = slice.position.saturating_add(slice.bytes).max(*end);
+        }
+        for ends in Vec::from_iter(ends).chunks(CONCURRENT) {
+            let begun: Vec<_> =
+                ends.iter().map(|&(key, end)| self.bucket.get(key.to_owned(), Some(end - 1..end))).collect();
+            for (&(key, end), read) in ends.iter().zip(begun) {
+                match read.wait() {
+                    Ok(last) if !last.is_empty() => {
+                        sizes.insert(key.to_owned(), end);
+                    }
+                    Ok(_) | Err(StoreError::NotFound) => {}
+                    Err(why) => return Err(self.failed(key)(why)),
+                }
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// Whether the base is still there. If not, the objects that it names may be gone, too.
+    fn has_base(&self) -> Result<bool, BackupError> {
+        let state = self.state();
+        if state.base == 0 {
+            return Ok(true);
+        }
+        let bytes = self.get(&manifest_key(state.base))?.unwrap_or_default();
+        Ok(Manifest::decode(&bytes).is_ok_and(|base| base.objects.unwrap_or_default().nonce == state.base_nonce))
+    }
+
+    fn lost_base(&self) -> BackupError {
+        let why = "the state that this run continues was deleted meanwhile, by hand or by another `chronik backup create`.\n  \
+                   Run the command again.";
+        BackupError::Store { path: self.url.clone(), why: why.into() }
+    }
+
+    /// Creates the manifest after the base, and makes it the base.
+    fn create_manifest(&self, manifest: &mut Manifest) -> Result<(), BackupError> {
+        if !self.has_base()? {
+            return Err(self.lost_base());
+        }
+        let mut state = self.state();
+        let number = state.base + 1;
+        let index = Index { nonce: nonce(), files: state.files.clone() };
+        // The store may keep a manifest although its request fails.
+        for slice in index.files.values() {
+            state.unnamed.remove(&slice.key);
+        }
+        drop(state);
+        let own_nonce = index.nonce.clone();
+        manifest.objects = Some(index);
+        let key = manifest_key(number);
+        let content = Bytes::from(manifest.encode());
+        let found = self.bucket.create(key.clone(), content.clone()).wait().map_err(self.failed(&key))?;
+        // After a long pause the number can be free again, because later runs have deleted that manifest.
+        if found.is_some_and(|found| found != content) || self.last_listed()? > number {
+            return Err(self.overtaken("so this run ends. The backup has the result of the other one."));
+        }
+        if !self.has_base()? {
+            // It would hide the manifests of a new backup in this prefix.
+            self.delete(&[key])?;
+            return Err(self.lost_base());
+        }
+        let mut state = self.state();
+        state.base = number;
+        state.base_nonce = own_nonce;
+        Ok(())
+    }
+
     /// Why an object that the manifest names is not there.
     fn missing(&self, path: PathBuf) -> BackupError {
         let base = self.state().base;
@@ -209,8 +297,11 @@ impl Objects {
         for objects in objects.chunks(CONCURRENT) {
             let begun: Vec<_> =
                 objects.iter().map(|(key, content)| self.bucket.create(key.clone(), content.clone())).collect();
-            for ((key, content), write) in objects.iter().zip(begun) {
-                if write.wait().map_err(self.failed(key))?.is_some_and(|found| found != *content) {
+            state.unnamed.extend(objects.iter().map(|(key, _)| key.clone()));
+            // No write may still be under way when a failed run deletes its objects.
+            let outcomes: Vec<_> = begun.into_iter().map(Pending::wait).collect();
+            for ((key, content), outcome) in objects.iter().zip(outcomes) {
+                if outcome.map_err(self.failed(key))?.is_some_and(|found| found != *content) {
                     return Err(self.failed(key)(StoreError::Failed("the store has kept other bytes".into())));
                 }
                 state.sizes.insert(key.clone(), content.len() as u64);
@@ -269,11 +360,9 @@ impl Medium for Objects {
             return if listed == 0 { Ok(None) } else { Err(self.overtaken("so run the command again")) };
         };
         let mut manifest = decode(&self.url.join(manifest_key(number)), &bytes)?;
-        let files = manifest.objects.take().unwrap_or_default().files;
-        // The objects of a manifest are older than it, so this listing has them.
-        let entries = if self.writes { self.list(DATA, usize::MAX)? } else { Vec::new() };
-        let sizes = entries.into_iter().map(|entry| (entry.key, entry.bytes)).collect();
-        *self.state() = State { base: number, files, sizes, ..State::default() };
+        let Index { nonce: base_nonce, files } = manifest.objects.take().unwrap_or_default();
+        let sizes = if self.writes { self.sizes(&files)? } else { BTreeMap::new() };
+        *self.state() = State { base: number, base_nonce, files, sizes, ..State::default() };
         Ok(Some(manifest))
     }
 
@@ -329,25 +418,16 @@ impl Medium for Objects {
             }
         }
         self.upload()?;
-        let number = self.state().base + 1;
-        manifest.objects = Some(Index { nonce: nonce(), files: self.state().files.clone() });
-        let key = manifest_key(number);
-        let content = Bytes::from(manifest.encode());
-        let found = self.bucket.create(key.clone(), content.clone()).wait().map_err(self.failed(&key))?;
-        // After a long pause the number can be free again, because later runs have deleted that manifest.
-        if found.is_some_and(|found| found != content) || self.last_listed()? > number {
-            return Err(self.overtaken("so this run ends. The backup has the result of the other one."));
-        }
-        let mut state = self.state();
-        state.base = number;
+        self.create_manifest(manifest)?;
         if !manifest.is_unfinished {
-            state.delete_after_ms = Some(manifest.delete_after_ms.unwrap_or(DELETE_AFTER_MS_DEFAULT));
+            self.state().delete_after_ms = Some(manifest.delete_after_ms.unwrap_or(DELETE_AFTER_MS_DEFAULT));
         }
         Ok(())
     }
 
     fn remove_unused(&self, _: &dyn Fn(&Manifest) -> Used) -> Result<(), BackupError> {
-        let state = self.state();
+        let mut state = self.state();
+        self.delete(&Vec::from_iter(std::mem::take(&mut state.unnamed)))?;
         let Some(delay_ms) = state.delete_after_ms else { return Ok(()) };
         let manifests = self.manifests()?;
         // Whatever is not found here is left to a later run.

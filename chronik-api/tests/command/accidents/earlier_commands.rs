@@ -2,12 +2,14 @@
 
 use super::backups::back_up_across_lost_markers;
 use super::requests::Producer;
-use super::site::{Site, TIMEOUT, ensure, until};
+use super::site::{Site, TIMEOUT, ensure, files, until};
+use crate::broker::unpack;
 use chronik_client::Client;
 use chronik_client::fetcher::{Fetcher, Position, batches};
 use chronik_client::leaders::partitions_in;
 use chronik_core::batch::Header;
 use std::env;
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -16,6 +18,14 @@ fn release(commit: &str) -> PathBuf {
     let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/e2e/.cache");
     let cache = PathBuf::from(env::var_os("CHRONIK_E2E_CACHE").unwrap_or(default.into()));
     cache.join("releases").join(commit).join("chronik")
+}
+
+fn is_unprepared() -> bool {
+    let lacks = env::var("CHRONIK_E2E_WITHOUT").is_ok_and(|tools| tools.split(' ').any(|tool| tool == "releases"));
+    if lacks {
+        println!("NOT RUN: the earlier releases are not built");
+    }
+    lacks
 }
 
 /// The first batch of a topic, with or without records.
@@ -30,8 +40,7 @@ fn first_batch(site: &Site, topic: &str) -> Option<Header> {
 #[test]
 #[ignore = "run by tests/run"]
 fn the_backup_of_0_3_gets_empty_batches_and_finds_lost_markers() {
-    if env::var("CHRONIK_E2E_WITHOUT").is_ok_and(|tools| tools.split(' ').any(|tool| tool == "releases")) {
-        println!("NOT RUN: the earlier releases are not built");
+    if is_unprepared() {
         return;
     }
     // The earlier command refuses the metadata of a finalized upgrade.
@@ -56,4 +65,31 @@ fn the_backup_of_0_3_gets_empty_batches_and_finds_lost_markers() {
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     });
     until_emptied(&site);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn the_commands_of_0_3_refuse_backups_of_later_formats_untouched() {
+    if is_unprepared() {
+        return;
+    }
+    let site = Site::upgraded_from(&release("d2f03bd"));
+    let sets: [(u8, &[u8]); 2] = [(3, include_bytes!("backups/format_3.zst")), (4, include_bytes!("topics_0_4.zst"))];
+    for (format, set) in sets {
+        let home = site.path(&format!("format-{format}"));
+        fs::create_dir(&home).expect("created");
+        unpack(set, &home);
+        let contents = || {
+            Vec::from_iter(files(&home.join("backup")).into_iter().map(|path| (fs::read(&path).expect("read"), path)))
+        };
+        let before = contents();
+        for line in ["verify backup", "restore backup --data-dir restored", "create backup --timeout 60"] {
+            let mut command = Command::new(release("d2f03bd"));
+            command.current_dir(&home).env("CHRONIK_BOOTSTRAP", site.address(1));
+            let output = command.arg("backup").args(line.split(' ')).output().expect("the release is built");
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && said.contains(&format!("format {format}")), "{line}: {said}");
+            assert!(contents() == before, "{line} has changed the backup of format {format}");
+        }
+    }
 }

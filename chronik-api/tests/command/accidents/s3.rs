@@ -15,6 +15,10 @@ pub struct Bucket {
     pub objects: BTreeMap<String, (Vec<u8>, u32)>,
     pub day: u32,
     pub ignores_conditions: bool,
+    /// Each conditional write gets a 501.
+    pub lacks_conditions: bool,
+    /// The keys that listings do not have yet.
+    pub unlisted: BTreeSet<String>,
     /// Each write that has succeeded gets a 503.
     pub loses_responses: bool,
     /// The next request that begins with this waits for [`S3::release`].
@@ -34,7 +38,9 @@ impl Bucket {
             let prefix = form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == "prefix");
             let prefix = prefix.map(|(_, value)| value.into_owned()).unwrap_or_default();
             let mut listing = String::from("<ListBucketResult>");
-            for (key, (content, day)) in self.objects.iter().filter(|(key, _)| key.starts_with(&prefix)) {
+            let listed =
+                self.objects.iter().filter(|(key, _)| key.starts_with(&prefix) && !self.unlisted.contains(*key));
+            for (key, (content, day)) in listed {
                 let time = format!("<LastModified>2001-01-{:02}T00:00:00Z</LastModified>", day + 1);
                 listing += &format!("<Contents><Key>{key}</Key><Size>{}</Size>{time}</Contents>", content.len());
             }
@@ -42,6 +48,7 @@ impl Bucket {
         }
         let key = words[1].strip_prefix("/b/").expect("the bucket is b");
         match (words[0], self.objects.get(key)) {
+            ("PUT", _) if header(head, "if-none-match").is_some() && self.lacks_conditions => plain(501),
             ("PUT", Some(_)) if header(head, "if-none-match").is_some() && !self.ignores_conditions => plain(412),
             ("PUT", _) => {
                 self.objects.insert(key.into(), (body, self.day));

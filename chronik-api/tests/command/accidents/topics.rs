@@ -8,6 +8,8 @@ use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::time::Timestamp;
 use chronik_kit::broker::Process;
 use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::share_acknowledge::{AcknowledgePartition, AcknowledgeTopic};
+use chronik_proto_kafka::api::share_fetch::ShareFetchRequest;
 use chronik_proto_kafka::api::{fetch, list_offsets, offset_for_leader_epoch as epochs};
 use serde_json::{Value, json};
 use std::fs;
@@ -119,12 +121,22 @@ fn clients_wait_for_an_interrupted_restore_which_only_the_same_command_continues
     let listed = site.ask(1, 11, &list_offsets::ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
     let topics = vec![epochs::OffsetForLeaderTopic { topic: "copy".into(), partitions: vec![Default::default()] }];
     let ended = site.ask(1, 4, &epochs::OffsetForLeaderEpochRequest { replica_id: -1, topics });
+    let topic_id = site.topics()["copy"].topic_id;
+    let request = ShareFetchRequest {
+        group_id: Some("workers".into()),
+        member_id: Some("worker".into()),
+        max_records: 100,
+        topics: vec![AcknowledgeTopic { topic_id, partitions: vec![AcknowledgePartition::default()] }],
+        ..Default::default()
+    };
+    let shared = site.ask(1, 1, &request);
     let codes = [
+        shared.expect("an answer").responses[0].partitions[0].error_code,
         ended.expect("an answer").topics[0].partitions[0].error_code,
         fetched.expect("an answer").responses[0].partitions[0].error_code,
         listed.expect("an answer").topics[0].partitions[0].error_code,
     ];
-    assert_eq!(codes, [ErrorCode::NOT_LEADER_OR_FOLLOWER.0; 3]);
+    assert_eq!(codes, [ErrorCode::NOT_LEADER_OR_FOLLOWER.0; 4]);
     until(|| {
         let code = produce(&site, "copy", b"x");
         ensure(code == ErrorCode::NOT_ENOUGH_REPLICAS, || code.to_string())

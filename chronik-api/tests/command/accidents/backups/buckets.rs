@@ -140,6 +140,100 @@ fn a_paused_run_fails_after_others_have_deleted_its_objects_and_its_number() {
 }
 
 #[test]
+fn a_run_whose_prefix_is_emptied_fails_and_leaves_nothing_in_the_way() {
+    let (mut site, s3) = started();
+    create(&site, BUCKET);
+    write(&site, T, 1..2);
+    let uploading = s3.pause("PUT /b/x/data/", || Running::create(&site));
+    s3.bucket().objects.clear();
+    s3.release();
+    assert!(uploading.failure().is_some_and(|said| said.contains("was deleted meanwhile")));
+    assert_eq!(s3.keys("").first(), None, "a failed run deletes its objects");
+
+    // A new backup reaches the number of the base while the manifest is under way.
+    create(&site, BUCKET);
+    write(&site, T, 2..3);
+    let publishing = s3.pause("PUT /b/x/manifests/", || Running::create(&site));
+    s3.bucket().objects.clear();
+    create(&site, BUCKET);
+    let manifests = s3.keys("x/manifests/");
+    s3.release();
+    assert!(publishing.failure().is_some_and(|said| said.contains("meanwhile")));
+    assert_eq!(s3.keys("x/manifests/"), manifests);
+    site.restore_backup(BUCKET);
+    assert_eq!(values(&site, T), [0, 1, 2]);
+}
+
+#[test]
+fn a_listing_that_lags_loses_no_state() {
+    let (mut site, s3) = started();
+    create(&site, BUCKET);
+    write(&site, T, 1..2);
+    create(&site, BUCKET);
+    let keys = s3.keys("x/data/");
+    s3.bucket().unlisted = keys;
+    assert_eq!(create(&site, BUCKET)["copied_bytes"], 0);
+    s3.bucket().unlisted.clear();
+    create(&site, &format!("{BUCKET} --delete-after 0s"));
+    site.restore_backup(&format!("{BUCKET} --state 1"));
+    assert_eq!(values(&site, T), [0]);
+}
+
+#[test]
+fn a_damaged_small_file_is_named_and_stops_no_run() {
+    let mut site = Site::started();
+    site.admin("topic create t --partitions 2");
+    let write_both = |value: u64| (0..2).for_each(|partition| write(&site, ("t", partition), value..value + 1));
+    for value in 0..3 {
+        write_both(value);
+        create(&site, "backup");
+    }
+    let id = chronik_core::ids::TopicId(site.topics()["t"].topic_id.0);
+    let damaged = files_with(&site, "backup/records", &format!("{id}-0")).remove(0);
+    let mut bytes = fs::read(&damaged).expect("read");
+    *bytes.last_mut().expect("a byte") ^= 1;
+    fs::write(&damaged, bytes).expect("written");
+    write_both(3);
+    let name = damaged.strip_prefix(site.path("")).expect("below it").display();
+    site.refused("backup create backup --timeout 60", &format!("{name} is damaged"));
+    assert_eq!(states(&site).len(), 4);
+    assert_eq!(files_with(&site, "backup/records", &format!("{id}-1")).len(), 1, "the other partition is joined");
+    fs::remove_file(&damaged).expect("removed");
+    create(&site, "backup");
+    site.restore_backup("backup");
+    assert_eq!([values(&site, T), values(&site, ("t", 1))], [[0, 1, 2, 3]; 2]);
+}
+
+#[test]
+fn the_object_of_a_folder_hides_no_other_one() {
+    let (site, s3) = started();
+    s3.bucket().objects.extend(["x/", "x/photo"].map(|key| (key.to_owned(), (Vec::new(), 0))));
+    site.refused(&format!("backup create {BUCKET}"), "has other objects, such as photo");
+    s3.bucket().objects.remove("x/photo");
+    create(&site, BUCKET);
+}
+
+#[test]
+fn a_group_that_gets_a_member_during_the_restore_of_a_topic_gets_no_offsets() {
+    let (site, s3) = started();
+    // The records are in an object of the first run, and the group is in one of the second.
+    create(&site, BUCKET);
+    site.commit_offset(T, 1, "");
+    create(&site, BUCKET);
+    let line = format!("backup restore-topic {BUCKET} t --as copy --group readers --timeout 60");
+    let restore = s3.pause("GET /b/x/data/1-", || Running::start(&site, &line));
+    let _member = Running::start(&site, "consume t --group readers");
+    until(|| ensure(site.admin("group describe readers").contains("Stable"), || "it has not joined".into()));
+    s3.release();
+    let said = restore.failure().expect("it fails");
+    assert!(
+        said.contains("group readers cannot get its offsets") && said.contains("cannot use topic copy yet"),
+        "{said}"
+    );
+    assert_eq!(site.committed_offset(("copy", 0)), -1);
+}
+
+#[test]
 fn deleted_records_are_erased_after_the_delay_and_only_then() {
     let (mut site, s3) = started();
     site.admin("topic create secret");
@@ -176,7 +270,8 @@ fn a_run_recognises_its_own_writes_and_replaces_lost_objects() {
     create(&site, BUCKET);
     let records = s3.keys("x/data/1-").pop_first().expect("the first response was stored at once");
     s3.bucket().objects.remove(&records);
-    site.refused(&format!("backup verify {BUCKET}"), &format!("s3://b/{records} is damaged: it is missing"));
+    let said = site.refused(&format!("backup verify {BUCKET}"), &format!("s3://b/{records} is damaged: it is missing"));
+    assert!(said.contains("first restore what you need"), "{said}");
     create(&site, BUCKET);
     site.restore_backup(BUCKET);
     assert_eq!(values(&site, T), [0]);
@@ -188,6 +283,12 @@ fn places_that_cannot_keep_a_backup_are_refused() {
     s3.bucket().ignores_conditions = true;
     site.refused(&format!("backup create {BUCKET}"), "ignores the condition");
     s3.bucket().ignores_conditions = false;
+    s3.bucket().lacks_conditions = true;
+    site.refused(
+        &format!("backup create {BUCKET} --set remote.request_timeout_ms=2000"),
+        "Use a store with conditional writes",
+    );
+    s3.bucket().lacks_conditions = false;
     s3.bucket().objects.insert("x/data/photo".into(), (vec![1], 0));
     for url in ["s3://b/x", "s3://b"] {
         site.refused(&format!("backup create {url} --config s3.toml"), "is not a backup and has other objects");

@@ -153,11 +153,16 @@ fn a_topic_with_aborted_transactions_is_restored_from_s3_through_kills_and_refus
 #[ignore = "run by tests/run"]
 fn a_broker_is_restored_from_a_store_that_refuses_many_requests() {
     let Some((store, proxy)) = Store::s3_behind_proxy() else { return };
-    let settings = store.settings.iter().map(String::as_str).chain(["remote.state_interval_ms=1000"]);
+    let settings = store
+        .settings
+        .iter()
+        .map(String::as_str)
+        .chain(["remote.state_interval_ms=1000", "topics.retention_check_interval_ms=500"]);
     let mut cluster = Cluster::start_alone_with(None, &Vec::from_iter(settings));
-    run(&cluster, "topic create t --partitions 30 --config remote.storage.enable=true --config local.retention.ms=1");
+    run(&cluster, "topic create t --partitions 30");
     let keys: String = (0..300).map(|key| format!("{key}:value\n")).collect();
     chronik_e2e::client::chronik(&cluster.bootstrap(), &["produce", "t", "--key-separator", ":"], &keys);
+    run(&cluster, "topic configure t remote.storage.enable=true local.retention.ms=1");
     let is_uploaded = |cluster: &Cluster| on_store(cluster, "verify").1.contains("30 objects of 30 partitions");
     cluster.wait("all partitions are uploaded", is_uploaded);
     cluster.kill(1);

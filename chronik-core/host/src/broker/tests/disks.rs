@@ -153,6 +153,31 @@ async fn the_log_of_a_returned_plugin_waits_for_the_disk_that_may_have_replaced_
 }
 
 #[tokio::test]
+async fn a_log_that_was_moved_by_hand_during_a_move_to_a_plugin_is_used_when_it_is_back() {
+    let mut cluster = stopped(&[1]).await;
+    cluster.write("cold", 0, Some("copy")).await;
+    for (from, to, end) in [("a", "b", None), ("b", "a", Some(Offset(1)))] {
+        cluster.rename(&format!("{from}/logs/{LOG}"), &format!("{to}/logs/{LOG}"));
+        let node = cluster.start_on(BOTH).await;
+        assert_eq!(node.end(), end);
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_refill_takes_no_former_log_if_a_plugin_has_the_replica() {
+    let mut cluster = stopped(&[2, 1]).await;
+    let folder = |disk| Path::new(&cluster.path(disk)).join(format!("logs/{LOG}"));
+    copy(&folder("a"), &folder("b"));
+    cluster.write("cold", 3, Some("serves 3")).await;
+    cluster.rename("a", "unmounted");
+    let node = cluster.start_on(BOTH).await;
+    cluster.hear(&node).await;
+    node.until("it continues", |node| node.end().is_some()).await;
+    assert_eq!((node.end(), cluster.holders(LOG)), (Some(Offset(3)), vec!["b"]), "the marks were not compared");
+}
+
+#[tokio::test]
 async fn a_move_keeps_the_log_that_was_set_aside() {
     let (cluster, node) = running(&[1]).await;
     let folder = format!("{LOG}.damaged");

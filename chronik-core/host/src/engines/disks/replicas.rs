@@ -215,10 +215,12 @@ impl Engines {
             log.retire(WalError::Failed(Cause::new("its disk was given up")));
         }
         self.observer.iter().for_each(|observer| observer.removed(id));
+        let is_in_other_engine = self.others_with(id, "").iter().any(|place| engine_of(place) != BUILT_IN);
         let Some(mut state) = self.disk_state() else { return };
         let before = state.places.disks(id).to_vec();
         let mut disks = Vec::from_iter(before.iter().copied().filter(|number| state.is_online(*number)));
-        if disks.is_empty() {
+        // A former log can have a higher mark than the newer log in another engine.
+        if disks.is_empty() && !is_in_other_engine {
             disks.extend(state.former_disks(id).next().or(target));
         }
         for number in &disks {

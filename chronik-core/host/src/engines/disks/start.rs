@@ -8,7 +8,7 @@
 //! another engine may have a log of the replica, because that log may be newer and have a lower mark.
 //!
 //! **Several logs and a lost list.** The marks then choose among the logs, and can choose a former one. So the node reports
-//! to the controller that the replica may lack records.
+//! to the controller that the replica may lack records, unless it is the only copy. The other logs are set aside.
 
 use super::list::{Entry, StoredCounters, StoredList};
 use super::replicas::is_of_replica;
@@ -186,6 +186,9 @@ impl State {
             let is_adopted = disks.is_empty() && !found.is_empty() && !may_be_replaced;
             if is_adopted {
                 disks = found;
+            } else if disks.is_empty() && !found.is_empty() {
+                // The log is used again if the operator moves its folder back.
+                disks.extend(self.places.disks(id).iter().find(|number| self.disks.contains_key(number)));
             } else if let [_, .., to] = disks[..] {
                 self.moves.insert(id, Move { to, ..Move::default() });
             }

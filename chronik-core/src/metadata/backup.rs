@@ -167,7 +167,8 @@ impl Image {
         records
     }
 
-    /// The records of the wanted topics with their configurations. `with_others`: also the configurations of brokers and groups.
+    /// The records of the wanted topics with their configurations. `with_others`: also the configurations of groups, and
+    /// those of brokers that do not concern the records.
     fn topic_records(&self, is_wanted: impl Fn(&Topic) -> bool, with_others: bool) -> Vec<Record> {
         let mut records = Vec::new();
         for topic in self.topics().filter(|topic| is_wanted(topic)) {
@@ -181,13 +182,18 @@ impl Image {
                 ConfigResource::Topic(name) => self.topic(name).map_or(with_others, |topic| is_wanted(topic)),
                 _ => with_others,
             };
-            let values = values.iter().filter(|(name, _)| is_kept && *name != LAST_BACKUP);
+            let concerns_records = |name: &str| {
+                let is_default = topic_config::definition_by_synonym(name).is_some();
+                *resource == ConfigResource::AllBrokers
+                    && (is_default || [SHARES_LOST, schema_ids::SKIPPED].contains(&name))
+            };
+            let values = values.iter().filter(|(name, _)| (is_kept || concerns_records(name)) && *name != LAST_BACKUP);
             records.extend(values.map(|(name, value)| config_record(resource, name, Some(value.clone()))));
         }
         // A restored broker with another configuration file would otherwise delete records that this cluster keeps.
         for def in DELETING.into_iter().filter_map(topic_config::definition) {
             let value = self.topic_default(def);
-            let is_set = |name: &&str| with_others && self.overrides(&ConfigResource::AllBrokers).contains_key(*name);
+            let is_set = |name: &&str| self.overrides(&ConfigResource::AllBrokers).contains_key(*name);
             if let Some(name) = def.synonym().filter(|name| !is_set(name) && value != table_default(def)) {
                 records.push(config_record(&ConfigResource::AllBrokers, name, Some(value)));
             }
@@ -439,6 +445,17 @@ mod tests {
         assert!(skipped > schema_ids::SCHEMA_IDS_SKIPPED && skipped <= schema_ids::SCHEMA_IDS_SKIPPED_MAX);
         assert_eq!(restore(&again, 0).schema_ids_skipped(), skipped + schema_ids::SCHEMA_IDS_SKIPPED);
         assert_eq!(Role::of(schema_ids::SKIPPED), Role::Private);
+    }
+
+    #[test]
+    fn a_partial_backup_has_the_defaults_of_topics_and_the_skipped_schema_ids() {
+        let mut image = backup().restored(&BROKER).expect("consistent").image;
+        let default = config_record(&ConfigResource::AllBrokers, "log.cleaner.delete.retention.ms", Some("7".into()));
+        let Position { next, epoch } = image.position();
+        image.apply(next, epoch, &default, &mut Delta::default()).expect("consistent");
+        let copy = Image::from_backup(&image.to_partial_backup(|_| true)).expect("it is read");
+        assert_eq!(copy.topic("t").map(|topic| topic.config.delete_retention_ms), Some(7));
+        assert!(copy.schema_ids_skipped() > 0 && copy.schema_ids_skipped() == image.schema_ids_skipped());
     }
 
     #[test]

@@ -9,7 +9,6 @@
 
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::time::Monotonic;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -251,11 +250,15 @@ impl<T> Chunks<T> {
         let candidates = loaded().filter(|(_, slot)| {
             slot.holder.is_none() || slot.loaded_at + PROTECTED <= now && (is_crowded_out || !is_within_share(slot))
         });
+        let least = candidates
+            .clone()
+            .min_by_key(|(_, slot)| (slot.holder.is_some(), is_within_share(slot), !slot.is_finished, slot.used_at));
+        let Some((&least, Slot { holder, .. })) = least else { return false };
         // Of the chunks that a reader holds in a partition, it needs the last one last.
-        let least = candidates.min_by_key(|(key, slot)| {
-            (slot.holder.is_some(), is_within_share(slot), !slot.is_finished, slot.used_at, Reverse(**key))
+        let mut held_with_it = candidates.filter(|((log, generation, _), slot)| {
+            holder.is_some() && slot.holder == *holder && (*log, *generation) == (least.0, least.1)
         });
-        let Some((&key, _)) = least else { return false };
+        let key = held_with_it.next_back().map_or(least, |(key, _)| *key);
         self.remove(key);
         true
     }

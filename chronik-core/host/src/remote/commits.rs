@@ -6,6 +6,7 @@
 use super::{Remote, RemoteError};
 use crate::cluster::controller_client::ControllerClient;
 use crate::runtime::lock;
+use chronik_core::ids::Offset;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::metadata::remote::{Commit, commit_all};
@@ -39,7 +40,12 @@ pub(super) struct Commits {
 impl Commits {
     fn add(&self, commit: Commit) -> oneshot::Receiver<Outcome> {
         let (reply, answer) = oneshot::channel();
-        lock(&self.queued).push_back((commit, reply));
+        // An upload that only checks its leadership holds memory meanwhile. There are few such uploads at a time.
+        if commit.head.is_none() && commit.start == Offset::ZERO {
+            lock(&self.queued).push_front((commit, reply));
+        } else {
+            lock(&self.queued).push_back((commit, reply));
+        }
         self.added.notify_one();
         answer
     }
@@ -122,7 +128,7 @@ async fn ask(controller: &ControllerClient, request: Request) -> Result<Vec<bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+    use chronik_core::ids::{LeaderEpoch, LogId};
 
     fn add(commits: &Commits, count: i64) -> Vec<oneshot::Receiver<Outcome>> {
         let commit = |start| Commit { log: LogId::default(), epoch: LeaderEpoch(0), start: Offset(start), head: None };
@@ -143,6 +149,13 @@ mod tests {
         commits.answer(replies, Ok(vec![false, true]));
         assert_eq!(outcomes(&mut answers), [Some(Ok(false)), Some(Ok(true)), None]);
         assert_eq!(commits.take(2).0.len(), 1);
+    }
+
+    #[test]
+    fn a_check_of_the_leadership_does_not_wait_behind_changes() {
+        let commits = Commits::default();
+        let _waiting = [add(&commits, 3), add(&commits, 1)];
+        assert_eq!(Vec::from_iter(commits.take(4).0.iter().map(|it| it.start.0)), [0, 0, 1, 2]);
     }
 
     #[test]

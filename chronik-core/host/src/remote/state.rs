@@ -78,7 +78,9 @@ pub(super) async fn save(remote: &Remote, groups: &Groups, share_states: Option<
     let (mut saved, mut next, mut last_duties) = (Saved::new(), Monotonic::default(), None);
     let (interval, mut last_removals) = (remote.config.state_interval_ms.duration(), Vec::new());
     let (keep_every, mut next_kept) = (interval * INTERVALS_PER_EARLIER, Monotonic::default());
-    let (mut schemas, mut last_queues) = (SchemaUploads::default(), None);
+    let mut schemas = SchemaUploads::default();
+    let mut last_queues = None;
+    let mut next_for_queues = Monotonic::default();
     loop {
         remote.runtime.sleep(PAUSE).await;
         if !remote.metadata.image().ownership().is_read_only
@@ -97,8 +99,13 @@ pub(super) async fn save(remote: &Remote, groups: &Groups, share_states: Option<
         let removals = if is_controller { removals(&image) } else { Vec::new() };
         let has_removals = std::mem::replace(&mut last_removals, removals) != last_removals;
         // A share group that the store does not know would skip its jobs after a restore.
-        let queues = share_states.filter(|_| has_topics && image.topic(SHARE_GROUP_STATE).is_some()).map(started);
-        let has_other_queues = std::mem::replace(&mut last_queues, queues) != queues;
+        let has_queues = image.topic(SHARE_GROUP_STATE).is_some() && image.feature_level(RELEASE) >= RELEASE_0_4;
+        let queues = share_states.filter(|_| has_topics && has_queues).map(started);
+        let has_other_queues = queues != last_queues && next_for_queues <= remote.runtime.monotonic();
+        if has_other_queues {
+            last_queues = queues;
+            next_for_queues = remote.runtime.monotonic() + RETRY_PAUSE;
+        }
         let keeps = is_controller && has_topics && image.has_marks();
         drop(image);
         if std::mem::replace(&mut last_duties, duties) != duties {

@@ -112,6 +112,7 @@ fn the_read_ahead_of_a_slow_reader_stays_until_it_is_read() {
 fn a_chunk_that_is_larger_than_the_free_share_takes_the_farthest_held_ones() {
     let (mut node, reader) = (Node::new(), ReaderId(1));
     node.read(reader, key(reader, 0, 0));
+    node.wait(1);
     (1..16).for_each(|chunk| node.download(Some(reader), key(reader, 0, chunk * CHUNK)));
     let mut chunks_after = |seconds, wanted_chunks: usize| {
         node.wait(seconds);

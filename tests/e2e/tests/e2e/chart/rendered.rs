@@ -219,6 +219,9 @@ fn the_backup_job_uses_a_bucket_instead_of_a_volume() {
     let file = "--set=remote.credentials_file=/etc/chronik/bucket/credentials";
     assert_eq!(args[2..7], ["s3://b/x", "--keep=7", file, "--set=remote.region=r", "--delete-after=7d"]);
     assert_eq!(with_key["spec"]["volumes"][0]["secret"]["secretName"], "key");
+    let variables = "env[0].name=HTTPS_PROXY,env[0].value=p,env[1].name=CHRONIK_LOG,env[1].value=debug";
+    let with_proxy = job(&format!("backup.url=s3://b/x,backup.secret=key,{variables}"));
+    assert_eq!(with_proxy["spec"]["containers"][0]["env"], serde_json::json!([{"name": "HTTPS_PROXY", "value": "p"}]));
     let with_identity = job("backup.url=az://c,backup.workloadIdentity=true,serviceAccount.name=account");
     assert_eq!(with_identity["spec"]["containers"][0]["args"][4], "--set=remote.credentials=environment");
     assert_eq!(with_identity["spec"]["serviceAccountName"], "account");

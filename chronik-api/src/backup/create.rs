@@ -15,15 +15,17 @@ use super::topic::selection;
 use super::{BackupError, Progress, Report, merging, origin, states};
 use chronik_client::fetcher::{Position, not_now};
 use chronik_client::leaders::{Led, by_leader};
-use chronik_client::operations::{Operation, RecordBackup};
-use chronik_client::{Client, ClientError};
+use chronik_client::operations::{DescribeRemote, Operation, RecordBackup};
+use chronik_client::{Client, ClientError, To};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
 use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::history::History;
+use chronik_core::remote::keys;
 use chronik_host::runtime::clock::Clock;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The pause after a failure. Delayed commits get through meanwhile.
@@ -48,8 +50,37 @@ pub struct Created {
     pub written_bytes: u64,
     /// The previous state, if this run has kept it.
     pub kept: Option<states::Earlier>,
+    /// The topics that are left out because their restore is not complete.
+    pub being_restored: Vec<String>,
     /// The files of this state that the run could not read.
     pub damage: Vec<BackupError>,
+}
+
+/// The selected topics that clients see, but that the metadata for backups omits. Only for a warning, so failures are ignored.
+fn being_restored(client: &mut Client, selection: &[String], view: &View) -> Vec<String> {
+    let listed = client.metadata(None, false).map(|answer| answer.topics).unwrap_or_default();
+    let names = listed.iter().filter_map(|topic| topic.name.as_ref()).map(ToString::to_string);
+    names.filter(|name| view.image.topic(name).is_none() && selection::has(selection, name)).collect()
+}
+
+/// Refuses the folders that the cluster empties in its object store. A node that does not name its store prevents no backup.
+fn check_outside_of_tier(client: &mut Client, location: &Location) -> Result<(), BackupError> {
+    let report = client.operate_at(To::Any, &DescribeRemote {}, "asking for the object store");
+    let Some(url) = report.ok().and_then(|report| report.node.url) else { return Ok(()) };
+    let tier = Path::new(url.strip_prefix("file://").unwrap_or(&url));
+    let root = match location {
+        Location::Directory(path) => std::path::absolute(path).map_err(BackupError::io(path))?,
+        Location::Bucket { .. } => location.root().to_owned(),
+    };
+    for folder in [keys::STATE, keys::EARLIER, keys::OWNERS, keys::TOPICS] {
+        if root.starts_with(tier.join(folder)) {
+            return Err(BackupError::Refused(format!(
+                "{location} is in the folder `{folder}` of the cluster's tiered storage, where the cluster deletes objects: \
+                 name another place"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Creates the backup at this location, or adds what is new to it.
@@ -67,11 +98,13 @@ pub fn create(
             Err(why) => retries.after(why, 0, report)?,
         }
     };
+    check_outside_of_tier(client, location)?;
     // The previous state, or what an unfinished first run has stored.
     let (store, known) = Store::for_writing(location)?;
     let selection = selection::chosen(&settings.topics, known.as_ref(), &view.image)?;
     origin::check_never_older(&store)?;
     store.remove_unused()?;
+    let being_restored = being_restored(client, &selection, &view);
     let is_first = known.as_ref().is_none_or(|known| known.is_unfinished);
     let is_compacted = |id: LogId| view.image.topic_by_id(id.topic).is_some_and(|it| it.config.cleanup_policy.compact);
     let copy_of = |log: &LogCopy| {
@@ -107,7 +140,7 @@ pub fn create(
         advance: 0,
         report,
     };
-    let created = run.finish(location.is_bucket());
+    let created = run.finish(location.is_bucket(), being_restored);
     // This also frees the space of a failed run.
     let removed = store.remove_unused();
     created.and_then(|created| removed.map(|()| created))
@@ -178,7 +211,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn finish(mut self, is_bucket: bool) -> Result<Created, BackupError> {
+    fn finish(mut self, is_bucket: bool, mut being_restored: Vec<String>) -> Result<Created, BackupError> {
         if self.known.is_none() {
             // From now on the location has its cluster and its settings.
             self.publish_unfinished()?;
@@ -207,7 +240,8 @@ impl Run<'_> {
         let damage = merging::merge(store, &mut manifest, files.written_bytes, replaces)?;
         store.publish(&mut manifest)?;
         let kept = manifest.earlier.last().filter(|earlier| earlier.file.number >= files.first_new).cloned();
-        Ok(Created { manifest, written_bytes: files.written_bytes, kept, damage })
+        being_restored.retain(|name| cut.view.image.topic(name).is_none());
+        Ok(Created { manifest, written_bytes: files.written_bytes, kept, being_restored, damage })
     }
 
     fn publish_unfinished(&self) -> Result<(), BackupError> {

@@ -123,6 +123,14 @@ mod tests {
     }
 
     #[test]
+    fn a_file_with_deleted_records_is_joined_with_no_later_one() {
+        let file = Stored { bytes: 100, ..Stored::default() };
+        let parts = (0..5).map(|at| Part { base: 10 * at, end: 10 * at + 10, file, ..Part::default() }).collect();
+        let log = LogCopy { start: 1, parts, ..LogCopy::default() };
+        assert_eq!(due(&log).first(), Some(&(1..5)));
+    }
+
+    #[test]
     fn a_year_of_hourly_runs_leaves_few_files_and_copies_each_byte_a_few_times() {
         for runs in [168, 720, 8_760] {
             let (files, joined_bytes) = after((0..runs).map(|_| 500));

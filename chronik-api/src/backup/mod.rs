@@ -51,11 +51,25 @@ pub enum BackupError {
     Metadata(#[from] NotABackup),
     #[error("{0}\n  Run the command again when the store works.")]
     Remote(#[from] chronik_host::remote::RemoteError),
-    #[error("{why}\n  Clients cannot use topic {topic} yet. Repeat the command with --state {state}, or delete the topic.")]
+    #[error("{why}\n  Clients cannot use topic {topic} yet. {}", after_unfinished(why, *state))]
     Unfinished { topic: String, state: u64, why: Box<BackupError> },
     /// The text has the cause and the remedy.
     #[error("{0}")]
     Refused(String),
+}
+
+/// What to do after the restore of a topic from this state has failed.
+fn after_unfinished(why: &BackupError, state: u64) -> String {
+    let is_damage = match why {
+        BackupError::Io { why, .. } => why.kind() == io::ErrorKind::NotFound,
+        why => matches!(why, BackupError::Damaged { .. }),
+    };
+    if !is_damage {
+        return format!("Repeat the command with --state {state}, or delete the topic.");
+    }
+    "If the backup's cluster still has the records, repair the backup as `chronik backup verify` says, and repeat the command \
+     without --state. Otherwise, or if that is refused, delete the unfinished topic, and restore it from an intact state or copy."
+        .into()
 }
 
 impl BackupError {

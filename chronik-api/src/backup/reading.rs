@@ -29,7 +29,9 @@ pub struct Verified {
     pub batches: u64,
     /// One error for each file that is missing, unreadable or damaged.
     pub damage: Vec<BackupError>,
-    /// The same for the files that only earlier states have, each with the latest such state.
+    /// The topics of these files.
+    pub damaged_topics: BTreeSet<String>,
+    /// Like `damage`, for the files that only earlier states have, each with the latest such state.
     pub earlier_damage: Vec<(u64, BackupError)>,
 }
 
@@ -100,6 +102,7 @@ struct Check<'a> {
     store: &'a Store,
     report: Report<'a>,
     checked: BTreeSet<u64>,
+    damaged_logs: BTreeSet<LogId>,
     batches: u64,
     bytes: u64,
 }
@@ -121,7 +124,10 @@ impl Check<'_> {
                 }
                 Ok(())
             });
-            damage.extend(unless_store_fails(read)?.err());
+            if let Err(why) = unless_store_fails(read)? {
+                damage.push(why);
+                self.damaged_logs.insert(parts[at].0);
+            }
             self.bytes += parts[at].1.file.bytes;
             (self.report)(Progress::Working { bytes: self.bytes, partitions_left: partitions_left[at] });
         }
@@ -159,8 +165,11 @@ impl Backup {
     /// Reads and checks every batch, also of the earlier states that had all their files at the last run.
     pub fn verify(&self, report: Report<'_>) -> Result<Verified, BackupError> {
         let store = &self.store;
-        let mut check = Check { store, report, checked: BTreeSet::new(), batches: 0, bytes: 0 };
+        let mut check =
+            Check { store, report, checked: BTreeSet::new(), damaged_logs: BTreeSet::new(), batches: 0, bytes: 0 };
         let (damage, mut earlier_damage) = (check.damage_in(&self.manifest)?, Vec::new());
+        let damaged = self.manifest.logs.iter().filter(|log| check.damaged_logs.contains(&log.id()));
+        let damaged_topics = damaged.map(|log| log.topic.clone()).collect();
         for Earlier { state, file, .. } in self.manifest.earlier.iter().rev().filter(|it| !it.lacks_files) {
             let path = store.path(Folder::States, file);
             let manifest = store.state(file).and_then(|it| image_of(store, &it, &path).map(|_| it));
@@ -170,7 +179,7 @@ impl Backup {
             };
             earlier_damage.extend(damage.into_iter().map(|why| (*state, why)));
         }
-        Ok(Verified { batches: check.batches, damage, earlier_damage })
+        Ok(Verified { batches: check.batches, damage, damaged_topics, earlier_damage })
     }
 
     /// Visits the checked batches of a partition, as a restored log gets them.

@@ -108,11 +108,12 @@ pub struct Store {
     merged: BTreeMap<u64, Inside>,
 }
 
-fn decode(path: &Path, bytes: &[u8]) -> Result<Manifest, BackupError> {
+/// Decodes the latest manifest. `way_out` says how the earlier states are reached if it is damaged.
+fn decode(path: &Path, bytes: &[u8], way_out: &str) -> Result<Manifest, BackupError> {
     Manifest::decode(bytes).map_err(|why| match why {
         NotAManifest::Format(_) => BackupError::Refused(format!("{}: {why}", path.display())),
         NotAManifest::Damaged(_) => {
-            BackupError::damaged(path, format!("{why}. Create a backup in a new directory or prefix"))
+            BackupError::damaged(path, format!("{why}. Create a backup in a new directory or prefix.\n  {way_out}"))
         }
     })
 }

@@ -6,7 +6,7 @@ use super::{ConfigArgs, runtime};
 use crate::assemble;
 use crate::backup::create::{self, Created, Settings};
 use crate::backup::location::Location;
-use crate::backup::manifest::Manifest;
+use crate::backup::manifest::{LogCopy, Manifest};
 use crate::backup::reading::{Backup, RestoredBroker, States, Verified};
 use crate::backup::target::Target;
 use crate::backup::topic::selection;
@@ -33,6 +33,7 @@ pub(super) const LEFT_OUT: &str = "Left out, because they are about other nodes 
 const REPAIR: &str = "While the cluster runs, delete each such file and run `chronik backup create` again.";
 const REPAIR_BUCKET: &str = "An object also has files of other topics and states, which are lost with it. So first restore what you \
                              need. Then, while the cluster runs, delete each such object and run `chronik backup create` again.";
+const OTHER_TOPICS: &str = "`chronik backup restore-topic` can restore the topics whose files are intact.";
 const REPAIR_STORE: &str = "All other records can be restored. Put the objects back and run `chronik backup create` again, or give \
                             these records up with `chronik topic delete-records`.";
 
@@ -131,6 +132,12 @@ impl LocationArgs {
             }
             None => PathBuf::from(directory),
             Some("file") if url.starts_with("file:///") => PathBuf::from(&url["file://".len()..]),
+            Some(scheme) if !["s3", "gs", "az"].contains(&scheme) => {
+                return Err(Failure::usage(format!(
+                    "{scheme}://… is not the address of a bucket: write s3://, gs:// or az:// in lower case, or name a \
+                     directory. A backup in a local folder `{scheme}:` opens as ./{scheme}:/…"
+                )));
+            }
             Some(scheme) => {
                 let unusable = |why: String| {
                     Failure::usage(format!(
@@ -269,7 +276,7 @@ fn create(location: &Location, settings: Settings, args: &ClientArgs) -> Result<
     }
     let mut client = args.connect()?;
     let created = create::create(&mut client, location, settings, &mut reporter("copied", None));
-    let Created { manifest, written_bytes, kept, damage } = created.map_err(|why| {
+    let Created { manifest, written_bytes, kept, being_restored, damage } = created.map_err(|why| {
         let hint = match &why {
             BackupError::Client(why) if why.is_transient() => "Run the command again, or with a longer --timeout. `chronik cluster status` names offline partitions and damaged records.",
             BackupError::Io { .. } => "Run the command again when the directory can be written.",
@@ -291,6 +298,15 @@ fn create(location: &Location, settings: Settings, args: &ClientArgs) -> Result<
     {
         let why = explained(&why);
         note(&format!("Warning: the backup is complete, but chronik_backup_age_seconds does not show it: {why}"));
+    }
+    if !being_restored.is_empty() {
+        note(&format!("Warning: left out, because their restore is not complete: {}.", some_of(&being_restored, ", ")));
+    }
+    if !manifest.selection.is_empty() && manifest.logs.iter().all(LogCopy::is_internal) {
+        let topics = some_of(&manifest.selection, ", ");
+        note(&format!(
+            "Warning: the selection of this backup ({topics}) matches no topic, so its latest state has none."
+        ));
     }
     let (text, mut json) = summary(&manifest);
     let printed = (|| {
@@ -335,7 +351,9 @@ fn list(location: &Location, as_json: bool) -> Result<(), Failure> {
         let notes = [
             earlier.is_none().then(|| "latest".to_owned()),
             (!latest.selection.is_empty()).then(|| selection::described(&latest.selection)),
-            (!has_files).then(|| "cannot be restored: files are missing or damaged".to_owned()),
+            (!has_files).then(|| {
+                "cannot be restored as a whole: files are missing or damaged; restore-topic may work".to_owned()
+            }),
             manifest.ok().and_then(missing).map(|_| "lacks records that the object store has lost".to_owned()),
             (!dropped.is_empty()).then(|| format!("later removed or replaced in: {}", some_of(&dropped, ", "))),
         ];
@@ -350,14 +368,23 @@ fn verify(location: &Location, as_json: bool) -> Result<(), Failure> {
     let backup = Backup::open(location, None)?;
     let manifest = &backup.manifest;
     let total_bytes = manifest.earlier.is_empty().then(|| manifest.bytes());
-    let Verified { batches, damage, earlier_damage } = backup.verify(&mut reporter("checked", total_bytes))?;
+    let Verified { batches, damage, damaged_topics, earlier_damage } =
+        backup.verify(&mut reporter("checked", total_bytes))?;
     let damage: Vec<String> = damage.iter().map(ToString::to_string).collect();
     let earlier_damage: Vec<_> = earlier_damage.iter().map(|(state, why)| format!("state {state}: {why}")).collect();
     let (incomplete, complete): (Vec<_>, Vec<_>) = manifest.earlier.iter().partition(|it| it.lacks_files);
     let mut problems = Vec::new();
     for (what, damage) in [("this backup", &damage), ("an earlier state", &earlier_damage)] {
-        let problem = || format!("{what} cannot be restored:\n  {}\n  {}", some_of(damage, "\n  "), repair(location));
+        let problem =
+            || format!("{what} cannot be restored as a whole:\n  {}\n  {}", some_of(damage, "\n  "), repair(location));
         problems.extend((!damage.is_empty()).then(problem));
+    }
+    let damaged_topics = Vec::from_iter(damaged_topics);
+    if !damaged_topics.is_empty() {
+        problems.push(format!("  Damaged topics in the latest state: {}.", some_of(&damaged_topics, ", ")));
+    }
+    if !problems.is_empty() {
+        problems.push(format!("  {OTHER_TOPICS}"));
     }
     problems.extend(missing(manifest).map(|missing| format!("{missing}\n  {REPAIR_STORE}")));
     let (text, mut json) = summary(manifest);
@@ -368,7 +395,10 @@ fn verify(location: &Location, as_json: bool) -> Result<(), Failure> {
         print_json(&mut io::stdout(), &json)
     } else if problems.is_empty() {
         let mut more = format!(" Earlier states checked: {}.", complete.len());
-        more.extend(incomplete.iter().map(|it| format!(" State {} lacks files, and cannot be restored.", it.state)));
+        more.extend(
+            incomplete.iter().map(|it| format!(" State {} lacks files, and cannot be restored as a whole.", it.state)),
+        );
+        more.extend((!incomplete.is_empty()).then(|| format!(" {OTHER_TOPICS}")));
         writeln!(io::stdout(), "{location} is intact: {text}. Batches checked: {batches}.{more}")
     } else {
         Ok(())

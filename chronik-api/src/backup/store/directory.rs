@@ -29,6 +29,8 @@ const NEW_MANIFEST: &str = "manifest.new";
 const METADATA: &str = "metadata";
 const STATES: &str = "states";
 const RECORDS: &str = "records";
+const TO_EARLIER_STATE: &str = "To restore an earlier state, copy the directory, and replace `manifest` in the copy with the file \
+                                of `states` that has the highest number. `chronik backup verify` checks the result.";
 /// Bytes read at a time.
 const READ_BYTES: usize = 256 << 10;
 
@@ -179,7 +181,7 @@ impl Medium for Directory {
     fn manifest(&self) -> Result<Option<Manifest>, BackupError> {
         let path = self.manifest_path();
         if let Some(bytes) = read_if_there(&path)? {
-            return decode(&path, &bytes).map(Some);
+            return decode(&path, &bytes, TO_EARLIER_STATE).map(Some);
         }
         // An earlier release may have left anything there.
         let bytes = read_if_there(&self.root.join(UNFINISHED))?.unwrap_or_default();

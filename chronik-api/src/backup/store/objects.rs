@@ -31,6 +31,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const MARKER: &str = "chronik-backup";
 const MARKER_TEXT: &str = "This prefix has a backup of chronik. Only `chronik backup` may change it.\n";
 const NEEDS_CONDITIONS: &str = "Use a store with conditional writes, or a directory. A proxy must pass that header on.";
+const TO_EARLIER_STATE: &str = "To restore an earlier state, move this object out of the prefix. The manifest before it then \
+                                counts, if the bucket still has it.";
 const MANIFESTS: &str = "manifests";
 const DATA: &str = "data";
 /// New files wait in memory until they have this size together.
@@ -100,6 +102,18 @@ fn base_of(key: &str) -> Option<u64> {
     base.parse().ok().filter(|_| nonce.len() == 32 && u128::from_str_radix(nonce, 16).is_ok())
 }
 
+/// A failed request, with its remedy. The store's text begins with the status, and is worded for tiered storage.
+fn with_remedy(why: &StoreError) -> String {
+    let why = why.to_string();
+    if why.contains("the bucket does not exist") {
+        why.replace("remote.url", "the URL of the backup")
+    } else if why.starts_with("401 ") || why.starts_with("403 ") {
+        format!("{why}\n  Check the credentials, and their rights in this bucket.")
+    } else {
+        format!("{why}\n  Run the command again when the store works.")
+    }
+}
+
 impl Objects {
     pub fn for_reading(url: &str, bucket: &Bucket) -> Self {
         Self { url: url.into(), bucket: bucket.clone(), writes: false, state: Mutex::default() }
@@ -119,8 +133,8 @@ impl Objects {
         let failed = |why: StoreError| BackupError::Store {
             path: objects.url.join(MARKER),
             why: format!(
-                "{why}\n  Run the command again when the store works. Status 501 means that it lacks the condition \
-                 If-None-Match of a write.\n  {NEEDS_CONDITIONS}"
+                "{}\n  Status 501 means that the store lacks the condition If-None-Match of a write. {NEEDS_CONDITIONS}",
+                with_remedy(&why)
             ),
         };
         let create = || bucket.create(MARKER.into(), MARKER_TEXT.into()).wait().map_err(failed);
@@ -145,7 +159,7 @@ impl Objects {
 
     fn failed(&self, key: &str) -> impl FnOnce(StoreError) -> BackupError + use<> {
         let path = self.url.join(key);
-        move |why| BackupError::Store { path, why: format!("{why}\n  Run the command again when the store works.") }
+        move |why| BackupError::Store { path, why: with_remedy(&why) }
     }
 
     fn overtaken(&self, what: &str) -> BackupError {
@@ -359,7 +373,7 @@ impl Medium for Objects {
         let Some((number, bytes)) = latest else {
             return if listed == 0 { Ok(None) } else { Err(self.overtaken("so run the command again")) };
         };
-        let mut manifest = decode(&self.url.join(manifest_key(number)), &bytes)?;
+        let mut manifest = decode(&self.url.join(manifest_key(number)), &bytes, TO_EARLIER_STATE)?;
         let Index { nonce: base_nonce, files } = manifest.objects.take().unwrap_or_default();
         let sizes = if self.writes { self.sizes(&files)? } else { BTreeMap::new() };
         *self.state() = State { base: number, base_nonce, files, sizes, ..State::default() };
@@ -452,5 +466,28 @@ impl Medium for Objects {
     fn note_older_source(&self, why: &str) -> Result<(), BackupError> {
         let write = self.bucket.create(OLDER_SOURCE.into(), Bytes::from(why.to_owned()));
         write.wait().map(drop).map_err(self.failed(OLDER_SOURCE))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failure_that_may_pass_is_to_be_waited_for() {
+        let said = |why: &str| with_remedy(&StoreError::Failed(why.into()));
+        assert!(said("503 Service Unavailable").ends_with("when the store works."));
+        assert!(said("403 Forbidden: SignatureDoesNotMatch").ends_with("their rights in this bucket."));
+        let missing = said("404 Not Found: NoSuchBucket: the bucket does not exist. Create it, or correct remote.url");
+        assert!(missing.ends_with("correct the URL of the backup"), "{missing}");
+    }
+
+    #[test]
+    fn the_objects_of_a_backup_inside_this_one_are_never_deleted() {
+        let key = new_data_key(1);
+        assert_eq!(base_of(&key), Some(1));
+        for inner in ["data", "data/sub", "data/1-sub"] {
+            assert_eq!(base_of(&format!("{inner}/{key}")), None, "{inner}");
+        }
     }
 }

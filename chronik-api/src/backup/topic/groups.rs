@@ -7,6 +7,7 @@ use chronik_client::offsets::{Committer, Offsets};
 use chronik_client::{Client, ClientError, Role, groups, printable};
 use chronik_commands::hints::explained;
 use chronik_commands::mirror::matches;
+use chronik_commands::output::note;
 use chronik_core::coordinator::snapshot;
 use chronik_core::metadata::Topic;
 use chronik_core::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
@@ -23,7 +24,7 @@ pub struct Group {
     offsets: Vec<OffsetCommitRequestPartition>,
 }
 
-/// The groups with offsets in this topic whose names match one of the patterns. Each pattern must match a group.
+/// The groups with offsets in this topic whose names match one of the patterns. A plain name must match.
 pub fn chosen(backup: &Backup, topic: &Topic, patterns: &[String]) -> Result<Vec<Group>, BackupError> {
     if patterns.is_empty() {
         return Ok(Vec::new());
@@ -60,12 +61,12 @@ pub fn chosen(backup: &Backup, topic: &Topic, patterns: &[String]) -> Result<Vec
             }
         }
     }
-    if let Some(pattern) = patterns.iter().find(|pattern| !found.keys().any(|name| matches(pattern, name))) {
-        return Err(BackupError::Refused(format!(
-            "the backup has no group {} with offsets in topic {}: check --group, or leave it out",
-            printable(pattern),
-            topic.name
-        )));
+    for pattern in patterns.iter().filter(|pattern| !found.keys().any(|name| matches(pattern, name))) {
+        let lack = format!("the backup has no group {} with offsets in topic {}", printable(pattern), topic.name);
+        if !pattern.contains(['*', '?']) {
+            return Err(BackupError::Refused(format!("{lack}: check --group, or leave it out")));
+        }
+        note(&format!("Note: {lack}."));
     }
     Ok(found.into_values().collect())
 }
@@ -81,6 +82,13 @@ impl Group {
     /// Saves the operator a restore that fails at its end. Only the coordinator's check in [`Group::set`] is safe.
     pub fn check_is_empty(&self, client: &mut Client) -> Result<(), BackupError> {
         match client.retry_anywhere(|client| groups::find(client, &self.name)) {
+            Ok(group) if Offsets::of(group.kind) != self.kind => Err(BackupError::Refused(format!(
+                "group {} cannot get its offsets: it is a {} group here, and a {} group in the backup\n  Delete it with \
+                 `chronik group delete`, or name only other groups with --group.",
+                printable(&self.name),
+                if group.kind == "classic" { "consumer" } else { group.kind },
+                if self.kind == Offsets::Start { "share" } else { "consumer" }
+            ))),
             Ok(group) if !group.members.is_empty() => Err(self.refusal("it has members")),
             Err(why) if why.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => Err(why.into()),
             _ => Ok(()),

@@ -102,6 +102,11 @@ impl Backup {
         let Restored { image, mut left_out } = self.image.restored(&broker).map_err(NotABackup::from)?;
         let found = self.image.topic(&wanted.topic).filter(|topic| !topic.internal).zip(image.topic(&wanted.topic));
         let Some((topic, restored)) = found else {
+            if !selection::has(&self.manifest.selection, &wanted.topic) {
+                let topics = selection::described(&self.manifest.selection);
+                let why = format!("the backup has no topic {}: it was created with {topics}", wanted.topic);
+                return Err(BackupError::Refused(format!("{why}. Name another backup")));
+            }
             return Err(BackupError::Refused(format!(
                 "state {} of the backup has no topic {}. `chronik backup list` shows the states that topics were removed from, \
                  for --state. Internal topics are only restored with a whole broker",

@@ -7,9 +7,15 @@ use crate::backup::manifest::Manifest;
 use bytes::Bytes;
 use chronik_commands::mirror::Choice;
 use chronik_core::metadata::Image;
+use chronik_core::metadata::names::is_internal;
 
 fn choice(selection: &[String]) -> Choice {
     Choice { topics: selection.to_vec(), exclude: Vec::new() }
+}
+
+/// Whether a backup with this selection is meant to have this topic.
+pub fn has(selection: &[String], topic: &str) -> bool {
+    selection.is_empty() || choice(selection).has(topic)
 }
 
 /// The selection in words.
@@ -35,6 +41,9 @@ pub fn chosen(asked: &[String], known: Option<&Manifest>, image: &Image) -> Resu
                 image.topics().any(|topic| !topic.internal && choice.has(&topic.name))
             };
             match asked.iter().find(|pattern| !selects(pattern)) {
+                Some(name) if is_internal(name) => Err(BackupError::Refused(format!(
+                    "{name} is an internal topic, and cannot be selected. Every backup has the offsets of all groups"
+                ))),
                 Some(pattern) => Err(BackupError::Refused(format!(
                     "the cluster has no topic {pattern}: check --topic with `chronik topic list`"
                 ))),

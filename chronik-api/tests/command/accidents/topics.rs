@@ -79,6 +79,14 @@ fn a_topic_returns_with_its_offsets_transactions_configuration_and_groups() {
     assert!(member.terminate(super::site::TIMEOUT).is_some());
     assert!(!site.topics().contains_key("copy"));
 
+    let other = Site::started();
+    other.admin("topic create t");
+    other.admin("group reset-offsets readers --share --topic t --to-start");
+    let line = format!("backup restore-topic {} t --as copy --group readers", site.path("backup").display());
+    other.refused(&line, "it is a share group here, and a consumer group in the backup");
+    assert!(!other.topics().contains_key("copy"));
+    drop(other);
+
     let said = restore(&site, "backup t --as copy");
     assert_eq!((&said["abort_markers"], &said["groups"]), (&json!(1), &json!([])));
     assert_eq!(said["configs_left_out"], json!(["remote.storage.enable of topic t"]));
@@ -107,7 +115,10 @@ fn clients_wait_for_an_interrupted_restore_which_only_the_same_command_continues
     write(&site, &mut Producer::new(&site, None), T, &[0, 1, 2]);
     site.admin("backup create backup");
     damage(&site);
-    site.refused("backup restore-topic backup t --as copy", "Clients cannot use topic copy yet");
+    let said = site.refused("backup restore-topic backup t --as copy", "Clients cannot use topic copy yet");
+    assert!(said.contains("repeat the command without --state"), "{said}");
+    let said = site.refused("backup verify backup", "Damaged topics in the latest state: t.");
+    assert!(said.contains("as a whole") && said.contains("restore-topic"), "{said}");
     damage(&site);
     site.kill(1);
     site.start(&[1], &[]);
@@ -148,7 +159,9 @@ fn clients_wait_for_an_interrupted_restore_which_only_the_same_command_continues
         "backup restore-topic backup t --as copy --no-retention",
         "with other options: `t --as copy --state 1`",
     );
-    assert!(site.admin("backup create other").contains("1 topic,"), "the backup of the cluster goes on without it");
+    let (code, printed, warned) = site.try_run("backup create other --timeout 60");
+    assert!(code == Some(0) && printed.contains("1 topic,"), "the backup of the cluster goes on without it: {warned}");
+    assert!(warned.contains("their restore is not complete: copy."), "{warned}");
 
     // A scheduled run has made another state, with the same topic.
     site.commit_offset(T, 1, "");
@@ -220,7 +233,7 @@ fn a_compacted_topic_returns_with_its_gaps_and_tombstones() {
     let all = |topic| site.read((topic, 0), 5);
     until(|| ensure(all("t").len() == 3, || "it is not compacted".into()));
     site.admin("backup create backup");
-    restore(&site, "backup t --as copy");
+    assert_eq!(restore(&site, "backup t --as copy --group *")["groups"], json!([]), "a pattern need not match");
     assert_eq!(all("copy"), all("t"));
 }
 
@@ -242,6 +255,7 @@ fn a_partial_backup_keeps_its_selection_and_has_no_credentials() {
         write(&site, &mut Producer::new(&site, None), (topic, 0), &[0]);
     }
     site.refused("backup create backup --topic typo", "the cluster has no topic typo");
+    site.refused("backup create backup --topic __consumer_offsets", "is an internal topic");
     assert!(site.admin("backup create backup --topic t --topic orders-*").contains("2 topics"));
     assert!(fs::read(site.path("backup/manifest")).expect("read").starts_with(b"chronik-backup 4 "));
     site.admin("topic create orders-2");
@@ -249,6 +263,11 @@ fn a_partial_backup_keeps_its_selection_and_has_no_credentials() {
     site.admin("backup create backup --topic orders-* --topic t");
     site.refused("backup create backup --topic t", "has only orders-*, t, and cannot change to only t");
     site.run("backup verify backup");
+    site.refused("backup restore-topic backup private-topic --as copy", "it was created with only orders-*, t");
+    site.admin("backup create emptied --topic orders-2");
+    site.admin("topic delete orders-2 --now");
+    let (code, _, warned) = site.try_run("backup create emptied --timeout 60");
+    assert!(code == Some(0) && warned.contains("(orders-2) matches no topic"), "{warned}");
     let has = |directory: &str, word: &str| {
         let contents = files(&site.path(directory)).into_iter().map(|path| fs::read(path).expect("read"));
         contents.into_iter().any(|bytes| bytes.windows(word.len()).any(|it| it == word.as_bytes()))

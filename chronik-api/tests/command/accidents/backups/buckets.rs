@@ -205,6 +205,28 @@ fn a_damaged_small_file_is_named_and_stops_no_run() {
 }
 
 #[test]
+fn a_damaged_manifest_names_the_way_to_the_previous_state() {
+    let (mut site, s3) = started();
+    for value in 1..3 {
+        write(&site, T, value..value + 1);
+        for place in ["backup", BUCKET] {
+            create(&site, place);
+        }
+    }
+    let latest = s3.keys("x/manifests/").pop_last().expect("a manifest");
+    s3.bucket().objects.insert(latest.clone(), (b"junk".to_vec(), 0));
+    site.refused(&format!("backup list {BUCKET}"), "move this object out of the prefix");
+    s3.bucket().objects.remove(&latest);
+    fs::write(site.path("backup/manifest"), "junk").expect("damaged");
+    site.refused("backup list backup", "replace `manifest` in the copy");
+    fs::copy(files(&site.path("backup/states")).remove(0), site.path("backup/manifest")).expect("copied");
+    for place in ["backup", BUCKET] {
+        site.restore_backup(place);
+        assert_eq!(values(&site, T), [0, 1], "{place}");
+    }
+}
+
+#[test]
 fn the_object_of_a_folder_hides_no_other_one() {
     let (site, s3) = started();
     s3.bucket().objects.extend(["x/", "x/photo"].map(|key| (key.to_owned(), (Vec::new(), 0))));
@@ -298,6 +320,7 @@ fn places_that_cannot_keep_a_backup_are_refused() {
     for (words, why) in [
         ("s3://b/x", "remote.credentials_file"),
         ("ftp://b/x --config s3.toml", "is not the address of a bucket"),
+        ("S3://b/x --config s3.toml", "in lower case"),
         ("s3:/b/x", "is no URL"),
         ("backup --delete-after 1d", "is for buckets"),
         ("backup --set remote.region=r", "has no effect"),
@@ -305,6 +328,9 @@ fn places_that_cannot_keep_a_backup_are_refused() {
         let (code, _, said) = site.try_run(&format!("backup create {words}"));
         assert!(code == Some(2) && said.contains(why), "{words}: {said}");
     }
+    let in_tier = |folder: &str| site.path(&site.store).join(folder).display().to_string();
+    site.refused(&format!("backup create {}", in_tier("state/backup")), "where the cluster deletes objects");
+    create(&site, &in_tier("backup"));
     assert!(["s3:", "ftp:", "backup"].iter().all(|name| !site.path(name).exists()));
     create(&site, "./s3://b/x");
     site.run(&format!("backup verify file://{}", site.path("s3:/b/x").display()));

@@ -93,7 +93,7 @@ pub struct Partition {
     pub leader_epoch: LeaderEpoch,
     /// Increases with every change of this partition.
     pub partition_epoch: i32,
-    /// In order of preference: the first one is the preferred leader.
+    /// In order of preference: the first one is the preferred leader, unless the topic prefers other racks.
     pub replicas: Vec<NodeId>,
     pub isr: Vec<NodeId>,
     /// Eligible leader replicas (KIP-966): replicas that are out of sync but have all committed records. Empty while

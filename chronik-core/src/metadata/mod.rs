@@ -31,6 +31,8 @@ pub mod history;
 pub mod image;
 pub mod in_sync_changes;
 #[doc(hidden)]
+pub mod leader_racks;
+#[doc(hidden)]
 pub mod log_comparison;
 pub mod log_marks;
 pub mod mirror;

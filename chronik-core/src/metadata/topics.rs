@@ -57,6 +57,7 @@ struct Indexes {
     shrinking: SharedSet<LogId>,
     growing: SharedSet<Arc<str>>,
     mirrored: SharedSet<Arc<str>>,
+    with_leader_racks: SharedSet<Arc<str>>,
     lowered: SharedSet<TopicId>,
 }
 
@@ -77,6 +78,7 @@ impl Indexes {
     fn note_topic(&mut self, topic: &Topic, exists: bool) {
         set_member(&mut self.growing, topic.name.clone(), exists && topic.config.replicas.is_some());
         set_member(&mut self.mirrored, topic.name.clone(), exists && topic.mirror.is_some());
+        set_member(&mut self.with_leader_racks, topic.name.clone(), exists && !topic.config.leader_racks.is_empty());
         set_member(&mut self.lowered, topic.id, exists && topic.undo.lowered.is_some());
     }
 
@@ -142,12 +144,19 @@ impl Topics {
         self.dotted.get(key).or_else(|| Some(&self.named(key)?.name)).map(|name| &**name)
     }
 
-    /// The partitions whose preferred replica is in sync and does not lead, in the order of their names.
-    pub fn returnable(&self) -> impl Iterator<Item = (LogId, &Partition)> {
-        self.indexes.returnable.iter().filter_map(|(name, partition)| {
-            let topic = self.named(name)?;
-            Some((LogId { topic: topic.id, partition: *partition }, topic.partition(*partition)?))
-        })
+    /// The partitions whose first replica is in sync and does not lead, in the order of their names. Then all partitions of
+    /// the topics with preferred racks: their preferred replicas depend on the brokers, so no index has them.
+    pub fn returnable(&self) -> impl Iterator<Item = (&Arc<Topic>, i32)> {
+        let indexed = self.indexes.returnable.iter().filter_map(|(name, number)| Some((self.named(name)?, *number)));
+        let with_racks = self
+            .with_leader_racks()
+            .flat_map(|topic| (0..).zip(&topic.partitions).map(move |(number, _)| (topic, number)));
+        indexed.filter(|(topic, _)| topic.config.leader_racks.is_empty()).chain(with_racks)
+    }
+
+    /// The topics that prefer racks for their leaders, in the order of their names.
+    pub fn with_leader_racks(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.indexes.with_leader_racks.iter().filter_map(|name| self.named(name))
     }
 
     /// The partitions whose elections wait for a comparison of logs.

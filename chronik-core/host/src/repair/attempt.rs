@@ -200,7 +200,8 @@ impl<'a> Attempt<'a> {
             is_uploaded,
             is_indispensable: is_indispensable(self.topic, topic.id),
             may_give_up: !self.known.given_up.is_empty(),
-            may_lead: state.leader == Some(own) || state.staying().next() == Some(own),
+            may_lead: state.leader == Some(own)
+                || topic.config.leader_racks.preferred(&image, state).any(|node| node == own),
             is_needed_for_writes: state.depends_on(own) && others_in_sync < state.in_sync_min(&topic.config),
             stops_follower: self.known.stops_follower && state.leader == Some(own),
             has_other_replicas: !sources.nodes.is_empty(),

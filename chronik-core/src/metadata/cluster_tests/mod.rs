@@ -10,6 +10,7 @@ mod disk_limit;
 mod guards;
 mod health;
 mod in_sync;
+mod leader_racks;
 mod log_marks;
 mod mirrors;
 mod moves;

@@ -18,6 +18,7 @@ use crate::metadata::config_roles::Role;
 use crate::metadata::engines::STORAGE;
 use crate::metadata::features::GROUPS_SINCE;
 use crate::metadata::image::{ConfigResource, Image, Partition};
+use crate::metadata::leader_racks;
 use crate::metadata::moves::NEED_ALTER;
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::records::Record;
@@ -427,6 +428,7 @@ fn difference(
     after: &BTreeMap<String, String>,
 ) -> Result<Vec<Record>, AlterConfigError> {
     guards::check_level(image, after)?;
+    leader_racks::check_change(image, before, after)?;
     let engines = &image.defaults().storage;
     match resource {
         ConfigResource::Topic(name) => {

@@ -221,10 +221,15 @@ pub fn balance_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
 
 /// Like [`balance_leaders`], for the preferred replicas on these brokers.
 pub fn return_leaders(image: &Image, to: &BTreeSet<NodeId>, moves_max: usize) -> Decision<usize> {
-    let returning = image.topics.returnable().filter(|(_, partition)| {
-        partition.staying().next().is_some_and(|node| to.contains(&node) && should_lead(image, partition, node))
+    let returning = image.topics.returnable().filter_map(|(topic, number)| {
+        let partition = topic.partition(number)?;
+        let leader = partition.leader?;
+        let mut better = topic.config.leader_racks.preferred(image, partition).take_while(|node| *node != leader);
+        let is_able =
+            |node: &NodeId| to.contains(node) && partition.isr.contains(node) && should_lead(image, partition, *node);
+        Some((LogId { topic: topic.id, partition: number }, Lead::To(better.find(is_able)?)))
     });
-    move_leaders(image, returning.map(|(log, _)| log), Lead::Prefer, moves_max)
+    move_leaders(image, returning, moves_max)
 }
 
 /// Moves the leadership of partitions away from brokers with an obstacle, if other replicas can lead without one, for at
@@ -237,18 +242,17 @@ pub fn hand_over_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
         partition.leader.is_some_and(|leader| !should_lead(image, partition, leader))
             || partition.isr.iter().any(|node| image.obstacles().has(*node, Obstacle::impairs))
     };
-    move_leaders(image, image.partitions_where(is_hindered), Lead::Keep, moves_max)
+    move_leaders(image, image.partitions_where(is_hindered).into_iter().map(|log| (log, Lead::Keep)), moves_max)
 }
 
 fn move_leaders(
     image: &Image,
-    logs: impl IntoIterator<Item = LogId>,
-    lead: Lead<'_>,
+    moves: impl Iterator<Item = (LogId, Lead<'static>)>,
     moves_max: usize,
 ) -> Decision<usize> {
     let mut draft = Draft::new(image);
     let mut moved = 0;
-    for log in logs {
+    for (log, lead) in moves {
         if moved == moves_max {
             break;
         }

@@ -97,8 +97,9 @@ pub(super) fn add_partitions(
             return Err(CreatePartitionsError::TooMany(no_room(image)));
         }
         let factor = topic.replication_factor();
+        let racks = &topic.config.leader_racks;
         let placed = match &more.assignments {
-            None => placement::place(image, topic.id, has, added, i16::try_from(factor).unwrap_or(i16::MAX))?,
+            None => placement::place(image, topic.id, racks, has, added, i16::try_from(factor).unwrap_or(i16::MAX))?,
             Some(given) if given.len() != added => {
                 return Err(BadAssignment::WrongCount { added, given: given.len() }.into());
             }
@@ -111,7 +112,7 @@ pub(super) fn add_partitions(
             }
         };
         let first = i32::try_from(has).unwrap_or(i32::MAX);
-        let states = placement::all_fresh(image, first, placed)?;
+        let states = placement::all_fresh(image, racks, first, placed)?;
         partitions_left -= added;
         records.extend(states.iter().map(|(number, state)| partition_record(topic.id, *number, state)));
         Ok(())

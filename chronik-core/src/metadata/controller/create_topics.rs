@@ -7,6 +7,7 @@ use crate::metadata::engines::{BUILT_IN, STORAGE};
 use crate::metadata::features;
 use crate::metadata::guards::{self, MIN_REPLICAS};
 use crate::metadata::image::{ConfigResource, Image};
+use crate::metadata::leader_racks::{self, LeaderRacks};
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::second_engine;
 use crate::metadata::snapshot::{config_record, partition_record, topic_record};
@@ -128,12 +129,13 @@ pub(super) fn create_any(
                     names::is_usable_topic_id(id) && image.existing_or_kept(id).is_none() && !made.contains(&id)
                 })
                 .expect("the iterator never ends");
-            let placed = placement_of(image, topic, id, partitions_left)?;
+            let racks = LeaderRacks::of_new_topic(image, &topic.configs);
+            let placed = placement_of(image, topic, id, &racks, partitions_left)?;
             // Internal topics have their own settings, and the controller adds replicas to them.
             if !is_for_registry && !names::is_internal(&topic.name) {
                 check_minimum(image, &placed)?;
             }
-            let states = placement::all_fresh(image, 0, placed)?;
+            let states = placement::all_fresh(image, &racks, 0, placed)?;
             let configs = check_configs(image, topic)?;
             partitions_left -= states.len();
             made.insert(id);
@@ -186,6 +188,7 @@ fn placement_of(
     image: &Image,
     topic: &NewTopic,
     id: TopicId,
+    racks: &LeaderRacks,
     partitions_left: usize,
 ) -> Result<Vec<Vec<NodeId>>, CreateTopicError> {
     if !topic.assignments.is_empty() {
@@ -200,7 +203,7 @@ fn placement_of(
     }
     let factor = topic.replication_factor;
     let factor = if factor == -1 { image.default_replication_factor() } else { factor };
-    Ok(placement::place(image, id, 0, partitions, factor)?)
+    Ok(placement::place(image, id, racks, 0, partitions, factor)?)
 }
 
 fn assigned(image: &Image, topic: &NewTopic, partitions_left: usize) -> Result<Vec<Vec<NodeId>>, CreateTopicError> {
@@ -261,6 +264,7 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
     topic_config::check_tiering(image, &topic.name, &image.effective_config(&configs))?;
     topic_config::check_schemas(image, &topic.name, &configs)?;
     guards::check_level(image, &configs)?;
+    leader_racks::check_change(image, &BTreeMap::new(), &configs)?;
     second_engine::check_new(&configs)?;
     moves::check_replicas(image, &BTreeMap::new(), &configs)?;
     engines.check_is_there(configs.get(STORAGE).map_or(BUILT_IN, |name| name.trim()))?;

@@ -15,11 +15,8 @@ pub fn replace_damaged_leader(image: &Image, leader: NodeId, successors: &[(LogI
     for &(log, successor) in successors {
         let was = draft.image().partition(log.topic, log.partition);
         let Some(was) = was.filter(|was| was.leader == Some(leader)) else { continue };
-        let mut target = was.clone();
-        target.replicas.sort_by_key(|node| *node != successor);
-        let next = next_state(draft.image(), log, target, None, Lead::Prefer);
-        let Some(mut next) = next.filter(|next| next.leader == Some(successor)) else { continue };
-        next.replicas.sort_by_key(|node| was.replicas.iter().position(|other| other == node));
+        let next = next_state(draft.image(), log, was.clone(), None, Lead::To(successor));
+        let Some(next) = next.filter(|next| next.leader == Some(successor)) else { continue };
         draft.push(partition_record(log.topic, log.partition, &next));
     }
     draft.decide(())

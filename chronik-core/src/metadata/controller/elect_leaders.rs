@@ -9,7 +9,7 @@ use crate::metadata::image::{Image, Partition};
 /// The type of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionKind {
-    /// Elects the first replica in the list.
+    /// Elects the first replica in the preferred racks of the topic, or else the first one in the list.
     Preferred,
     /// Elects a replica that is not in sync if there is no other.
     Unclean,
@@ -64,7 +64,8 @@ pub fn elect_all_leaders(image: &Image, kind: ElectionKind) -> Decision<Vec<Elec
 }
 
 fn elect(draft: &mut Draft, kind: ElectionKind, log: LogId, was: &Partition) -> Result<(), ElectLeaderError> {
-    let preferred = was.staying().next();
+    let image = draft.image();
+    let preferred = image.topic_by_id(log.topic).and_then(|it| it.config.leader_racks.preferred(image, was).next());
     let (lead, needed, refusal) = match kind {
         ElectionKind::Preferred => (Lead::Prefer, was.leader != preferred, ElectLeaderError::PreferredNotAvailable),
         ElectionKind::Unclean => (Lead::AnyReplica, was.leader.is_none(), ElectLeaderError::NoneEligible),

@@ -20,6 +20,7 @@
 //!   to an offline partition, any available replica is elected: preferably the last leader, and last one that is being added. This is recorded as an
 //!   unclean election ([`Partition::unclean_epoch`]). With `chronik.durability=replicated`, the last leader is elected
 //!   in this way automatically, when both sets are empty.
+//! - **Racks.** Among candidates without obstacles, those in the topic's [racks](crate::metadata::leader_racks) come first.
 //! - **Lost logs.** The other replicas truncate their logs to the leader's. If the last leader's whole log is lost and no
 //!   replica has all committed records, the next best replica is elected automatically, which is unclean: one of the
 //!   last eligible ones ([`Partition::last_known_elr`]), or else any other. The replica that lost its log only leads
@@ -45,6 +46,8 @@ pub(super) enum Lead<'a> {
     Keep,
     /// Elect the preferred replica if it is in sync and active, and its broker has no obstacle.
     Prefer,
+    /// Elect this replica, under the same conditions.
+    To(NodeId),
     /// Elect any available replica if there is no other.
     AnyReplica,
     /// Complete a comparison with the answers of these candidates.
@@ -123,9 +126,16 @@ pub(super) fn next_state(
     }
     let first = |from: &[NodeId]| {
         let among = |fit: &dyn Fn(&NodeId) -> bool| is.replicas.iter().copied().find(|n| from.contains(n) && fit(n));
-        among(&fit).or_else(|| among(&active)).or_else(|| among(&serves))
+        let in_racks = |node: &NodeId| config.leader_racks.contains(image, *node) && !is.removing.contains(node);
+        let best = |node: &NodeId| in_racks(node) && fit(node);
+        among(&best).or_else(|| among(&fit)).or_else(|| among(&active)).or_else(|| among(&serves))
     };
-    let preferred = is.staying().next().filter(|node| lead == Lead::Prefer && is.isr.contains(node) && fit(node));
+    let preferred = match lead {
+        Lead::Prefer => config.leader_racks.preferred(image, &is).next(),
+        Lead::To(wanted) => is.staying().find(|node| *node == wanted),
+        Lead::Keep | Lead::AnyReplica | Lead::Best(_) => None,
+    };
+    let preferred = preferred.filter(|node| is.isr.contains(node) && fit(node));
     let stays = was.leader.filter(|leader| is.isr.contains(leader));
     let mut leader = preferred.or_else(|| stays.filter(fit)).or_else(|| first(&is.isr).filter(fit));
     if leader.is_none() && stays.is_some_and(|leader| active(&leader) && obstacles.is_cut_off(leader, &available)) {

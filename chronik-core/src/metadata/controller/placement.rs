@@ -4,9 +4,13 @@
 //! with the fewest of its replicas, so that a rack may fail. Brokers that are fenced or shutting down only get replicas
 //! if there are too few active ones, and are never the first leader. Drained brokers come after these. Cordoned
 //! brokers get none (KIP-1066).
+//!
+//! If the topic prefers racks for its leaders, these are distributed over the brokers there, unless none of them can take records.
 
+use super::moves::can_receive;
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::image::{Broker, Image, Partition};
+use crate::metadata::leader_racks::LeaderRacks;
 use std::collections::BTreeMap;
 
 /// Why a partition cannot be replicated as requested.
@@ -65,6 +69,7 @@ pub enum BadAssignment {
 pub(super) fn place(
     image: &Image,
     topic: TopicId,
+    racks: &LeaderRacks,
     from: usize,
     count: usize,
     replication_factor: i16,
@@ -86,17 +91,23 @@ pub(super) fn place(
         return Err(BadReplication::NoneActive { wanted: replication_factor });
     }
     let active = racks_in_turn(active);
+    let is_preferred = |at: &usize| racks.contains(image, active[*at].id) && can_receive(image, active[*at].id);
+    // The places of the leaders in `active`.
+    let mut leaders: Vec<usize> = (0..active.len()).filter(is_preferred).collect();
+    if leaders.is_empty() {
+        leaders.extend(0..active.len());
+    }
     let first = usize::from(topic.0[14]) * 256 + usize::from(topic.0[15]);
     let on = |partition: usize| {
         // In each round of leaders, the order of the followers is shifted, so that partitions with the same leader have
         // different followers.
-        let (turn, round) = (first + partition, partition / active.len());
-        let leader = active[turn % active.len()];
-        let mut chosen = vec![leader];
+        let (turn, round) = (first + partition, partition / leaders.len());
+        let leader = leaders[turn % leaders.len()];
+        let mut chosen = vec![active[leader]];
         // The other active brokers, starting at a different one in each round, followed by the inactive ones.
         let rest = active.len() - 1;
         let mut candidates: Vec<&Broker> =
-            (0..rest).map(|step| active[(turn + 1 + (round + step) % rest) % active.len()]).collect();
+            (0..rest).map(|step| active[(leader + 1 + (round + step) % rest) % active.len()]).collect();
         candidates.extend((0..others.len()).map(|step| others[(turn + step) % others.len()]));
         while chosen.len() < replicas {
             let of_rack = |broker: &Broker| chosen.iter().filter(|has| has.rack == broker.rack).count();
@@ -154,16 +165,19 @@ pub(super) fn check_cordons<'a>(image: &Image, new: impl IntoIterator<Item = &'a
 }
 
 /// Creates new partitions on these replicas, numbered from `first`. All active replicas are in sync, because there are no
-/// records yet. The first one whose broker is not drained and has no obstacle is the leader, or else the first one.
+/// records yet. The first one whose broker is not drained and has no obstacle is the leader, preferably in `racks`, or else the
+/// first one.
 pub(super) fn all_fresh(
     image: &Image,
+    racks: &LeaderRacks,
     first: i32,
     placed: Vec<Vec<NodeId>>,
 ) -> Result<Vec<(i32, Partition)>, BadAssignment> {
     let fresh = |(number, replicas): (i32, Vec<NodeId>)| {
         let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
-        let fit = isr.iter().find(|node| !image.is_drained(**node) && image.obstacles().permit(**node, &isr));
-        let leader = Some(*fit.or(isr.first()).ok_or(BadAssignment::NoneActive(number))?);
+        let fit = isr.iter().filter(|node| !image.is_drained(**node) && image.obstacles().permit(**node, &isr));
+        let best = fit.min_by_key(|node| !racks.contains(image, **node));
+        let leader = Some(*best.or(isr.first()).ok_or(BadAssignment::NoneActive(number))?);
         Ok((number, Partition { leader, isr, replicas, ..Partition::default() }))
     };
     (first..).zip(placed).map(fresh).collect()

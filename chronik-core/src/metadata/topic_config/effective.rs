@@ -1,6 +1,7 @@
 //! The effective configuration of a topic, typed. Only resolved again when a record changes it.
 
 use super::super::engines::STORAGE;
+use super::super::leader_racks::{LEADER_RACKS, LeaderRacks};
 use super::super::moves::REPLICAS;
 use super::super::second_engine::{MOVE, SHADOW, SecondEngine};
 use super::schemas::SchemaRules;
@@ -78,6 +79,8 @@ pub struct TopicConfig {
     pub flush_ms: i64,
     pub follower_throttled_replicas: ThrottledReplicas,
     pub index_interval_bytes: u32,
+    #[doc(hidden)]
+    pub leader_racks: LeaderRacks,
     pub leader_throttled_replicas: ThrottledReplicas,
     pub max_compaction_lag_ms: i64,
     pub max_decompressed_message_bytes: usize,
@@ -142,6 +145,7 @@ impl TopicConfig {
             flush_ms: number("flush.ms"),
             follower_throttled_replicas: ThrottledReplicas::read(&read("follower.replication.throttled.replicas")),
             index_interval_bytes: unsigned("index.interval.bytes") as u32,
+            leader_racks: LeaderRacks::parse(&read(LEADER_RACKS).to_string()),
             leader_throttled_replicas: ThrottledReplicas::read(&read("leader.replication.throttled.replicas")),
             max_compaction_lag_ms: number("max.compaction.lag.ms"),
             max_decompressed_message_bytes: unsigned("max.decompressed.message.bytes") as usize,

@@ -10,6 +10,7 @@ use super::schemas::{CONTEXT, KEY, LEVELS, MODE, STRATEGIES, VALUE};
 use super::value::{Kind, Valid, Value};
 use crate::metadata::config_roles::Role;
 use crate::metadata::guards::DELETE_PROTECTION;
+use crate::metadata::leader_racks::LEADER_RACKS;
 
 /// A broker configuration that sets the default of a topic configuration, with its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,6 +193,19 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         &[],
         "Like chronik.value.schema.validation, for keys.",
     ),
+    TopicConfigDef {
+        role: Role::Goal,
+        cluster_wide: true,
+        ..def(
+            LEADER_RACKS,
+            Kind::List,
+            "",
+            Valid::Any,
+            &[same(LEADER_RACKS)],
+            "The racks whose replicas lead the topic's partitions, as values of node.rack. Other replicas lead while these \
+             cannot.",
+        )
+    },
     TopicConfigDef {
         role: Role::Goal,
         internal: true,

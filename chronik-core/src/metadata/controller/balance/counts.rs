@@ -90,7 +90,9 @@ pub(super) fn level(model: &mut Model<'_>) -> Option<String> {
                 };
                 let is_allowed = |&(from, to): &(usize, usize)| {
                     let in_rack = |node: usize| model.in_rack(part, model.nodes[node].rack, from);
-                    in_rack(to) <= in_rack(from) && band.allows(model, part, from, to, disks_before[to])
+                    in_rack(to) <= in_rack(from)
+                        && !model.leaves_leader_racks(part, from, to)
+                        && band.allows(model, part, from, to, disks_before[to])
                 };
                 let rank = |&(from, to): &(usize, usize)| {
                     let leads = |node: usize, more: i64| (topic.leaders[node] + more, total.leaders[node] + more);

@@ -1,4 +1,4 @@
-//! Plans copies: of replicas that share a rack, and from full disks to empty ones.
+//! Plans copies: into the preferred racks of leaders, of replicas that share a rack, and from full disks to empty ones.
 //!
 //! **Fewest bytes.** The disks must end in a band of [`SPREAD_GOAL`] points. The band is placed where the bytes above it equal
 //! the room below it, since every other place needs more copying. Each step goes from the fullest disk to the emptiest one
@@ -49,9 +49,34 @@ pub(super) fn room(model: &Model<'_>, node: usize) -> f64 {
     node.device.filter(|_| node.can_receive).map_or(-1.0, |device| device.bytes(FILL_MAX) - node.peak as f64)
 }
 
+fn fill(model: &Model<'_>, node: usize) -> f64 {
+    model.nodes[node].device.map_or(0.0, Device::percent)
+}
+
+/// Moves one replica of each partition that has none in the racks that it prefers for its leader. Preferably that is one that
+/// shares its rack.
+pub(super) fn reach_leader_racks(model: &mut Model<'_>) {
+    for part in 0..model.parts.len() {
+        let holders = &model.parts[part].nodes;
+        let is_needed =
+            !model.parts[part].leader_racks.is_empty() && !holders.iter().any(|node| model.suits_leader(part, *node));
+        if !is_needed || !model.parts[part].may_copy || !model.takes_steps() {
+            continue;
+        }
+        let emptier = |one: &usize, other: &usize| fill(model, *one).total_cmp(&fill(model, *other));
+        let beside = |node: &usize| model.in_rack(part, model.nodes[*node].rack, *node);
+        let from =
+            holders.iter().copied().max_by(|one, other| beside(one).cmp(&beside(other)).then(emptier(one, other)));
+        let bytes = model.parts[part].bytes as f64;
+        let free = (0..model.nodes.len()).filter(|node| model.suits_leader(part, *node) && room(model, *node) >= bytes);
+        if let Some((from, to)) = from.zip(free.min_by(emptier)) {
+            model.copy(part, from, to, Reason::Racks);
+        }
+    }
+}
+
 /// Moves one replica of each partition that has two in one rack and none in another.
 pub(super) fn spread_over_racks(model: &mut Model<'_>) {
-    let fill = |model: &Model<'_>, node: usize| model.nodes[node].device.map_or(0.0, Device::percent);
     for part in 0..model.parts.len() {
         let holders = &model.parts[part].nodes;
         let has_rack = |rack: usize| holders.iter().any(|node| model.nodes[*node].rack == rack);
@@ -167,8 +192,13 @@ impl Search {
         let keeps_racks = |part: usize| {
             model.parts[part].may_copy && model.in_rack(part, rack, from) <= model.in_rack(part, own_rack, from)
         };
+        // A full disk would stop writes, so it ranks above the racks of leaders.
+        let keeps_leader = |part: usize| self.must_shed(source) || !model.leaves_leader_racks(part, from, to);
         let fits = |part: &usize| {
-            keeps_racks(*part) && model.parts[*part].bytes as f64 <= limit && !model.parts[*part].nodes.contains(&to)
+            keeps_racks(*part)
+                && keeps_leader(*part)
+                && model.parts[*part].bytes as f64 <= limit
+                && !model.parts[*part].nodes.contains(&to)
         };
         let found = smaller.iter().rev().chain(larger).map(|(_, part)| *part).find(fits);
         if found.is_none() && !replicas.iter().any(|(_, part)| keeps_racks(*part)) {

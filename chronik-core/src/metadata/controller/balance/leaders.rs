@@ -1,9 +1,10 @@
 //! Plans other preferred leaders, so that all nodes serve the same traffic. Nothing is copied.
 //!
 //! Each step goes from the busiest node to an in-sync replica. Afterwards the source is at least as busy as the target, so no
-//! later plan reverses it.
+//! later plan reverses it. No leader leaves the racks that its topic prefers.
 
 use super::model::Model;
+use crate::metadata::leader_racks::LEADER_RACKS;
 use std::collections::BTreeSet;
 
 /// The traffic is skewed if a node has more than this multiple of the mean.
@@ -63,9 +64,13 @@ pub(super) fn level(model: &mut Model<'_>) {
 }
 
 /// The least busy in-sync replica, if it stays within `limit` and below the present leader.
-fn successor(model: &Model<'_>, part: usize, from: usize, limit: f64) -> Option<usize> {
-    let part = Some(&model.parts[part]).filter(|part| part.may_change_leader)?;
-    let is_able = |node: &&usize| model.nodes[**node].can_lead && part.state.isr.contains(&model.nodes[**node].id);
+fn successor(model: &Model<'_>, at: usize, from: usize, limit: f64) -> Option<usize> {
+    let part = Some(&model.parts[at]).filter(|part| part.may_change_leader)?;
+    let is_able = |node: &&usize| {
+        model.nodes[**node].can_lead
+            && part.state.isr.contains(&model.nodes[**node].id)
+            && (model.suits_leader(at, **node) || !model.suits_leader(at, from))
+    };
     let to = *part.nodes.iter().skip(1).filter(is_able).min_by_key(|node| model.nodes[**node].traffic)?;
     let after = model.nodes[to].traffic.saturating_add(part.traffic);
     (after as f64 <= limit && after <= model.nodes[from].traffic.saturating_sub(part.traffic)).then_some(to)
@@ -74,6 +79,18 @@ fn successor(model: &Model<'_>, part: usize, from: usize, limit: f64) -> Option<
 /// Why the traffic remains skewed.
 pub(super) fn advice(model: &Model<'_>) -> String {
     let mean = mean(model);
+    let mut by_racks = vec![0.0; model.nodes.len()];
+    for (at, part) in model.parts.iter().enumerate() {
+        if let Some(leader) = part.nodes.first().filter(|leader| model.suits_leader(at, **leader)) {
+            by_racks[*leader] += part.traffic as f64;
+        }
+    }
+    if by_racks.iter().any(|traffic| *traffic > mean * SKEWED) {
+        return format!(
+            "The traffic stays uneven, because {LEADER_RACKS} keeps busy leaders in some racks. Add nodes there, or name more \
+             racks."
+        );
+    }
     match model.parts.iter().max_by_key(|part| part.traffic).filter(|part| part.traffic as f64 > mean) {
         Some(part) => format!(
             "Partition {}-{} alone has more traffic than a node's even share. Add partitions to the topic, or spread its keys.",

@@ -156,6 +156,7 @@ fn propose_with(image: &Image, loads: &Loads, scope: &Scope, levels_counts: bool
     let is_skewed = |model: &Model<'_>| scope.traffic_above.is_some_and(|above| leaders::is_skewed(model, above));
     let is_traffic_skewed = is_skewed(&model);
     if let Some(spread_above) = scope.spread_above {
+        disks::reach_leader_racks(&mut model);
         disks::spread_over_racks(&mut model);
         disks::level(&mut model, spread_above);
         let of_counts = if levels_counts { counts::level(&mut model) } else { None };

@@ -5,6 +5,7 @@ use super::super::moves::can_receive;
 use super::{Device, Loads, PROPOSED_MAX, Proposed, Reason, Share};
 use crate::ids::{LogId, NodeId, TopicId};
 use crate::metadata::image::{Image, Partition};
+use crate::metadata::leader_racks::LeaderRacks;
 use crate::metadata::rebalancing::Step;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,7 @@ pub(super) struct Part<'a> {
     pub log: LogId,
     pub topic: &'a str,
     pub state: &'a Partition,
+    pub leader_racks: &'a LeaderRacks,
     /// The nodes of its replicas after a planned copy, the preferred leader first.
     pub nodes: Vec<usize>,
     /// The size of its largest replica.
@@ -35,6 +37,7 @@ pub(super) struct Part<'a> {
 }
 
 pub(super) struct Model<'a> {
+    image: &'a Image,
     pub nodes: Vec<Node>,
     pub parts: Vec<Part<'a>>,
     /// The number of racks; 1 unless all nodes name one.
@@ -58,19 +61,21 @@ impl<'a> Model<'a> {
             replicas: Vec::new(),
         });
         let mut model =
-            Self { nodes: nodes.collect(), parts: Vec::new(), racks: racks.len().max(1), steps: Vec::new() };
+            Self { image, nodes: nodes.collect(), parts: Vec::new(), racks: racks.len().max(1), steps: Vec::new() };
         let mut ranges: BTreeMap<TopicId, (usize, usize)> = BTreeMap::new();
         for topic in image.topics() {
             ranges.insert(topic.id, (model.parts.len(), topic.partitions.len()));
             for (partition, state) in (0..).zip(&topic.partitions) {
                 let log = LogId { topic: topic.id, partition };
-                let nodes: Vec<usize> = state.replicas.iter().filter_map(|id| model.index(*id)).collect();
+                let leader_racks = &topic.config.leader_racks;
+                let nodes = model.by_preference(leader_racks, state.replicas.iter().copied());
                 let is_steady =
                     state.leader.is_some() && nodes.len() == state.replicas.len() && !state.is_reassigning();
                 model.parts.push(Part {
                     log,
                     topic: &topic.name,
                     state,
+                    leader_racks,
                     nodes,
                     bytes: 0,
                     traffic: 0,
@@ -116,6 +121,24 @@ impl<'a> Model<'a> {
         self.nodes.binary_search_by_key(&id, |node| node.id).ok()
     }
 
+    /// The nodes of these replicas, the preferred leader first.
+    fn by_preference(&self, racks: &LeaderRacks, replicas: impl Iterator<Item = NodeId>) -> Vec<usize> {
+        let mut nodes: Vec<usize> = replicas.filter_map(|id| self.index(id)).collect();
+        nodes.sort_by_key(|node| !racks.contains(self.image, self.nodes[*node].id));
+        nodes
+    }
+
+    /// Whether the node is in one of the racks that the partition prefers for its leader.
+    pub fn suits_leader(&self, part: usize, node: usize) -> bool {
+        self.parts[part].leader_racks.contains(self.image, self.nodes[node].id)
+    }
+
+    /// Whether a copy would move the partition's last replica out of these racks.
+    pub fn leaves_leader_racks(&self, part: usize, from: usize, to: usize) -> bool {
+        let mut others = self.parts[part].nodes.iter().copied().filter(|node| *node != from).chain([to]);
+        self.suits_leader(part, from) && !others.any(|node| self.suits_leader(part, node))
+    }
+
     pub fn shares(&self) -> Vec<Share> {
         self.nodes.iter().map(|node| Share { device: node.device, traffic: node.traffic }).collect()
     }
@@ -129,16 +152,18 @@ impl<'a> Model<'a> {
         self.parts[part].nodes.iter().filter(|node| **node != except && self.nodes[**node].rack == rack).count()
     }
 
-    /// Plans a copy. The new replica takes the place of the old one, also as the preferred leader.
+    /// Plans a copy. The new replica takes the place of the old one, also as the preferred leader if racks do not decide.
     pub fn copy(&mut self, part: usize, from: usize, to: usize, reason: Reason) {
         let bytes = self.parts[part].bytes;
         self.nodes[from].device.iter_mut().for_each(|device| device.used = device.used.saturating_sub(bytes));
         let target = &mut self.nodes[to];
         target.device.iter_mut().for_each(|device| device.used = device.used.saturating_add(bytes));
         target.peak = target.peak.saturating_add(bytes);
-        let step = Step::Copy { from: self.nodes[from].id, to: self.nodes[to].id };
-        self.add(part, [from, to], step, bytes, reason);
-        self.parts[part].nodes.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
+        let (old, new) = (self.nodes[from].id, self.nodes[to].id);
+        let replicas = self.parts[part].state.replicas.iter().map(|id| if *id == old { new } else { *id });
+        let nodes = self.by_preference(self.parts[part].leader_racks, replicas);
+        self.add(part, [from, nodes[0]], Step::Copy { from: old, to: new }, bytes, reason);
+        self.parts[part].nodes = nodes;
     }
 
     /// Plans another preferred leader.
@@ -146,12 +171,14 @@ impl<'a> Model<'a> {
         self.add(part, [from, to], Step::Lead { to: self.nodes[to].id }, 0, Reason::Traffic);
     }
 
-    fn add(&mut self, part: usize, [from, to]: [usize; 2], step: Step, bytes: u64, reason: Reason) {
+    /// `leader`: the preferred one after the step.
+    fn add(&mut self, part: usize, [from, leader]: [usize; 2], step: Step, bytes: u64, reason: Reason) {
         let part = &mut self.parts[part];
         (part.may_copy, part.may_change_leader) = (false, false);
-        let traffic = if part.nodes.first() == Some(&from) { part.traffic } else { 0 };
-        self.nodes[from].traffic = self.nodes[from].traffic.saturating_sub(traffic);
-        self.nodes[to].traffic = self.nodes[to].traffic.saturating_add(traffic);
+        let before = part.nodes[0];
+        let traffic = if before == leader { 0 } else { part.traffic };
+        self.nodes[before].traffic = self.nodes[before].traffic.saturating_sub(traffic);
+        self.nodes[leader].traffic = self.nodes[leader].traffic.saturating_add(traffic);
         self.steps.push(Proposed { log: part.log, step, from: self.nodes[from].id, bytes, traffic, reason });
     }
 }

@@ -4,7 +4,8 @@
 //! **Targets.** A replica goes to the rack with the fewest replicas of its partition, there to the broker with the fewest
 //! replicas of its topic, and then to the one with the fewest replicas. Running moves count as finished. If that broker is
 //! busy, the partition waits for it. So the result does not depend on which copies are fast. Within the rack, a replica that a
-//! running move would remove comes first, since keeping it copies nothing.
+//! running move would remove comes first, since keeping it copies nothing. A partition without a replica in the preferred racks
+//! of its leaders gets one there first.
 //!
 //! **Leaders.** If a partition gains replicas, a new one becomes its preferred leader if that spreads the leaders more evenly.
 //! Otherwise the first broker of a grown cluster would lead all partitions, and its clients would not learn of the others.
@@ -187,13 +188,22 @@ impl<'a> Planner<'a> {
         let kept = partition.staying().filter(|node| !leaving.contains(node));
         let mut racks: Vec<Option<&str>> = kept.map(|node| rack(image, node)).collect();
         let mut chosen: Vec<NodeId> = Vec::new();
+        let suits_leader = |node: NodeId| topic.config.leader_racks.contains(image, node);
+        let keeps_leader = partition.staying().any(|node| !leaving.contains(&node) && suits_leader(node));
         while chosen.len() < needed {
+            let lacks_leader = !keeps_leader && !chosen.iter().copied().any(suits_leader);
             let is_free =
                 |id: &NodeId| free.binary_search_by_key(id, |(node, _)| *node).is_ok() && !chosen.contains(id);
             let (node, rack) = self.targets.iter().filter(|(id, _)| is_free(id)).min_by_key(|(node, rack)| {
                 let (in_rack, needs_copy) =
                     (racks.iter().filter(|has| has == rack), !partition.removing.contains(node));
-                (in_rack.count(), needs_copy, of(of_topic, **node), of(total, **node))
+                (
+                    in_rack.count(),
+                    lacks_leader && !suits_leader(**node),
+                    needs_copy,
+                    of(of_topic, **node),
+                    of(total, **node),
+                )
             })?;
             if of(&self.incoming, *node) >= MOVES_IN_MAX {
                 self.busy_targets += 1;

@@ -70,7 +70,7 @@ pub fn reduce_replicas(
         }
     }
     for (partition, state) in wide().take(REDUCED_MAX) {
-        let target = moving(state, keep(image, state, wanted, &mut counts)).map_err(|why| why.to_string())?;
+        let target = moving(state, keep(image, topic, state, wanted, &mut counts)).map_err(|why| why.to_string())?;
         draft.update_from(LogId { topic: topic.id, partition }, target, None, Lead::Keep);
     }
     Ok(draft.decide(reduced))
@@ -106,13 +106,20 @@ fn check(topic: &Topic, wanted: usize) -> Result<(), String> {
 }
 
 /// The replicas that stay, in their order.
-fn keep(image: &Image, state: &Partition, wanted: usize, counts: &mut BTreeMap<NodeId, [usize; 2]>) -> Vec<NodeId> {
+fn keep(
+    image: &Image,
+    topic: &Topic,
+    state: &Partition,
+    wanted: usize,
+    counts: &mut BTreeMap<NodeId, [usize; 2]>,
+) -> Vec<NodeId> {
     let rack = |node: NodeId| image.broker(node).and_then(|broker| broker.rack.as_deref());
+    let preferred = topic.config.leader_racks.preferred(image, state).next();
     let mut kept = state.replicas.clone();
     while kept.len() > wanted {
         let needlessness = |node: &NodeId| {
             let in_rack = kept.iter().filter(|other| state.isr.contains(other) && rack(**other) == rack(*node)).count();
-            let is_preferred = state.replicas.first() == Some(node);
+            let is_preferred = preferred == Some(*node);
             (!state.isr.contains(node), image.is_drained(*node), in_rack, !is_preferred, counts.get(node).copied())
         };
         let followers = kept.iter().copied().filter(|node| state.leader != Some(*node));

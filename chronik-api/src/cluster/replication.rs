@@ -16,6 +16,7 @@ use chronik_link::handshake::{Identity, Plane};
 use chronik_link::hub::Hub;
 use chronik_link::replication::{Events, ReplicationLanes};
 use chronik_link::session::PeerStatus;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 /// The channel that partitions are created with. Its lanes are set by [`Replication::start`], before the first session
@@ -148,6 +149,11 @@ impl Events for Host {
     fn awaits_watermarks(&self, peer: NodeId) -> bool {
         // A rack changes only with a new registration, which has a new session.
         self.metadata.image().broker(peer).is_none_or(|broker| broker.rack.is_some())
+    }
+
+    fn byte_counter(&self, peer: NodeId) -> Option<Arc<AtomicU64>> {
+        let image = self.metadata.image();
+        self.partitions.rack_traffic().replication_counter(image.broker(peer).and_then(|it| it.rack.as_deref()))
     }
 
     fn admits(&self, peer: NodeId, broker_epoch: Offset) -> Result<(), String> {

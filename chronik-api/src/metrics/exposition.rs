@@ -6,6 +6,7 @@ mod groups;
 mod links;
 mod mirrors;
 mod procedures;
+mod racks;
 mod remote;
 mod shares;
 #[cfg(test)]
@@ -109,6 +110,7 @@ impl Collector for Scrape {
         groups::encode(&self.snapshot, self.metrics.groups_expired_offsets.get(), &mut families)?;
         procedures::encode(&self.snapshot, &mut families)?;
         disks::encode(&self.snapshot, &mut families)?;
+        racks::encode(&self.snapshot, &mut families)?;
         findings::encode(&self.snapshot, &mut families)?;
         mirrors::encode(&self.snapshot.mirrors, &mut families)?;
         remote::encode(&self.snapshot.remote, &mut families)?;

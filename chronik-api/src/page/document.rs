@@ -7,12 +7,13 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 const HTML: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
 /// They are concatenated to one script, in this order.
-const SCRIPTS: [&str; 14] = [
+const SCRIPTS: [&str; 15] = [
     include_str!("web/text.js"),
     include_str!("web/elements.js"),
     include_str!("web/marks.js"),
     include_str!("web/overview.js"),
     include_str!("web/disks.js"),
+    include_str!("web/racks.js"),
     include_str!("web/moves.js"),
     include_str!("web/mirrors.js"),
     include_str!("web/changes.js"),

@@ -19,6 +19,7 @@ pub mod guard;
 pub mod key;
 mod moves;
 mod overview;
+mod racks;
 mod records;
 mod schemas;
 mod search;

@@ -1,6 +1,6 @@
 //! The JSON data of all views of the page except the records.
 
-use super::{Page, moves};
+use super::{Page, moves, racks};
 use crate::cluster::moves::Moves;
 use crate::cluster::status::{numbers, peer};
 use crate::status::Recent;
@@ -146,6 +146,7 @@ impl Page {
             "disks": snapshot.answers.disks(),
             "links": observed.links().map(|links| links.listed(image)),
             "peers": peers,
+            "racks": racks::to_json(&recent),
             "moves": moves::to_json(&moves, snapshot, &self.sampler.drain_starts),
             "mirrors": mirrors.iter().take(TOPICS_MAX).collect::<Vec<_>>(),
             "mirrors_count": mirrors.len(),

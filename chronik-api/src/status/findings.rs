@@ -15,7 +15,8 @@ pub(super) fn own(broker: &Broker) -> NodeFindings {
     let failed_moves = broker.partitions.second_logs.problem(broker.node);
     let problems = broker.findings().problems(broker.node).into_iter().chain(failed_moves).map(report).collect();
     let scrub = broker.repairs.sample(broker.runtime.wall());
-    NodeFindings { problems, further_problems: None, scrub, disks: broker.describe_disks() }
+    let rack_bytes = broker.partitions.rack_traffic().samples();
+    NodeFindings { problems, further_problems: None, scrub, disks: broker.describe_disks(), rack_bytes }
 }
 
 /// The other active nodes that can report findings.

@@ -25,6 +25,7 @@ use chronik_core::wal::FileInfo;
 pub use chronik_proto_cluster::frames::{ATTACH, ATTACHED, FILE_PART, PROGRESS, RECORDS};
 use chronik_proto_cluster::greeting::FILES_SINCE;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// The settings of sessions on the replication plane.
@@ -50,6 +51,12 @@ pub trait Events: Send + Sync + 'static {
     #[doc(hidden)]
     fn awaits_watermarks(&self, _peer: NodeId) -> bool {
         true
+    }
+
+    /// The counter for the bytes of all frames from the peer. Asked once for a session.
+    #[doc(hidden)]
+    fn byte_counter(&self, _peer: NodeId) -> Option<Arc<AtomicU64>> {
+        None
     }
 }
 
@@ -153,6 +160,9 @@ impl Owner for Inbox {
         let node = session.peer.node;
         tracing::info!(plane = "replication", node = node.0, transport = session.transport, "connected to node {node}");
         lock(&session.deferral).is_allowed = !self.0.awaits_watermarks(node);
+        if let Some(counter) = self.0.byte_counter(node) {
+            session.received.get_or_init(|| counter);
+        }
         self.0.take(Event::Up { peer: node, broker_epoch: session.peer.broker_epoch });
     }
 

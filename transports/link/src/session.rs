@@ -13,7 +13,7 @@ use crate::handshake::{PING, PONG, Peer};
 use crate::hub::panics::Panics;
 use crate::in_place;
 use crate::lane::{Bound, Order, Outbox, SendError};
-use crate::link::{Frame, Lane, LaneReceiver, LinkError};
+use crate::link::{Frame, HEAD_BYTES, Lane, LaneReceiver, LinkError};
 use crate::path::{self, Path, PathSample};
 use crate::tls::Certified;
 use chronik_core::causes::with_causes;
@@ -23,7 +23,7 @@ use chronik_proto_cluster::greeting::TRANSPORTS_SINCE;
 use chronik_proto_cluster::transports::Announcement;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -90,6 +90,8 @@ pub struct Session {
     /// What the other end of each lane has shown; none without TLS.
     pub(crate) certified: Vec<Certified>,
     pub(crate) deferral: Mutex<deferral::Deferral>,
+    /// Counts the bytes of received frames, if the owner has set it.
+    pub(crate) received: OnceLock<Arc<AtomicU64>>,
     lanes: Vec<Outbox<LogId>>,
     ended: AtomicBool,
     end: Notify,
@@ -117,6 +119,7 @@ impl Session {
             certified: lanes.iter().filter_map(|lane| lane.certified.clone()).collect(),
             lanes: lanes.iter().map(|_| Outbox::new(settings.bound, settings.frame_bytes_max)).collect(),
             deferral: Mutex::default(),
+            received: OnceLock::new(),
             ended: AtomicBool::new(false),
             end: Notify::new(),
             over: AtomicBool::new(false),
@@ -293,7 +296,11 @@ async fn receive_all(
             return Ok(());
         }
         session.heard_ms[lane].store(session.began.elapsed().as_millis() as u64, Ordering::Relaxed);
-        let operations = (frame.body_bytes() / BYTES_PER_OPERATION).min(OPERATIONS_PER_POLL);
+        let body_bytes = frame.body_bytes();
+        if let Some(received) = session.received.get() {
+            received.fetch_add((HEAD_BYTES + body_bytes) as u64, Ordering::Relaxed);
+        }
+        let operations = (body_bytes / BYTES_PER_OPERATION).min(OPERATIONS_PER_POLL);
         match frame.kind {
             PING if lane > 0 => {}
             PING => drop(session.send(0, Frame::new(PONG, frame.number), Order::Alone)),

@@ -127,6 +127,7 @@ function overview(state) {
     moves(state),
     mirrors(state),
     links(state),
+    rackTraffic(state),
     upgrade(state),
     el('div', { class: 'two' },
       el('section', null, el('h2', null, 'Busiest topics'), topicsTable('Writes are records per second', busiest, true)),

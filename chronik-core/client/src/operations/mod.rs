@@ -7,6 +7,8 @@
 pub mod disks;
 pub mod mirrors;
 #[doc(hidden)]
+pub mod racks;
+#[doc(hidden)]
 pub mod repair;
 pub mod reports;
 

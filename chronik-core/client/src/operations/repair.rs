@@ -80,6 +80,8 @@ reports! {
         pub scrub: Totals,
         /// Empty from a node of 0.3.0.
         pub disks: Vec<super::disks::Disk>,
+        /// Likewise.
+        pub rack_bytes: Vec<super::racks::RackBytes>,
     }
 }
 

@@ -273,6 +273,8 @@ impl Broker {
             findings: self.findings(),
             disks: self.describe_disks(),
             scrub: self.repairs.sample(self.runtime.wall()),
+            rack_bytes: self.partitions.rack_traffic().samples(),
+            led_outside_racks: image.led_outside_racks(self.node),
             second_logs: self.partitions.second_logs.phases(),
             remote: self.remote.sample(),
             throttles: self.partitions.throttling().samples().to_vec(),

@@ -49,6 +49,11 @@ pub struct Snapshot {
     pub disks: Vec<chronik_client::operations::disks::Disk>,
     #[doc(hidden)]
     pub scrub: Totals,
+    #[doc(hidden)]
+    pub rack_bytes: Vec<chronik_client::operations::racks::RackBytes>,
+    /// The number of partitions that this node leads although their topics prefer other racks.
+    #[doc(hidden)]
+    pub led_outside_racks: usize,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,
     pub remote: super::RemoteSample,

@@ -175,6 +175,11 @@ impl PartitionTable {
         &self.context.runtime
     }
 
+    #[doc(hidden)]
+    pub fn rack_traffic(&self) -> &crate::metrics::racks::RackTraffic {
+        &self.context.totals.racks
+    }
+
     pub fn engines(&self) -> &Arc<Engines> {
         &self.engines
     }

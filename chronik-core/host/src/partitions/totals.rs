@@ -8,6 +8,7 @@ use super::send_budget::Budget;
 use super::table::waits::Wait;
 use super::watermarks::Watermarks;
 use crate::engines::Engines;
+use crate::metrics::racks::RackTraffic;
 use chronik_config::Config;
 use chronik_core::time::Timestamp;
 use std::sync::Mutex;
@@ -35,6 +36,7 @@ pub struct Totals {
     pub(crate) damage: DamageList,
     pub(crate) removed: Removed,
     pub(super) watermarks: Watermarks,
+    pub(super) racks: RackTraffic,
     /// The replicas that may wait for a write or a sync, and the longest of these waits at the last look.
     pub(super) waiting: List,
     pub(crate) longest_wait: Mutex<Option<Wait>>,
@@ -61,6 +63,7 @@ impl Totals {
             // Half, so that a disk that takes no more records can still keep some.
             removed: Removed::new(config.storage.segment.free_bytes_min.as_u64() / 2),
             watermarks: Watermarks::default(),
+            racks: RackTraffic::new(config.node.rack.clone()),
             waiting: List::default(),
             longest_wait: Mutex::default(),
             clock_behind_until: Mutex::new(Timestamp(0)),

@@ -166,6 +166,54 @@ fn a_consumer_reads_from_the_replica_in_its_rack_or_else_from_the_leader() {
     cluster.wait("the node is back", Cluster::is_whole);
 }
 
+#[test]
+#[ignore = "run by tests/run"]
+fn leaders_follow_their_preferred_rack_and_the_bytes_between_racks_are_counted() {
+    const COUNT: usize = 1_000;
+    const BYTES: u64 = COUNT as u64 * 1_000;
+    let mut cluster = Cluster::start_with(3, |id| vec![format!("node.rack=rack-{id}")]);
+    let bootstrap = cluster.bootstrap();
+    let run = |cluster: &Cluster, line: &str| {
+        let line = format!("{line} --bootstrap {bootstrap}");
+        cluster.run(&line.split(' ').collect::<Vec<_>>()).0
+    };
+    let asking: BaseConsumer = client(&cluster).create().expect("a client");
+    let all_led_by = |node: i32| {
+        let Ok(metadata) = asking.fetch_metadata(Some("near"), Duration::from_secs(5)) else { return false };
+        let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
+        partitions.filter(|it| it.leader() == node).count() == 3
+    };
+    cluster.wait("the topic is created", |it| run(it, "topic create near --partitions 3 --replicas 3"));
+    // A new cluster finalizes its features by itself.
+    cluster.wait("the rack is accepted", |it| run(it, "topic configure near chronik.leader.racks=rack-2"));
+    cluster.wait("node 2 leads", |_| all_led_by(2));
+
+    write_all(&cluster, "near", (0..COUNT).map(|number| format!("{number:01000}")));
+    cluster.wait("all replicas have the records", Cluster::is_whole);
+    let counted = |cluster: &Cluster, id: usize, labels: &str| {
+        metric(cluster, id, &format!("chronik_rack_bytes_total{{{labels}")).unwrap_or(0)
+    };
+    let copied = counted(&cluster, 1, r#"traffic="replication",from="rack-2",to="rack-1",racks="different""#);
+    assert!((BYTES..2 * BYTES).contains(&copied), "{copied}");
+    read(&cluster, "near", "rack-2", COUNT);
+    read(&cluster, "near", "nowhere", COUNT);
+    for to in [r#"to="rack-2",racks="same""#, r#"to="(other)",racks="different""#] {
+        let fetched = counted(&cluster, 2, &format!(r#"traffic="consumers",from="rack-2",{to}"#));
+        assert!(fetched >= BYTES, "{to}: {fetched}");
+    }
+    cluster.wait("the page of another node shows them", |it| {
+        it.http(3, "/page/state").is_some_and(|state| state.contains(r#""to":"(other)""#))
+    });
+
+    cluster.kill(2);
+    cluster.wait("other racks lead", |it| {
+        [1, 3].into_iter().filter_map(|id| metric(it, id, "chronik_leaders_outside_racks ")).sum::<u64>() == 3
+    });
+    write(&cluster, "near", 10);
+    cluster.restart(2);
+    cluster.wait("node 2 leads again", |_| all_led_by(2));
+}
+
 /// The value of a node's metric whose line contains these words.
 fn metric(cluster: &Cluster, id: usize, words: &str) -> Option<u64> {
     let metrics = cluster.http(id, "/metrics").expect("metrics");

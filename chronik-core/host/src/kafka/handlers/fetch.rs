@@ -224,6 +224,13 @@ fn session_request(request: FetchRequest, by_topic_id: bool) -> SessionRequest {
 
 fn respond(call: &Call, reads: Reads, parameters: &Parameters) -> FetchResponse {
     let broker = &call.broker;
+    let racks = broker.partitions.rack_traffic();
+    if racks.is_on() {
+        let bytes: usize = reads.outcomes().map(|(_, outcome)| outcome.records.len()).sum();
+        if bytes > 0 {
+            racks.count_fetched(&broker.metadata.image(), &parameters.rack, bytes);
+        }
+    }
     let (session_id, results) = reads.finish(call);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();

@@ -1,0 +1,16 @@
+//! The bytes between racks, and the leaders outside their preferred racks.
+
+use super::Families;
+use chronik_host::metrics::Snapshot;
+use std::fmt;
+
+pub(super) fn encode(snapshot: &Snapshot, out: &mut Families<'_>) -> fmt::Result {
+    let series = snapshot.rack_bytes.iter().map(|it| {
+        let traffic = ("traffic", it.traffic.as_str());
+        ([traffic, ("from", it.from.as_str()), ("to", it.to.as_str()), ("racks", it.racks())], it.bytes)
+    });
+    let help = "Bytes of replication that this node has received, and of records that it has sent to consumers";
+    out.counters("chronik_rack_bytes", help, series)?;
+    let help = "Partitions led here whose topics prefer other racks";
+    out.gauge("chronik_leaders_outside_racks", help, snapshot.led_outside_racks)
+}

@@ -1,7 +1,7 @@
 //! Shared parts of tests and benchmarks.
 //!
 //! - [`broker`]: a broker's process. [`ports`]: free ports for it. [`authority`]: certificates for it and its clients.
-//! - [`http`]: one HTTP request. `wait`: waits for a condition.
+//! - [`http`]: one HTTP request. `s3`: a bucket in memory. `wait`: waits for a condition.
 //! - [`manual`]: the links and the commands in the pages. `layers`: the order of a crate's modules.
 //! - [`disk`] and [`threads`]: a simulated disk and simulated threads for the segment engine.
 //!
@@ -15,6 +15,8 @@ pub mod http;
 pub mod layers;
 pub mod manual;
 pub mod ports;
+#[doc(hidden)]
+pub mod s3;
 pub mod threads;
 #[doc(hidden)]
 pub mod wait;

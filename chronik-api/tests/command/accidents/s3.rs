@@ -1,103 +1,28 @@
-//! A bucket of S3 in memory, with faults on demand and a clock that counts days.
+//! A bucket in memory for the commands of a site.
 
 use super::site::{Site, ensure, until};
-use std::collections::{BTreeMap, BTreeSet};
+use chronik_kit::s3;
 use std::fs;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread;
-use std::time::Duration;
+use std::ops::Deref;
 
-#[derive(Default)]
-pub struct Bucket {
-    /// The contents, and the days on which they were written.
-    pub objects: BTreeMap<String, (Vec<u8>, u32)>,
-    pub day: u32,
-    pub ignores_conditions: bool,
-    /// Each conditional write gets a 501.
-    pub lacks_conditions: bool,
-    /// The keys that listings do not have yet.
-    pub unlisted: BTreeSet<String>,
-    /// Each write that has succeeded gets a 503.
-    pub loses_responses: bool,
-    /// The next request that begins with this waits for [`S3::release`].
-    pauses_at: Option<&'static str>,
-    is_paused: bool,
-}
+pub struct S3(s3::S3);
 
-#[derive(Clone, Default)]
-pub struct S3(Arc<Mutex<Bucket>>);
+impl Deref for S3 {
+    type Target = s3::S3;
 
-impl Bucket {
-    /// Returns the status, further headers and the body.
-    fn answer(&mut self, head: &str, body: Vec<u8>) -> (u16, String, Vec<u8>) {
-        let words: Vec<&str> = head.split(' ').take(2).collect();
-        let plain = |status| (status, String::new(), Vec::new());
-        if let Some((_, query)) = words[1].split_once('?') {
-            let prefix = form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == "prefix");
-            let prefix = prefix.map(|(_, value)| value.into_owned()).unwrap_or_default();
-            let mut listing = String::from("<ListBucketResult>");
-            let listed =
-                self.objects.iter().filter(|(key, _)| key.starts_with(&prefix) && !self.unlisted.contains(*key));
-            for (key, (content, day)) in listed {
-                let time = format!("<LastModified>2001-01-{:02}T00:00:00Z</LastModified>", day + 1);
-                listing += &format!("<Contents><Key>{key}</Key><Size>{}</Size>{time}</Contents>", content.len());
-            }
-            return (200, String::new(), (listing + "</ListBucketResult>").into_bytes());
-        }
-        let key = words[1].strip_prefix("/b/").expect("the bucket is b");
-        match (words[0], self.objects.get(key)) {
-            ("PUT", _) if header(head, "if-none-match").is_some() && self.lacks_conditions => plain(501),
-            ("PUT", Some(_)) if header(head, "if-none-match").is_some() && !self.ignores_conditions => plain(412),
-            ("PUT", _) => {
-                self.objects.insert(key.into(), (body, self.day));
-                plain(if self.loses_responses { 503 } else { 200 })
-            }
-            ("DELETE", _) => {
-                self.objects.remove(key);
-                plain(204)
-            }
-            (_, None) => plain(404),
-            (_, Some((content, _))) => {
-                let Some(range) = header(head, "range") else { return (200, String::new(), content.clone()) };
-                let ends: Vec<usize> = range.split(['=', '-']).filter_map(|it| it.parse().ok()).collect();
-                let more = format!("Content-Range: bytes {}-{}/{}\r\n", ends[0], ends[1], content.len());
-                (206, more, content[ends[0]..=ends[1]].to_vec())
-            }
-        }
+    fn deref(&self) -> &s3::S3 {
+        &self.0
     }
-}
-
-fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
-    head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
 }
 
 impl S3 {
     /// Commands of this site reach it with `--config s3.toml`.
     pub fn start(site: &Site) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("bound");
-        let config = format!("remote = {{ endpoint = \"http://{address}\", credentials_file = \"s3.env\" }}");
+        let server = s3::S3::listen().expect("a port");
+        let config = format!("remote = {{ endpoint = \"http://{}\", credentials_file = \"s3.env\" }}", server.address);
         fs::write(site.path("s3.toml"), config).expect("written");
-        fs::write(site.path("s3.env"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").expect("written");
-        let s3 = Self::default();
-        let server = s3.clone();
-        thread::spawn(move || {
-            for socket in listener.incoming().flatten() {
-                let server = server.clone();
-                thread::spawn(move || server.serve(socket));
-            }
-        });
-        s3
-    }
-
-    pub fn bucket(&self) -> MutexGuard<'_, Bucket> {
-        self.0.lock().expect("no request has panicked")
-    }
-
-    pub fn keys(&self, prefix: &str) -> BTreeSet<String> {
-        self.bucket().objects.keys().filter(|key| key.starts_with(prefix)).cloned().collect()
+        fs::write(site.path("s3.env"), s3::CREDENTIALS).expect("written");
+        Self(server)
     }
 
     /// Calls `begin`, and returns when a request with this beginning waits.
@@ -106,29 +31,5 @@ impl S3 {
         let begun = begin();
         until(|| ensure(self.bucket().is_paused, || format!("there is no request {request}")));
         begun
-    }
-
-    pub fn release(&self) {
-        self.bucket().is_paused = false;
-    }
-
-    fn serve(&self, socket: TcpStream) -> io::Result<()> {
-        let mut socket = BufReader::new(socket);
-        let mut head = String::new();
-        while socket.read_line(&mut head)? > 2 {}
-        if !head.ends_with("\r\n\r\n") {
-            return Ok(());
-        }
-        let mut body = vec![0; header(&head, "content-length").map_or(0, |it| it.parse().expect("a number"))];
-        socket.read_exact(&mut body)?;
-        let pauses = self.bucket().pauses_at.take_if(|request| head.starts_with(*request)).is_some();
-        self.bucket().is_paused |= pauses;
-        while pauses && self.bucket().is_paused {
-            thread::sleep(Duration::from_millis(10));
-        }
-        let (status, more, body) = self.bucket().answer(&head, body);
-        let usual = "Connection: close\r\nETag: \"e\"\r\nLast-Modified: Mon, 01 Jan 2001 00:00:00 GMT";
-        let head = format!("HTTP/1.1 {status} X\r\n{usual}\r\n{more}Content-Length: {}\r\n\r\n", body.len());
-        socket.get_mut().write_all(&[head.into_bytes(), body].concat())
     }
 }

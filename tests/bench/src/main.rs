@@ -266,6 +266,8 @@ enum BenchError {
     Compare(#[from] compare::CompareError),
     #[error(transparent)]
     Transports(#[from] transports::TransportsError),
+    #[error(transparent)]
+    Store(#[from] transports::store::StoreError),
     #[error("--durabilities and --broker-set topics.durability contradict each other: leave one out")]
     DurabilityTwice,
     #[error("--engine-options is no JSON object")]

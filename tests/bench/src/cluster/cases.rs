@@ -6,6 +6,7 @@ use super::load::Batches;
 use crate::comparison::decision::{Column, Decision};
 use crate::comparison::sweep::{Curve, Sweep};
 use crate::runner::{Case, CaseGroup};
+use crate::transports::costs::{MONTHLY, OF_TERABYTE, SHARE};
 
 pub fn counted(partitions: u16) -> String {
     format!("{partitions} partition{}", if partitions == 1 { "" } else { "s" })
@@ -36,7 +37,21 @@ pub fn group(args: &ClusterArgs, partitions: u16) -> CaseGroup {
 }
 
 pub fn decision(args: &ClusterArgs) -> Decision {
-    if args.has_batches() { decision_of_batches(args) } else { decision_of_rates(args) }
+    let mut decision = if args.has_batches() { decision_of_batches(args) } else { decision_of_rates(args) };
+    if args.sides.has_store() {
+        decision.columns.extend(args.partitions().into_iter().flat_map(|partitions| of_costs(args, partitions)));
+    }
+    decision
+}
+
+/// The latency and the costs with the largest batches, or at the highest fixed rate.
+fn of_costs(args: &ClusterArgs, partitions: u16) -> [Column; 4] {
+    let case = match args.batch_sizes().last() {
+        Some(kib) => with_batches(partitions, *kib),
+        None => at_rate(partitions, args.rates().last().copied().unwrap_or_default()),
+    };
+    let latency = format!("{ACKNOWLEDGED} p50");
+    [latency.as_str(), SHARE.name, MONTHLY.name, OF_TERABYTE.name].map(|figure| column(case.clone(), figure))
 }
 
 /// The highest rate, and then the fixed ones.

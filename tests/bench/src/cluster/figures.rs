@@ -8,6 +8,7 @@ use crate::ack_stages::Stages;
 use crate::machine::disk::Written;
 use crate::machine::window::{Spent, Used};
 use crate::runner::{Figure, Observation, lag};
+use crate::transports::costs::{self, Costs};
 
 pub const HIGHEST: Figure = Figure::higher("highest rate", "records/s");
 const RATE: Figure = Figure::neither("acknowledgements", "1/s");
@@ -47,6 +48,7 @@ pub struct Measured {
     /// In the measured span.
     pub written: Option<Written>,
     pub packets: Option<u64>,
+    pub costs: Option<Costs>,
     pub caught_up: Option<CaughtUp>,
     /// From the first record of the warm-up to the end of a sync after the step.
     pub written_in_all: Option<Written>,
@@ -106,13 +108,13 @@ impl Measured {
     pub fn at_fixed_rate(&self) -> Observation {
         match &self.not_carried {
             Some(why) => Observation::missing(why),
-            None => self.observed(RATE, self.traffic.per_second),
+            None => self.observed(RATE, self.traffic.per_second, 1),
         }
     }
 
     /// A short step may stay within the latency while its queues grow. So only what was acknowledged in the span counts.
     pub fn at_highest_rate(&self) -> Observation {
-        self.observed(HIGHEST, self.traffic.per_second.min(self.rate.into()))
+        self.observed(HIGHEST, self.traffic.per_second.min(self.rate.into()), 1)
     }
 
     /// Records count only if they are acknowledged and read, so a cluster gains nothing by neglecting its consumers.
@@ -121,7 +123,8 @@ impl Measured {
             return Observation::missing(why);
         }
         let per_second = self.traffic.per_second.min(self.traffic.consumed_per_second);
-        let mut shown = self.observed(THROUGHPUT, per_second * (batches.records * VALUE_BYTES) as f64 / 1e6);
+        let mut shown =
+            self.observed(THROUGHPUT, per_second * (batches.records * VALUE_BYTES) as f64 / 1e6, batches.records);
         for (figure, _) in &mut shown.figures {
             figure.unit = unit_for_batches(figure.unit);
         }
@@ -133,7 +136,7 @@ impl Measured {
             .figure_if_known(FROM_DISK, self.caught_up.and_then(|it| Some(it.share_from_disk? * 100.0)))
     }
 
-    fn observed(&self, rate: Figure, per_second: f64) -> Observation {
+    fn observed(&self, rate: Figure, per_second: f64, unit_records: usize) -> Observation {
         let Traffic { acknowledged, consumed, late, .. } = &self.traffic;
         let units = self.traffic.units as f64;
         let shown = Observation::default()
@@ -148,6 +151,7 @@ impl Measured {
             .figure_if_known(ALL_BYTES, self.written_in_all.map(|it| it.bytes as f64 / 1024.0 / units))
             .figure(CHECKED, units)
             .figure(LAG, late.micros(0.99));
+        let shown = costs::add_to(shown, self.costs, self.traffic.per_second * (unit_records * VALUE_BYTES) as f64);
         let shown = match &self.used {
             Some(used) => used.busy(shown.figure(CLIENT, used.own_busy)),
             None => {

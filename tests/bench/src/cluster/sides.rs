@@ -10,7 +10,9 @@ use crate::load::joined;
 use crate::machine::disk::Device;
 use crate::machine::quiet::open_segment;
 use crate::transports::cluster::Nodes;
+use crate::transports::costs::{Bill, Prices};
 use crate::transports::layer::Layer;
+use crate::transports::store::{Store, StoreArgs};
 use crate::transports::{NODES, certs};
 use crate::{BenchError, broker, network};
 use clap::Args;
@@ -31,7 +33,8 @@ const SPARE_MEMORY_BYTES: u64 = 4 << 30;
 
 #[derive(Args, Clone, Debug)]
 pub struct SidesArgs {
-    /// The transports between the started nodes, named as for `transports`.
+    /// The transports between the started nodes, named as for `transports`. With +store at the end, such as tcp+store, the
+    /// topic replicates through an object store.
     #[arg(long, value_delimiter = ',', default_value = "tcp", conflicts_with = "only_against")]
     layers: Vec<Layer>,
     /// The storage engines of the started nodes: segment, memory, or a plug-in that --broker-set configures.
@@ -40,6 +43,8 @@ pub struct SidesArgs {
     /// The durabilities of the started nodes. The engine memory always has replicated.
     #[arg(long, value_delimiter = ',', default_value = "fsync", value_parser = ["fsync", "replicated"], conflicts_with = "only_against")]
     durabilities: Vec<String>,
+    #[command(flatten)]
+    store: StoreArgs,
 }
 
 pub struct Combination {
@@ -50,6 +55,10 @@ pub struct Combination {
 }
 
 impl SidesArgs {
+    pub fn has_store(&self) -> bool {
+        self.layers.iter().any(|layer| layer.via_store)
+    }
+
     /// Their names have only what differs between them.
     fn combinations(&self) -> Vec<Combination> {
         let (mut all, of_memory) = (Vec::new(), ["replicated".to_owned()]);
@@ -91,6 +100,8 @@ pub struct Sides<'a> {
     pub conditions: Vec<Fact>,
     /// It has the certificates, and is on the device of the started nodes.
     home: tempfile::TempDir,
+    /// Set if a side uses it. All started sides then report their costs.
+    store: Option<Store>,
 }
 
 impl<'a> Sides<'a> {
@@ -104,6 +115,7 @@ impl<'a> Sides<'a> {
         if !brokers.only_against && brokers.replicas > NODES.len() as i32 {
             return Err(ClusterError::Replicas(brokers.replicas).into());
         }
+        let store = args.store.open(&args.layers, &brokers.broker_set)?;
         let peers = brokers.peers(None)?;
         let mut conditions: Vec<Fact> = peers.iter().map(|peer| Fact::new(&peer.name, peer.words())).collect();
         let mut durabilities: Vec<String> = peers.iter().map(Peer::durability).collect();
@@ -127,9 +139,10 @@ impl<'a> Sides<'a> {
             conditions.push(Fact::new("broker settings", brokers.broker_set.join(" ")));
         }
         conditions.push(Fact::new("durability", durabilities.join("; ")));
+        conditions.extend(store.iter().flat_map(Store::conditions));
         let home = broker::directory(brokers.data_dir.as_deref())?;
         certs::make(home.path(), &NODES)?;
-        Ok(Self { brokers, topic_bytes, all, conditions, home })
+        Ok(Self { brokers, topic_bytes, all, conditions, home, store })
     }
 
     /// Starts and stops the nodes of each combination, so that options which they refuse end the run before a long warm-up.
@@ -150,6 +163,9 @@ impl<'a> Sides<'a> {
         let turn = || {
             let running = self.brokers.placed(|| self.start(side))??;
             let done = work(&running)?;
+            if let (Some(store), Some(nodes)) = (&self.store, &running.nodes) {
+                store.settle(nodes);
+            }
             if let (Side::Started(combination, _), Some(nodes)) = (side, &running.nodes) {
                 // Nodes use another transport if theirs fails. Those of older releases report nothing.
                 let (reported, wanted) = (nodes.links(), combination.layer.label());
@@ -164,9 +180,10 @@ impl<'a> Sides<'a> {
 
     fn start<'s>(&self, side: &'s Side) -> Result<Running<'s>, BenchError> {
         let name = side.name();
+        let prices = self.store.as_ref().map(|store| store.prices);
         Ok(match side {
             Side::Against(Peer { bootstrap, pids, .. }) => {
-                Running { name, bootstrap: bootstrap.clone(), pids: pids.clone(), nodes: None, device: None }
+                Running { name, bootstrap: bootstrap.clone(), pids: pids.clone(), nodes: None, device: None, prices }
             }
             Side::Started(Combination { layer, engine, durability, .. }, binary) => {
                 let mut chosen = vec![
@@ -177,11 +194,12 @@ impl<'a> Sides<'a> {
                 if engine == "memory" {
                     chosen.push(format!("storage.memory.bytes={}", self.topic_bytes + SPARE_MEMORY_BYTES));
                 }
+                chosen.extend(self.store.iter().flat_map(|store| store.prepare(*layer)));
                 let settings = self.brokers.with_defaults(chosen).broker_set;
                 let (home, parent) = (self.home.path(), self.brokers.data_dir.as_deref());
                 let nodes = Nodes::start(binary, *layer, network::ends(), home, parent, &settings, &NODES)?;
                 let (bootstrap, pids) = (nodes.bootstrap(), nodes.pids());
-                Running { name, bootstrap, pids, nodes: Some(nodes), device: Device::of(home) }
+                Running { name, bootstrap, pids, nodes: Some(nodes), device: Device::of(home), prices }
             }
         })
     }
@@ -196,11 +214,17 @@ pub struct Running<'a> {
     /// `None` for a cluster of `--against`.
     pub nodes: Option<Nodes>,
     device: Option<Device>,
+    prices: Option<Prices>,
 }
 
 impl Running<'_> {
     pub fn admins(&self) -> Vec<String> {
         self.nodes.as_ref().map(Nodes::admins).unwrap_or_default()
+    }
+
+    /// Begins to count the costs of replication, if the run reports them.
+    pub fn bill(&self) -> Option<Bill<'_>> {
+        Bill::open(self.nodes.as_ref()?, self.prices?)
     }
 
     /// The device of the data. That of a running cluster is found by an open segment.

@@ -18,6 +18,7 @@ use crate::machine::{Usage, Window, memory, packets, page_cache, quiet};
 use crate::requests::exchange::UNAVAILABLE;
 use crate::requests::topics::{Cluster, Topic};
 use crate::runner::stop;
+use crate::transports::costs::Bill;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -115,6 +116,9 @@ impl<'a> Workload<'a> {
         let topic = Topic { name: name.clone(), leaders: Vec::new() };
         let kept = self.kept.insert(Kept { topic, partitions: self.partitions, clients: None });
         kept.topic = cluster.create_configured(name, self.partitions.into(), self.args.brokers.replicas, &configs)?;
+        if let Some(nodes) = &self.running.nodes {
+            nodes.route(&kept.topic.name)?;
+        }
         let mut clients = Clients::open(cluster, &kept.topic, self.partitions)?;
         let total = u64::from(self.partitions) * PRODUCERS;
         let once = Timetable { began: Instant::now(), per_second: FIRST_PER_SECOND, first: 0, total };
@@ -253,11 +257,10 @@ impl<'a> Workload<'a> {
         load: Load,
         backlog: Option<&Backlog>,
     ) -> Result<Measured, StepError> {
-        let pids = &self.running.pids;
         let device = self.running.device();
         // A closed loop cannot overload a cluster.
         let patience = if matches!(load, Load::Rate(_)) { self.args.patience() } else { ANSWER_WITHIN };
-        let watch = |step: &Step<'_>| costs_in_span(step, pids, device, backlog);
+        let watch = |step: &Step<'_>| costs_in_span(step, self.running, device, backlog);
         let step = || clients.step(load.beginning_at(Instant::now() + BEGIN_AFTER), patience, watch);
         let ((done, is_synced), in_all) =
             Device::during(device, || (Stages::during(&self.running.admins(), step), quiet::wait_until_written_back()));
@@ -292,14 +295,16 @@ fn wait_for_end(step: &Step<'_>, room: Option<&Room>) -> io::Result<()> {
 /// Reads the processes and the machine at both ends of the span. Reads the backlog between them.
 fn costs_in_span(
     step: &Step<'_>,
-    pids: &[u32],
+    running: &Running<'_>,
     device: Option<Device>,
     backlog: Option<&Backlog>,
 ) -> io::Result<Measured> {
+    let pids = &running.pids[..];
     let is_near = |time: Instant| time.elapsed() < (step.span().end - step.span().start).mul_f64(READ_LATE_SHARE_MAX);
     let room = Room::now(pids);
     step.wait_until(step.span().start);
     let window = Some(Window::open(pids)).filter(|_| is_near(step.span().start));
+    let bill = running.bill();
     let packets_before = packets::sent();
     let (caught_up, written) = Device::during(device, || {
         let Some(backlog) = backlog else { return wait_for_end(step, room.as_ref()).map(|()| None) };
@@ -311,9 +316,11 @@ fn costs_in_span(
     });
     let packets = packets::sent().zip(packets_before).and_then(|(after, before)| after.checked_sub(before));
     let used = window.map(Window::close).filter(|_| is_near(step.span().end));
+    let costs = bill.and_then(Bill::close);
     let resident_bytes: Option<u64> = pids.iter().map(|pid| Some(Usage::of(*pid)?.resident_bytes)).sum();
     Ok(Measured {
         used,
+        costs,
         written,
         // Of a cluster on other machines, only the clients' packets would count.
         packets: packets.filter(|_| !pids.is_empty()),

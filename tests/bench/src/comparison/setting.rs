@@ -17,7 +17,7 @@ pub struct Setting {
 }
 
 pub fn of(report: &Report) -> Setting {
-    let shown = ["processors", "link", "congestion control", "data in", "durability"];
+    let shown = ["processors", "link", "congestion control", "data in", "durability", "store", "prices"];
     let all = || report.machine.iter().chain(&report.conditions);
     let mut facts: Vec<Fact> = shown.iter().filter_map(|name| all().find(|fact| fact.name == *name).cloned()).collect();
     let of_engines: Vec<String> = (report.cases.iter().take(1).flat_map(|case| &case.candidates))

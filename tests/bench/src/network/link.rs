@@ -51,7 +51,7 @@ impl FromStr for Bandwidth {
 
 /// The delay of each packet in each direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Delay(pub(super) Duration);
+pub struct Delay(pub Duration);
 
 /// The percentage of lost packets.
 #[derive(Clone, Copy, Debug, PartialEq)]

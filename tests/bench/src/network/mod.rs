@@ -12,7 +12,7 @@ pub mod meter;
 mod options;
 mod relay;
 
-pub use link::Link;
+pub use link::{Delay, Link};
 pub use options::{PathArgs, Sweep};
 pub use relay::Disturbance;
 

@@ -157,13 +157,19 @@ impl Cluster<'_> {
         }
     }
 
+    /// Sets a configuration of a topic. Returns the broker's reason if it refuses that.
+    pub fn configure(&self, topic: &str, (key, value): (&str, &str)) -> io::Result<Option<String>> {
+        let configs = vec![AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) }];
+        let resources = vec![AlterConfigsResource { resource_type: 2, resource_name: topic.into(), configs }];
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        self.connect()?.ask(1, &request, |response| {
+            let refused = response.responses.iter().find(|it| it.error_code != 0);
+            Ok(refused.map(|it| format!("{}: {}", ErrorCode(it.error_code), it.error_message.as_deref().unwrap_or(""))))
+        })
+    }
+
     pub fn delete(&self, topic: Topic) -> io::Result<()> {
-        let configs =
-            vec![AlterableConfig { name: NO_UNDO.0.into(), config_operation: 0, value: Some(NO_UNDO.1.into()) }];
-        let resources =
-            vec![AlterConfigsResource { resource_type: 2, resource_name: topic.name.as_str().into(), configs }];
-        let no_undo = IncrementalAlterConfigsRequest { resources, validate_only: false };
-        self.connect()?.ask(1, &no_undo, |_may_be_refused| Ok(()))?;
+        let _may_be_refused = self.configure(&topic.name, NO_UNDO)?;
         let timeout_ms = SERVED_WITHIN.as_millis() as i32;
         let request =
             DeleteTopicsRequest { topic_names: vec![topic.name.as_str().into()], timeout_ms, ..Default::default() };

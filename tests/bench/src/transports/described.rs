@@ -1,7 +1,7 @@
 //! What the report says besides the figures: the first table, the conditions and the notes.
 
 use super::layer::{Congestion, ETHERNET_MTU_BYTES, Layer};
-use super::{cluster, disturbed, links, paths};
+use super::{cluster, costs, disturbed, links, paths};
 use crate::comparison::Fact;
 use crate::comparison::decision::{Column, Decision};
 use crate::comparison::sweep::{Curve, Sweep};
@@ -12,7 +12,7 @@ use crate::runner::CaseGroup;
 const BULK_CASES: [&str; 3] = ["one partition", "produce, acks=all", " × "];
 
 /// Each column is from the cluster if it was measured, and otherwise from a link.
-fn columns(groups: &[CaseGroup], link: Link, is_loopback: bool) -> Vec<Column> {
+fn columns(groups: &[CaseGroup], link: Link, is_loopback: bool, has_store: bool) -> Vec<Column> {
     let column = |title: &str, sources: &[(&str, &str)]| {
         let cases = || groups.iter().flat_map(|group| &group.cases);
         let found = sources.iter().find_map(|(part, figure)| {
@@ -24,6 +24,7 @@ fn columns(groups: &[CaseGroup], link: Link, is_loopback: bool) -> Vec<Column> {
     };
     let [partition, produce, bulk] = BULK_CASES;
     let of_bulk = |title, figure| column(title, &BULK_CASES.map(|case| (case, figure)));
+    let of_costs = |figure| column(figure, &[(partition, figure), (produce, figure)]).filter(|_| has_store);
     let has_bottleneck = link.bandwidth.is_some();
     let lost = if has_bottleneck { meter::DROPPED } else { paths::LOST };
     let columns = [
@@ -36,6 +37,9 @@ fn columns(groups: &[CaseGroup], link: Link, is_loopback: bool) -> Vec<Column> {
         of_bulk("packets lost", lost.name).filter(|_| !is_loopback),
         of_bulk("round trip under load", paths::ROUND_TRIP.name).filter(|_| !is_loopback),
         of_bulk("competing flow", meter::COMPETITOR.name).filter(|_| link.has_competitor),
+        of_costs(costs::SHARE.name),
+        of_costs(costs::MONTHLY.name),
+        of_costs(costs::OF_TERABYTE.name),
         column(
             "latency, p99",
             &[("latency, acks=all", "acknowledged p99"), ("round trips of 256 B", "round trip p99")],
@@ -57,7 +61,7 @@ pub fn decision(groups: &[CaseGroup], link: Link, layers: &[Layer], labels: &[St
             .filter(|((layer, label), _)| layer.label() == **label)
             .map(|((layer, _), name)| (*layer, name))
     };
-    let columns = columns(groups, link, !link.is_altered());
+    let columns = columns(groups, link, !link.is_altered(), layers.iter().any(|layer| layer.via_store));
     let has_costs = columns.first().is_some_and(|column| column.figure == cluster::THROUGHPUT.name);
     let encryption = all().filter(|(layer, _)| has_costs && !layer.tls).filter_map(|(plain, name)| {
         Some((name.clone(), all().find(|(layer, _)| *layer == Layer { tls: true, ..plain })?.1.clone()))
@@ -70,7 +74,7 @@ pub fn decision(groups: &[CaseGroup], link: Link, layers: &[Layer], labels: &[St
 pub fn decision_of_sweep(groups: &[CaseGroup], link: Link, sweep: &network::Sweep) -> Decision {
     let (property, values) = (sweep.property.clone(), sweep.values());
     let of_values = groups.chunks((groups.len() / values.len()).max(1));
-    let of_values: Vec<Vec<Column>> = of_values.map(|groups| columns(groups, link, false)).collect();
+    let of_values: Vec<Vec<Column>> = of_values.map(|groups| columns(groups, link, false, false)).collect();
     let curve = |(at, first): (usize, &Column)| Curve {
         title: first.title.clone(),
         points: of_values.iter().filter_map(|columns| columns.get(at).cloned()).collect(),

@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub const ETHERNET_MTU_BYTES: u16 = 1_452;
 /// Ten datagrams must fit into one buffer for the kernel, otherwise segmentation offload fails.
 const MTU_BYTES_MAX: u16 = 6_500;
+/// The end of the name of a candidate that replicates through the store.
+pub const VIA_STORE: &str = "+store";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -79,6 +81,8 @@ pub struct Layer {
     pub mtu_bytes: u16,
     /// `None`: the transport's default.
     pub congestion: Option<Congestion>,
+    /// The topics of a cluster replicate through an object store, and each node has a rack of its own.
+    pub via_store: bool,
 }
 
 /// Why the transport cannot be created.
@@ -142,7 +146,10 @@ pub fn label(transport: &str, is_encrypted: bool) -> String {
 impl fmt::Display for Layer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&if self.is_direct { label("grpc-direct", self.tls) } else { self.label() })?;
-        if self.mtu_bytes == ETHERNET_MTU_BYTES { Ok(()) } else { write!(f, "@{}", self.mtu_bytes) }
+        if self.mtu_bytes != ETHERNET_MTU_BYTES {
+            write!(f, "@{}", self.mtu_bytes)?;
+        }
+        f.write_str(if self.via_store { VIA_STORE } else { "" })
     }
 }
 
@@ -150,14 +157,18 @@ impl FromStr for Layer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let of = |transport, tls, mtu_bytes| Ok(Self { transport, tls, is_direct: false, mtu_bytes, congestion: None });
-        match text {
+        let link = text.strip_suffix(VIA_STORE);
+        let via_store = link.is_some();
+        let of = |transport, tls, mtu_bytes| {
+            Ok(Self { transport, tls, is_direct: false, mtu_bytes, congestion: None, via_store })
+        };
+        match link.unwrap_or(text) {
             "tcp" => of(Transport::Tcp, false, ETHERNET_MTU_BYTES),
             "tcp+tls" => of(Transport::Tcp, true, ETHERNET_MTU_BYTES),
             "grpc" => of(Transport::Grpc, false, ETHERNET_MTU_BYTES),
             "grpc+tls" => of(Transport::Grpc, true, ETHERNET_MTU_BYTES),
-            "grpc-direct" => Ok(Self { is_direct: true, .."grpc".parse()? }),
-            "grpc-direct+tls" => Ok(Self { is_direct: true, .."grpc+tls".parse()? }),
+            "grpc-direct" => Ok(Self { is_direct: true, via_store, .."grpc".parse()? }),
+            "grpc-direct+tls" => Ok(Self { is_direct: true, via_store, .."grpc+tls".parse()? }),
             "quic" => of(Transport::Quic, true, ETHERNET_MTU_BYTES),
             other => {
                 let bytes = other.strip_prefix("quic@").and_then(|bytes| bytes.parse::<u16>().ok());
@@ -165,7 +176,8 @@ impl FromStr for Layer {
                 let bytes = bytes.filter(fits).ok_or_else(|| {
                     format!(
                         "one of tcp, tcp+tls, grpc, grpc+tls, grpc-direct, grpc-direct+tls, quic (datagrams of \
-                         {ETHERNET_MTU_BYTES} bytes) and quic@BYTES, {} to {MTU_BYTES_MAX}",
+                         {ETHERNET_MTU_BYTES} bytes) and quic@BYTES, {} to {MTU_BYTES_MAX}; each also with {VIA_STORE} \
+                         at its end",
                         chronik_link_quic::MTU_BYTES_MIN
                     )
                 })?;
@@ -187,7 +199,11 @@ mod tests {
             assert_eq!(layer.needs_jumbo(), name == "quic@6000");
         }
         assert_eq!("quic@1452".parse::<Layer>().map(|layer| layer.to_string()), Ok("quic".into()));
-        for wrong in ["udp", "quic@65000", "quic@", "quic+tls"] {
+        for name in ["tcp+store", "grpc-direct+tls+store", "quic@6000+store"] {
+            let layer: Layer = name.parse().expect("there is one");
+            assert_eq!((layer.via_store, layer.to_string()), (true, name.to_owned()));
+        }
+        for wrong in ["udp", "quic@65000", "quic@", "quic+tls", "+store", "tcp+store+tls", "tcp+store+store"] {
             assert!(wrong.parse::<Layer>().is_err_and(|why| why.contains("1200 to 6500")), "{wrong}");
         }
     }

@@ -5,12 +5,14 @@
 //!   messages.
 //! - [`cluster`]: three nodes of the broker with a client. [`selection`]: which cases run.
 //! - [`paths`]: what transports report of their links. [`described`]: the first table and the conditions.
+//! - [`store`]: the object store of candidates that replicate through one. [`costs`]: the price of a cluster's replication.
 //!
 //! Frames, lanes and queues are the broker's own code; only the transport differs. Encrypted transports are compared with
 //! encrypted ones. Ratios refer to the first candidate, TCP with TLS.
 
 pub mod certs;
 pub mod cluster;
+pub mod costs;
 mod described;
 mod disturbed;
 pub mod end;
@@ -21,11 +23,12 @@ mod near;
 pub mod pair;
 mod paths;
 mod selection;
+pub mod store;
 mod work;
 
 use crate::comparison::options::{Comparing, Ending, Subject, distinct};
 use crate::network::{self, Link, PathArgs};
-use crate::runner::{CaseGroup, lag};
+use crate::runner::{CaseGroup, Observation, lag};
 use crate::{BenchError, broker, memory};
 use clap::{Args, ValueEnum};
 use disturbed::DisturbedCase;
@@ -34,6 +37,7 @@ pub use links::bytes;
 use links::{Extent, LinkCase};
 use pair::Turns;
 use selection::{Circumstances, Kind};
+use store::{StoreArgs, StoreError};
 use work::FRAME_BYTES_MAX;
 
 /// The node ids in the ends' certificates.
@@ -69,7 +73,8 @@ pub struct TransportsArgs {
     #[command(flatten)]
     comparing: Comparing,
     /// The transports to compare; ratios refer to the first one; `grpc` uses tonic, and `grpc-direct` the codec with
-    /// fewer copies; `quic@BYTES` uses datagrams of this size. [default:
+    /// fewer copies; `quic@BYTES` uses datagrams of this size; with `+store` at the end, clusters replicate through an
+    /// object store. [default:
     /// tcp+tls,grpc+tls,grpc-direct+tls,quic,tcp,grpc,grpc-direct,quic@6000; with --quick the first five]
     #[arg(long, value_delimiter = ',')]
     #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets belong to the help text")]
@@ -100,6 +105,8 @@ pub struct TransportsArgs {
     path: PathArgs,
     #[command(flatten)]
     cluster: cluster::ClusterArgs,
+    #[command(flatten)]
+    store: StoreArgs,
 }
 
 pub fn size(text: &str) -> Result<usize, String> {
@@ -177,6 +184,7 @@ impl TransportsArgs {
     fn name(&self, layer: Layer, reported: &str) -> String {
         let name = match self.level {
             _ if reported == layer.label() => layer.to_string(),
+            _ if layer.via_store => format!("{layer} (cluster: {reported})"),
             Level::Cluster if layer.is_direct => reported.replace("grpc", "grpc-direct"),
             Level::Cluster => reported.to_owned(),
             Level::Link | Level::Both => format!("{layer} (cluster: {reported})"),
@@ -248,7 +256,13 @@ pub fn run(args: &TransportsArgs) -> Result<(), BenchError> {
     let is_loopback = !links.iter().any(Link::is_altered);
     let circumstances = Circumstances { level: args.level, is_quick: quick, is_loopback, is_sweep: sweep.is_some() };
     let kinds = selection::kinds(&args.cases, circumstances)?;
-    let no_network = network::enter(&links, args.comparing.drawn())?;
+    let no_network = if !args.store.is_users_own() {
+        network::enter(&links, args.comparing.drawn())?
+    } else if is_loopback {
+        Some("your store could not be reached from one".to_owned())
+    } else {
+        return Err(StoreError::Unreachable.into());
+    };
     let settling = links.iter().map(settling_seconds).fold(0.0, f64::max);
     let comparing =
         if quick { args.comparing.clone().or(1, SECONDS_QUICK.max(2.0 * settling)) } else { args.comparing.clone() };
@@ -259,7 +273,12 @@ pub fn run(args: &TransportsArgs) -> Result<(), BenchError> {
     let (certs, seconds) = (place.path(), comparing.seconds());
     certs::make(certs, &NODES)?;
     let has_cluster = kinds.iter().any(|kind| kind.is_of_cluster());
-    let cluster = has_cluster.then(|| cluster::Cases::new(&args.cluster, &kinds, rate, seconds, quick)).transpose()?;
+    let store = args.store.open(&layers, &args.cluster.broker_set)?;
+    if store.is_some() && !has_cluster {
+        return Err(StoreError::NoCluster.into());
+    }
+    let cluster =
+        has_cluster.then(|| cluster::Cases::new(&args.cluster, store, &kinds, rate, seconds, quick)).transpose()?;
     let label = |layer: &Layer| cluster.as_ref().map_or_else(|| Ok(layer.label()), |it| it.label(*layer, certs));
     let labels = layers.iter().map(label).collect::<Result<Vec<_>, _>>()?;
     let names = distinct(layers.iter().zip(&labels).map(|(layer, label)| args.name(*layer, label)).collect());
@@ -293,6 +312,9 @@ pub fn run(args: &TransportsArgs) -> Result<(), BenchError> {
         let warm_up_seconds = WARM_UP_SECONDS + settling_seconds(&link);
         let turns = Turns { certs, ends: network::ends(), warm_up_seconds, seconds };
         Ok(match works[group % works.len()] {
+            Work::Link(_) | Work::Disturbed(..) if layer.via_store => {
+                vec![Observation::missing("only clusters use the store")]
+            }
             Work::Link(case) => {
                 let mut shown = case.observed(pair::measure(layer, &case.work, turns, None)?, network::is_own(), link);
                 shown.facts.extend(layer.datagrams().map(|words| ("datagrams", words)));

@@ -8,6 +8,7 @@ mod turns;
 use super::NODES;
 use super::layer::Layer;
 use super::selection::Kind;
+use super::store::Store;
 use crate::BenchError;
 use crate::broker::binary;
 use crate::comparison::Fact;
@@ -40,7 +41,7 @@ pub struct ClusterArgs {
     broker_binary: Option<PathBuf>,
     /// A setting of each node, as for `chronik serve --set`, such as topics.durability=replicated; repeatable.
     #[arg(long = "broker-set", value_name = "KEY=VALUE")]
-    broker_set: Vec<String>,
+    pub broker_set: Vec<String>,
     /// Directory for the nodes' data; by default the system's temporary directory.
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
@@ -65,6 +66,8 @@ pub struct Cases {
     binary: PathBuf,
     version: String,
     settings: Vec<String>,
+    /// Set if a candidate uses it. All candidates then report their costs.
+    store: Option<Store>,
     data_dir: Option<PathBuf>,
     catch_up_mb: u64,
     per_second: f64,
@@ -75,6 +78,7 @@ impl Cases {
     /// Checks that the broker exists, before anything is measured.
     pub fn new(
         args: &ClusterArgs,
+        store: Option<Store>,
         kinds: &[Kind],
         per_second: f64,
         seconds: f64,
@@ -92,6 +96,7 @@ impl Cases {
             binary,
             version,
             settings: args.broker_set.clone(),
+            store,
             data_dir: args.data_dir.clone(),
             catch_up_mb: args.catch_up_mb.unwrap_or(if quick { 16 } else { 64 }),
             per_second: per_second.min(RATE_MAX),
@@ -151,11 +156,14 @@ impl Cases {
         if !self.settings.is_empty() {
             facts.push(Fact::new("broker settings", self.settings.join(" ")));
         }
+        facts.extend(self.store.iter().flat_map(Store::conditions));
         facts
     }
 
     fn start(&self, layer: Layer, ends: Ends, certs: &Path) -> Result<Nodes, BenchError> {
-        Ok(Nodes::start(&self.binary, layer, ends, certs, self.data_dir.as_deref(), &self.settings, &NODES)?)
+        let mut settings = self.store.as_ref().map(|store| store.prepare(layer)).unwrap_or_default();
+        settings.extend(self.settings.iter().cloned());
+        Ok(Nodes::start(&self.binary, layer, ends, certs, self.data_dir.as_deref(), &settings, &NODES)?)
     }
 
     /// The label of the links that the nodes of a candidate report. Only `--broker-set` can make it differ from the candidate's.

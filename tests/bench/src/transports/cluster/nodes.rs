@@ -3,11 +3,14 @@
 use crate::admin::get;
 use crate::broker::{self, BrokerError};
 use crate::network::Ends;
+use crate::requests::topics::Cluster;
 use crate::transports::layer::{Layer, Transport, label};
 use crate::transports::paths::Samples;
+use crate::transports::store;
 use chronik_kit::broker::Process;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -91,6 +94,9 @@ impl Nodes {
             // The client of the latencies has a request in flight for each record, also on a long path.
             "limits.pending_requests_per_connection=10000".to_owned(),
         ];
+        if self.layer.via_store {
+            settings.push(format!("node.rack=zone-{}", node.id));
+        }
         if !listen.is_loopback() && !self.layer.tls {
             // The network namespace belongs to this run.
             settings.push("cluster.unsafe_plaintext_beyond_loopback=true".to_owned());
@@ -137,6 +143,21 @@ impl Nodes {
             node.process = Some(child);
         }
         Ok(())
+    }
+
+    pub fn is_via_store(&self) -> bool {
+        self.layer.via_store
+    }
+
+    /// Makes a new topic replicate in the way of the candidate.
+    pub fn route(&self, topic: &str) -> io::Result<()> {
+        if !self.layer.via_store {
+            return Ok(());
+        }
+        match (Cluster { bootstrap: &self.bootstrap(), tls: None }).configure(topic, store::OF_TOPIC)? {
+            Some(why) => Err(io::Error::other(format!("the nodes do not replicate through the store: {why}"))),
+            None => Ok(()),
+        }
     }
 
     /// The addresses of the admin ports.

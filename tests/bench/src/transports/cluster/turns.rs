@@ -2,7 +2,7 @@
 
 use super::client::{Paced, until_writable_again};
 use super::{BACK, CATCH_UP, CPU, FAILOVER, PEAK, RECORDS, SWITCHES, THROUGHPUT};
-use super::{Cases, Kind, Layer, NODES, Nodes, PARTITIONS, REPLICAS};
+use super::{Cases, Kind, Layer, NODES, Nodes, PARTITIONS, REPLICAS, SIZE};
 use crate::BenchError;
 use crate::ack_stages::Stages;
 use crate::machine::Window;
@@ -14,6 +14,7 @@ use crate::requests::load::Load;
 use crate::requests::topics::{Cluster, Topic};
 use crate::requests::work::{Direction, Work};
 use crate::runner::Observation;
+use crate::transports::costs::{self, Bill};
 use crate::transports::paths;
 use chronik_core::batch::Compression;
 use std::io;
@@ -24,6 +25,11 @@ use std::time::{Duration, Instant};
 /// Requests in flight on a connection, as with an idempotent producer.
 const IN_FLIGHT: usize = 5;
 const CONNECTIONS_MAX: usize = 64;
+/// Through the store, an acknowledgement takes about 0.3 s. So the client keeps more requests and bytes in flight.
+const IN_FLIGHT_VIA_STORE: usize = 20;
+const BYTES_VIA_STORE: usize = 64 << 20;
+/// Further warm-up, in which the nodes begin to use the store.
+const WARM_UP_VIA_STORE_SECONDS: f64 = 2.0;
 /// Node 1 dials node 2, so the records pass the bottleneck in the direction of the competing flow.
 const LEADER_AND_FOLLOWER: [i32; 2] = [1, 2];
 
@@ -43,7 +49,10 @@ impl Cases {
         let topic = Cluster { bootstrap: &bootstrap, tls: None }.create("bench-firewall".into(), 1, REPLICAS);
         let mut blocked = None;
         let block = || blocked = Some(Disturbance::NoUdp.begin());
-        let took = topic.and_then(|topic| until_writable_again(&bootstrap, &topic.name, block));
+        let took = topic.and_then(|topic| {
+            nodes.route(&topic.name)?;
+            until_writable_again(&bootstrap, &topic.name, block)
+        });
         Ok(Observation::default().figure(FAILOVER, took.map_err(BenchError::Requests)?.as_secs_f64() * 1e3))
     }
 
@@ -57,12 +66,16 @@ impl Cases {
         warm_up_seconds: f64,
     ) -> Result<Vec<Observation>, BenchError> {
         let nodes = self.start(layer, network::ends(), certs)?;
+        let warm_up_seconds = warm_up_seconds + if layer.via_store { WARM_UP_VIA_STORE_SECONDS } else { 0.0 };
         let mut turn = Turn { cases: self, bootstrap: nodes.bootstrap(), nodes, link, warm_up_seconds };
         let mut all = Vec::new();
         for kind in &self.kinds {
             // Nodes use another transport if theirs fails. Those of older releases cannot, and report no encryption.
             let before = turn.nodes.links();
             let shown = turn.measure(*kind);
+            if let Some(store) = &self.store {
+                store.settle(&turn.nodes);
+            }
             let reported = if *kind < Kind::CatchUp { turn.nodes.links() } else { before };
             all.push(match shown {
                 _ if reported != label && !reported.is_empty() => {
@@ -92,6 +105,10 @@ impl Turn<'_> {
         PreparedBatch::new(self.cases.batch_bytes, Compression::None)
     }
 
+    fn bill(&self) -> Option<Bill<'_>> {
+        Bill::open(&self.nodes, self.cases.store.as_ref()?.prices)
+    }
+
     fn measure(&mut self, kind: Kind) -> Result<Observation, BenchError> {
         let name = format!("bench-{}", crate::load::number());
         let topic = match kind {
@@ -100,6 +117,7 @@ impl Turn<'_> {
             _ => self.cluster().create(name, 1, REPLICAS),
         };
         let topic = topic.map_err(BenchError::Requests)?;
+        self.nodes.route(&topic.name).map_err(BenchError::Requests)?;
         let admins = self.nodes.admins();
         let (shown, stages) = match kind {
             // The nodes and their data are deleted next.
@@ -122,7 +140,10 @@ impl Turn<'_> {
             codec: Compression::None,
         };
         // The client must not be the limit: it has twice the bytes in flight that the path holds.
-        let connections = (2 * self.link.capacity_bytes()).div_ceil(partitions * batch.bytes.len() * IN_FLIGHT);
+        let (in_flight, of_store) =
+            if self.nodes.is_via_store() { (IN_FLIGHT_VIA_STORE, BYTES_VIA_STORE) } else { (IN_FLIGHT, 0) };
+        let connections =
+            (2 * self.link.capacity_bytes() + of_store).div_ceil(partitions * batch.bytes.len() * in_flight);
         let load = Load {
             work: &work,
             batch: &batch,
@@ -130,15 +151,17 @@ impl Turn<'_> {
             leaders: &topic.leaders,
             tls: None,
             connections: connections.clamp(1, CONNECTIONS_MAX),
-            in_flight: IN_FLIGHT,
+            in_flight,
             acks: if kind == Kind::ProduceAcks1 { 1 } else { ACKS_ALL },
         };
         load.during(|done| {
             sleep(Duration::from_secs_f64(self.warm_up_seconds));
             let paths_before = self.nodes.paths();
+            let bill = self.bill();
             let (window, meter, before) = (Window::open(&self.nodes.pids()), Meter::open(), done());
             sleep(Duration::from_secs_f64(self.cases.seconds));
             let (after, traffic, used) = (done(), meter.close(), window.close());
+            let spent_on_replication = bill.and_then(Bill::close);
             let mut samples = self.nodes.paths();
             samples.iter_mut().for_each(|(link, sample)| *sample = sample.since(paths_before.get(link)));
             let (bytes, batches) = ((after.bytes - before.bytes) as f64, (after.batches - before.batches) as f64);
@@ -159,6 +182,7 @@ impl Turn<'_> {
                 .figure_if_known(SWITCHES, together.map(|spent| spent.context_switches as f64 * 1e6 / bytes))
                 .figure_if_known(PEAK, together.map(|spent| spent.peak_bytes as f64 / 1e6));
             let shown = traffic.add_to(shown, (kind == Kind::Partition).then_some(bytes / used.seconds));
+            let shown = costs::add_to(shown, spent_on_replication, bytes / used.seconds);
             used.busy(paths::add_to(shown, &samples))
         })
     }
@@ -166,7 +190,9 @@ impl Turn<'_> {
     fn latency(&self, topic: &Topic) -> io::Result<Observation> {
         let Cases { per_second, seconds, .. } = *self.cases;
         let (leader, pids, warm_up_seconds) = (&topic.leaders[0], &self.nodes.pids(), self.warm_up_seconds);
-        Paced { leader, topic: &topic.name, per_second, warm_up_seconds, seconds, pids }.observe()
+        let bill = self.bill();
+        let shown = Paced { leader, topic: &topic.name, per_second, warm_up_seconds, seconds, pids }.observe()?;
+        Ok(costs::add_to(shown, bill.and_then(Bill::close), per_second * SIZE as f64))
     }
 
     /// Writes at least this many bytes, and returns how many.

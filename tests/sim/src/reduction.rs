@@ -52,6 +52,10 @@ pub enum Part {
     Tiers,
     /// Tiered storage in every run.
     Untiered,
+    /// In every run the nodes have racks, and topics replicate through the object store.
+    LinkOnly,
+    /// The objects of that replication have only the faults of all objects.
+    StreamFaults,
     /// Every run has a mirrored topic, and none of the other clients and procedures.
     Unmirrored,
     /// Every run has one lasting impairment, and no other faults.
@@ -137,6 +141,8 @@ impl Reduction {
                 Part::DiskLosses => scenario.node.several_disks.has_losses = false,
                 Part::Tiers => scenario.node.tiers.is_on = false,
                 Part::Untiered => scenario.node.tiers.is_on = true,
+                Part::LinkOnly => scenario.node.tiers.stream.is_on = true,
+                Part::StreamFaults => scenario.node.tiers.stream.has_faults = false,
                 Part::Unmirrored | Part::Unimpaired => {}
                 Part::WrongStore => scenario.node.tiers.accidents.wrong_store = false,
                 Part::SecondOwner => scenario.node.tiers.accidents.second_owner = false,
@@ -182,6 +188,8 @@ impl fmt::Display for Reduction {
             Part::DiskLosses => "disk-losses".into(),
             Part::Tiers => "tiers".into(),
             Part::Untiered => "untiered-runs".into(),
+            Part::LinkOnly => "link-only-runs".into(),
+            Part::StreamFaults => "stream-faults".into(),
             Part::Unmirrored => "unmirrored-runs".into(),
             Part::Unimpaired => "unimpaired-runs".into(),
             Part::WrongStore => "wrong-store".into(),
@@ -232,6 +240,8 @@ impl FromStr for Reduction {
                 "disk-losses" => Part::DiskLosses,
                 "tiers" => Part::Tiers,
                 "untiered-runs" => Part::Untiered,
+                "link-only-runs" => Part::LinkOnly,
+                "stream-faults" => Part::StreamFaults,
                 "unmirrored-runs" => Part::Unmirrored,
                 "unimpaired-runs" => Part::Unimpaired,
                 "wrong-store" => Part::WrongStore,
@@ -319,7 +329,8 @@ pub fn reduce(
     // A run with a mirror has none of the other parts.
     let is_mirror = left_out.0.contains(&Part::Unmirrored);
     let others = others.into_iter().filter(|part| !is_mirror || matches!(part, Part::LinkConditions | Part::Drift));
-    for part in faults.chain(others).filter(|part| !left_out.0.contains(part)) {
+    let of_stream = left_out.0.contains(&Part::LinkOnly).then_some(Part::StreamFaults);
+    for part in faults.chain(of_stream).chain(others).filter(|part| !left_out.0.contains(part)) {
         let tried = reduction.and(part);
         if let Some(run) = attempt(&tried) {
             (reduction, best) = (tried, run);

@@ -388,6 +388,8 @@ impl Scenario {
             // These faults need voters that have all replicas, and a dead node has lost its data already.
             self.faults.retain(|fault| !LOSS_FAULTS.contains(fault));
             self.accidents = Accidents::default();
+            // The rules about moves do not know that racks restrict them.
+            self.node.tiers.stream.shares_rack = false;
         }
         // The first node is the only one that loses records in such a run.
         let spoils = self.faults.iter().any(|it| matches!(it, Fault::Shorten | Fault::Rot | Fault::Misdirect));
@@ -467,7 +469,7 @@ impl Scenario {
     pub fn describe(&self) -> String {
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
         format!(
-            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
+            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
             self.nodes,
             self.span,
             if faults.is_empty() { "no faults".into() } else { faults.join(", ") },
@@ -494,6 +496,7 @@ impl Scenario {
             if self.replaces_sessions { "; sessions are replaced" } else { "" },
             if self.node.moves { "; topics move between storage engines" } else { "" },
             if self.node.tiers.is_on { "; tiered storage" } else { "" },
+            if self.node.tiers.stream.is_on { "; replication through the store" } else { "" },
             self.node.tiny_bytes.map(|bytes| format!("; a catch-up budget of {bytes} B")).unwrap_or_default(),
             self.procedures.describe() + self.accidents.describe() + self.node.several_disks.describe(),
         )

@@ -501,7 +501,7 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
         simulation.sim.spawn(SIMULATION, simulation.clone().change_rights());
         simulation.sim.spawn(SIMULATION, simulation.clone().change_quotas());
     }
-    if simulation.scenario.node.tiers.is_on {
+    if simulation.scenario.node.tiers.has_store() {
         simulation.sim.spawn(SIMULATION, simulation.clone().run_store());
     }
     if !simulation.run_until(simulation.scenario.span) {

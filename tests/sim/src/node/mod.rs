@@ -190,11 +190,14 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
         config.cluster.rebalance_interval_ms = millis(REBALANCE_INTERVAL);
         config.storage.segment.free_bytes_min = ByteSize(0);
     }
-    if settings.tiers.is_on {
+    settings.tiers.stream.configure(node, &mut config);
+    if settings.tiers.has_store() {
         let remote = &mut config.remote;
         (remote.url, remote.memory_bytes) = (Some("memory".into()), ByteSize(settings.tiers.memory_bytes));
         (remote.request_timeout_ms, remote.delete_delay_ms) =
             (millis(store::TIMEOUT), millis(settings.tiers.delete_delay));
+    }
+    if settings.tiers.is_on {
         // Records have the timestamp 1, so only their size makes them expire.
         (config.topics.retention_ms, config.topics.retention_check_interval_ms) = (Millis(-1), Millis(3_000));
     }
@@ -535,7 +538,7 @@ impl Node {
         let authorizer = authorizer::of(&config.authorization, &metadata);
         let store = SimStore::new(settings.tiers.model.clone(), runtime.clone());
         let begun = start::begin(Parts {
-            remote_store: settings.tiers.is_on.then(|| Arc::new(store) as _),
+            remote_store: settings.tiers.has_store().then(|| Arc::new(store) as _),
             config,
             runtime,
             engines,

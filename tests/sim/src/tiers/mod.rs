@@ -2,6 +2,7 @@
 
 pub mod owners;
 pub mod store;
+pub mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -46,6 +47,7 @@ pub struct Tiers {
     pub memory_bytes: i64,
     pub delete_delay: Duration,
     pub accidents: owners::Accidents,
+    pub stream: stream::Stream,
 }
 
 impl Tiers {
@@ -58,7 +60,13 @@ impl Tiers {
             memory_bytes: 1 << rng.between(15, 18),
             delete_delay: Duration::from_millis(if erases { 12_000 } else { rng.between(500, 3_000) }),
             accidents: owners::Accidents::of(rng.fork()),
+            stream: stream::Stream::of(rng.fork()),
         }
+    }
+
+    /// Whether the nodes have the store, for remote tiers or for replication.
+    pub fn has_store(&self) -> bool {
+        self.is_on || self.stream.is_on
     }
 }
 
@@ -127,6 +135,13 @@ impl Simulation {
     /// Runs the store. Checks the named objects after each commit and each deletion.
     pub async fn run_store(self: Rc<Self>) {
         self.sim.spawn(SIMULATION, self.clone().run_store_accidents());
+        let stream = &self.scenario.node.tiers.stream;
+        if stream.is_on {
+            self.sim.spawn(SIMULATION, self.clone().switch_ways());
+        }
+        if stream.is_on && stream.has_faults {
+            self.sim.spawn(SIMULATION, self.clone().disturb_stream());
+        }
         let mut checked = BTreeMap::new();
         loop {
             self.sim.sleep(SIMULATION, TICK).await;
@@ -203,6 +218,7 @@ impl Simulation {
         };
         let until = self.sim.elapsed() + PURGED_WITHIN;
         let model = || lock(&self.scenario.node.tiers.model);
+        model().stream_fault = None;
         // A repeated write of one object arrives after its deletion.
         let mut late = model().objects.keys().rfind(|key| key.contains("/records/")).cloned();
         loop {
@@ -214,7 +230,13 @@ impl Simulation {
             let left = model().objects.keys().find(|key| !key.contains(CHECK)).cloned();
             let topic: Option<TopicId> = self.image().and_then(|image| Some(image.pointers().next()?.0.topic));
             if left.is_none() && topic.is_none() {
-                return Ok(());
+                match self.stream_in_memory() {
+                    None => return Ok(()),
+                    Some(what) if self.sim.elapsed() > until => {
+                        return violation("an idle node keeps no records for the store", what);
+                    }
+                    Some(_) => {}
+                }
             }
             if self.sim.elapsed() > until {
                 return violation(

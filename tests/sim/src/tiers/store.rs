@@ -1,6 +1,7 @@
 //! An object store in memory, with all faults that [`chronik_core::remote::store`] allows.
 
 use super::owners::Accident;
+use super::stream::{StreamFault, is_of_stream};
 use crate::rng::Rng;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -37,6 +38,7 @@ pub struct Model {
     pub deletions: u64,
     pub happened: Vec<&'static str>,
     pub accident: Option<Arc<Accident>>,
+    pub stream_fault: Option<StreamFault>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,7 +54,20 @@ enum Fate {
 impl Model {
     pub fn new(faults: u64, rng: Rng) -> Self {
         let (objects, listed, late, lagging, refuses_until, now, deletions, happened) = Default::default();
-        Self { objects, listed, late, lagging, faults, refuses_until, now, rng, deletions, happened, accident: None }
+        Self {
+            objects,
+            listed,
+            late,
+            lagging,
+            faults,
+            refuses_until,
+            now,
+            rng,
+            deletions,
+            happened,
+            accident: None,
+            stream_fault: None,
+        }
     }
 
     /// Carries out what is due at this time.
@@ -87,7 +102,12 @@ impl Model {
             if self.objects.contains_key(&key) { self.listed.insert(key) } else { self.listed.remove(&key) };
     }
 
-    fn fate(&mut self) -> Fate {
+    fn fate(&mut self, key: &str) -> Fate {
+        match self.stream_fault.filter(|_| is_of_stream(key)) {
+            Some(StreamFault::Refuses) => return Fate::Refused,
+            Some(StreamFault::Hangs) => return Fate::Unanswered,
+            _ => {}
+        }
         if self.faults > 0 && self.now < self.refuses_until {
             return Fate::Refused;
         }
@@ -118,10 +138,10 @@ impl SimStore {
         self.accident.as_ref().filter(|own| lock(&self.model).accident.as_ref().is_some_and(|it| Arc::ptr_eq(it, own)))
     }
 
-    async fn request<T>(&self, serve: impl FnOnce(&mut Model, Fate) -> T) -> Result<T, StoreError> {
+    async fn request<T>(&self, key: &str, serve: impl FnOnce(&mut Model, Fate) -> T) -> Result<T, StoreError> {
         let (fate, result, latency) = {
             let mut model = lock(self.accident().and_then(|it| it.wrong.as_ref()).unwrap_or(&self.model));
-            let fate = model.fate();
+            let fate = model.fate(key);
             (fate, serve(&mut model, fate), model.rng.span(Duration::ZERO, LATENCY_MAX))
         };
         self.runtime.sleep(latency).await;
@@ -134,7 +154,8 @@ impl SimStore {
     }
 
     async fn change(&self, key: &str, content: Option<Bytes>) -> Result<(), StoreError> {
-        if let Some(accident) = self.accident() {
+        // The objects of the stream belong to no owner.
+        if let Some(accident) = self.accident().filter(|_| !is_of_stream(key)) {
             lock(&accident.changed).get_or_insert_with(|| key.to_owned());
         }
         let serve = |model: &mut Model, fate| match fate {
@@ -144,7 +165,7 @@ impl SimStore {
             }
             Fate::Refused => {}
         };
-        self.request(serve).await
+        self.request(key, serve).await
     }
 }
 
@@ -155,8 +176,21 @@ impl RemoteStore for SimStore {
     }
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
-        let object = self.request(|model, _| model.objects.get(key).cloned()).await?.ok_or(StoreError::NotFound)?;
-        Ok(range.map_or(object.clone(), |range| object.slice(range.start as usize..range.end as usize)))
+        let object =
+            self.request(key, |model, _| model.objects.get(key).cloned()).await?.ok_or(StoreError::NotFound)?;
+        let bytes = range.map_or(object.clone(), |range| object.slice(range.start as usize..range.end as usize));
+        if !is_of_stream(key) {
+            return Ok(bytes);
+        }
+        let fault = lock(&self.model).stream_fault;
+        match fault {
+            Some(StreamFault::ReadsHang) => std::future::pending().await,
+            Some(fault) => fault.spoil(bytes, &mut lock(&self.model).rng),
+            None => {
+                lock(&self.model).happened.push("records read from the store");
+                Ok(bytes)
+            }
+        }
     }
 
     async fn get_chunk(&self, key: &str, range: Range<u64>, _: u32) -> Result<Bytes, StoreError> {
@@ -175,6 +209,6 @@ impl RemoteStore for SimStore {
             let keys: Vec<_> = all.filter(|key| Some(key.as_str()) > after).take(LISTING_KEYS).cloned().collect();
             Listing { has_more: keys.len() == LISTING_KEYS, keys }
         };
-        self.request(serve).await
+        self.request(&folder, serve).await
     }
 }

@@ -8,6 +8,7 @@ use chronik_sim::reduction::{Part, Reduction};
 use chronik_sim::rng::Rng;
 use chronik_sim::scenario::{Fault, Scenario};
 use chronik_sim::simulation::{Outcome, run_reduced};
+use chronik_sim::tiers::stream::StreamFault;
 use chronik_sim::trace::TraceOutput;
 
 /// A share group and schemas make a run longer. The seeds were chosen for nodes with one disk.
@@ -117,6 +118,25 @@ fn a_cluster_spares_a_store_that_it_does_not_own() {
         missing.retain(|event| !outcome.seen.contains_key(event) && !outcome.faults.contains_key(event));
         if missing.is_empty() {
             return;
+        }
+    }
+    panic!("no run has {missing:?}");
+}
+
+#[test]
+fn records_go_through_a_store_with_each_fault() {
+    /// A run has one or two of them.
+    const RUNS_MAX: u64 = 100;
+    let short = "link-only-runs,schemas,shares,group,clients,rights,moves,drains,rebalances,disks,after=20000";
+    let short: Reduction = short.parse().expect("these parts exist");
+    let mut missing = StreamFault::ALL.map(StreamFault::name).to_vec();
+    missing.push("records read from the store");
+    for seed in 1..=RUNS_MAX {
+        let outcome = run_reduced(seed, TraceOutput::Silent, &short, None);
+        assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+        missing.retain(|event| !outcome.seen.contains_key(event) && !outcome.faults.contains_key(event));
+        if missing.is_empty() {
+            return assert_eq!(run_reduced(seed, TraceOutput::Silent, &short, None).trace_hash, outcome.trace_hash);
         }
     }
     panic!("no run has {missing:?}");

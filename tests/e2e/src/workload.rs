@@ -148,6 +148,22 @@ pub fn check_with_config(config: ClientConfig, writers: &[Written]) {
     check_records(&read_all(config), writers);
 }
 
+/// Like [`check`] for a compacted topic, in which only the last value of each key must be left. Returns how many values are gone.
+pub fn check_compacted(cluster: &Cluster, writers: &[Written]) -> usize {
+    let read = read_all(client(cluster));
+    let present: BTreeSet<&str> = read.values().flatten().map(|(_, text)| text.as_str()).collect();
+    let (mut remaining, mut gone) = (Vec::new(), 0);
+    for Written { name, acknowledged, renumbered } in writers {
+        let last: BTreeMap<u64, u64> = acknowledged.keys().map(|value| (value % KEYS, *value)).collect();
+        let mut kept = acknowledged.clone();
+        kept.retain(|value, _| last[&(value % KEYS)] == *value || present.contains(format!("{name}:{value}").as_str()));
+        gone += acknowledged.len() - kept.len();
+        remaining.push(Written { name, acknowledged: kept, renumbered: *renumbered });
+    }
+    check_records(&read, &remaining);
+    gone
+}
+
 fn check_records(read: &BTreeMap<i32, Vec<(i64, String)>>, writers: &[Written]) {
     let mut places: BTreeMap<(&str, u64), Vec<Place>> = BTreeMap::new();
     for (partition, records) in read {

@@ -26,6 +26,7 @@ const SIMULATED: &[&str] = &[
     "random-seeds-twice",
     "disk-seeds",
     "random-disk-seeds",
+    "random-store-seeds",
     "long-simulations",
     "single-faults-sample",
     "single-faults",
@@ -50,7 +51,7 @@ const SCHEMAS: &[&str] = &["schema-clients", "schema-oracles", "validation", "ba
 const SECURITY: &[&str] = &["logins", "tls", "fuzzing"];
 const STORED: &[&str] =
     &["disks", "drives", "compaction", "repairs", "backup", "backup-accidents", "main-job", "fuzzing"];
-const TIERS: &[&str] = &["tiers", "store-accidents", "sequences"];
+const TIERS: &[&str] = &["tiers", "store-accidents", "sequences", "via-store", "via-store-counters"];
 const TRANSACTIONS: &[&str] = &["transactions", "streams", "applications", "repairs"];
 
 /// The parts that test each folder or file. The longest path that matches counts. A file that none matches selects everything.
@@ -125,8 +126,11 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("tests/e2e/tests/e2e/monitoring.rs", &[&["browser"]]),
     ("tests/e2e/tests/e2e/restarts.rs", &[&["large", "upgrade"]]),
     ("tests/e2e/tests/e2e/several_disks/mod.rs", &[&["upgrade"]]),
-    ("tests/e2e/tests/e2e/tiers/proxy.rs", &[&["large"]]),
-    ("tests/e2e/tests/e2e/tiers/store.rs", &[&["large"]]),
+    ("tests/e2e/tests/e2e/tiers/proxy.rs", &[&["large", "via-store", "via-store-counters"]]),
+    ("tests/e2e/tests/e2e/tiers/records.rs", &[&["via-store-counters"]]),
+    ("tests/e2e/tests/e2e/tiers/store.rs", &[&["large", "upgrade", "via-store", "via-store-counters"]]),
+    ("tests/e2e/tests/e2e/transactions.rs", &[&["via-store"]]),
+    ("tests/e2e/tests/e2e/via_store/mod.rs", &[&["upgrade"]]),
     ("tests/fuzz", &[&["fuzzing"]]),
     ("tests/kit", &[ALL]),
     ("tests/released", &[]),

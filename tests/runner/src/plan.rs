@@ -129,6 +129,7 @@ pub const PARTS: &[Part] = &[
     search("random-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 400"#),
     search("random-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 60 --twice"#),
     search("random-disk-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 160 --twice --without one-disk-runs"#),
+    search("random-store-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 160 --twice --without link-only-runs"#),
     search("random-mirror-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --twice --without unmirrored-runs"#),
     search("random-impaired-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --without unimpaired-runs"#),
     Part { needs: &["sqlite"], reads: &[SQLITE], ..search("sqlite-seeds", Full, r#"make -B -C plugins/examples/sqlite CFLAGS=-O2 &&
@@ -182,6 +183,7 @@ pub const PARTS: &[Part] = &[
         "chronik-sim runs::clusters_survive_rollbacks",
         "chronik-sim runs::each_procedure_ends",
         "chronik-sim runs::further_disks",
+        "chronik-sim runs::records_go_through",
         "chronik-sim runs::the_same_seed",
         "chronik-sim several_disks::tests::an_only_copy_survives",
     ])),
@@ -280,6 +282,7 @@ pub const PARTS: &[Part] = &[
     real("procedures", Full, 2, Tests(e2e!["procedures::"])),
     real("backup", Full, 2, Tests(e2e!["backup::"])),
     Part { needs: &["seaweedfs"], reads: &["chronik-api/docs/tiered-storage.md"], ..real("tiers", Full, 2, Tests(e2e!["tiers::"])) },
+    Part { needs: &["seaweedfs"], ..real("via-store", Full, 1, Tests(e2e!["via_store::writers_", "via_store::a_compacted_", "via_store::transactions_"])) },
     real("main-job", Full, 1, Tests(e2e!["main_job::"])),
     Part { needs: &["prometheus", "helm"], reads: &[CHART], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },
     Part { needs: &["node", "browser"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
@@ -315,6 +318,7 @@ pub const PARTS: &[Part] = &[
     // These measure times.
     Part { load: Alone, needs: &["namespaces"], clients: &["prometheus"], ..real("transport-limits", Full, 1, Tests(e2e!["transport_limits::"])) },
     Part { load: Alone, ..real("disk-limits", Full, 1, Tests(e2e!["several_disks::limits::"])) },
+    Part { load: Alone, needs: &["seaweedfs"], clients: &[], ..real("via-store-counters", Full, 1, Tests(e2e!["via_store::counters::"])) },
     Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },
     // It takes all processor time. Beside other clusters, nodes would wait for a processor until they are fenced.
     Part { load: Alone, clients: &[], ..real("full-load", Full, 1, Tests(e2e!["full_load::"])) },

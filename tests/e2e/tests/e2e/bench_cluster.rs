@@ -15,7 +15,11 @@ fn report(words: &[&str]) -> Value {
 
 /// The median of the first side.
 fn figure(case: &Value, name: &str) -> f64 {
-    let figures = case["candidates"][0]["figures"].as_array().expect("a list");
+    figure_of(case, 0, name)
+}
+
+fn figure_of(case: &Value, side: usize, name: &str) -> f64 {
+    let figures = case["candidates"][side]["figures"].as_array().expect("a list");
     let found = figures.iter().find(|figure| figure["name"] == name);
     found.and_then(|figure| figure["median"].as_f64()).unwrap_or_else(|| panic!("no figure {name} in {case}"))
 }
@@ -31,6 +35,31 @@ fn each_size_of_batches_and_the_backlog_are_written_and_read() {
     assert!(figure(&cases[0], "checked") >= 1024.0 && figure(&cases[1], "checked") >= 16.0, "{report}");
     assert!(figure(&cases[2], "catch-up") > 0.0, "{report}");
     assert_eq!(report["decision"]["sweep"]["values"], json!(["1", "64"]));
+}
+
+/// The case has a candidate that uses the link, and then one that uses the store. A GiB is free.
+fn check_costs(case: &Value) {
+    let both = |name| [0, 1].map(|side| figure_of(case, side, name));
+    let [over_link, via_store] = both("bytes between racks");
+    assert!(over_link > 100.0 && via_store < over_link / 2.0, "{case}");
+    for name in ["writes and listings of the store", "reads of the store", "cost of replication"] {
+        let [over_link, via_store] = both(name);
+        assert!(over_link == 0.0 && via_store > 0.0, "{name}: {case}");
+    }
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn the_store_is_compared_with_the_link_at_the_given_prices() {
+    let both = ["--layers", "tcp,tcp+store", "--store-delay", "20ms", "--price-gib", "0"];
+    let of_cluster = report(&[&both[..], &["--batch-kib", "64", "--unacknowledged", "1024"]].concat());
+    check_costs(&of_cluster["cases"][0]);
+
+    let words = ["transports", "--quick", "--seconds", "2", "--cases", "produce", "--json", "-"];
+    let output = bench(&[&words[..], &both].concat()).output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let of_transports: Value = serde_json::from_slice(&output.stdout).expect("it is one JSON document");
+    check_costs(&of_transports["cases"][0]);
 }
 
 #[test]

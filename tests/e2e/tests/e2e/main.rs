@@ -55,3 +55,4 @@ mod transactions;
 mod transport_limits;
 mod upgrade;
 mod validation;
+mod via_store;

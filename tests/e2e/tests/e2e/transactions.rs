@@ -25,10 +25,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 const PROGRAMS: [&str; 2] = ["java", "librdkafka"];
-const COPIES: &str = "copies";
+pub const COPIES: &str = "copies";
 const PARTITIONS: usize = 3;
 /// Each program aborts every fifth transaction, and copies its records again.
 const ABORT_EVERY: &str = "5";
+pub const SETTINGS: [&str; 5] = [
+    "topics.default_partitions=3",
+    "topics.default_replication_factor=3",
+    // Each group has one member, and there are few transactional ids.
+    "groups.initial_rebalance_delay_ms=0",
+    "groups.offsets_partitions=3",
+    "transactions.state_partitions=3",
+];
 
 fn source(program: &str) -> String {
     format!("numbers-{program}")
@@ -222,20 +230,16 @@ fn read_by_member(file: &Path) -> BTreeSet<(usize, i64, u64)> {
 #[test]
 #[ignore = "run by tests/run"]
 fn records_are_copied_exactly_once_while_processes_are_killed() {
-    let (kills, size) = (number("CHRONIK_KILLS", 5), number("CHRONIK_TRANSACTION", 20));
+    copy_exactly_once(Cluster::start(3, &SETTINGS), number("CHRONIK_KILLS", 5), |_| {});
+}
+
+/// The cluster has the [`SETTINGS`]. `prepare` is called before the records for each kill are written.
+pub fn copy_exactly_once(mut cluster: Cluster, kills: u64, mut prepare: impl FnMut(&Cluster)) {
+    let size = number("CHRONIK_TRANSACTION", 20);
     let programs: Vec<Client> = PROGRAMS.into_iter().filter_map(client::client).collect();
     // Before each kill, each program needs 15 transactions by default, so that most of them happen while processes are missing.
     let each = number("CHRONIK_RECORDS", kills * 600) / programs.len() as u64;
-    let settings = [
-        "topics.default_partitions=3",
-        "topics.default_replication_factor=3",
-        // Each group has one member, and there are few transactional ids.
-        "groups.initial_rebalance_delay_ms=0",
-        "groups.offsets_partitions=3",
-        "transactions.state_partitions=3",
-    ];
     let mut rng = seeded(71);
-    let mut cluster = Cluster::start(3, &settings);
     for topic in programs.iter().map(|program| source(program.name)).chain([COPIES.to_owned()]) {
         let (ok, said) = cluster.run(&["topic", "create", &topic, "--bootstrap", &cluster.bootstrap()]);
         assert!(ok, "{said}");
@@ -251,6 +255,7 @@ fn records_are_copied_exactly_once_while_processes_are_killed() {
     let mut copiers: Vec<Running> = programs.iter().map(|program| start(program, &cluster, size)).collect();
     let (mut written, mut longest) = (0, Duration::ZERO);
     for nth in 1..=kills {
+        prepare(&cluster);
         let at = rng.index(programs.len());
         let upto = each * nth / kills;
         let transactions = ((upto - written) / size).max(1) as usize;

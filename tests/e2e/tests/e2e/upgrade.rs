@@ -7,6 +7,7 @@ mod disks;
 mod engines;
 mod obstacles;
 mod transports;
+mod via_store;
 
 use chronik_e2e::broker::{binary, free_port};
 use chronik_e2e::client;

@@ -5,7 +5,7 @@ mod backups;
 mod costs;
 mod one_topic;
 pub mod proxy;
-mod records;
+pub mod records;
 mod speed;
 pub mod store;
 

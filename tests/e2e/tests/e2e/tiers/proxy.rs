@@ -1,4 +1,4 @@
-//! Stands between brokers and the S3 server of a test. It counts requests, delays them, and refuses some.
+//! Stands between brokers and the S3 server of a test. It counts requests, delays them, refuses some, and spoils responses.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -16,6 +16,17 @@ pub enum Kind {
     Delete,
 }
 
+/// What happens to the response to a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Spoiled {
+    /// One bit of the content differs.
+    OtherBytes,
+    /// It says that the object does not exist.
+    Missing,
+    /// The connection is closed in the middle of the content.
+    CutOff,
+}
+
 /// A request that was answered.
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -31,6 +42,7 @@ pub struct Request {
 struct State {
     delay: Duration,
     refuses_each: u64,
+    spoils: Option<Spoiled>,
     arrived: u64,
     delayed: usize,
     most_delayed: usize,
@@ -71,6 +83,11 @@ impl Proxy {
         self.state().refuses_each = each;
     }
 
+    /// From now on, this happens to each read.
+    pub fn spoil(&self, how: Option<Spoiled>) {
+        self.state().spoils = how;
+    }
+
     /// The requests since the last call.
     pub fn take(&self) -> Vec<Request> {
         std::mem::take(&mut self.state().answered)
@@ -102,7 +119,7 @@ impl Proxy {
             };
             thread::sleep(delay);
             self.state().delayed -= 1;
-            let (answer, content) = if is_refused { refusal(&head) } else { self.forward(&head, &body)? };
+            let (mut answer, mut content) = if is_refused { refusal(&head) } else { self.forward(&head, &body)? };
             let target = second_word(&head).to_owned();
             let kind = match head.split(' ').next() {
                 Some("GET") if target.contains("list-type=") => Kind::List,
@@ -110,10 +127,24 @@ impl Proxy {
                 Some("DELETE") => Kind::Delete,
                 _ => Kind::Write,
             };
+            let spoils = self.state().spoils.filter(|_| kind == Kind::Read && !content.is_empty());
+            let middle = content.len() / 2;
+            match spoils {
+                Some(Spoiled::OtherBytes) => content[middle] ^= 1,
+                Some(Spoiled::Missing) => {
+                    answer = "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n".to_owned();
+                    content.clear();
+                }
+                Some(Spoiled::CutOff) => content.truncate(middle),
+                None => {}
+            }
             let status = second_word(&answer).parse().expect("a status");
             self.state().answered.push(Request { kind, target, bytes: (body.len() + content.len()) as u64, status });
             client.get_mut().write_all(format!("{answer}\r\n").as_bytes())?;
             client.get_mut().write_all(&content)?;
+            if spoils == Some(Spoiled::CutOff) {
+                return Ok(());
+            }
         }
     }
 

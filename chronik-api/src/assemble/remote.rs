@@ -20,6 +20,13 @@ pub fn store(config: &Config, purpose: Purpose) -> Result<Option<Arc<dyn RemoteS
     chronik_storage_remote::open_with(&options, &bucket).map(Some)
 }
 
+/// A second client of that store, for replication. Producers wait for it, so its threads have the usual priority.
+pub(crate) fn for_replication(config: &Config) -> Result<Option<Arc<dyn RemoteStore>>, OpenError> {
+    let Some(url) = config.remote.url.clone().filter(|_| config.is_cluster()) else { return Ok(None) };
+    let (options, bucket) = options(url, config, Purpose::Serve)?;
+    chronik_storage_remote::open_with(&Options { cache: None, prepare_thread: || {}, ..options }, &bucket).map(Some)
+}
+
 /// The bucket of a backup, with the credentials and the other keys of `[remote]`.
 pub(crate) fn for_backups(url: String, config: &Config) -> Result<Bucket, OpenError> {
     let (options, bucket) = options(url, config, Purpose::Trial)?;

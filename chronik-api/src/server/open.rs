@@ -62,6 +62,7 @@ pub async fn open(
     let plugins = Arc::new(Plugins::new(config, bound.options.program.clone()).watched_by(bound.runtime.tasks()));
     let (engines, defaults, growth) = open_engines(&plugins, bound).await?;
     let remote_store = crate::assemble::remote::store(config, Purpose::Serve)?;
+    let stream_store = crate::assemble::remote::for_replication(config)?;
     bound.options.node_certificates.load(config)?;
     watch_certificates(config, bound);
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
@@ -106,6 +107,7 @@ pub async fn open(
         runtime: bound.runtime.clone(),
         engines,
         remote_store,
+        stream_store,
         metadata: metadata.clone(),
         metrics: bound.metrics.clone(),
         channel,

@@ -14,8 +14,10 @@
 use crate::batch::Batch;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::pending::{Done, Started};
+use crate::time::Timestamp;
 use crate::wal::FileInfo;
 use bytes::Bytes;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Sent by a follower to open a stream from its leader.
@@ -64,6 +66,38 @@ pub struct FilePart {
     pub bytes: Bytes,
 }
 
+/// Identifies an object with records among those of its writer.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectId {
+    pub time: Timestamp,
+    pub nonce: u64,
+}
+
+/// The bytes of an object that one follower reads for all its partitions.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Span {
+    pub range: Range<u64>,
+    /// Their SHA-256.
+    pub digest: [u8; 32],
+}
+
+/// Sent by the leader's channel instead of [`Records`] whose batches are in the object store.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stored {
+    pub epoch: LeaderEpoch,
+    pub high_watermark: Offset,
+    pub log_start: Offset,
+    pub object: ObjectId,
+    pub span: Span,
+    /// The number of messages to this follower that name the object.
+    pub references: u32,
+    /// Where the batches are in the object. It is inside the span.
+    pub range: Range<u64>,
+}
+
 /// The leader's answer to [`Attach`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attached {
@@ -91,6 +125,11 @@ pub enum Message {
     Records(Records),
     FilePart(FilePart),
     Progress(Progress),
+    #[doc(hidden)]
+    Stored(Box<Stored>),
+    /// Sent by a follower's channel: why it could not get the batches of a [`Stored`].
+    #[doc(hidden)]
+    Unread(String),
 }
 
 /// What a channel reports.
@@ -126,16 +165,18 @@ pub struct Permit {
     bytes: u64,
     /// The follower is not in sync, so messages of other partitions may go first.
     pub is_catch_up: bool,
+    /// The follower may soon leave the in-sync set, so the message must take the fastest way.
+    pub is_late: bool,
 }
 
 impl Permit {
     pub fn new(account: Arc<dyn Account>, bytes: u64, is_catch_up: bool) -> Self {
         account.take(bytes);
-        Self { account: Some(account), bytes, is_catch_up }
+        Self { account: Some(account), bytes, is_catch_up, is_late: false }
     }
 
     pub fn unlimited() -> Self {
-        Self { account: None, bytes: u64::MAX, is_catch_up: false }
+        Self { account: None, bytes: u64::MAX, is_catch_up: false, is_late: false }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -188,5 +229,17 @@ pub trait ReplicationChannel: Send + Sync {
     #[doc(hidden)]
     fn passes_large_packets(&self, _to: NodeId, _done: Done<Option<bool>>) -> Started<Option<bool>> {
         Started::Now(None)
+    }
+
+    /// Whether the records of this stream may travel through the object store, which takes much longer than a round trip.
+    #[doc(hidden)]
+    fn is_via_store(&self, _to: NodeId, _log: LogId) -> bool {
+        false
+    }
+
+    /// Sees each event before the partitions do, and returns what they get now.
+    #[doc(hidden)]
+    fn intercept(&self, event: Event) -> Option<Event> {
+        Some(event)
     }
 }

@@ -138,12 +138,27 @@ section! {
         memory_bytes: ByteSize = ByteSize::mib(128), ByteSize::MIB..=4096 * ByteSize::MIB;
         /// A replica leaves the in-sync set if it lacks records for this time.
         replica_lag_max_ms: Millis = Millis::seconds(10), 100..=I32_MAX;
+        /// Options for topics with `chronik.replication.via=store`.
+        store: ReplicationStore = ReplicationStore::default();
         /// Options of the transport "tcp".
         tcp: Tcp = Tcp::default();
         /// Options of the transport "grpc".
         grpc: Grpc = Grpc::default();
         /// Options of the transport "quic".
         quic: Quic = Quic::default();
+    }
+}
+
+section! {
+    /// Options of replication through the object store.
+    pub struct ReplicationStore {
+        /// How often a leader writes an object, unless it is full earlier. A shorter time lowers the latency, and costs more requests.
+        interval_ms: Millis = Millis(250), 10..=500;
+        /// Records use the links if all followers together would get less than this in an interval.
+        bytes_min: ByteSize = ByteSize::kib(320), 0..=ByteSize::MIB * 8;
+        /// Memory for records that wait for the store, for objects that are being written, and for those that are being read: a third
+        /// for each. At the limit, records use the links.
+        memory_bytes: ByteSize = ByteSize::mib(384), ByteSize::MIB..=ByteSize::GIB * 64;
     }
 }
 

@@ -14,7 +14,7 @@ struct Limit {
 
 /// No workload reaches all limits at once. Those of writes, reads and replication leave room for connections, partitions and the
 /// program itself.
-const LIMITS: [Limit; 12] = [
+const LIMITS: [Limit; 13] = [
     // Half of the memory for all requests, which is an eighth.
     Limit { key: "limits.request_bytes", part: 16, of: |config| &mut config.limits.request_bytes },
     Limit { key: "limits.fetch_bytes", part: 16, of: |config| &mut config.limits.fetch_bytes },
@@ -32,6 +32,7 @@ const LIMITS: [Limit; 12] = [
     },
     Limit { key: "groups.share.memory_bytes", part: 16, of: |config| &mut config.groups.share.memory_bytes },
     Limit { key: "replication.memory_bytes", part: 16, of: |config| &mut config.replication.memory_bytes },
+    Limit { key: "replication.store.memory_bytes", part: 5, of: |config| &mut config.replication.store.memory_bytes },
     Limit { key: "remote.memory_bytes", part: 8, of: |config| &mut config.remote.memory_bytes },
     Limit { key: "storage.memory.bytes", part: 4, of: |config| &mut config.storage.memory.bytes },
 ];

@@ -30,6 +30,7 @@ use crate::partitions::throttle::Throttling;
 use crate::partitions::totals::Totals;
 use crate::partitions::{PartitionTable, compaction};
 use crate::remote::Remote;
+use crate::remote::stream::StoreChannel;
 use crate::repair::Repairs;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, TaskHandle, watch};
@@ -58,6 +59,9 @@ pub struct Parts {
     pub engines: Arc<Engines>,
     /// The store of `remote.url`.
     pub remote_store: Option<Arc<dyn RemoteStore>>,
+    /// Another client of that store, for replication through it.
+    #[doc(hidden)]
+    pub stream_store: Option<Arc<dyn RemoteStore>>,
     pub metadata: MetadataLog,
     pub metrics: Arc<Metrics>,
     pub channel: Arc<dyn ReplicationChannel>,
@@ -132,9 +136,10 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             runtime,
             engines,
             remote_store,
+            stream_store,
             metadata,
             metrics,
-            channel,
+            mut channel,
             authorizer,
             audit,
             cluster,
@@ -144,6 +149,10 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         } = parts;
         let node = NodeId(config.node.id);
         let no_room = Arc::new(Notify::new());
+        let store_channel = cluster.is_some().then(|| StoreChannel::new(&config, runtime.clone(), channel.clone()));
+        if let Some(store_channel) = &store_channel {
+            channel = store_channel.clone();
+        }
         let context = PartitionContext {
             node,
             channel,
@@ -221,6 +230,10 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         let cluster = handles;
         let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
         let remote = Remote::new(&config, remote_store, metadata.clone(), controller_client, partitions.clone());
+        if let Some(store_channel) = store_channel {
+            store_channel.start(&remote, stream_store);
+            metadata.listen(store_channel).await.ok_or(StartError::MetadataStopped)?;
+        }
         Ok(Begun {
             config,
             runtime,

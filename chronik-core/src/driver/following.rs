@@ -3,7 +3,7 @@
 use super::{Completion, Cut, HostEffect, PartitionDriver, Role};
 use super::{Part, RoleChange};
 use crate::batch::Batch;
-use crate::ids::Offset;
+use crate::ids::{NodeId, Offset};
 use crate::partition::follower::{Effect, Phase};
 use crate::pending::{Done, Started};
 use crate::replication::Message;
@@ -16,6 +16,17 @@ impl<K> PartitionDriver<K> {
     #[doc(hidden)]
     pub fn keeps_up(&self) -> bool {
         self.follower().is_some_and(|follower| follower.phase() == Phase::Streaming && !follower.lacks_committed())
+    }
+
+    /// The channel could not get records that this node has sent through the object store.
+    #[doc(hidden)]
+    pub fn missed_records(&mut self, from: NodeId, now: Now) {
+        if let Role::Follower(follower, Some(leader)) = &mut self.role
+            && *leader == from
+        {
+            follower.missed_records(now);
+            self.run(now);
+        }
     }
 
     pub(super) fn run_follower(&mut self, now: Now) -> bool {

@@ -184,6 +184,14 @@ impl<K> PartitionDriver<K> {
         }
     }
 
+    /// See [`crate::replication::ReplicationChannel::is_via_store`]. It applies until the follower attaches again.
+    #[doc(hidden)]
+    pub fn set_via_store(&mut self, follower: NodeId, is_via_store: bool) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.set_via_store(follower, is_via_store);
+        }
+    }
+
     pub(super) fn run_leader(&mut self, now: Now) -> bool {
         let mut busy = false;
         while let Role::Leader(leader) = &mut self.role
@@ -220,7 +228,8 @@ impl<K> PartitionDriver<K> {
             }
             // A slow read holds its whole permit, which other partitions then lack.
             let wanted = due.bytes_max.min(MESSAGE_BYTES_MAX).min(leader.replicas().read_bytes(to));
-            let Some(permit) = self.permits.ask(to, Urgency::of(leader.replicas(), to), wanted) else { continue };
+            let Some(mut permit) = self.permits.ask(to, Urgency::of(leader.replicas(), to), wanted) else { continue };
+            permit.is_late = leader.replicas().is_late(to);
             let mut bytes_max = wanted.min(permit.bytes());
             let mut given = None;
             if self.throttled && leader.replicas().is_catching_up(to) {

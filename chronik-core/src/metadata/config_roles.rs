@@ -14,7 +14,7 @@ pub enum Role {
     Setting,
     /// A setting that AlterConfigs keeps, since the tools that replace the others may not know it.
     KeptSetting,
-    /// A setting that names replicas or disks, so a restored broker does not have it.
+    /// A setting that names replicas, disks or the way between replicas, so a restored broker does not have it.
     ReplicaSetting,
     /// Which nodes, links or storage engines the cluster should use. AlterConfigs keeps it. A restored broker does not have it.
     Goal,

@@ -508,6 +508,13 @@ impl Follower {
         }
     }
 
+    /// Records of the stream will not arrive. The follower attaches again, since no later message may reveal the gap.
+    pub(crate) fn missed_records(&mut self, now: Now) {
+        if self.phase == Phase::Streaming {
+            self.wait(now);
+        }
+    }
+
     /// The log has passed everything below `end` to the operating system.
     pub fn written(&mut self, end: Offset) {
         self.written_end = self.written_end.max(end).min(self.log_end);

@@ -501,6 +501,10 @@ impl<K> Leader<K> {
         self.replicas.set_round_trip(follower, round_trip);
     }
 
+    pub(crate) fn set_via_store(&mut self, follower: NodeId, is_via_store: bool) {
+        self.replicas.set_via_store(follower, is_via_store);
+    }
+
     /// The session with a follower ended.
     pub fn session_down(&mut self, follower: NodeId) {
         self.replicas.session_down(follower);

@@ -44,6 +44,9 @@ const CHECK_GAP_MAX: Duration = Duration::from_millis(500);
 /// How long a hindered in-sync replica may lack records. One that can still write what it gets stays in sync.
 const LAG_MAX_IF_HINDERED: Duration = Duration::from_millis(500);
 
+/// A follower is late when it has lagged for this part of the time that it may. The rest is for catching up over the link.
+const LATE_AFTER_PART: u32 = 3;
+
 /// The current state of the leader's log.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderLog<'a> {
@@ -74,6 +77,8 @@ struct Replica {
     /// When the replica last reported, and the end of the leader's log at that time. If the replica later reaches that
     /// end, it was caught up then.
     reported: Option<(Monotonic, Offset)>,
+    /// See [`LATE_AFTER_PART`]. As of the last check.
+    is_late: bool,
 }
 
 impl Replica {
@@ -176,6 +181,7 @@ impl Replicas {
                 // After an election, every replica gets the full time.
                 caught_up_at: now,
                 reported: None,
+                is_late: false,
             });
         }
         self.in_sync = in_sync;
@@ -269,6 +275,7 @@ impl Replicas {
             return;
         }
         stream.measure(now);
+        let is_via_store = stream.is_via_store();
         replica.log_start = progress.log_start;
         replica.written_end = replica.written_end.max(progress.written_end);
         replica.durable_end = replica.durable_end.max(progress.durable_end.min(progress.written_end));
@@ -278,6 +285,9 @@ impl Replicas {
             && replica.written_end >= end_then
         {
             replica.caught_up_at = replica.caught_up_at.max(then);
+        } else if is_via_store {
+            // Reports may follow each other faster than records arrive. The follower would then never reach the end of the last one.
+            return;
         }
         replica.reported = Some((now, leader_end));
     }
@@ -287,6 +297,18 @@ impl Replicas {
         if let Some(stream) = self.stream_mut(node) {
             stream.set_round_trip(round_trip);
         }
+    }
+
+    /// See [`crate::replication::ReplicationChannel::is_via_store`]. A follower that catches up uses the link.
+    pub(crate) fn set_via_store(&mut self, node: NodeId, is_via_store: bool) {
+        let is_via_store = is_via_store && !self.is_catching_up(node);
+        if let Some(stream) = self.stream_mut(node) {
+            stream.set_via_store(is_via_store);
+        }
+    }
+
+    pub(crate) fn is_late(&self, node: NodeId) -> bool {
+        self.followers.get(&node).is_some_and(|replica| replica.is_late)
     }
 
     /// The session with a follower ended.
@@ -417,6 +439,7 @@ impl Replicas {
         for replica in self.followers.values_mut() {
             let has_everything = replica.stream.is_some() && replica.written_end >= log_end;
             replica.caught_up_at = if has_everything { now } else { now.min(replica.caught_up_at + missed) };
+            replica.is_late = replica.caught_up_at + self.lag_max / LATE_AFTER_PART < now;
         }
     }
 

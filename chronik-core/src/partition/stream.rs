@@ -29,6 +29,10 @@ pub(super) const GATHER_BYTES: u64 = 16 << 10;
 /// better than delayed records.
 pub(super) const GATHER_MAX: Duration = Duration::from_millis(2);
 
+/// The overdraft of a stream through the object store: 100 MB/s if records take 0.35 s. It is fixed, because a producer with acks=1
+/// would leave the follower behind while it grows. The node's memory for such records bounds the sum.
+pub(super) const STORE_OVERDRAFT_BYTES: u64 = 32 << 20;
+
 /// The state of a stream to one follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Stream {
@@ -38,6 +42,7 @@ pub struct Stream {
     credit_bytes: u64,
     sent_bytes: u64,
     overdraft: Overdraft,
+    overdraft_bytes_min: u64,
     /// End offset of the records that the follower has reported.
     answered: Offset,
     /// Bytes that are still to be sent. A very large number if unknown.
@@ -60,6 +65,7 @@ impl Stream {
             credit_bytes: attach.credit_bytes,
             sent_bytes: 0,
             overdraft: Overdraft::new(now, attach.credit_bytes),
+            overdraft_bytes_min: 0,
             answered: attach.log_end,
             unsent_bytes: if attach.log_end < leader_end { u64::MAX / 2 } else { 0 },
             records_sent_at: now,
@@ -86,6 +92,14 @@ impl Stream {
 
     pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
         self.overdraft.set_round_trip(round_trip);
+    }
+
+    pub(super) fn set_via_store(&mut self, is_via_store: bool) {
+        self.overdraft_bytes_min = if is_via_store { STORE_OVERDRAFT_BYTES } else { 0 };
+    }
+
+    pub(super) fn is_via_store(&self) -> bool {
+        self.overdraft_bytes_min > 0
     }
 
     /// The leader's log has grown by this many bytes.
@@ -160,7 +174,7 @@ impl Stream {
 
     /// Bytes of records that may be sent; zero if there are no records to send.
     fn credit_for(&self, leader_end: Offset) -> u64 {
-        let allowed = self.credit_bytes.saturating_add(self.overdraft.bytes());
+        let allowed = self.credit_bytes.saturating_add(self.overdraft.bytes().max(self.overdraft_bytes_min));
         if self.next < leader_end { allowed.saturating_sub(self.sent_bytes) } else { 0 }
     }
 

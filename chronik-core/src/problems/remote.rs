@@ -1,4 +1,4 @@
-//! The problems of tiered storage on this node.
+//! The problems of this node with the object store.
 
 use super::{Facts, Kind, Problem};
 use std::time::Duration;
@@ -17,10 +17,19 @@ pub struct RemoteFacts {
     pub failure: Option<(Duration, String)>,
     /// The longest time for which a segment has been due.
     pub upload_lag: Duration,
+    /// Why records do not replicate through the store.
+    #[doc(hidden)]
+    pub stream_failure: Option<String>,
 }
 
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
-    let (node, RemoteFacts { failure, upload_lag }) = (facts.node, &facts.remote);
+    let (node, RemoteFacts { failure, upload_lag, stream_failure }) = (facts.node, &facts.remote);
+    if let Some(why) = stream_failure {
+        let what = format!(
+            "Node {node} replicates over the links instead of through the object store, which costs money: {why}"
+        );
+        found.push(Problem::of(Kind::ReplicationStoreFails, false, what));
+    }
     if let Some((lasts, why)) = failure.as_ref().filter(|(lasts, _)| *lasts > REMOTE_FAILING_MAX) {
         let what = format!("Tiered storage has failed on node {node} for {} s: {why}", lasts.as_secs());
         found.push(Problem::of(Kind::RemoteFails, true, what).with_command(STATUS));

@@ -210,7 +210,8 @@ fn each_fact_has_its_problem() {
     assert_eq!(of(&compaction(61, true)), [Kind::CompactionBlocked]);
     let remote = |failing, lag| {
         let failure = Some((Duration::from_secs(failing), String::new()));
-        let facts = Facts { remote: RemoteFacts { failure, upload_lag: Duration::from_secs(lag) }, ..healthy(&image) };
+        let remote = RemoteFacts { failure, upload_lag: Duration::from_secs(lag), ..RemoteFacts::default() };
+        let facts = Facts { remote, ..healthy(&image) };
         find(&facts).first().map(|problem| problem.kind)
     };
     assert_eq!(

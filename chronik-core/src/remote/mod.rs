@@ -18,7 +18,7 @@
 //! - **Only the owner of the store writes to it, deletes in it, and trims its local logs** ([`owner`]).
 //!
 //! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`schemas`], `shares`, [`earlier`]: what is stored.
-//! [`plan`]: when records are uploaded, and when they expire.
+//! [`plan`]: when records are uploaded, and when they expire. `stream`: replication through the same store.
 
 pub mod earlier;
 pub mod garbage;
@@ -31,6 +31,8 @@ pub mod plan;
 pub mod schemas;
 #[doc(hidden)]
 pub mod shares;
+#[doc(hidden)]
+pub mod stream;
 #[cfg(test)]
 mod tests;
 

@@ -11,8 +11,10 @@
 //! | [`ASK`], [`ANSWER`] | Raft | a byte for the kind of the request ([`ASK_IDENTITY`], [`ASK_CONTROLLER`], [`ASK_TO_JOIN`], [`ASK_REGISTRATION`], [`ASK_VITALS`]), and the request or its answer in Protocol Buffers |
 //! | [`ATTACH`], [`ATTACHED`], [`RECORDS`], [`PROGRESS`] | replication | topic id (16 bytes), partition (4), fixed fields in network byte order, and for records the batches as they are stored |
 //! | [`FILE_PART`] | replication | the same beginning, and bytes of a segment's file |
+//! | `STORED`, `UNREAD` | replication | the same beginning, and a reference to batches in the object store, or why they were not read |
 //!
-//! New kinds are only sent to nodes that know them: see [`crate::greeting::PROTOCOL_REVISION`].
+//! New kinds are only sent to nodes that know them: see [`crate::greeting::PROTOCOL_REVISION`], and from release 0.4.0 on the
+//! feature `chronik.release`.
 
 /// The first frame of a lane, and its answer.
 pub const HELLO: u8 = 1;
@@ -41,6 +43,11 @@ pub const RECORDS: u8 = 34;
 pub const PROGRESS: u8 = 35;
 /// A part of a sealed segment, for a follower that has asked for files.
 pub const FILE_PART: u8 = 36;
+/// Records for a follower that are in the object store, and why a follower could not read such records.
+#[doc(hidden)]
+pub const STORED: u8 = 37;
+#[doc(hidden)]
+pub const UNREAD: u8 = 38;
 
 /// Requests the node's id, its data directory and what it knows of the cluster. This request and the next one are valid
 /// before the nodes are in the same cluster.

@@ -229,6 +229,7 @@ pub const PARTS: &[Part] = &[
         "chronik problems::lasting::",
         "chronik problems::mirrors::",
         "chronik problems::queues::",
+        "chronik problems::racks::",
         "chronik problems::security::",
         "chronik problems::storage::",
         "chronik problems::tasks::",

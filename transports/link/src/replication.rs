@@ -19,10 +19,12 @@ use chronik_core::batch::Batch;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::pending::{Done, Started};
 use chronik_core::replication::{
-    Attach, Attached, Event, FilePart, Message, Permit, Progress, Records, ReplicationChannel,
+    Attach, Attached, Event, FilePart, Message, ObjectId, Permit, Progress, Records, ReplicationChannel, Span, Stored,
 };
+use chronik_core::time::Timestamp;
 use chronik_core::wal::FileInfo;
 pub use chronik_proto_cluster::frames::{ATTACH, ATTACHED, FILE_PART, PROGRESS, RECORDS};
+use chronik_proto_cluster::frames::{STORED, UNREAD};
 use chronik_proto_cluster::greeting::FILES_SINCE;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -183,7 +185,7 @@ impl Owner for Inbox {
     }
 }
 
-/// Capacity for the fields before the batches. No other message is longer.
+/// Capacity for the fields before the batches. Only the messages about the object store are longer.
 const FIELDS_BYTES: usize = 80;
 
 /// Encodes a message. The batches' records are shared, not copied.
@@ -237,6 +239,24 @@ pub fn encode(log: &LogId, message: Message) -> Frame {
             fields.put_u64(part.file.bytes);
             fields.put_u64(part.position);
             FILE_PART
+        }
+        Message::Stored(stored) => {
+            fields.put_i32(stored.epoch.0);
+            fields.put_i64(stored.high_watermark.0);
+            fields.put_i64(stored.log_start.0);
+            fields.put_i64(stored.object.time.0);
+            fields.put_u64(stored.object.nonce);
+            fields.put_u64(stored.span.range.start);
+            fields.put_u64(stored.span.range.end);
+            fields.put_slice(&stored.span.digest);
+            fields.put_u32(stored.references);
+            fields.put_u64(stored.range.start);
+            fields.put_u64(stored.range.end);
+            STORED
+        }
+        Message::Unread(why) => {
+            fields.put_slice(why.as_bytes());
+            UNREAD
         }
     };
     let mut frame = Frame::new(kind, 0).with(fields.freeze());
@@ -310,17 +330,33 @@ pub fn decode(kind: u8, mut body: Bytes) -> Option<(LogId, Message)> {
             position: body.try_get_u64().ok()?,
             bytes: std::mem::take(&mut body),
         }),
+        STORED => Message::Stored(Box::new(Stored {
+            epoch: LeaderEpoch(body.try_get_i32().ok()?),
+            high_watermark: Offset(body.try_get_i64().ok()?),
+            log_start: Offset(body.try_get_i64().ok()?),
+            object: ObjectId { time: Timestamp(body.try_get_i64().ok()?), nonce: body.try_get_u64().ok()? },
+            span: decode_span(&mut body)?,
+            references: body.try_get_u32().ok()?,
+            range: body.try_get_u64().ok()?..body.try_get_u64().ok()?,
+        })),
+        UNREAD => Message::Unread(String::from_utf8(std::mem::take(&mut body).to_vec()).ok()?),
         _ => return None,
     };
     // Additional bytes would have an unknown meaning, so the message is refused.
     body.is_empty().then_some((log, message))
 }
 
+fn decode_span(body: &mut Bytes) -> Option<Span> {
+    let range = body.try_get_u64().ok()?..body.try_get_u64().ok()?;
+    let mut digest = [0; 32];
+    body.try_copy_to_slice(&mut digest).ok()?;
+    Some(Span { range, digest })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use chronik_core::batch::{Builder, RecordOut};
-    use chronik_core::time::Timestamp;
 
     const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 12 };
 
@@ -347,6 +383,16 @@ mod tests {
                 bytes: Bytes::from_static(b"frames"),
             }),
             Message::Progress(progress),
+            Message::Stored(Box::new(Stored {
+                epoch,
+                high_watermark: end,
+                log_start: Offset(2),
+                object: ObjectId { time: Timestamp(5), nonce: 6 },
+                span: Span { range: 10..90, digest: [8; 32] },
+                references: 4,
+                range: 20..70,
+            })),
+            Message::Unread("it does not exist".into()),
             Message::Attached(Attached::Stream { epoch, high_watermark: end }),
             Message::Attached(Attached::Diverged { epoch, last_epoch: LeaderEpoch(2), end }),
             Message::Attached(Attached::Reset { epoch, start: end, known: Bytes::from_static(b"known") }),
@@ -381,6 +427,7 @@ mod tests {
                 Message::Attached(Attached::Reset { known: bytes, .. }) | Message::FilePart(FilePart { bytes, .. }) => {
                     bytes.len()
                 }
+                Message::Unread(why) => why.len(),
                 _ => 0,
             };
             if opaque == 0 {

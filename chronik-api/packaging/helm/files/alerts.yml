@@ -259,6 +259,13 @@ groups:
         annotations:
           summary: "segments on {{ $labels.instance }} have waited {{ $value }} seconds for their upload"
           action: "raise remote.upload_bytes_per_second or remote.memory_bytes, or check the network to the object store"
+      - alert: ChronikReplicationStoreFails
+        expr: chronik_replication_store_failing > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} replicates over the links instead of through the object store, which costs money"
+          action: "`chronik cluster status` shows the cause; see the manual's page on replication through the store"
       - alert: ChronikTransactionStaysOpen
         # The default of transactions.max_timeout_ms: if you have changed that, change this number, too.
         expr: chronik_open_transaction_age_max_seconds > 900

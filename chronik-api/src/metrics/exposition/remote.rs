@@ -1,7 +1,7 @@
 //! The metrics of tiered storage. Those of topics are sums over the partitions that this broker leads.
 
 use super::{Families, Series, worst};
-use chronik_host::metrics::{RemotePartition, RemoteRequests, RemoteSample};
+use chronik_host::metrics::{RemotePartition, RemoteRequests, RemoteSample, StreamSample};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -42,5 +42,30 @@ pub(super) fn encode(sample: &RemoteSample, out: &mut Families<'_>) -> fmt::Resu
         "The longest time for which a use of the object store has failed",
         failing,
     )?;
-    out.gauge("chronik_remote_erased_topics", "Erased topics whose objects are being deleted", sample.erased_topics)
+    out.gauge("chronik_remote_erased_topics", "Erased topics whose objects are being deleted", sample.erased_topics)?;
+    encode_stream(&sample.stream.clone().unwrap_or_default(), out)
+}
+
+fn encode_stream(sample: &StreamSample, out: &mut Families<'_>) -> fmt::Result {
+    let counters: [Series<RemoteRequests, u64>; 2] = [
+        ("chronik_replication_store_requests", "Requests of replication to the object store", |it| it.requests),
+        ("chronik_replication_store_bytes", "Bytes that replication has written to the object store or read", |it| {
+            it.bytes
+        }),
+    ];
+    for (name, help, value) in counters {
+        out.counters(name, help, sample.requests.iter().map(|it| ([("operation", it.operation)], value(it))))?;
+    }
+    let help = "Records of topics that use the object store, for followers in other racks, by the way that they took";
+    let sent = sample.sent.iter().map(|(way, bytes)| ([("way", *way)], *bytes));
+    out.counters("chronik_replication_store_sent_bytes", help, sent)?;
+    let help = "Failures of this node's objects: writes, deletions, and reads by followers";
+    out.counter("chronik_replication_store_failures", help, sample.failures)?;
+    let help = "Whether records use the links because the object store fails";
+    out.gauge("chronik_replication_store_failing", help, u64::from(sample.failure.is_some()))?;
+    out.gauge(
+        "chronik_replication_store_memory_bytes",
+        "The used part of replication.store.memory_bytes",
+        sample.memory_bytes,
+    )
 }

@@ -12,6 +12,7 @@ mod lasting;
 #[cfg(target_os = "linux")]
 mod mirrors;
 mod queues;
+mod racks;
 mod security;
 mod storage;
 mod table;

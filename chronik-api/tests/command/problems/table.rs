@@ -58,6 +58,7 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::DiskOffline, "problems/disks", "an_absent_disk_is_named_until_it_is_replaced"),
     (Kind::DiskDrainWaits, "problems/disks", "a_drain_without_a_target_is_named_until_the_cordon_ends"),
     (Kind::TopicBeingRestored, "problems/mirrors", "an_interrupted_restore_of_a_topic_is_named_until_it_is_repeated"),
+    (Kind::ReplicationStoreFails, "problems/racks", "a_store_that_fails_replication_is_named_until_it_is_repaired"),
 ];
 
 /// The faults of these kinds need the tools of the end-to-end tests. `check` in that file asks another node, and ends the fault.

@@ -16,6 +16,8 @@ pub mod snapshot;
 pub mod stages;
 
 pub use counting::{ApiMetrics, Count, Gauge, Latency, Metrics, ThrottleCounts, Throttled, TopicMetrics};
+#[doc(hidden)]
+pub use remote::StreamSample;
 pub use remote::{RemoteFailure, RemotePartition, RemoteRequests, RemoteSample};
 pub use snapshot::{
     CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, LinkSample, MetricsSource,

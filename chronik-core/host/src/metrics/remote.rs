@@ -14,6 +14,22 @@ pub struct RemoteSample {
     pub failures: Vec<RemoteFailure>,
     /// The topics whose objects are being deleted.
     pub erased_topics: usize,
+    /// `None` for a single broker.
+    #[doc(hidden)]
+    pub stream: Option<StreamSample>,
+}
+
+/// Replication through the store.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct StreamSample {
+    pub requests: Vec<RemoteRequests>,
+    /// The bytes of such topics for followers in other racks, by the way that they took.
+    pub sent: Vec<(&'static str, u64)>,
+    pub failures: u64,
+    /// Why the links are used at present.
+    pub failure: Option<String>,
+    pub memory_bytes: u64,
 }
 
 impl RemoteSample {
@@ -22,6 +38,7 @@ impl RemoteSample {
         RemoteFacts {
             failure: self.failures.iter().map(|it| (it.lasts, it.why.clone())).max(),
             upload_lag: self.partitions.iter().map(|it| it.lag).max().unwrap_or_default(),
+            stream_failure: self.stream.as_ref().and_then(|stream| stream.failure.clone()),
         }
     }
 }

@@ -8,7 +8,7 @@
 //! is released, except messages to other nodes: these are sent under the lock, since receivers rely on their order.
 //!
 //! **Lock order.** No two locks are held at the same time, except the driver's and then one of these: the watchers',
-//! that of a lane's queue, those of the node's [`Totals`], or that of the [`AckSampler`]. The lock of [`turns`] is taken before the driver's.
+//! those of the channel, those of the node's [`Totals`], or that of the [`AckSampler`]. The lock of [`turns`] is taken before the driver's.
 //!
 //! - [`appending`]: batches and markers for the log of a leader.
 //! - [`effects`]: the effects of the driver.
@@ -408,11 +408,15 @@ impl Partition {
             let bytes: usize = records.batches.iter().map(|batch| batch.header.size_bytes()).sum();
             record_bytes = bytes as u64;
         }
-        let round_trip =
-            matches!(message, Message::Progress(_)).then(|| self.context.channel.round_trip(from)).flatten();
+        let channel = &self.context.channel;
+        let path = matches!(message, Message::Progress(_))
+            .then(|| (channel.round_trip(from), channel.is_via_store(from, self.id)));
         self.change_at(now, |driver, now| {
-            if let Some(round_trip) = round_trip {
-                driver.set_round_trip(from, round_trip);
+            if let Some((round_trip, is_via_store)) = path {
+                driver.set_via_store(from, is_via_store);
+                if let Some(round_trip) = round_trip {
+                    driver.set_round_trip(from, round_trip);
+                }
             }
             driver.received(from, message, now);
         });
@@ -426,6 +430,11 @@ impl Partition {
                 self.ack_sampler.durable(log.durable_end);
             }
         }
+    }
+
+    /// See [`PartitionDriver::missed_records`].
+    pub(crate) fn missed_records(self: &Arc<Self>, from: NodeId) {
+        self.change(|driver, now| driver.missed_records(from, now));
     }
 
     /// The in-sync set to request from the controller now; see [`PartitionDriver::next_in_sync_request`].

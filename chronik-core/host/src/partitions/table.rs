@@ -388,6 +388,7 @@ impl PartitionTable {
 
     /// Handles an event of the replication channel.
     pub fn handle(&self, event: Event) {
+        let Some(event) = self.context.channel.intercept(event) else { return };
         match event {
             Event::Message { from, log, message } => {
                 if let Some(partition) = self.get(log.topic, log.partition) {

@@ -68,7 +68,7 @@ pub(super) fn single_replica() -> RoleChange {
 }
 
 /// The only replica of a partition in the memory engine.
-pub(super) fn assignment() -> Assignment {
+pub(crate) fn assignment() -> Assignment {
     Assignment {
         id: LogId::default(),
         topic: "t".into(),

@@ -167,6 +167,7 @@ impl Remote {
             partitions,
             failures: failures.into_values().collect(),
             erased_topics: image.erased_remote_topics().count(),
+            stream: self.stream.get().map(|channel| channel.sample()),
         }
     }
 

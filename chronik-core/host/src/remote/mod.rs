@@ -8,6 +8,7 @@
 //!   [`schemas`] uploads that of the schema registry.
 //! - [`owner`]: whether this cluster may change the store. [`inherited`]: the last uploads of a former owner.
 //! - [`health`]: what fails, and what lags. [`inspect`]: reads a store without a running cluster.
+//! - `stream`: replication through the same store.
 
 mod chunks;
 mod commits;
@@ -24,6 +25,7 @@ mod pace;
 pub mod reads;
 mod schemas;
 mod state;
+pub(crate) mod stream;
 mod sweep;
 mod unreadable;
 mod upload;
@@ -49,7 +51,7 @@ use owner::Owner;
 use reads::Reads;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use upload::Uploads;
@@ -120,6 +122,8 @@ pub struct Remote {
     owner: Owner,
     index: Arc<Index>,
     pub reads: Arc<Reads>,
+    /// Set in a cluster.
+    stream: OnceLock<Arc<stream::StoreChannel>>,
 }
 
 /// Aborts a task when it is dropped.
@@ -151,6 +155,7 @@ impl Remote {
             commits: Commits::default(),
             sweeps: Semaphore::new(sweep::SWEEPS_MAX),
             owner: Owner::default(),
+            stream: OnceLock::new(),
             runtime,
             metadata,
             controller,

@@ -8,6 +8,7 @@ use crate::kafka::broker::Broker;
 use crate::kafka::undo;
 use crate::partitions::table::{kept, marking, reopening};
 use crate::partitions::{compaction, maintenance, removed, watermarks};
+use crate::remote::stream;
 use crate::repair::{self, scrub};
 use crate::runtime::TaskHandle;
 use chronik_config::{Config, Engine};
@@ -111,6 +112,7 @@ pub(super) fn of_cluster_node(
     let epoch = heartbeats.broker_epoch;
     let mut tasks = vec![
         restarting(broker, "high watermarks", |it| watermarks::run(it.partitions.clone())),
+        restarting(broker, stream::TASK, |it| it.remote.clone().sweep_stream()),
         restarting(broker, "free space", move |it| {
             // After a panic, the next refused write reports a full disk again.
             obstacles.set(Obstacle::NoRoom, None);

@@ -442,6 +442,7 @@ fn difference(
             topic_config::check_together(text_of)?;
             topic_config::check_tiering(image, name, &image.effective_config(after))?;
             topic_config::check_schemas(image, name, after)?;
+            topic_config::check_via(image, name, after)?;
             moves::check_replicas(image, before, after)?;
             let before =
                 |def: &TopicConfigDef| before.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));

@@ -263,6 +263,7 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
     topic_config::check(&configs, |def| image.topic_default(def))?;
     topic_config::check_tiering(image, &topic.name, &image.effective_config(&configs))?;
     topic_config::check_schemas(image, &topic.name, &configs)?;
+    topic_config::check_via(image, &topic.name, &configs)?;
     guards::check_level(image, &configs)?;
     leader_racks::check_change(image, &BTreeMap::new(), &configs)?;
     second_engine::check_new(&configs)?;

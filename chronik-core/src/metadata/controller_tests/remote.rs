@@ -51,6 +51,24 @@ fn configurations_follow_the_rules_of_kafka() {
 }
 
 #[test]
+fn replication_through_the_store_needs_a_store_and_the_release() {
+    const VIA: &str = "chronik.replication.via=store";
+    let (mut earlier, _) = with_store(Cluster::with_format_1(&[1]));
+    assert!(change(&mut earlier, VIA).is_err_and(|why| why.contains("--finalize")));
+    let (mut cluster, _) = with_store(Cluster::of(&[1]));
+    assert_eq!(change(&mut cluster, VIA), Ok(()));
+    assert!(cluster.image.topic("t").is_some_and(|topic| topic.config.is_via_store));
+    let configs = BTreeMap::from([("chronik.replication.via".to_owned(), "store".to_owned())]);
+    let internal = crate::metadata::topic_config::check_via(&cluster.image, "__consumer_offsets", &configs);
+    assert!(internal.is_err_and(|why| why.to_string().contains("internal topic")));
+
+    Arc::make_mut(&mut cluster.image.defaults).has_remote_store = false;
+    assert_eq!(change(&mut cluster, "retention.ms=5"), Ok(()), "the topic can still be changed");
+    assert_eq!(change(&mut cluster, "chronik.replication.via=link"), Ok(()));
+    assert!(change(&mut cluster, VIA).is_err_and(|why| why.contains("Set remote.url")));
+}
+
+#[test]
 fn only_the_leader_commits_and_pointers_outlive_their_topic() {
     let (mut cluster, log) = with_store(Cluster::of(&[1]));
     let asked = |epoch, version, nonce| {

@@ -8,6 +8,7 @@ use super::schemas::SchemaRules;
 use super::table::{TopicConfigDef, definition};
 use super::tiering::Tiering;
 use super::value::Value;
+use super::via::REPLICATION_VIA;
 use crate::batch::{Compression, TimestampType, Validation};
 use crate::ids::NodeId;
 use crate::partition::flush::Flush;
@@ -79,6 +80,9 @@ pub struct TopicConfig {
     pub flush_ms: i64,
     pub follower_throttled_replicas: ThrottledReplicas,
     pub index_interval_bytes: u32,
+    /// Whether records reach followers in other racks through the object store.
+    #[doc(hidden)]
+    pub is_via_store: bool,
     #[doc(hidden)]
     pub leader_racks: LeaderRacks,
     pub leader_throttled_replicas: ThrottledReplicas,
@@ -145,6 +149,7 @@ impl TopicConfig {
             flush_ms: number("flush.ms"),
             follower_throttled_replicas: ThrottledReplicas::read(&read("follower.replication.throttled.replicas")),
             index_interval_bytes: unsigned("index.interval.bytes") as u32,
+            is_via_store: read(REPLICATION_VIA).as_text() == "store",
             leader_racks: LeaderRacks::parse(&read(LEADER_RACKS).to_string()),
             leader_throttled_replicas: ThrottledReplicas::read(&read("leader.replication.throttled.replicas")),
             max_compaction_lag_ms: number("max.compaction.lag.ms"),

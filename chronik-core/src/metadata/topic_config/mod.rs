@@ -12,6 +12,7 @@ mod schemas;
 mod table;
 mod tiering;
 mod value;
+mod via;
 
 pub use effective::{CleanupPolicy, CompressionPolicy, Durability, ThrottledReplicas, TopicConfig};
 #[doc(hidden)]
@@ -23,6 +24,8 @@ pub use table::{
 };
 pub use tiering::{REMOTE_ENABLE, Tiering, check_tiering};
 pub use value::{Kind, Valid, Value, is_engine_name, normalised, split_list};
+#[doc(hidden)]
+pub use via::{REPLICATION_VIA, check_via};
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,7 @@
 use super::InvalidConfig;
 use super::schemas::{CONTEXT, KEY, LEVELS, MODE, STRATEGIES, VALUE};
 use super::value::{Kind, Valid, Value};
+use super::via::REPLICATION_VIA;
 use crate::metadata::config_roles::Role;
 use crate::metadata::guards::DELETE_PROTECTION;
 use crate::metadata::leader_racks::LEADER_RACKS;
@@ -217,6 +218,19 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
             &[],
             "A request to add replicas until each partition has this many. The controller removes it then. `chronik topic \
              replicas` sets it.",
+        )
+    },
+    TopicConfigDef {
+        role: Role::ReplicaSetting,
+        internal: true,
+        ..def(
+            REPLICATION_VIA,
+            Kind::String,
+            "link",
+            Valid::OneOf(&["link", "store"]),
+            &[],
+            "How records reach in-sync followers in other racks: over the 'link' between the nodes, or through the object 'store' \
+             of remote.url, which is slower and avoids traffic between the racks.",
         )
     },
     def(

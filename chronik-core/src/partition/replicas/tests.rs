@@ -268,6 +268,43 @@ fn a_distant_follower_that_writes_fast_gets_more_than_its_credit() {
 }
 
 #[test]
+fn only_a_follower_in_sync_gets_the_overdraft_of_the_store() {
+    let bounds = LogBounds { high_watermark: Offset(12), log_start: Offset(0) };
+    let allowed = |node| {
+        let mut replicas = replicas(&[ME, B], 1);
+        replicas.attach(at(0), node, attach(15, Some(4)), log(&epochs()));
+        replicas.set_via_store(node, true);
+        replicas.due(at(0), node, source(20, bounds)).map(|due| due.bytes_max)
+    };
+    assert_eq!([B, C].map(allowed), [Some(100 + crate::partition::stream::STORE_OVERDRAFT_BYTES), Some(100)]);
+}
+
+#[test]
+fn a_follower_that_is_steadily_behind_through_the_store_stays_in_sync() {
+    let epochs = epochs();
+    // The leader gets a record every 50 ms, and the follower reports as often. Returns whether it is late, and whether it stays.
+    let run = |behind: i64| {
+        let mut replicas = replicas(&[ME, B], 1);
+        replicas.attach(at(0), B, attach(20, Some(4)), log(&epochs));
+        replicas.set_via_store(B, true);
+        let mut was_late = false;
+        let mut stays = true;
+        for step in 1..100 {
+            let now = at(50 * step as u64);
+            let end = 20 + step;
+            replicas.sent(now, B, Offset(end), 1, source(end, LogBounds::default()));
+            let written = (end - behind).max(20);
+            replicas.progress(now, B, progress(written, written), Offset(end));
+            let log = LeaderLog { end: Offset(end), ..log(&epochs) };
+            stays &= replicas.wanted_in_sync(now, log, Durability::Fsync, &set(&[]), |_| true).is_none();
+            was_late |= replicas.is_late(B);
+        }
+        (was_late, stays)
+    };
+    assert_eq!([2, 6, 30].map(run), [(false, true), (true, true), (true, false)]);
+}
+
+#[test]
 fn credit_limits_records_but_not_news() {
     let epochs = epochs();
     let mut replicas = replicas(&[ME, B], 1);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::requests::{Answer, Request};
-use chronik_core::replication::{Attach, Attached, FilePart, Message, Progress, Records};
+use chronik_core::replication::{Attach, Attached, FilePart, Message, ObjectId, Progress, Records, Span, Stored};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::FileInfo;
 use chronik_link::handshake::{HELLO, Identity, Place, Plane, WELCOME, answer, greet};
@@ -253,6 +253,16 @@ pub(super) fn replication_messages() -> Vec<Message> {
         Message::Attached(Attached::Reset { epoch, start: Offset(9), known: bytes::Bytes::from_static(b"known") }),
         Message::Attached(Attached::Fenced { current: LeaderEpoch(4) }),
         Message::Attached(Attached::NotYet { epoch }),
+        Message::Stored(Box::new(Stored {
+            epoch,
+            high_watermark: end,
+            log_start: Offset(0),
+            object: ObjectId { time: Timestamp(1), nonce: 2 },
+            span: Span { range: 0..200, digest: [3; 32] },
+            references: 2,
+            range: 100..200,
+        })),
+        Message::Unread("it does not exist".into()),
         Message::Records(Records { epoch, high_watermark: end, log_start: Offset(1), batches: Vec::new() }),
         Message::Records(Records { epoch, high_watermark: end, log_start: Offset(0), batches: vec![batch] }),
     ]

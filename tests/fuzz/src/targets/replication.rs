@@ -214,6 +214,7 @@ impl Node {
                     Message::Records(records) if records.batches.is_empty() => 16,
                     Message::Records(_) | Message::FilePart(_) => 32,
                     Message::Progress(_) => 64,
+                    Message::Stored(_) | Message::Unread(_) => unreachable!("only the channel sends these"),
                 };
                 let frame = replication::encode(&LOG, message);
                 assert!(

@@ -536,9 +536,10 @@ impl Node {
         };
         self.started.borrow_mut().metadata = Some(metadata.clone());
         let authorizer = authorizer::of(&config.authorization, &metadata);
-        let store = SimStore::new(settings.tiers.model.clone(), runtime.clone());
+        let store = Arc::new(SimStore::new(settings.tiers.model.clone(), runtime.clone()));
         let begun = start::begin(Parts {
-            remote_store: settings.tiers.has_store().then(|| Arc::new(store) as _),
+            remote_store: settings.tiers.has_store().then(|| store.clone() as _),
+            stream_store: settings.tiers.has_store().then(|| store.clone() as _),
             config,
             runtime,
             engines,

@@ -82,6 +82,7 @@ impl TestBroker {
         metadata.register(None, Vec::new(), true, Vec::new()).await.expect("registered");
         let begun = start::begin(start::Parts {
             remote_store: None,
+            stream_store: None,
             authorizer: authorizer::of(&config.authorization, &metadata),
             config,
             runtime: runtime.clone(),

@@ -1,0 +1,41 @@
+//! Replication through the object store.
+
+use super::*;
+use chronik_kit::http::Request;
+
+/// Whether a node has sent records through the store.
+fn uses_store(nodes: &Nodes, node: usize) -> bool {
+    let metrics = Request::get("/metrics").send(nodes.address(node, 1)).map(|it| it.body).unwrap_or_default();
+    let sent = |line: &str| {
+        line.starts_with("chronik_replication_store_sent_bytes_total{way=\"store\"}") && !line.ends_with(" 0")
+    };
+    metrics.lines().any(sent)
+}
+
+#[test]
+fn a_store_that_fails_replication_is_named_until_it_is_repaired() {
+    let home = tempfile::tempdir().expect("a directory");
+    let store = home.path().join("store");
+    fs::create_dir(&store).expect("created");
+    let mut nodes = Nodes::pair(&format!("remote.url = 'file://{}'\nreplication.store.bytes_min = 0", store.display()));
+    for node in nodes.ids() {
+        nodes.edit(node, "data_dir = 'data'", &format!("data_dir = 'data', rack = 'r{node}'"));
+    }
+    nodes.start_first();
+    nodes.join(OTHER);
+    nodes.wait("both nodes take replicas", || {
+        nodes.try_run("topic create t --replication-factor 2 --config chronik.replication.via=store", "").is_ok()
+    });
+    nodes.wait("a record goes through the store", || {
+        nodes.run("produce t", "first\n");
+        nodes.ids().any(|node| uses_store(&nodes, node))
+    });
+    fs::rename(&store, home.path().join("kept")).and_then(|()| fs::write(&store, "")).expect("replaced by a file");
+    nodes.run("produce t", "second\n");
+    for node in nodes.ids() {
+        nodes.shows(node, Kind::ReplicationStoreFails, "Check the object store");
+    }
+    fs::remove_file(&store).and_then(|()| fs::rename(home.path().join("kept"), &store)).expect("put back");
+    nodes.ends(Kind::ReplicationStoreFails);
+    assert!(nodes.records("t").ends_with("first\nsecond\n"));
+}

@@ -79,6 +79,8 @@ struct Replica {
     reported: Option<(Monotonic, Offset)>,
     /// See [`LATE_AFTER_PART`]. As of the last check.
     is_late: bool,
+    /// As of the last check. The store would take longer than [`LAG_MAX_IF_HINDERED`] allows.
+    is_hindered: bool,
 }
 
 impl Replica {
@@ -182,6 +184,7 @@ impl Replicas {
                 caught_up_at: now,
                 reported: None,
                 is_late: false,
+                is_hindered: false,
             });
         }
         self.in_sync = in_sync;
@@ -308,7 +311,7 @@ impl Replicas {
     }
 
     pub(crate) fn is_late(&self, node: NodeId) -> bool {
-        self.followers.get(&node).is_some_and(|replica| replica.is_late)
+        self.followers.get(&node).is_some_and(|replica| replica.is_late || replica.is_hindered)
     }
 
     /// The session with a follower ended.
@@ -427,6 +430,11 @@ impl Replicas {
     /// The replicas are settled, and the time until the next check does not count as lag.
     pub(crate) fn pause_checks(&mut self) {
         self.was_settled = true;
+        // Over the link, each later check may find the replicas settled, too.
+        for replica in self.followers.values_mut() {
+            replica.is_late = false;
+            replica.is_hindered = false;
+        }
     }
 
     /// Updates when each follower was last caught up. A follower without missing records sends no reports, however long
@@ -443,6 +451,18 @@ impl Replicas {
         }
     }
 
+    /// The shorter limit of a newly hindered follower does not count the time that its records have spent in the store.
+    fn update_hindered(&mut self, now: Monotonic, hindered: &BTreeSet<NodeId>) {
+        for (node, replica) in &mut self.followers {
+            let is_hindered = hindered.contains(node);
+            let is_via_store = replica.stream.as_ref().is_some_and(Stream::is_via_store);
+            if is_hindered && is_via_store && !replica.is_hindered && !replica.is_late {
+                replica.caught_up_at = now;
+            }
+            replica.is_hindered = is_hindered;
+        }
+    }
+
     /// The in-sync set to request from the controller. `None` if it equals the current one or a request is open. It
     /// excludes replicas that have lacked records for too long, and includes those that have all committed records and
     /// have reached the start of this leader epoch. `hindered` and `may_join`: see the module documentation.
@@ -455,6 +475,7 @@ impl Replicas {
         may_join: impl Fn(NodeId) -> bool,
     ) -> Option<BTreeSet<NodeId>> {
         self.update_caught_up(now, log.end);
+        self.update_hindered(now, hindered);
         if self.asked.is_some() {
             return None;
         }

@@ -61,7 +61,7 @@ fn encode_stream(sample: &StreamSample, out: &mut Families<'_>) -> fmt::Result {
     out.counters("chronik_replication_store_sent_bytes", help, sent)?;
     let help = "Failures of this node's objects: writes, deletions, and reads by followers";
     out.counter("chronik_replication_store_failures", help, sample.failures)?;
-    let help = "Whether records use the links because the object store fails";
+    let help = "Whether records use the links because the object store fails, or memory or racks are missing";
     out.gauge("chronik_replication_store_failing", help, u64::from(sample.failure.is_some()))?;
     out.gauge(
         "chronik_replication_store_memory_bytes",

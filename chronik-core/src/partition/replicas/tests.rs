@@ -305,6 +305,28 @@ fn a_follower_that_is_steadily_behind_through_the_store_stays_in_sync() {
 }
 
 #[test]
+fn a_late_follower_uses_the_store_again_when_it_has_all_records() {
+    let mut replicas = with_followers([20, 20]);
+    assert_eq!(first_request(&mut replicas, 0, 500, 21), None);
+    assert!(replicas.is_late(B));
+    replicas.pause_checks();
+    assert!(!replicas.is_late(B));
+}
+
+#[test]
+fn a_hindered_follower_gets_the_link_and_its_whole_time() {
+    let epochs = epochs();
+    let log = LeaderLog { end: Offset(21), ..log(&epochs) };
+    let mut replicas = replicas(&[ME, B], 1);
+    replicas.attach(at(0), B, attach(20, Some(4)), log);
+    replicas.set_via_store(B, true);
+    let stays = |ms| {
+        replicas.wanted_in_sync(at(ms), log, Durability::Fsync, &set(&[B]), |_| true).is_none() && replicas.is_late(B)
+    };
+    assert_eq!([300, 550, 800, 850].map(stays), [true, true, true, false]);
+}
+
+#[test]
 fn credit_limits_records_but_not_news() {
     let epochs = epochs();
     let mut replicas = replicas(&[ME, B], 1);

@@ -46,6 +46,19 @@ pub fn written_at(key: &str) -> Option<Timestamp> {
     time.parse().ok().map(Timestamp)
 }
 
+/// Why a node in this rack can use the store for none of the other nodes, which are in these racks.
+pub fn lack_of_racks(own: Option<&str>, others: &[Option<&str>]) -> Option<&'static str> {
+    if others.is_empty() {
+        None
+    } else if own.is_none() {
+        Some("it has no node.rack")
+    } else if others.iter().all(|rack| rack.is_none() || *rack == own) {
+        Some("no node has another node.rack")
+    } else {
+        None
+    }
+}
+
 pub fn bytes_of(records: &Records) -> u64 {
     records.batches.iter().map(|batch| batch.header.size_bytes() as u64).sum()
 }

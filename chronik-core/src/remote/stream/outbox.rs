@@ -29,6 +29,9 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 /// A failure is reported for this long after its pause. By then the next attempt has failed, if the cause remains.
 const REPORTED_FOR: Duration = Duration::from_secs(10);
 
+/// Why a leader or a follower cannot hold more records.
+pub const NO_MEMORY: &str = "replication.store.memory_bytes is used up";
+
 /// How records reach a follower in another rack. All ways but the first use the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
@@ -126,6 +129,8 @@ pub struct Outbox {
     /// The beginning of the present interval while the node is not busy, and the bytes since then.
     quiet: (Monotonic, u64),
     pauses: BTreeMap<NodeId, Pause>,
+    /// When records last used the link for lack of memory.
+    full_at: Option<Monotonic>,
     sent_bytes: [u64; Way::ALL.len()],
 }
 
@@ -145,6 +150,7 @@ impl Outbox {
             busy_until: Monotonic::default(),
             quiet: (Monotonic::default(), 0),
             pauses: BTreeMap::new(),
+            full_at: None,
             sent_bytes: [0; Way::ALL.len()],
         }
     }
@@ -243,7 +249,11 @@ impl Outbox {
                 return Err(Way::Small);
             }
         }
-        self.waiting.reserve(bytes + MESSAGE_BYTES).ok_or(Way::Memory)
+        let memory = self.waiting.reserve(bytes + MESSAGE_BYTES);
+        if memory.is_none() {
+            self.full_at = Some(now);
+        }
+        memory.ok_or(Way::Memory)
     }
 
     /// Whether the node sends too little for an object, also with these bytes. Waiting would then only add latency.
@@ -310,6 +320,7 @@ impl Outbox {
         }
         self.busy_until = now + self.settings.interval * BUSY_INTERVALS;
         let Some(memory) = self.writing.reserve(bytes) else {
+            self.full_at = Some(now);
             self.resolve(now, number, Err(Way::Memory));
             return None;
         };
@@ -389,8 +400,15 @@ impl Outbox {
 
     /// Why records use the link although their topic asks for the store.
     pub fn failure(&self, now: Monotonic) -> Option<&str> {
-        let last = self.pauses.values().max_by_key(|pause| pause.until)?;
-        (self.has_topics() && now < last.until + REPORTED_FOR).then_some(last.why.as_str())
+        if !self.has_topics() {
+            return None;
+        }
+        if let Some(last) = self.pauses.values().max_by_key(|pause| pause.until)
+            && now < last.until + REPORTED_FOR
+        {
+            return Some(&last.why);
+        }
+        self.full_at.is_some_and(|at| now < at + REPORTED_FOR).then_some(NO_MEMORY)
     }
 
     pub fn sent_bytes(&self, way: Way) -> u64 {

@@ -1,7 +1,7 @@
 //! An outbox with a link that notes what it gets, and the content of objects.
 
 use super::layout::{Places, pack, unpack};
-use super::outbox::{FOLLOWER_BYTES_MAX, Opened, Outbox, Settings, Way};
+use super::outbox::{FOLLOWER_BYTES_MAX, NO_MEMORY, Opened, Outbox, Settings, Way};
 use super::*;
 use crate::batch::{Batch, Builder, RecordOut};
 use crate::crc32c::crc32c;
@@ -196,6 +196,16 @@ fn records_beyond_the_memory_use_the_link_in_order() {
     }
     assert_eq!(node.sent(), "2: batch 0, 2: batch 1, 2: batch 2");
     assert_eq!(node.outbox.sent_bytes(Way::Memory), 3 * batch(0, 1_000).header.size_bytes() as u64);
+    assert_eq!([9_999, 10_000].map(|ms| node.outbox.failure(at(ms))), [Some(NO_MEMORY), None]);
+}
+
+#[test]
+fn a_node_says_when_the_racks_leave_the_store_unused() {
+    let (a, b) = (Some("a"), Some("b"));
+    assert_eq!(lack_of_racks(None, &[a, b]), Some("it has no node.rack"));
+    assert_eq!(lack_of_racks(a, &[a, None]), Some("no node has another node.rack"));
+    assert_eq!(lack_of_racks(a, &[a, None, b]), None);
+    assert_eq!(lack_of_racks(None, &[]), None, "it has no followers");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! [`reading`]: how a follower turns references into records.
 //!
 //! **Locks.** All partitions share an object, so the outbox has a lock. It is taken under the lock of a partition, and before that of
-//! a lane. The inbox's lock is never held while a partition is called. Topics that have never used the store take neither.
+//! a lane. The inbox's lock is never held while a partition is called. Other topics take them only if they share a mark.
 
 mod reading;
 #[cfg(test)]
@@ -23,8 +23,8 @@ use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::{Change, Delta, Image};
 use chronik_core::pending::{Done, Started};
 use chronik_core::remote::store::RemoteStore;
-use chronik_core::remote::stream::Memory;
 use chronik_core::remote::stream::outbox::{Outbox, Settings, Way};
+use chronik_core::remote::stream::{Memory, lack_of_racks};
 use chronik_core::replication::{Event, Message, Permit, ReplicationChannel};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -134,13 +134,23 @@ impl StoreChannel {
         }
     }
 
+    /// Why the racks let no records of this node use the store.
+    fn lack_of_racks(&self) -> Option<&'static str> {
+        let image = self.remote()?.metadata.image();
+        let others = image.brokers().values().filter(|broker| broker.id != self.node);
+        let racks: Vec<Option<&str>> = others.map(|broker| broker.rack.as_deref()).collect();
+        lack_of_racks(self.rack.as_deref(), &racks)
+    }
+
     pub(super) fn sample(&self) -> StreamSample {
+        let lack = self.lack_of_racks();
         let outbox = lock(&self.outbox);
+        let failure = outbox.failure(self.runtime.monotonic()).or(lack.filter(|_| outbox.has_topics()));
         StreamSample {
             requests: self.objects().map(|objects| objects.samples().to_vec()).unwrap_or_default(),
             sent: Way::ALL.iter().map(|way| (way.name(), outbox.sent_bytes(*way))).collect(),
             failures: self.failures.get(),
-            failure: outbox.failure(self.runtime.monotonic()).map(str::to_owned),
+            failure: failure.map(str::to_owned),
             memory_bytes: outbox.memory_bytes() + self.reading.used_bytes(),
         }
     }

@@ -7,6 +7,7 @@ use super::{StoreChannel, TASK, sha256};
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
+use chronik_core::remote::stream::outbox::NO_MEMORY;
 use chronik_core::remote::stream::{self, MESSAGE_BYTES, StreamId, bytes_of, layout, only_watermark};
 use chronik_core::replication::{Message, ObjectId, Permit, Span, Stored};
 use futures_util::FutureExt;
@@ -16,7 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
-const NO_MEMORY: &str = "replication.store.memory_bytes is used up";
 /// The part of a reason that the leader gets. A store may answer with a whole page.
 const REASON_CHARS_MAX: usize = 500;
 

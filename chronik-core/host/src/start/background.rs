@@ -112,7 +112,6 @@ pub(super) fn of_cluster_node(
     let epoch = heartbeats.broker_epoch;
     let mut tasks = vec![
         restarting(broker, "high watermarks", |it| watermarks::run(it.partitions.clone())),
-        restarting(broker, stream::TASK, |it| it.remote.clone().sweep_stream()),
         restarting(broker, "free space", move |it| {
             // After a panic, the next refused write reports a full disk again.
             obstacles.set(Obstacle::NoRoom, None);
@@ -121,6 +120,9 @@ pub(super) fn of_cluster_node(
             watch_room(it.runtime.clone(), no_room.clone(), engines, room, place, obstacles.clone())
         }),
     ];
+    if broker.remote.has_stream_store() {
+        tasks.push(restarting(broker, stream::TASK, |it| it.remote.clone().sweep_stream()));
+    }
     // Heartbeats continue while the node closes its logs.
     broker.runtime.spawn(async move { drop(replaced.send(keep_sending(heartbeats).await)) });
     let reporting = client.clone();

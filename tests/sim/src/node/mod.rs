@@ -539,7 +539,7 @@ impl Node {
         let store = Arc::new(SimStore::new(settings.tiers.model.clone(), runtime.clone()));
         let begun = start::begin(Parts {
             remote_store: settings.tiers.has_store().then(|| store.clone() as _),
-            stream_store: settings.tiers.has_store().then(|| store.clone() as _),
+            stream_store: settings.tiers.stream.is_on.then(|| store.clone() as _),
             config,
             runtime,
             engines,

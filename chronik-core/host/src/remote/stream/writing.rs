@@ -108,9 +108,13 @@ impl StoreChannel {
 }
 
 impl Remote {
-    /// On the controller, deletes the objects of replication that their writers have left. Runs forever in a cluster with a store.
+    pub(crate) fn has_stream_store(&self) -> bool {
+        self.stream.get().is_some_and(|channel| channel.objects().is_ok_and(|objects| objects.has_store()))
+    }
+
+    /// On the controller, deletes the objects of replication that their writers have left. Runs forever.
     pub(crate) async fn sweep_stream(self: Arc<Self>) {
-        let Some(channel) = self.stream.get().filter(|_| self.objects.has_store()) else { return };
+        let Some(channel) = self.stream.get() else { return };
         let age = self.config.delete_delay_ms.duration().max(channel.request_max * SWEPT_AFTER_REQUESTS);
         loop {
             self.runtime.sleep(age).await;

@@ -133,3 +133,16 @@ fn the_objects_of_a_node_that_stays_dead_are_deleted() {
         }
     });
 }
+
+/// Each further task or request draws random numbers, so the chosen seeds of other tests would get other runs.
+#[test]
+fn a_run_with_only_tiered_storage_makes_no_requests_for_replication() {
+    let change = |scenario: &mut Scenario| scenario.node.tiers.is_on = true;
+    script::run_with(change, async |simulation| {
+        simulation.sim.sleep(SIMULATION, Duration::from_secs(20)).await;
+        for node in simulation.running() {
+            let stream = node.broker().and_then(|broker| broker.remote.sample().stream).expect("it is in a cluster");
+            assert_eq!(stream.requests.iter().map(|it| it.requests).sum::<u64>(), 0);
+        }
+    });
+}

@@ -33,7 +33,7 @@ impl LeaderRacks {
     }
 
     /// Whether the broker is in one of the racks.
-    pub(super) fn contains(&self, image: &Image, node: NodeId) -> bool {
+    pub fn contains(&self, image: &Image, node: NodeId) -> bool {
         !self.is_empty() && image.broker(node).and_then(|it| it.rack.as_ref()).is_some_and(|it| self.0.contains(it))
     }
 

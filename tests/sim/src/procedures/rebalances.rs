@@ -125,7 +125,9 @@ impl Simulation {
             let state = image.partition(log.topic, log.partition);
             let can_move = is_on_disk && state.is_some_and(|state| Step::Copy { from, to }.is_waiting(state));
             let helps = less > REPLICA_MIN && emptiest + more < FILL_MAX.min(fullest - less - 1.0);
-            can_move && helps && !self.planned_copies.borrow().contains_key(log)
+            // Each node has its own rack here, so this is the last replica in a rack that the topic prefers.
+            let must_stay = topic.is_some_and(|it| it.config.leader_racks.contains(image, from));
+            can_move && !must_stay && helps && !self.planned_copies.borrow().contains_key(log)
         };
         let (log, bytes) =
             self.partition_bytes().into_iter().find(should_move).filter(|_| fullest - emptiest > SPREAD_MAX)?;

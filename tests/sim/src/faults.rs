@@ -8,7 +8,7 @@ use crate::node::mount_point::MountPoint;
 use crate::rt::{DiskPace, SIMULATION};
 use crate::scenario::Fault;
 use crate::simulation::Simulation;
-use chronik_core::ids::NodeId;
+use chronik_core::ids::{LogId, NodeId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -248,10 +248,17 @@ impl Simulation {
     pub(crate) fn is_survived_without(&self, id: NodeId) -> bool {
         self.image().is_some_and(|image| {
             image.topics().all(|topic| {
-                topic.partitions.iter().all(|partition| {
+                (0..).zip(&topic.partitions).all(|(index, partition)| {
+                    // A replica on an offline disk may get an empty log before the loss of this node's log is noticed.
+                    let log = LogId { topic: topic.id, partition: index };
+                    let may_be_refilled = |node: NodeId| {
+                        self.scenario.node.several_disks.is_on
+                            && image.broker(node).is_some_and(|it| it.offline.contains(&log))
+                    };
+                    let is_holder = |node: &&NodeId| **node != id && !may_be_refilled(**node);
                     // If one copy is sufficient, this node may remain alone in the in-sync set before its loss is
                     // noticed.
-                    let holders = partition.isr.iter().chain(&partition.elr).filter(|holder| **holder != id).count();
+                    let holders = partition.isr.iter().chain(&partition.elr).filter(is_holder).count();
                     holders > 0 && partition.in_sync_min(&topic.config) > 1
                 })
             })

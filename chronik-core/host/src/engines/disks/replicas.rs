@@ -79,6 +79,11 @@ impl Engines {
             && self.move_target(id).is_none_or(|target| places.contains(&target))
     }
 
+    /// Whether an engine other than the built-in one may have a log of the replica.
+    pub(super) fn is_in_other_engine(&self, id: LogId) -> bool {
+        self.others_with(id, "").iter().any(|place| engine_of(place) != BUILT_IN)
+    }
+
     /// Whether all logs of the replica are on offline disks.
     pub(crate) fn waits_for_disk(&self, id: LogId) -> bool {
         let places = if self.disks.is_some() { self.others_with(id, "") } else { Vec::new() };
@@ -215,7 +220,7 @@ impl Engines {
             log.retire(WalError::Failed(Cause::new("its disk was given up")));
         }
         self.observer.iter().for_each(|observer| observer.removed(id));
-        let is_in_other_engine = self.others_with(id, "").iter().any(|place| engine_of(place) != BUILT_IN);
+        let is_in_other_engine = self.is_in_other_engine(id);
         let Some(mut state) = self.disk_state() else { return };
         let before = state.places.disks(id).to_vec();
         let mut disks = Vec::from_iter(before.iter().copied().filter(|number| state.is_online(*number)));

@@ -14,7 +14,7 @@ use super::list::{Entry, StoredCounters, StoredList};
 use super::replicas::is_of_replica;
 use super::state::{Disk, Move, ROUNDS_PER_TIMEOUT, START_TIMEOUTS, State};
 use super::watch::{log_of, look};
-use super::{Directory, engine_of, place_of};
+use super::{Directory, place_of};
 use crate::engines::Engines;
 use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
 use crate::runtime::{Runtime, lock};
@@ -242,7 +242,7 @@ impl Engines {
         }
         let may_be_in_other_engine = |id: &LogId| {
             let may_be_absent = image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(image, topic));
-            may_be_absent || self.others_with(*id, "").iter().any(|place| engine_of(place) != BUILT_IN)
+            may_be_absent || self.is_in_other_engine(*id)
         };
         let in_other_engines = BTreeSet::from_iter(found.keys().copied().filter(may_be_in_other_engine));
         let kept_by = {

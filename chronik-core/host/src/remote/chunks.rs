@@ -1,4 +1,4 @@
-//! Decides which downloaded chunks are in memory, and for whom.
+//! The cache of downloaded chunks. It assigns each chunk to a reader, and chooses the chunks to evict.
 //!
 //! A reader **holds** a chunk until it has read it to its end. All readers have the same share of the memory, and one whose
 //! share is full gets no further downloads. So a consumer with more partitions than chunks fit reads them in turns, and nothing

@@ -1,7 +1,8 @@
 //! Turns references into records on a follower, in the order of their stream.
 //!
 //! The first reference to an object starts one read for all partitions. A stream has a queue, and a task that empties it, only while
-//! it waits for a read. The lanes never wait. If records cannot be read, the leader is told, and the follower attaches again.
+//! it waits for a read. So a read never blocks the task that receives from the link. If a read fails, the follower reports that to
+//! the leader and attaches again.
 
 use super::{StoreChannel, TASK, sha256};
 use crate::runtime::lock;

@@ -123,9 +123,9 @@ pub enum TopicCommand {
     /// Compact a topic now, on all its replicas, instead of when min.cleanable.dirty.ratio is reached
     Compact {
         name: String,
-        /// Wait until all replicas are done: for an hour at most, or for a time like --wait=5m
+        /// Wait until all replicas are done: for an hour at most, or for a time like --wait 5m
         #[doc(hidden)]
-        #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h")]
+        #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "1h")]
         #[arg(value_parser = values::timeout)]
         wait: Option<Duration>,
         #[command(flatten)]

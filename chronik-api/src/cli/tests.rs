@@ -174,3 +174,16 @@ fn the_profile_may_precede_the_command() {
         assert_eq!(read(wrong), None, "{wrong}");
     }
 }
+
+#[test]
+fn the_wait_of_a_compaction_needs_no_equals_sign() {
+    let wait_of = |words: &str| match parse(&format!("chronik topic compact {words}")).expect(words).command {
+        Some(Command::Topic(topic::TopicCommand::Compact { wait, .. })) => wait,
+        other => panic!("{words} is {other:?}"),
+    };
+    for words in ["prices --wait 5m", "--wait 5m prices", "prices --wait=5m"] {
+        assert_eq!(wait_of(words), Some(Duration::from_secs(300)), "{words}");
+    }
+    assert_eq!(wait_of("prices --wait"), Some(Duration::from_secs(3_600)));
+    assert_eq!(wait_of("prices"), None);
+}

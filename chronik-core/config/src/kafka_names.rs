@@ -3,6 +3,7 @@
 //! A Kafka key such as `log.dirs` is not a typo, so the error names the corresponding key of chronik. Keys of earlier
 //! Kafka releases are included, also with underscores instead of dots, as TOML and environment variables need them.
 
+use super::kafka_variables;
 use super::problem::all_keys;
 use chronik_core::metadata::topic_config::{self, TOPIC_CONFIGS, Unit};
 use chronik_core::metadata::{config_advice, cordons, dynamic_broker_config, guards, unsupported};
@@ -308,6 +309,7 @@ impl KafkaName {
             Key(key) if name == "log.dirs" => {
                 format!("Kafka's {name} is node.data_dir here; name several directories in {key}.")
             }
+            Key(key) if keeps_value(name, value) => format!("Kafka's {name} is {key} here: write {value}."),
             Key(key) | InUnit(key, _) => format!("Kafka's {name} is {key} here."),
             Addresses(key) => match addresses(value)[..] {
                 [ref one] if name == "listeners" && (value.contains("SSL://") || value.contains("SASL_")) => format!(
@@ -328,6 +330,12 @@ impl KafkaName {
             Nothing(why) => format!("Leave out Kafka's {name}: {why}."),
         }
     }
+}
+
+/// Whether the value is a number or a boolean that means the same for chronik's key.
+fn keeps_value(name: &str, value: &str) -> bool {
+    let is_plain = value.parse::<u64>().is_ok() || value.parse::<bool>().is_ok();
+    is_plain && (name == "broker.id" || kafka_variables::has_same_value(name))
 }
 
 /// Converts Kafka's `NAME://host:port,…` to `host:port`, without controller listeners, which correspond to

@@ -233,7 +233,7 @@ fn disks_are_distinct_absolute_directories() {
 fn kafka_keys_are_refused_with_the_equivalent_key() {
     let problems = refused("num.partitions = 3\nlog.dirs = '/tmp'\n[topics]\nauto_create_topics_enable = false\n", &[]);
     let suggested: Vec<_> = problems.iter().filter_map(|p| p.suggestion.as_deref()).collect();
-    assert!(suggested.contains(&"Kafka's num.partitions is topics.default_partitions here."), "{problems:#?}");
+    assert!(suggested.contains(&"Kafka's num.partitions is topics.default_partitions here: write 3."), "{problems:#?}");
     for key in problem::all_keys() {
         assert!(later::sentence(key).is_none(), "{key} is there already");
     }

@@ -158,6 +158,9 @@ fn the_advice_contains_the_value_to_write() {
         "Kafka's log.retention.hours is topics.retention_ms here: write \"168h\"."
     );
     assert_eq!(advice("log.retention.hours", "-1"), "Kafka's log.retention.hours is topics.retention_ms here.");
+    assert_eq!(advice("broker.id", "7"), "Kafka's broker.id is node.id here: write 7.");
+    assert!(advice("auto.create.topics.enable", "false").ends_with("is topics.auto_create here: write false."));
+    assert!(advice("auto.leader.rebalance.enable", "true").ends_with("here."), "that key has other values");
     assert!(advice("topics.retention_minutes", "5").ends_with("write \"5m\"."));
     assert!(
         advice("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093")
@@ -182,8 +185,8 @@ fn unsupported_behaviour_is_not_called_tuning() {
         }
     }
     assert!(advice("listener.name.outside.ssl.cipher.suites").contains("is not supported"));
-    assert!(advice("delete.topic.enable").ends_with("is topics.allow_delete here."));
-    assert!(advice("producer.id.expiration.ms").ends_with("is limits.producer_id_expiration_ms here."));
+    assert!(advice("delete.topic.enable").contains("is topics.allow_delete here"));
+    assert!(advice("producer.id.expiration.ms").ends_with("is limits.producer_id_expiration_ms here: write 1."));
     for name in OTHER_TUNING.iter().chain(&["log.cleaner.threads"]) {
         assert_eq!(equivalent(name), Some(TUNING), "{name}");
     }

@@ -1,48 +1,114 @@
-//! Recognises copies of forwarded requests. A transport may deliver a message twice.
+//! Recognises forwarded requests that must not be served: copies, and markers that arrive after their retry.
 //!
-//! Kafka's requests expect a connection, which delivers each of them once. A second copy of a transaction's marker would end
-//! the producer's next transaction if that has the same epoch, as with clients that do not know KIP-890.
+//! A transport may deliver a message twice, or after a later one. In both cases a transaction's marker could arrive during the
+//! producer's next transaction. It would end that transaction if the epoch is the same, as with clients that do not know KIP-890.
 
-use chronik_core::ids::NodeId;
+use bytes::Bytes;
+use chronik_core::ids::{NodeId, ProducerId};
+use chronik_proto_kafka::api::write_txn_markers::WriteTxnMarkersRequest;
+use chronik_proto_kafka::{Decoder, Request, RequestHeader, decode_request};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The requests that are remembered for each other node, in about 2 MiB. A node that sends 10,000 a second needs longer for
-/// these than it waits for the answer to a marker.
+/// The requests and the markers that are remembered for each other node, in about 2 and 3 MiB. A node that sends 10,000 a
+/// second needs longer for these than it waits for the answer to a marker.
 const REMEMBERED_MAX: usize = 65_536;
+/// These bits of a request's number count the requests of a process. The other bits are random for each process.
+const COUNTER_BITS: u64 = u32::MAX as u64;
 
-/// The numbers of the latest forwarded requests of each node.
+/// The latest forwarded requests of each node.
 #[derive(Default)]
 pub(super) struct Copies {
-    by_node: BTreeMap<NodeId, Latest>,
+    numbers: BTreeMap<NodeId, Latest<u64>>,
+    /// The producer of each marker, with the number of its request.
+    markers: BTreeMap<NodeId, Latest<(ProducerId, u64)>>,
 }
 
-#[derive(Default)]
-struct Latest {
-    numbers: BTreeSet<u64>,
-    /// The same numbers in the order of their arrival. After a restart of their node, they may be lower than before.
-    order: VecDeque<u64>,
+/// The last [`REMEMBERED_MAX`] values.
+struct Latest<T> {
+    values: BTreeSet<T>,
+    /// The same values in the order of their arrival.
+    order: VecDeque<T>,
+}
+
+impl<T: Copy + Ord> Latest<T> {
+    fn new() -> Self {
+        Self { values: BTreeSet::new(), order: VecDeque::new() }
+    }
+
+    /// Returns whether the value is new.
+    fn insert(&mut self, value: T) -> bool {
+        if !self.values.insert(value) {
+            return false;
+        }
+        if self.order.len() == REMEMBERED_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.values.remove(&oldest);
+        }
+        self.order.push_back(value);
+        true
+    }
 }
 
 impl Copies {
     /// Notes a request, and returns whether it has arrived before.
     pub(super) fn is_copy(&mut self, from: NodeId, number: u64) -> bool {
-        let latest = self.by_node.entry(from).or_default();
-        if !latest.numbers.insert(number) {
-            return true;
+        !self.numbers.entry(from).or_insert_with(Latest::new).insert(number)
+    }
+
+    /// Notes the markers of a request. Returns whether a later request of the same process had a marker for one of their
+    /// producers. The coordinator sends refused markers again if it still needs them.
+    pub(super) fn has_late_marker(&mut self, from: NodeId, number: u64, frame: &Bytes) -> bool {
+        let producers = producers_that_keep_their_epoch(frame);
+        if producers.is_empty() {
+            return false;
         }
-        if latest.order.len() == REMEMBERED_MAX
-            && let Some(oldest) = latest.order.pop_front()
-        {
-            latest.numbers.remove(&oldest);
+        let latest = self.markers.entry(from).or_insert_with(Latest::new);
+        let last_of_process = number | COUNTER_BITS;
+        for &producer in &producers {
+            if latest.values.range((producer, number)..=(producer, last_of_process)).next().is_some() {
+                return true;
+            }
         }
-        latest.order.push_back(number);
+        for producer in producers {
+            latest.insert((producer, number));
+        }
         false
     }
 }
 
+/// The producers of a WriteTxnMarkers request whose next transaction has the epoch of the marker. Other requests have none.
+fn producers_that_keep_their_epoch(frame: &Bytes) -> Vec<ProducerId> {
+    if !frame.starts_with(&WriteTxnMarkersRequest::KEY.to_be_bytes()) {
+        return Vec::new();
+    }
+    let mut input = Decoder::new(frame.clone());
+    let Ok(header) = RequestHeader::decode(&mut input) else { return Vec::new() };
+    let Ok(request) = decode_request::<WriteTxnMarkersRequest>(&mut input, header.api_version) else {
+        return Vec::new();
+    };
+    let markers = request.markers.iter().filter(|marker| marker.transaction_version < 2);
+    markers.map(|marker| ProducerId(marker.producer_id)).collect()
+}
+
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+    use crate::cluster::forward;
+    use chronik_proto_kafka::api::write_txn_markers::WritableTxnMarker;
+
+    /// A request with a marker for each of these producers.
+    pub(in crate::cluster::node) fn markers(producers: &[i64], transaction_version: i8) -> Bytes {
+        let marker = |&producer_id: &i64| WritableTxnMarker {
+            producer_id,
+            producer_epoch: 0,
+            transaction_result: true,
+            topics: Vec::new(),
+            coordinator_epoch: 0,
+            transaction_version,
+        };
+        forward::frame(&WriteTxnMarkersRequest { markers: producers.iter().map(marker).collect() }, 2)
+    }
 
     #[test]
     fn only_the_second_arrival_of_a_recent_request_is_a_copy() {
@@ -57,5 +123,19 @@ mod tests {
         }
         assert!(copies.is_copy(NodeId(1), 7));
         assert!(!copies.is_copy(NodeId(1), 8), "the oldest one is forgotten");
+    }
+
+    #[test]
+    fn a_marker_is_late_only_after_a_later_one_of_its_process_and_producer() {
+        let process = 5 << 32;
+        let mut copies = Copies::default();
+        let mut is_late = |node, number, frame: Bytes| copies.has_late_marker(NodeId(node), number, &frame);
+        assert!(!is_late(1, process + 9, markers(&[7, 7], 0)));
+        assert!(is_late(1, process + 8, markers(&[6, 7], 1)));
+        assert!(!is_late(1, process + 7, markers(&[6], 0)), "the refused request has not written its markers");
+        assert!(!is_late(1, process + 6, markers(&[7], 2)), "the partition refuses an old epoch");
+        assert!(!is_late(2, process + 5, markers(&[7], 0)), "another node");
+        assert!(!is_late(1, (4 << 32) + 1, markers(&[7], 0)), "another process");
+        assert!(!is_late(1, process + 10, markers(&[7], 0)), "the next transaction");
     }
 }

@@ -60,6 +60,9 @@ impl Node {
             ASK_CONTROLLER => match Request::from_bytes(body) {
                 // The first one is answered.
                 Ok(Request::Forward { .. }) if self.copies.is_copy(from, number) => {}
+                Ok(Request::Forward { frame, .. }) if self.copies.has_late_marker(from, number, &frame) => {
+                    self.reply(Reply::Remote { to: from, number }, &Answer::Refused(RequestError::Decided));
+                }
                 Ok(request) => self.request(from, request, Reply::Remote { to: from, number }),
                 Err(why) => {
                     let refused = Answer::Refused(RequestError::Invalid(why.to_string()));

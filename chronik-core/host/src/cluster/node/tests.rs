@@ -1,8 +1,10 @@
-//! The order in which a node takes its inputs.
+//! The order in which a node takes its inputs, and requests that arrive out of order.
 
 use super::LocalRequest;
+use super::copies::tests::markers;
 use crate::cluster::disk::{Disk, NoReserve};
-use crate::cluster::opening::{self, Opening};
+use crate::cluster::forward::own_request;
+use crate::cluster::opening::{self, NodeHandle, Opened, Opening};
 use crate::runtime::Runtime;
 use crate::runtime::clock::Clock;
 use async_trait::async_trait;
@@ -11,17 +13,27 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::controller::Heartbeat;
 use chronik_core::metadata::raft::{Member, Members, Places, Recovered};
-use chronik_core::metadata::requests::Request;
+use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::raft_transport::{Event, Message, Peer, RaftNetwork, RaftTransport, Replaced};
+use chronik_proto_cluster::frames::ASK_CONTROLLER;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, oneshot};
 
-/// A network without sessions.
-struct Unconnected;
+/// A network without sessions. It keeps the answers that the node sends.
+#[derive(Default)]
+struct Unconnected {
+    answers: Mutex<Vec<(u64, Answer)>>,
+}
 
 impl RaftTransport for Unconnected {
-    fn send(&self, _: NodeId, _: Message) {}
+    fn send(&self, _: NodeId, message: Message) {
+        if let Message::Answer { number, body } = message {
+            let answer = Answer::from_bytes(body.slice(1..)).expect("an answer");
+            self.answers.lock().expect("no panic").push((number, answer));
+        }
+    }
 
     fn set_peers(&self, _: Vec<Peer>) {}
 }
@@ -61,19 +73,16 @@ impl RaftNetwork for Unconnected {
     }
 }
 
-/// Otherwise busy peers could get the controller's own broker fenced.
-#[tokio::test]
-async fn the_own_heartbeat_does_not_wait_for_the_messages_of_other_nodes() {
+/// Opens node 1 of two. Its broker does not run.
+async fn open(dir: &Path, network: Arc<Unconnected>, events: mpsc::Receiver<Event>) -> (Opened, NodeHandle) {
     let runtime = Runtime::tokio(Clock::start()).expect("a thread");
-    let dir = tempfile::tempdir().expect("a directory");
-    let engine = Arc::new(SegmentEngine::start(dir.path().join("raft"), SegmentOptions::default()).expect("it opens"));
+    let engine = Arc::new(SegmentEngine::start(dir.join("raft"), SegmentOptions::default()).expect("it opens"));
     let (disk, mut start) =
         Disk::open(runtime.clone(), engine, Arc::new(NoReserve), NodeId(1)).await.expect("it opens");
     let own = Member::new(NodeId(1), start.directory_id, "host:1").expect("a member");
     let other = Member::new(NodeId(2), [2; 16], "host:2").expect("a member");
     start.recovered = Recovered::genesis(&Members::from_iter([own.clone(), other]));
-    let (peers, events) = mpsc::channel(1);
-    let (channels, _handle) = opening::channels();
+    let (channels, handle) = opening::channels();
     let config = Config::default();
     let opening = Opening {
         serving: runtime.clone(),
@@ -84,7 +93,7 @@ async fn the_own_heartbeat_does_not_wait_for_the_messages_of_other_nodes() {
         disk,
         start,
         own,
-        network: Arc::new(Unconnected),
+        network,
         events,
         channels,
         bootstrap: false,
@@ -95,7 +104,15 @@ async fn the_own_heartbeat_does_not_wait_for_the_messages_of_other_nodes() {
         metrics: Arc::default(),
         observer: None,
     };
-    let mut opened = opening::open(opening, &|_| {}).await.expect("it opens");
+    (opening::open(opening, &|_| {}).await.expect("it opens"), handle)
+}
+
+/// Otherwise busy peers could get the controller's own broker fenced.
+#[tokio::test]
+async fn the_own_heartbeat_does_not_wait_for_the_messages_of_other_nodes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (peers, events) = mpsc::channel(1);
+    let (mut opened, _handle) = open(dir.path(), Arc::default(), events).await;
     let (broker, locals) = mpsc::channel(1);
     opened.node.locals = locals;
 
@@ -107,4 +124,25 @@ async fn the_own_heartbeat_does_not_wait_for_the_messages_of_other_nodes() {
     assert!(broker.try_send(LocalRequest { request: Request::Heartbeat(Heartbeat::default()), reply }).is_ok());
     opened.node.run().await.expect("it ends without an error");
     assert!(answer.await.is_ok());
+}
+
+/// Otherwise it could end the producer's next transaction.
+#[tokio::test]
+async fn a_marker_that_arrives_after_its_retry_is_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let network = Arc::new(Unconnected::default());
+    let (peers, events) = mpsc::channel(3);
+    let (opened, _handle) = open(dir.path(), network.clone(), events).await;
+    let request = own_request(markers(&[7], 0)).to_bytes();
+    for number in [2, 1, 3] {
+        let message = Message::Ask { number, body: [&[ASK_CONTROLLER], &request[..]].concat().into() };
+        assert!(peers.try_send(Event::Message { from: NodeId(2), message }).is_ok());
+    }
+    drop(peers);
+    opened.node.run().await.expect("it ends without an error");
+
+    let for_the_absent_broker = Answer::Refused(RequestError::Unknown);
+    let late = Answer::Refused(RequestError::Decided);
+    let expected = [(2, for_the_absent_broker.clone()), (1, late), (3, for_the_absent_broker)];
+    assert_eq!(*network.answers.lock().expect("no panic"), expected);
 }

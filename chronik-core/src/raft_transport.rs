@@ -1,8 +1,8 @@
 //! The transport between nodes for metadata: Raft messages, and requests from brokers to the controller.
 //!
 //! **Best effort.** Messages may be lost, duplicated or reordered, without an error. Raft tolerates this, and requests
-//! to the controller are retried. A node ignores copies of a forwarded request, and refuses a transaction marker that arrives
-//! after its retry. An implementation must never wait for a peer: it drops messages for peers that are slow or unreachable.
+//! to the controller are retried. A node ignores copies of a forwarded request, and refuses a transaction marker whose retry
+//! it has received. An implementation must never wait for a peer: it drops messages for peers that are slow or unreachable.
 //!
 //! **Peers are authenticated.** An implementation delivers only messages from peers of this cluster whose identity it
 //! has verified. [`Event::Message::from`] is the verified identity, never a value from the message.

@@ -7,37 +7,34 @@ use bytes::Bytes;
 use chronik_core::ids::{NodeId, ProducerId};
 use chronik_proto_kafka::api::write_txn_markers::WriteTxnMarkersRequest;
 use chronik_proto_kafka::{Decoder, Request, RequestHeader, decode_request};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
-/// The requests and the markers that are remembered for each other node, in about 2 and 3 MiB. A node that sends 10,000 a
-/// second needs longer for these than it waits for the answer to a marker.
+/// The requests and the producers that are remembered for each other node, in about 2 and 4 MiB. At 10,000 requests a second,
+/// a copy is recognised for six seconds.
 const REMEMBERED_MAX: usize = 65_536;
-/// These bits of a request's number count the requests of a process. The other bits are random for each process.
-const COUNTER_BITS: u64 = u32::MAX as u64;
+/// The lower bits of a request's number count the requests of a process. The higher ones are random for each process.
+const COUNTER_BITS: u32 = 32;
 
 /// The latest forwarded requests of each node.
 #[derive(Default)]
 pub(super) struct Copies {
-    numbers: BTreeMap<NodeId, Latest<u64>>,
-    /// The producer of each marker, with the number of its request.
-    markers: BTreeMap<NodeId, Latest<(ProducerId, u64)>>,
+    numbers: BTreeMap<NodeId, Latest<u64, ()>>,
+    /// For each process and producer, the highest number of a request with a marker.
+    markers: BTreeMap<NodeId, Latest<(u64, ProducerId), u64>>,
 }
 
-/// The last [`REMEMBERED_MAX`] values.
-struct Latest<T> {
-    values: BTreeSet<T>,
-    /// The same values in the order of their arrival.
-    order: VecDeque<T>,
+/// A map that keeps the last [`REMEMBERED_MAX`] keys.
+#[derive(Default)]
+struct Latest<K, V> {
+    values: BTreeMap<K, V>,
+    /// The keys in the order of their first arrival.
+    order: VecDeque<K>,
 }
 
-impl<T: Copy + Ord> Latest<T> {
-    fn new() -> Self {
-        Self { values: BTreeSet::new(), order: VecDeque::new() }
-    }
-
-    /// Returns whether the value is new.
-    fn insert(&mut self, value: T) -> bool {
-        if !self.values.insert(value) {
+impl<K: Copy + Ord, V> Latest<K, V> {
+    /// Returns whether the key is new.
+    fn insert(&mut self, key: K, value: V) -> bool {
+        if self.values.insert(key, value).is_some() {
             return false;
         }
         if self.order.len() == REMEMBERED_MAX
@@ -45,7 +42,7 @@ impl<T: Copy + Ord> Latest<T> {
         {
             self.values.remove(&oldest);
         }
-        self.order.push_back(value);
+        self.order.push_back(key);
         true
     }
 }
@@ -53,25 +50,22 @@ impl<T: Copy + Ord> Latest<T> {
 impl Copies {
     /// Notes a request, and returns whether it has arrived before.
     pub(super) fn is_copy(&mut self, from: NodeId, number: u64) -> bool {
-        !self.numbers.entry(from).or_insert_with(Latest::new).insert(number)
+        !self.numbers.entry(from).or_default().insert(number, ())
     }
 
     /// Notes the markers of a request. Returns whether a later request of the same process had a marker for one of their
     /// producers. The coordinator sends refused markers again if it still needs them.
     pub(super) fn has_late_marker(&mut self, from: NodeId, number: u64, frame: &Bytes) -> bool {
         let producers = producers_that_keep_their_epoch(frame);
-        if producers.is_empty() {
-            return false;
-        }
-        let latest = self.markers.entry(from).or_insert_with(Latest::new);
-        let last_of_process = number | COUNTER_BITS;
+        let process = number >> COUNTER_BITS;
+        let latest = self.markers.entry(from).or_default();
         for &producer in &producers {
-            if latest.values.range((producer, number)..=(producer, last_of_process)).next().is_some() {
+            if latest.values.get(&(process, producer)).is_some_and(|&highest| highest > number) {
                 return true;
             }
         }
         for producer in producers {
-            latest.insert((producer, number));
+            latest.insert((process, producer), number);
         }
         false
     }
@@ -137,5 +131,6 @@ pub(super) mod tests {
         assert!(!is_late(2, process + 5, markers(&[7], 0)), "another node");
         assert!(!is_late(1, (4 << 32) + 1, markers(&[7], 0)), "another process");
         assert!(!is_late(1, process + 10, markers(&[7], 0)), "the next transaction");
+        assert!(is_late(1, process + 9, markers(&[7], 0)));
     }
 }

@@ -174,5 +174,16 @@ fn a_check_of_a_rule_that_does_not_exist_fails() {
         let mut check = std::process::Command::new(PROGRAM);
         let output = check.args(["plugin", "check", "--rule", rule]).arg(segment_plugin()).output().expect("it runs");
         assert!(String::from_utf8_lossy(&output.stderr).contains("selects no rule"), "{rule}: {output:?}");
+        assert_eq!(output.status.code(), Some(2), "{rule}: {output:?}");
     }
+}
+
+#[test]
+fn a_rule_that_does_not_exist_is_a_warning_beside_one_that_exists() {
+    let mut check = std::process::Command::new(PROGRAM);
+    check.args(["plugin", "check", "--no-bench", "--rule", "zz", "--rule", "g01"]).arg(segment_plugin());
+    let output = check.output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("g01 "), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("warning: --rule zz selects no rule"), "{output:?}");
 }

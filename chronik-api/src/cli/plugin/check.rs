@@ -89,19 +89,23 @@ pub(super) fn run(args: CheckArgs) -> Result<(), Failure> {
     }
 }
 
-/// Refuses a `--rule` that selects nothing, because the check would pass then.
+/// Warns about each `--rule` that selects nothing. Fails if none selects a rule, because the check would pass then.
 fn check_prefixes(prefixes: &[String], has_earlier_file: bool) -> Result<(), Failure> {
     let mut names: Vec<&str> = chronik_plugin_check::rules().iter().map(|rule| rule.name).collect();
     if has_earlier_file {
         names.push(trial::UPGRADE_RULE_NAME);
     }
-    for prefix in prefixes {
-        if !names.iter().any(|name| name.starts_with(prefix.as_str())) {
-            return Err(Failure::usage(format!(
-                "--rule {} selects no rule: write the beginning of a name in lower case, like k or k01. Rule u01 needs --from",
-                printable(prefix)
-            )));
+    let selects = |prefix: &String| names.iter().any(|name| name.starts_with(prefix.as_str()));
+    let checks_something = prefixes.iter().any(selects);
+    for prefix in prefixes.iter().filter(|prefix| !selects(prefix)) {
+        let problem = format!(
+            "--rule {} selects no rule: write the beginning of a name in lower case, like k or k01. Rule u01 needs --from",
+            printable(prefix)
+        );
+        if !checks_something {
+            return Err(Failure::usage(problem));
         }
+        output::note(&format!("chronik: warning: {problem}"));
     }
     Ok(())
 }

@@ -22,10 +22,11 @@ async fn no_offset_is_set_if_the_user_may_not_read_one_of_the_topics() {
     .await;
     command(&broker, "topic create a b").ok();
     command(&broker, "acl add --principal ANONYMOUS --operation describe --topic b").ok();
-    for option in [" --dry-run", ""] {
-        command(&broker, &format!("group reset-offsets g -t a -t b --to-start{option}"))
-            .fails_with("may not read topic b");
-    }
+    let reset = "group reset-offsets g -t a -t b --to-start";
+    let plan = command(&broker, &format!("{reset} --dry-run")).ok();
+    assert!(plan.err.contains("warning: this user may not read topic b, so the reset would be refused"), "{plan:?}");
+    assert!(plan.out.lines().any(|line| line.starts_with("b ")), "{plan:?}");
+    command(&broker, reset).fails_with("may not read topic b");
     command(&broker, "group export-offsets g").fails_with("GROUP_ID_NOT_FOUND");
     broker.stop().await;
 }

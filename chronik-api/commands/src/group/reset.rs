@@ -118,7 +118,7 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
         Some(given) => plan_given(&mut client, args, offsets, given)?,
         None => plan(&mut client, args, offsets, place)?,
     };
-    check_rights(&mut client, &resets)?;
+    check_rights(&mut client, &resets, args.dry_run)?;
     if args.topic.is_empty() && args.to.to_file.is_none() {
         acl::note_hidden_topics(&mut client);
     }
@@ -148,11 +148,19 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     args.client.show(json, &Table::of(&rows, &columns))
 }
 
-/// A broker would set the offsets of the topics that the user may read, and refuse only the others.
-fn check_rights(client: &mut Client, resets: &[Reset]) -> Result<(), Failure> {
+/// A broker would set the offsets of the topics that the user may read, and refuse only the others. A dry run only warns.
+fn check_rights(client: &mut Client, resets: &[Reset], dry_run: DryRun) -> Result<(), Failure> {
     let topics = BTreeSet::from_iter(resets.iter().map(|at| at.topic.as_str()));
     for (topic, rights) in rights::on_topics(client, &Vec::from_iter(topics))? {
-        if rights.lacks(Operation::Read) {
+        if !rights.lacks(Operation::Read) {
+            continue;
+        }
+        if dry_run.is_on {
+            note(&format!(
+                "chronik: warning: this user may not read topic {topic}, so the reset would be refused \
+                 (TOPIC_AUTHORIZATION_FAILED). Allow it with `chronik acl add`, or choose the other topics with --topic."
+            ));
+        } else {
             return Err(Failure::failed(format!(
                 "this user may not read topic {topic}, so its offsets cannot be set (TOPIC_AUTHORIZATION_FAILED). Nothing was \
                  changed. Allow it with `chronik acl add`, or choose the other topics with --topic"

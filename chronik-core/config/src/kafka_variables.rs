@@ -127,6 +127,7 @@ impl Variable {
 }
 
 /// A key with its value, as after `--set`.
+#[derive(Clone)]
 pub(super) struct Setting {
     pub origin: String,
     pub key: &'static str,
@@ -284,7 +285,13 @@ fn data_directory(translation: &mut Translation<'_>) {
     translation.set(origin, "node.data_dir", directory.join("chronik").display());
     let mut disks = vec![directory];
     for further in named.iter().flat_map(Variable::items).map(Path::new) {
-        if container.is_mounted(further) && !disks.contains(&further) {
+        if !container.is_mounted(further) || disks.contains(&further) {
+            continue;
+        }
+        if container.is_unwritable(&further.join("chronik")) {
+            let further = further.display();
+            translation.result.notes.push(format!("{further} is not used as a disk, since it cannot be written"));
+        } else {
             disks.push(further);
         }
     }

@@ -5,12 +5,12 @@
 
 use super::file::{self, Lines};
 use super::kafka_names;
-use super::kafka_variables::{self, Additions, Container};
+use super::kafka_variables::{self, Additions, Container, Setting};
 use super::problem::{Problem, all_keys};
 use crate::memory_limit::{self, Memory};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The prefix of environment variables for keys; `__` stands for the dot.
 pub const ENVIRONMENT_PREFIX: &str = "CHRONIK_";
@@ -85,8 +85,10 @@ impl Sources {
             }
             layers.incomplete = !layers.problems.is_empty();
         }
+        let mut derived_disks = None;
         if let Some(container) = &self.container {
             let translated = kafka_variables::translate(container);
+            derived_disks = translated.settings.iter().find(|setting| setting.key == "storage.disks").cloned();
             for setting in translated.settings {
                 layers.set(setting.origin, setting.key, &setting.value);
             }
@@ -118,6 +120,9 @@ impl Sources {
                 _ => layers.problems.push(unreadable(format!("--set {set}"), "must be written key=value".into())),
             }
         }
+        if let Some(disks) = derived_disks {
+            layers.clear_contradicted_disks(disks);
+        }
         layers
     }
 }
@@ -134,6 +139,22 @@ pub(super) struct Layer {
 }
 
 impl Layers {
+    /// Clears the disks from Kafka's variables if a later layer has moved the data directory, or keeps the data in memory.
+    fn clear_contradicted_disks(&mut self, disks: Setting) {
+        if self.figment.find_metadata(disks.key).is_none_or(|layer| layer.name != disks.origin) {
+            return;
+        }
+        let text = |key: &str| self.figment.extract_inner::<String>(key).unwrap_or_default();
+        let first_disk = disks.value.split(',').next().unwrap_or_default();
+        let is_moved = Path::new(&text("node.data_dir")) != Path::new(first_disk);
+        let is_in_memory = text("storage.engine").trim().eq_ignore_ascii_case("memory");
+        if is_moved || is_in_memory {
+            let key = if is_moved { "node.data_dir" } else { "storage.engine" };
+            self.notes.push(format!("{} adds no disks, since {key} is overridden", disks.origin));
+            self.set(format!("follows from {key}"), disks.key, "");
+        }
+    }
+
     /// Adds a layer with one key. Lists and tables are in TOML syntax; other text is parsed by the key's type.
     fn set(&mut self, name: String, key: &str, text: &str) {
         let parts = key.split('.').count();

@@ -37,4 +37,10 @@ impl Container {
         let mut volumes = self.mounts.iter().filter(|mount| !["/", "/tmp"].map(Path::new).contains(&mount.as_path()));
         volumes.any(|volume| directory.starts_with(volume))
     }
+
+    /// Whether a volume keeps this process from creating the directory, or from writing in it.
+    pub(super) fn is_unwritable(&self, directory: &Path) -> bool {
+        let existing = directory.ancestors().find(|path| path.exists());
+        existing.is_some_and(|path| self.is_mounted(path) && !platform::may_write_in(path))
+    }
 }

@@ -114,6 +114,31 @@ fn further_mounted_log_dirs_become_disks() {
 }
 
 #[test]
+fn log_dirs_do_not_become_disks_against_an_override() {
+    let with = |variable: &str| try_load(&format!("KAFKA_LOG_DIRS=/a,/b {variable}"), &["/a", "/b"]).expect(variable);
+    for variable in ["CHRONIK_NODE__DATA_DIR=/a", "CHRONIK_NODE__DATA_DIR=/c", "CHRONIK_STORAGE__ENGINE=memory"] {
+        let loaded = with(variable);
+        assert!(loaded.config.storage.disks.0.is_empty(), "{variable}");
+        assert!(loaded.notes.iter().any(|note| note.contains("KAFKA_LOG_DIRS adds no disks")), "{variable}");
+    }
+    assert_eq!(with("CHRONIK_NODE__DATA_DIR=/a/chronik").config.storage.disks.0.len(), 2);
+    let named = with("CHRONIK_NODE__DATA_DIR=/c CHRONIK_STORAGE__DISKS=/d");
+    assert_eq!(named.config.storage.disks.0, [Path::new("/d")]);
+}
+
+#[test]
+fn a_log_dir_that_cannot_be_written_does_not_become_a_disk() {
+    let volume = tempfile::tempdir().expect("a directory");
+    let mount = volume.path().to_str().expect("text");
+    // Not even root can create a directory in a file.
+    std::fs::write(volume.path().join("file"), "").expect("written");
+    let variable = format!("KAFKA_LOG_DIRS={mount}/a,{mount}/file,{mount}/b");
+    let loaded = try_load(&variable, &[mount]).expect("valid");
+    assert_eq!(loaded.config.storage.disks.0, ["a/chronik", "b/chronik"].map(|disk| volume.path().join(disk)));
+    assert!(loaded.notes.iter().any(|note| note.contains("/file is not used as a disk")), "{:?}", loaded.notes);
+}
+
+#[test]
 fn what_the_image_cannot_do_is_refused_with_the_variable() {
     for (variables, said) in [
         ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1", "this image runs one broker"),

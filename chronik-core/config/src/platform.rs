@@ -20,7 +20,7 @@ pub fn host_name() -> String {
 }
 
 /// Whether this process may create files in a directory.
-pub fn may_write_in(directory: &std::path::Path) -> bool {
+pub(crate) fn may_write_in(directory: &std::path::Path) -> bool {
     let Ok(path) = std::ffi::CString::new(directory.as_os_str().as_encoded_bytes()) else { return false };
     // SAFETY: the path ends with a zero byte, and outlives the call.
     unsafe { libc::access(path.as_ptr(), libc::W_OK | libc::X_OK) == 0 }

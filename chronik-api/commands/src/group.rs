@@ -185,8 +185,8 @@ impl Position {
 }
 
 /// The lag of a group. It is a lower bound if the end of a partition is unknown, or if `without_offset` partitions with records
-/// have no offset.
-fn total_lag(offsets: Offsets, positions: &[Position], without_offset: usize) -> String {
+/// have no offset. The group's topics have `partitions` partitions.
+fn total_lag(offsets: Offsets, positions: &[Position], without_offset: usize, partitions: usize) -> String {
     let lag: i64 = positions.iter().filter_map(Position::lag).sum();
     let without_end = positions.iter().filter(|at| at.progress.is_some() && at.end.is_none()).count();
     match without_offset + without_end {
@@ -195,7 +195,7 @@ fn total_lag(offsets: Offsets, positions: &[Position], without_offset: usize) ->
             Offsets::Start => "unknown, since no progress is stored".into(),
         },
         0 => lag.to_string(),
-        unknown => format!("{lag} or more, since it is unknown in {}", counted(unknown, "partition")),
+        unknown => format!("{lag} or more, since it is unknown in {unknown} of {}", counted(partitions, "partition")),
     }
 }
 
@@ -219,7 +219,7 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let group = groups::find(&mut client, name)?;
     let positions = positions(&mut client, &group)?;
-    let without_offset = find_without_offset(&mut client, &positions)?;
+    let (without_offset, partitions) = find_without_offset(&mut client, &positions)?;
     acl::note_hidden_topics(&mut client);
     let offsets = Offsets::of(group.kind);
     let rows: Vec<_> = positions.iter().map(|at| at.to_json(offsets)).collect();
@@ -236,7 +236,7 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
         }
         return output::json(shown);
     }
-    let lag = total_lag(offsets, &positions, without_offset.len());
+    let lag = total_lag(offsets, &positions, without_offset.len(), partitions);
     let kind = if matches!(group.kind, "share" | "streams") { format!("{} ", group.kind) } else { String::new() };
     output::line(&format!("{kind}group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len()))?;
     if offsets == Offsets::Start && positions.iter().all(|at| at.progress.is_none()) {
@@ -383,15 +383,23 @@ fn positions(client: &mut Client, group: &Group) -> Result<Vec<Position>, Client
     Ok(all.into_iter().map(position).collect())
 }
 
-/// The partitions of the group's topics that have no offset and may have records.
-fn find_without_offset(client: &mut Client, positions: &[Position]) -> Result<Vec<(String, i32)>, ClientError> {
+/// The partitions of the group's topics that have no offset and may have records, and the number of all their partitions.
+fn find_without_offset(
+    client: &mut Client,
+    positions: &[Position],
+) -> Result<(Vec<(String, i32)>, usize), ClientError> {
     let mut found = Vec::new();
+    let mut partitions = 0;
     for of_topic in positions.chunk_by(|a, b| a.topic == b.topic) {
         let name = &of_topic[0].topic;
         let mut topic = match client.describe_topic(name, false) {
-            Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+            Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                partitions += of_topic.len();
+                continue;
+            }
             described => Topic::new(name, &described?),
         };
+        partitions += topic.leaders.len();
         for at in of_topic.iter().filter(|at| at.progress.is_some()) {
             topic.leaders.remove(&at.partition);
         }
@@ -407,7 +415,7 @@ fn find_without_offset(client: &mut Client, positions: &[Position]) -> Result<Ve
             }
         }
     }
-    Ok(found)
+    Ok((found, partitions))
 }
 
 /// The known end offsets of a topic; none if it was deleted.
@@ -433,14 +441,15 @@ mod tests {
         };
         let lag = |all: &[(Option<i64>, Option<i64>)]| {
             let positions: Vec<_> = all.iter().map(|(committed, end)| at(*committed, *end)).collect();
-            total_lag(Offsets::Committed, &positions, all.iter().filter(|(committed, _)| committed.is_none()).count())
+            let without_offset = all.iter().filter(|(committed, _)| committed.is_none()).count();
+            total_lag(Offsets::Committed, &positions, without_offset, all.len())
         };
         assert_eq!(lag(&[]), "unknown, since nothing was committed");
         assert_eq!(lag(&[(None, Some(300_000))]), "unknown, since nothing was committed");
         assert_eq!(lag(&[(Some(2), Some(5)), (Some(5), Some(5))]), "3");
         assert_eq!(
             lag(&[(Some(2), Some(5)), (None, Some(5)), (Some(1), None)]),
-            "3 or more, since it is unknown in 2 partitions"
+            "3 or more, since it is unknown in 2 of 3 partitions"
         );
     }
 }

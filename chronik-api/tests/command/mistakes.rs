@@ -304,7 +304,7 @@ fn the_lag_is_a_lower_bound_while_a_partition_with_records_has_no_offset() {
     test.run("group reset-offsets g --topic t --partition 1 --to-end").ok();
     // Partition 0 has the records, and partition 2 is empty.
     let said = test.run("group describe g").ok();
-    assert!(said.out.contains("lag: 0 or more, since it is unknown in 1 partition\n"), "{said:?}");
+    assert!(said.out.contains("lag: 0 or more, since it is unknown in 1 of 3 partitions\n"), "{said:?}");
     assert!(said.err.contains("no offset in t-0. "), "{said:?}");
     let json: serde_json::Value = serde_json::from_str(&test.run("group describe g --json").ok().out).expect("JSON");
     assert_eq!(json["partitions_without_offset"], serde_json::json!([{ "topic": "t", "partition": 0 }]));

@@ -343,7 +343,7 @@ fn the_commands_of_the_guide_work() {
         "mine/ holds an engine that works",
         "rules kept, 0 broken",
         "d02_flipped_bytes is broken",
-        "so it is no engine to be used",
+        "the check has found the bug",
         "plugin mine 1.0.0",
         "\nhello, world\n",
         "chronik.storage.survives = power-loss",

@@ -40,6 +40,7 @@ fn an_only_copy_waits_for_its_disk_until_the_operator_gives_it_up() {
         write_numbered(&bootstrap, topic, 1, 0..100);
     }
     assert!(!data.join("disks.json").exists(), "a broker with one directory stores nothing about disks");
+    let logs_before_moves = log_folders(&data);
 
     cluster.set(1, &disks_setting([&*data, disk.path()]));
     cluster.set(1, &format!("storage.refill_after_ms={}", REFILL_AFTER.as_millis()));
@@ -77,6 +78,8 @@ fn an_only_copy_waits_for_its_disk_until_the_operator_gives_it_up() {
     WAIT.until("the replica is back", || is_served(&cluster, "moved"));
     check_numbered(&bootstrap, "moved", 300);
 
+    // The partition would continue with that log.
+    WAIT.until("the log from before the move is deleted", || log_folders(&data) < logs_before_moves);
     drop(disk.pull());
     await_state(&cluster, 1, &disk, PULLED);
     disk.mount(Medium::blank());

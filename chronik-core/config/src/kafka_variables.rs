@@ -127,7 +127,6 @@ impl Variable {
 }
 
 /// A key with its value, as after `--set`.
-#[derive(Clone)]
 pub(super) struct Setting {
     pub origin: String,
     pub key: &'static str,
@@ -288,7 +287,7 @@ fn data_directory(translation: &mut Translation<'_>) {
         if !container.is_mounted(further) || disks.contains(&further) {
             continue;
         }
-        if container.is_unwritable(&further.join("chronik")) {
+        if container.cannot_create(&further.join("chronik")) {
             let further = further.display();
             translation.result.notes.push(format!("{further} is not used as a disk, since it cannot be written"));
         } else {

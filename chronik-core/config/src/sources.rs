@@ -5,7 +5,7 @@
 
 use super::file::{self, Lines};
 use super::kafka_names;
-use super::kafka_variables::{self, Additions, Container, Setting};
+use super::kafka_variables::{self, Additions, Container, Setting, Translated};
 use super::problem::{Problem, all_keys};
 use crate::memory_limit::{self, Memory};
 use figment::value::{Dict, Map, Value};
@@ -73,6 +73,17 @@ impl Sources {
 
     /// Like [`Sources::layers`], with the name and text of a file that was already read.
     pub(super) fn layers_over(&self, file: Option<(String, Result<String, Problem>)>) -> Layers {
+        let Some(container) = &self.container else { return self.merge(file, None) };
+        let layers = self.merge(file.clone(), Some(kafka_variables::translate(container)));
+        let mut translated = kafka_variables::translate(container);
+        let Some(at) = translated.settings.iter().position(|it| it.key == "storage.disks") else { return layers };
+        let disks = translated.settings.remove(at);
+        let Some(key) = layers.key_against(&disks) else { return layers };
+        translated.notes.push(format!("{} adds no disks, since {key} is overridden", disks.origin));
+        self.merge(file, Some(translated))
+    }
+
+    fn merge(&self, file: Option<(String, Result<String, Problem>)>, translated: Option<Translated>) -> Layers {
         let mut layers = Layers::default();
         if let Some((name, text)) = file {
             match text {
@@ -85,10 +96,7 @@ impl Sources {
             }
             layers.incomplete = !layers.problems.is_empty();
         }
-        let mut derived_disks = None;
-        if let Some(container) = &self.container {
-            let translated = kafka_variables::translate(container);
-            derived_disks = translated.settings.iter().find(|setting| setting.key == "storage.disks").cloned();
+        if let Some(translated) = translated {
             for setting in translated.settings {
                 layers.set(setting.origin, setting.key, &setting.value);
             }
@@ -120,9 +128,6 @@ impl Sources {
                 _ => layers.problems.push(unreadable(format!("--set {set}"), "must be written key=value".into())),
             }
         }
-        if let Some(disks) = derived_disks {
-            layers.clear_contradicted_disks(disks);
-        }
         layers
     }
 }
@@ -139,20 +144,17 @@ pub(super) struct Layer {
 }
 
 impl Layers {
-    /// Clears the disks from Kafka's variables if a later layer has moved the data directory, or keeps the data in memory.
-    fn clear_contradicted_disks(&mut self, disks: Setting) {
-        if self.figment.find_metadata(disks.key).is_none_or(|layer| layer.name != disks.origin) {
-            return;
+    /// The key with which a later layer contradicts the disks from Kafka's variables, if no layer names other disks.
+    fn key_against(&self, disks: &Setting) -> Option<&'static str> {
+        if self.figment.find_metadata(disks.key)?.name != disks.origin {
+            return None;
         }
         let text = |key: &str| self.figment.extract_inner::<String>(key).unwrap_or_default();
         let first_disk = disks.value.split(',').next().unwrap_or_default();
-        let is_moved = Path::new(&text("node.data_dir")) != Path::new(first_disk);
-        let is_in_memory = text("storage.engine").trim().eq_ignore_ascii_case("memory");
-        if is_moved || is_in_memory {
-            let key = if is_moved { "node.data_dir" } else { "storage.engine" };
-            self.notes.push(format!("{} adds no disks, since {key} is overridden", disks.origin));
-            self.set(format!("follows from {key}"), disks.key, "");
+        if Path::new(&text("node.data_dir")) != Path::new(first_disk) {
+            return Some("node.data_dir");
         }
+        text("storage.engine").trim().eq_ignore_ascii_case("memory").then_some("storage.engine")
     }
 
     /// Adds a layer with one key. Lists and tables are in TOML syntax; other text is parsed by the key's type.

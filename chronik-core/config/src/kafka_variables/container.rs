@@ -1,6 +1,7 @@
 //! What the translation needs to know of the container.
 
 use crate::platform;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// Variables of the images without the prefix `KAFKA_`. They are named in the log, since they have no effect.
@@ -38,8 +39,13 @@ impl Container {
         volumes.any(|volume| directory.starts_with(volume))
     }
 
-    /// Whether a volume keeps this process from creating the directory, or from writing in it.
-    pub(super) fn is_unwritable(&self, directory: &Path) -> bool {
+    /// Whether the directory is certainly missing, and its volume keeps this process from creating it. One that may exist can
+    /// have replicas, so it stays a disk even while it cannot be written.
+    pub(super) fn cannot_create(&self, directory: &Path) -> bool {
+        let Err(why) = directory.symlink_metadata() else { return false };
+        if !matches!(why.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
+            return false;
+        }
         let existing = directory.ancestors().find(|path| path.exists());
         existing.is_some_and(|path| self.is_mounted(path) && !platform::may_write_in(path))
     }

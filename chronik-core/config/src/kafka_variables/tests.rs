@@ -124,6 +124,9 @@ fn log_dirs_do_not_become_disks_against_an_override() {
     assert_eq!(with("CHRONIK_NODE__DATA_DIR=/a/chronik").config.storage.disks.0.len(), 2);
     let named = with("CHRONIK_NODE__DATA_DIR=/c CHRONIK_STORAGE__DISKS=/d");
     assert_eq!(named.config.storage.disks.0, [Path::new("/d")]);
+    let sources = sources("KAFKA_LOG_DIRS=/a,/b CHRONIK_NODE__DATA_DIR=/c", &["/a", "/b"]);
+    let of_file = crate::load_text("file", "storage.disks = ['/e']", &sources).expect("valid");
+    assert_eq!(of_file.config.storage.disks.0, [Path::new("/e")]);
 }
 
 #[test]
@@ -136,6 +139,11 @@ fn a_log_dir_that_cannot_be_written_does_not_become_a_disk() {
     let loaded = try_load(&variable, &[mount]).expect("valid");
     assert_eq!(loaded.config.storage.disks.0, ["a/chronik", "b/chronik"].map(|disk| volume.path().join(disk)));
     assert!(loaded.notes.iter().any(|note| note.contains("/file is not used as a disk")), "{:?}", loaded.notes);
+
+    // What exists may have replicas. Nobody can create files in this.
+    std::fs::create_dir(volume.path().join("b")).expect("created");
+    std::fs::write(volume.path().join("b/chronik"), "").expect("written");
+    assert_eq!(try_load(&variable, &[mount]).expect("valid").config.storage.disks.0, loaded.config.storage.disks.0);
 }
 
 #[test]

@@ -185,7 +185,7 @@ fn unsupported_behaviour_is_not_called_tuning() {
         }
     }
     assert!(advice("listener.name.outside.ssl.cipher.suites").contains("is not supported"));
-    assert!(advice("delete.topic.enable").contains("is topics.allow_delete here"));
+    assert!(advice("delete.topic.enable").ends_with("is topics.allow_delete here: write 1."));
     assert!(advice("producer.id.expiration.ms").ends_with("is limits.producer_id_expiration_ms here: write 1."));
     for name in OTHER_TUNING.iter().chain(&["log.cleaner.threads"]) {
         assert_eq!(equivalent(name), Some(TUNING), "{name}");

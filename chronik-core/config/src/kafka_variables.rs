@@ -127,6 +127,7 @@ impl Variable {
 }
 
 /// A key with its value, as after `--set`.
+#[derive(Clone)]
 pub(super) struct Setting {
     pub origin: String,
     pub key: &'static str,
@@ -145,7 +146,7 @@ pub struct Additions {
 }
 
 /// The result of [`translate`].
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Translated {
     /// Later ones override earlier ones.
     pub settings: Vec<Setting>,

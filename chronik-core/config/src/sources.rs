@@ -74,8 +74,8 @@ impl Sources {
     /// Like [`Sources::layers`], with the name and text of a file that was already read.
     pub(super) fn layers_over(&self, file: Option<(String, Result<String, Problem>)>) -> Layers {
         let Some(container) = &self.container else { return self.merge(file, None) };
-        let layers = self.merge(file.clone(), Some(kafka_variables::translate(container)));
         let mut translated = kafka_variables::translate(container);
+        let layers = self.merge(file.clone(), Some(translated.clone()));
         let Some(at) = translated.settings.iter().position(|it| it.key == "storage.disks") else { return layers };
         let disks = translated.settings.remove(at);
         let Some(key) = layers.key_against(&disks) else { return layers };

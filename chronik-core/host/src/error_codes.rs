@@ -380,6 +380,8 @@ impl KafkaError for AppendError {
             AppendError::Leader(leader::Refused::Producer(refused)) => match refused {
                 producers::Refused::StaleEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
                 producers::Refused::OutOfOrder { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
+                // librdkafka then aborts and takes a new epoch. OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal for it.
+                producers::Refused::SequenceReused { .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
                 producers::Refused::NotInTransaction | producers::Refused::OutsideTransaction => {
                     ErrorCode::INVALID_TXN_STATE
                 }

@@ -208,7 +208,9 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
 
     fn refused(&mut self, ticket: u64, why: producers::Refused, now: Now) {
         let error = match why {
-            producers::Refused::StaleEpoch { .. } | producers::Refused::OutOfOrder { .. } => GroupError::StaleProducer,
+            producers::Refused::StaleEpoch { .. }
+            | producers::Refused::OutOfOrder { .. }
+            | producers::Refused::SequenceReused { .. } => GroupError::StaleProducer,
             producers::Refused::NotInTransaction | producers::Refused::OutsideTransaction => GroupError::NoTransaction,
             producers::Refused::CoordinatorFenced { .. } => GroupError::CoordinatorFenced,
         };

@@ -1,6 +1,7 @@
 //! The state machines of a partition's leader and followers.
 //!
 //! - [`producers`]: idempotent producers and their sequence numbers.
+//! - `gaps`: missing sequence numbers that their producer will send again.
 //! - [`transactions`]: open and aborted transactions, and the last stable offset.
 //! - [`verification`]: guards against batches that belong to no transaction.
 //! - [`epochs`]: the offset at which each leader epoch began.
@@ -22,6 +23,8 @@ pub mod checkpoint;
 pub mod epochs;
 pub mod flush;
 pub mod follower;
+#[doc(hidden)]
+pub mod gaps;
 pub mod in_sync;
 pub mod leader;
 pub mod mirrored;

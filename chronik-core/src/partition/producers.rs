@@ -18,6 +18,9 @@
 //! the coordinator's marker ends it. Markers are kept like batches, since they can be truncated as well: then their
 //! transactions are open again. The marker of a client with transactions V2 also begins a new producer epoch.
 //!
+//! **A transaction that has ended gets no retries.** When librdkafka aborts, it drops the batches that wait for a retry, and gives their
+//! sequence numbers to the next ones. Such a batch looks like a duplicate, but has other records, so it is refused.
+//!
 //! Coordinators repeat markers until they are acknowledged, and each repetition is appended. It stores the epoch of a new
 //! coordinator, whose predecessor may still have markers on the way: with V1 these look like the marker of the producer's
 //! next transaction.
@@ -91,6 +94,23 @@ impl Producer {
 
     fn with_sequences(&self) -> impl DoubleEndedIterator<Item = &AppendedBatch> + Clone {
         self.batches.iter().filter(|batch| batch.marker.is_none())
+    }
+
+    /// Whether this sequence number of the current epoch was used before the open transaction began, or while none is open.
+    fn has_ended(&self, sequence: i32) -> bool {
+        let Some(latest) = self.of_this_epoch().next_back() else { return false };
+        let back = |sequence| steps(sequence, latest.last_sequence);
+        if back(sequence) >= SEQUENCES_APART_MAX {
+            return false;
+        }
+        let Some(open) = self.open else { return true };
+        let Some(oldest_open) = self.of_this_epoch().find(|batch| batch.base_offset >= open) else { return true };
+        // The transaction's first batches may not be kept. They have at most one record for each offset. That is exact enough: a
+        // client with five batches in flight gets the refusal while they are kept.
+        let records_not_kept = oldest_open.base_offset.since(open);
+        let is_before_open = back(sequence) > back(oldest_open.first_sequence) + records_not_kept;
+        let is_kept = |batch: &AppendedBatch| steps(batch.first_sequence, sequence) < batch.sequences();
+        is_before_open && (back(sequence) < self.unbroken || self.of_this_epoch().any(is_kept))
     }
 
     /// Removes the oldest batches that neither a retry nor a truncation needs.
@@ -173,6 +193,11 @@ pub enum Refused {
     /// Another coordinator has taken over the producer's transactions.
     #[error("the transaction coordinator's epoch {sent} is older than {current}")]
     CoordinatorFenced { sent: i32, current: i32 },
+    #[error(
+        "sequence {sent} was used in a transaction that has ended, so the batch is not stored: abort the transaction, and \
+         continue with a new producer epoch or a new producer"
+    )]
+    SequenceReused { sent: i32 },
 }
 
 /// Sequence numbers wrap around, so the order of two numbers is unknown if their distance is greater than this.
@@ -220,6 +245,9 @@ impl Producers {
         }
         if header.producer_epoch > known.epoch {
             return if sent == 0 { Ok(Verdict::New) } else { Err(Refused::OutOfOrder { sent, last: -1 }) };
+        }
+        if header.attributes.is_transactional() && known.has_ended(sent) {
+            return Err(Refused::SequenceReused { sent });
         }
         let same = |batch: &&AppendedBatch| (batch.first_sequence, batch.last_sequence) == (sent, last);
         if let Some(earlier) = known.of_this_epoch().find(same) {

@@ -4,8 +4,11 @@
 //! - [`clock`]: the time that a majority of the voters has reached.
 //! - [`storage`]: whether the node's storage hangs or is slow.
 //! - [`release`]: when a leader must assume that it has been replaced.
+//! - `confirmation`: when a leader may assume that it has not been replaced.
 
 pub mod clock;
+#[doc(hidden)]
+pub mod confirmation;
 pub mod release;
 pub mod storage;
 #[cfg(test)]

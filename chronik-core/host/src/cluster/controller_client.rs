@@ -14,12 +14,13 @@ use crate::runtime::{Runtime, lock, watch};
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::{Heartbeat, HeartbeatAnswer};
-use chronik_core::metadata::obstacles::Obstacles;
+use chronik_core::metadata::obstacles::{Obstacle, Obstacles};
 use chronik_core::metadata::raft::Role;
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::rooms::Rooms;
 use chronik_core::raft_transport::Message;
 use chronik_core::time::Monotonic;
+use chronik_core::vitals::confirmation::{Confirmation, Followers, Standing};
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
 use chronik_proto_cluster::greeting::VITALS_SINCE;
 use chronik_proto_cluster::greeting::{CLIENTS_SINCE, OBSTACLES_SINCE};
@@ -80,6 +81,7 @@ pub struct ControllerClient {
     pub own_obstacles: Arc<OwnObstacles>,
     /// When the controller has last answered a heartbeat.
     pub(super) answered_at: Mutex<Option<Monotonic>>,
+    pub(super) confirmation: Mutex<Confirmation>,
     /// The longest wait of this node's replicas for their logs.
     pub(crate) storage_wait: Mutex<Option<Wait>>,
     /// On the controller: until when no leadership returns to a broker, because it has damaged replicas.
@@ -112,6 +114,7 @@ impl ControllerClient {
             unwritable: Mutex::default(),
             own_obstacles: Arc::default(),
             answered_at: Mutex::default(),
+            confirmation: Mutex::default(),
             storage_wait: Mutex::default(),
             damaged_until: Mutex::default(),
             lagging: Mutex::default(),
@@ -135,6 +138,13 @@ impl ControllerClient {
     pub fn is_controller(&self) -> bool {
         let role = *self.roles.borrow();
         role.is_leader && role.applied_own_term
+    }
+
+    /// See [`Confirmation::confirms`].
+    pub(crate) fn confirms_leader(&self, followers: Followers, session: Duration) -> bool {
+        let is_impaired = self.own_obstacles.has(Obstacle::impairs) || lock(&self.unwritable).is_some();
+        let node = Standing { is_controller: self.is_controller(), is_impaired, session };
+        lock(&self.confirmation).confirms(node, followers, self.runtime.monotonic())
     }
 
     /// Whether the controller knows the field `client` of forwarded requests. Nodes of earlier releases refuse it.
@@ -250,6 +260,7 @@ impl ControllerClient {
             self.lock().remove(&number);
             return Attempt::NotSent;
         }
+        let sent_at = self.runtime.monotonic();
         let bytes = encoded(request, self.transport.revision(to));
         let body = [&[ASK_CONTROLLER], &bytes[..]].concat().into();
         match request {
@@ -260,7 +271,12 @@ impl ControllerClient {
         self.lock().remove(&number);
         match answered {
             Ok(Ok(body)) => match Answer::from_bytes(body) {
-                Ok(answer) => self.answered(answer),
+                Ok(answer) => {
+                    if let Answer::Heartbeat(HeartbeatAnswer { fenced, .. }) = &answer {
+                        lock(&self.confirmation).answered(sent_at, *fenced, self.runtime.monotonic());
+                    }
+                    self.answered(answer)
+                }
                 Err(why) => {
                     tracing::warn!(node = to.0, %why, "the controller's answer is not understood");
                     Attempt::Broken
@@ -299,7 +315,6 @@ fn encoded(request: &Request, revision: u32) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_core::metadata::obstacles::Obstacle;
 
     #[test]
     fn controllers_get_only_the_obstacles_that_their_release_knows() {

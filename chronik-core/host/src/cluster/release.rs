@@ -31,6 +31,7 @@ impl ReleaseTask {
         // A run that has panicked may have left partitions released.
         let mut had_doubt = true;
         loop {
+            lock(&self.client.confirmation).look(runtime.monotonic());
             runtime.sleep(LOOK_EVERY).await;
             let (doubt, now) = (self.doubt(), runtime.monotonic());
             if !std::mem::replace(&mut had_doubt, doubt != Doubt::default()) && !had_doubt {

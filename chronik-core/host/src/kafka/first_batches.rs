@@ -11,6 +11,10 @@
 //!   epoch in all partitions, and store again each batch whose outcome it does not know. A later batch that comes again without
 //!   the first one does get that error: Java's producer needs it to continue after it has given up a batch.
 //!
+//! **The log decides about a producer that it knows.** [`Gaps`] then only chooses the error of a batch that is out of order. There is one
+//! exception. If a transaction's first batch reuses sequence numbers, the batch behind it may follow the log without a gap. It must not
+//! succeed while the first one waits for a retry: librdkafka would conclude that the first one is stored, too, and commit without it.
+//!
 //! Refusals are kept by the broker and not by the partition: the log may not be open yet, and the topic may be unknown.
 
 use super::broker::Broker;
@@ -19,22 +23,18 @@ use super::resolve;
 use crate::partitions::Partition;
 use crate::runtime::lock;
 use chronik_core::batch::Header;
-use chronik_core::ids::{Offset, ProducerId};
+use chronik_core::ids::{LogId, Offset, ProducerId};
 use chronik_core::metadata::names::check_topic_name;
+use chronik_core::partition::gaps::{Gaps, REMEMBERED_FOR, REMOVE_EVERY};
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-/// The default request time-out of clients. They give up requests that have been in flight for longer.
-const REMEMBERED_FOR: Duration = Duration::from_secs(30);
 /// Further refusals are not remembered. Each takes about 100 bytes.
 const REFUSALS_MAX: usize = 20_000;
-/// How often expired refusals are removed, while new ones are added.
-const REMOVE_EVERY: Duration = Duration::from_secs(1);
 
 /// A producer in a partition. The topic is named by its id if this broker knows it.
 type Key = (ProducerId, TopicRef, i32);
@@ -93,9 +93,12 @@ struct Refusals {
     next_removal: Monotonic,
 }
 
-/// The recently refused batches of producers that their partitions do not know.
+/// The recently refused batches.
 #[derive(Default)]
 pub struct FirstBatches {
+    /// Those of all producers.
+    gaps: Mutex<Gaps>,
+    /// Those that the log would let a later batch overtake.
     refusals: Mutex<Refusals>,
     /// When the last refusal expires, in milliseconds. From then on, appends take no lock here.
     until_ms: AtomicU64,
@@ -117,11 +120,39 @@ impl FirstBatches {
         if let Some(awaited) = refusal.awaited_by(header).filter(|_| now < refusal.until) {
             return Some(awaited);
         }
+        self.forget(&mut refusals, key);
+        None
+    }
+
+    fn forget(&self, refusals: &mut Refusals, key: &Key) {
         refusals.by_key.remove(key);
         if refusals.by_key.is_empty() {
             self.until_ms.store(0, Ordering::Relaxed);
         }
-        None
+    }
+
+    /// Whether this batch of a known producer follows a refused one that reuses sequence numbers. Otherwise the refusal is forgotten.
+    fn follows_reused(&self, partition: &Partition, header: &Header, now: Monotonic) -> bool {
+        let key = (header.producer_id, TopicRef::Id(partition.id().topic), partition.index());
+        let Some(refusal) = lock(&self.refusals).by_key.get(&key).copied() else { return false };
+        let is_behind = now < refusal.until && refusal.awaited_by(header) == Some(Awaited::Retry);
+        if is_behind && partition.reuses_sequence(&Header { base_sequence: refusal.sequence, ..*header }) {
+            self.note_retry(&key, header);
+            return true;
+        }
+        self.forget(&mut lock(&self.refusals), &key);
+        false
+    }
+
+    /// See [`Gaps::grant_retry`].
+    pub(super) fn grant_retry(&self, log: LogId, header: &Header, last: i32, now: Monotonic) -> bool {
+        lock(&self.gaps).grant_retry(log, header, last, now)
+    }
+
+    fn note_gap(&self, log: LogId, header: &Header, code: ErrorCode, now: Monotonic) {
+        if code.is_retriable() {
+            lock(&self.gaps).note_refused(log, header, now);
+        }
     }
 
     /// Notes that this later batch gets [`Awaited::Retry`].
@@ -162,7 +193,14 @@ impl FirstBatches {
 pub(super) fn check(broker: &Broker, partition: &Partition, header: &Header, now: Monotonic) -> Result<(), Awaited> {
     let has_refusals = broker.first_batches.has_refusals(now);
     let may_be_empty = header.base_sequence > 0 && !partition.has_been_produced_to();
-    if !(has_refusals || may_be_empty) || !header.is_idempotent() || partition.knows_producer(header.producer_id) {
+    if !(has_refusals || may_be_empty) || !header.is_idempotent() {
+        return Ok(());
+    }
+    if partition.knows_producer(header.producer_id) {
+        let may_follow_reused = has_refusals && header.attributes.is_transactional();
+        if may_follow_reused && broker.first_batches.follows_reused(partition, header, now) {
+            return Err(Awaited::Retry);
+        }
         return Ok(());
     }
     for topic in [TopicRef::Id(partition.id().topic), TopicRef::Name(partition.topic().into())] {
@@ -192,9 +230,14 @@ fn is_first_use(broker: &Broker, partition: &Partition, producer: ProducerId) ->
 
 /// Notes that a batch for this replica was not appended.
 pub(super) fn note_refused(broker: &Broker, partition: &Partition, header: &Header, code: ErrorCode) {
-    if header.is_idempotent() && !partition.knows_producer(header.producer_id) {
+    if !header.is_idempotent() {
+        return;
+    }
+    let now = broker.runtime.monotonic();
+    broker.first_batches.note_gap(partition.id(), header, code, now);
+    if !partition.knows_producer(header.producer_id) || partition.reuses_sequence(header) {
         let key = (header.producer_id, TopicRef::Id(partition.id().topic), partition.index());
-        broker.first_batches.note(key, header, code, broker.runtime.monotonic());
+        broker.first_batches.note(key, header, code, now);
     }
 }
 
@@ -205,7 +248,12 @@ pub(super) fn note_refused_data(broker: &Broker, topic: &TopicRef, data: &Partit
     let topic = match (resolve::topic(&broker.metadata.image(), topic), topic) {
         (Ok(known), _) => match broker.partitions.get(known.id, data.index) {
             Some(partition) => return note_refused(broker, &partition, &header, code),
-            None => TopicRef::Id(known.id),
+            None => {
+                // The log may know the producer when it is open.
+                let log = LogId { topic: known.id, partition: data.index };
+                broker.first_batches.note_gap(log, &header, code, broker.runtime.monotonic());
+                TopicRef::Id(known.id)
+            }
         },
         // The topic of a running producer was deleted. The client may drop these records and continue after them.
         (Err(_), _) if header.base_sequence != 0 => return,
@@ -240,6 +288,7 @@ mod tests {
     use super::*;
     use chronik_core::batch::{Builder, RecordOut};
     use chronik_core::time::Timestamp;
+    use std::time::Duration;
 
     const RETRIABLE: ErrorCode = ErrorCode::NOT_ENOUGH_REPLICAS;
     const START: Monotonic = Monotonic(Duration::ZERO);

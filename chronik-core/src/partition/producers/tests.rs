@@ -291,3 +291,99 @@ fn producers_with_open_transactions_do_not_expire() {
     producers.expire(Timestamp(100), 0);
     assert_eq!(producers.len(), 0);
 }
+
+/// A transactional batch of epoch 0 that is not appended yet.
+fn sent(producers: &Producers, sequence: i32, count: usize) -> Result<Verdict, Refused> {
+    let header = header(0, sequence, count, 0);
+    producers.check_sequence(&Header { attributes: header.attributes.with_transactional(), ..header })
+}
+
+/// Appends one batch for each sequence number, at offsets from `base`. Those before each are committed.
+fn write(producers: &mut Producers, sequences: impl IntoIterator<Item = i32>, base: i64) {
+    for (at, sequence) in (base..).zip(sequences) {
+        producers.note(&transactional(0, sequence, at), None, Timestamp(1), Offset(at));
+    }
+}
+
+fn reused(sent: i32) -> Result<Verdict, Refused> {
+    Err(Refused::SequenceReused { sent })
+}
+
+#[test]
+fn sequences_of_an_ended_transaction_are_refused() {
+    for commits in [false, true] {
+        let mut producers = Producers::default();
+        write(&mut producers, 0..10, 0);
+        assert!(matches!(sent(&producers, 9, 1), Ok(Verdict::Duplicate(_))));
+        assert!(matches!(sent(&producers, 0, 1), Ok(Verdict::Forgotten { .. })));
+        mark(&mut producers, 0, 10, commits, 10);
+        // A kept batch, a forgotten one, and batches of other sizes.
+        for (sequence, count) in [(9, 1), (0, 1), (8, 2), (9, 3), (0, 20)] {
+            assert_eq!(sent(&producers, sequence, count), reused(sequence));
+        }
+        assert_eq!(sent(&producers, 10, 1), Ok(Verdict::New));
+        assert_eq!(sent(&producers, 11, 1), Err(Refused::OutOfOrder { sent: 11, last: 9 }));
+        assert_eq!(producers.check_sequence(&transactional(1, 0, 0)), Ok(Verdict::New), "a new epoch");
+        let outside = producers.check_sequence(&header(0, 9, 1, 0));
+        assert!(matches!(outside, Ok(Verdict::Duplicate(_))), "a batch outside transactions");
+    }
+}
+
+#[test]
+fn only_the_open_transaction_has_duplicates_also_after_a_checkpoint() {
+    use crate::partition::checkpoint::Checkpoint;
+    for first in [0, i32::MAX - 3, i32::MAX - 12] {
+        for open_batches in 1..12 {
+            let sequence = |number| sequence_after(first, number);
+            let mut producers = Producers::default();
+            write(&mut producers, (0..10).map(sequence), 0);
+            mark(&mut producers, 0, 10, false, 10);
+            write(&mut producers, (10..10 + open_batches).map(sequence), 11);
+            let saved = Checkpoint { producers: producers.clone(), ..Checkpoint::default() }.encode();
+            for producers in [producers, Checkpoint::decode(&saved).expect("intact").producers] {
+                for ended in (0..10).map(sequence) {
+                    assert_eq!(sent(&producers, ended, 1), reused(ended), "{open_batches} batches");
+                }
+                for open in (10..10 + open_batches).map(sequence) {
+                    let verdict = sent(&producers, open, 1);
+                    assert!(matches!(verdict, Ok(Verdict::Duplicate(_) | Verdict::Forgotten { .. })), "{verdict:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn records_of_other_producers_do_not_make_a_retry_look_reused() {
+    let mut producers = Producers::default();
+    write(&mut producers, [0], 0);
+    mark(&mut producers, 0, 1, false, 1);
+    for sequence in 1..10 {
+        write(&mut producers, [sequence], 100 * i64::from(sequence));
+        assert!(sent(&producers, 1, 1).is_ok());
+        if sequence <= 5 {
+            assert_eq!(sent(&producers, 0, 1), reused(0), "{sequence} batches behind it are stored");
+        }
+    }
+}
+
+#[test]
+fn a_truncated_marker_makes_its_batches_duplicates_again() {
+    for (end, is_reused) in [(4, true), (3, true), (2, false)] {
+        let mut producers = Producers::default();
+        write(&mut producers, 0..2, 0);
+        mark(&mut producers, 0, 2, false, 2);
+        write(&mut producers, 2..4, 3);
+        assert!(producers.cut(Offset(end), Offset(2)));
+        let verdict = sent(&producers, 1, 1);
+        assert_eq!(verdict == reused(1), is_reused, "truncated to {end}");
+        assert_eq!(matches!(verdict, Ok(Verdict::Duplicate(_))), !is_reused);
+    }
+}
+
+#[test]
+fn a_sequence_that_was_never_appended_is_not_reused_in_the_open_transaction() {
+    let mut producers = Producers::default();
+    write(&mut producers, 5..7, 0);
+    assert_eq!(sent(&producers, 4, 1), Err(Refused::OutOfOrder { sent: 4, last: 6 }));
+}

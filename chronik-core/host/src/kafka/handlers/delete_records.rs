@@ -76,6 +76,9 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
     let position = partition.status();
     let upto = match requested.offset {
         HIGH_WATERMARK => position.high_watermark,
+        offset if offset > position.high_watermark.0 && !resolve::is_confirmed_leader(&call.broker, &partition) => {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         offset if offset < 0 || offset > position.high_watermark.0 => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         offset => Offset(offset),
     };

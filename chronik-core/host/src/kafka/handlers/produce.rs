@@ -8,9 +8,11 @@
 //! thread ([`crate::kafka::recode`]); the connection's next request waits for them.
 //!
 //! [`transactional`]: batches of transactions. [`first_batches`] must learn of each refused batch before the next request.
-//! [`validated`]: batches of topics that validate schemas. [`busy`]: batches that wait for their engine.
+//! [`validated`]: batches of topics that validate schemas. [`busy`]: batches that wait for their engine. [`refusal`]: the errors of
+//! refused batches.
 
 mod busy;
+mod refusal;
 mod response;
 mod transactional;
 mod validated;
@@ -18,6 +20,7 @@ mod validated;
 pub use chronik_proto_kafka::api::produce::ProduceRequest;
 
 use self::busy::Wait;
+use self::refusal::{refused, refused_by_leader, too_early};
 use self::response::{answer_when_stored, close_on_error, refuse_all, respond, take_acks};
 use self::transactional::{Transaction, Waiting};
 use self::validated::{Checking, Unvalidated};
@@ -25,7 +28,7 @@ use crate::error_codes::KafkaError;
 use crate::kafka::answer::Close;
 use crate::kafka::broker::Broker;
 use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::first_batches::{self, Awaited};
+use crate::kafka::first_batches;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
 use crate::kafka::resolve;
@@ -36,7 +39,6 @@ use chronik_core::batch::{CheckedBatch, Header, Rejection, Rules};
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::metadata::{Topic, TopicConfig};
 use chronik_core::partition::leader::Acks;
-use chronik_core::partition::producers;
 use chronik_core::security::Operation;
 use chronik_core::time::{Now, Timestamp};
 use chronik_core::vitals::clock::Leeway;
@@ -60,15 +62,17 @@ struct PartitionError {
     code: ErrorCode,
     words: Option<String>,
     records: Vec<(i32, String)>,
+    /// Only for the error that needs it.
+    log_start: Option<i64>,
 }
 
 impl PartitionError {
     fn new(code: ErrorCode, words: impl Into<String>) -> Self {
-        Self { code, words: Some(words.into()), records: Vec::new() }
+        Self { code, words: Some(words.into()), records: Vec::new(), log_start: None }
     }
 
     fn bare(code: ErrorCode) -> Self {
-        Self { code, words: None, records: Vec::new() }
+        Self { code, words: None, records: Vec::new(), log_start: None }
     }
 }
 
@@ -82,11 +86,11 @@ impl From<Rejection> for PartitionError {
                 PartitionError::new(ErrorCode::MESSAGE_TOO_LARGE, words)
             }
             Rejection::Invalid { what, records } => {
-                PartitionError { code: ErrorCode::INVALID_RECORD, words: Some(what), records }
+                PartitionError { records, ..PartitionError::new(ErrorCode::INVALID_RECORD, what) }
             }
             Rejection::Misnumbered { .. } => PartitionError::new(ErrorCode::INVALID_RECORD, words),
             Rejection::InvalidTimestamp { what, records } => {
-                PartitionError { code: ErrorCode::INVALID_TIMESTAMP, words: Some(what), records }
+                PartitionError { records, ..PartitionError::new(ErrorCode::INVALID_TIMESTAMP, what) }
             }
             Rejection::UnsupportedCompression(_) => PartitionError::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, words),
             Rejection::NoMemory(_) => PartitionError::new(ErrorCode::REQUEST_TIMED_OUT, words),
@@ -368,27 +372,6 @@ fn recode_all(broker: &Broker, entries: Vec<Entry>, now: Timestamp) -> Vec<Entry
     entries.into_iter().map(|entry| Entry { slot: recode(entry.slot), ..entry }).collect()
 }
 
-/// Notes that a batch was not appended, and returns its error.
-fn refused(broker: &Broker, partition: &Partition, header: &Header, error: PartitionError) -> PartitionError {
-    first_batches::note_refused(broker, partition, header, error.code);
-    error
-}
-
-/// The error of a batch that would overtake its producer's first one.
-fn too_early(header: &Header, awaited: Awaited) -> PartitionError {
-    match awaited {
-        // All clients retry this error, and know that the batch was not stored.
-        Awaited::Retry => {
-            let words = "an earlier batch of this producer was refused: send that one again, then this one";
-            PartitionError::new(ErrorCode::NOT_ENOUGH_REPLICAS, words)
-        }
-        Awaited::Sequence(first) => {
-            let out_of_order = producers::Refused::OutOfOrder { sent: header.base_sequence, last: first - 1 };
-            AppendError::Leader(out_of_order.into()).into()
-        }
-    }
-}
-
 /// Appends the checked batches that do not have to wait for their transaction, then writes them. If an engine is busy, its batch and
 /// the later ones stay ready.
 fn append(
@@ -434,7 +417,7 @@ fn try_append(
 ) -> Option<Result<Stored, PartitionError>> {
     let header = batch.header();
     if let Err(awaited) = first_batches::check(broker, partition, header, now.monotonic) {
-        return Some(Err(too_early(header, awaited)));
+        return Some(Err(too_early(broker, partition, header, awaited)));
     }
     if broker.partitions.totals().producers.is_full()
         && header.is_idempotent()
@@ -455,6 +438,6 @@ fn try_append(
     match appended {
         Ok((placed, ack)) => Some(Ok(Stored::new(partition, header, placed, ack))),
         Err(AppendError::Log(Refused::Busy)) => None,
-        Err(error) => Some(Err(refused(broker, partition, header, error.into()))),
+        Err(why) => Some(Err(refused_by_leader(broker, partition, header, why))),
     }
 }

@@ -8,7 +8,7 @@ use chronik_core::batch::{CheckedBatch, HEADER_BYTES, Header};
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::ids::{LeaderEpoch, ProducerId};
 use chronik_core::partition::leader::{Acks, Leader};
-use chronik_core::partition::producers::{MarkerRequest, Verdict};
+use chronik_core::partition::producers::{self, MarkerRequest, Verdict};
 use chronik_core::partition::verification::VerificationToken;
 use chronik_core::time::Now;
 use chronik_core::wal::Refused;
@@ -162,6 +162,15 @@ impl Partition {
 
     pub fn knows_producer(&self, producer: ProducerId) -> bool {
         lock(&self.driver).producers().epoch_of(producer).is_some()
+    }
+
+    /// Whether a transactional batch has a sequence number of a transaction that has ended.
+    pub(crate) fn reuses_sequence(&self, header: &Header) -> bool {
+        header.attributes.is_transactional()
+            && matches!(
+                lock(&self.driver).producers().check_sequence(header),
+                Err(producers::Refused::SequenceReused { .. })
+            )
     }
 
     /// The reason for the caller whose append was refused.

@@ -99,6 +99,9 @@ pub(super) async fn read(
         }
     }
     if from > status.log_end {
+        if status.leads && !resolve::is_confirmed_leader(&call.broker, partition) {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         // A consumer that has come from the source of a mirror may be ahead of the copy. It waits, and keeps its position.
         if partition.mirrored().is_none_or(|log| log.own_epoch.is_some()) {
             outcome.code = ErrorCode::OFFSET_OUT_OF_RANGE;

@@ -119,6 +119,9 @@ pub fn respond(names: Names, entries: Vec<Entry>, call: &Call) -> ProduceRespons
                         LeaderIdAndEpoch { leader_id: new.leader_id, leader_epoch: new.leader_epoch };
                     node_endpoints.extend(new.endpoint.map(endpoint));
                 }
+                if let Some(log_start) = refusal.log_start {
+                    response.log_start_offset = log_start;
+                }
                 response.error_message = refusal.words.map(Into::into);
                 response.record_errors = refusal.records.into_iter().map(record_error).collect();
             }

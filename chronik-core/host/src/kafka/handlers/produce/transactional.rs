@@ -5,7 +5,7 @@
 //! appended after it. All others are appended immediately. The coordinator is asked once for the partitions of a request.
 
 use super::busy::{self, Wait};
-use super::{Entry, PartitionError, Slot, refused};
+use super::{Entry, PartitionError, Slot, refused, refused_by_leader};
 use crate::kafka::handler::Call;
 use crate::partitions::Partition;
 use crate::partitions::partition::AppendOptions;
@@ -167,7 +167,9 @@ impl Transaction {
         let refuse = |error| Slot::Done(Err(refused(&call.broker, &partition, batch.header(), error)));
         let verified = match verified {
             Ok(verified) => verified,
-            Err(TurnError::Append(error)) => return refuse(error.into()),
+            Err(TurnError::Append(why)) => {
+                return Slot::Done(Err(refused_by_leader(&call.broker, &partition, batch.header(), why)));
+            }
             Err(TurnError::NotVerified(code)) => return refuse(self.refusal(code)),
         };
         let options = AppendOptions { verified, ..acks.into() };

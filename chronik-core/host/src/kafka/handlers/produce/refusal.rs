@@ -1,0 +1,61 @@
+//! Chooses the error of a batch that is not appended, and notes it for the batches behind it.
+
+use super::PartitionError;
+use crate::kafka::broker::Broker;
+use crate::kafka::first_batches::{self, Awaited};
+use crate::kafka::resolve;
+use crate::partitions::Partition;
+use chronik_core::batch::Header;
+use chronik_core::driver::AppendError;
+use chronik_core::partition::{leader, producers};
+use chronik_proto_kafka::ErrorCode;
+
+/// Notes that a batch was not appended, and returns its error.
+pub fn refused(broker: &Broker, partition: &Partition, header: &Header, error: PartitionError) -> PartitionError {
+    first_batches::note_refused(broker, partition, header, error.code);
+    error
+}
+
+/// Like [`refused`], for an error of the partition's leader.
+#[cold]
+pub fn refused_by_leader(broker: &Broker, partition: &Partition, header: &Header, why: AppendError) -> PartitionError {
+    let AppendError::Leader(leader::Refused::Producer(why)) = why else {
+        return refused(broker, partition, header, why.into());
+    };
+    if let producers::Refused::OutOfOrder { last, .. } = why
+        && broker.first_batches.grant_retry(partition.id(), header, last, broker.runtime.monotonic())
+    {
+        return behind_refused();
+    }
+    refused(broker, partition, header, from_log(broker, partition, why))
+}
+
+/// The error of a batch that would overtake its producer's first one.
+pub fn too_early(broker: &Broker, partition: &Partition, header: &Header, awaited: Awaited) -> PartitionError {
+    match awaited {
+        Awaited::Retry => behind_refused(),
+        Awaited::Sequence(first) => {
+            from_log(broker, partition, producers::Refused::OutOfOrder { sent: header.base_sequence, last: first - 1 })
+        }
+    }
+}
+
+/// All clients retry this error, and know that the batch was not stored.
+fn behind_refused() -> PartitionError {
+    let words = "an earlier batch of this producer was refused: send that one again, then this one";
+    PartitionError::new(ErrorCode::NOT_ENOUGH_REPLICAS, words)
+}
+
+/// The error of a batch that does not fit its producer's state in this log.
+fn from_log(broker: &Broker, partition: &Partition, why: producers::Refused) -> PartitionError {
+    if !resolve::is_confirmed_leader(broker, partition) {
+        let words = format!("{why}, but another broker may lead the partition by now: ask for its leader, and retry");
+        return PartitionError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, words);
+    }
+    let mut error = PartitionError::from(AppendError::Leader(why.into()));
+    if let producers::Refused::SequenceReused { .. } = why {
+        // Without it, Java's producer would repeat the batch until its time-out.
+        error.log_start = Some(partition.status().log_start.0);
+    }
+    error
+}

@@ -7,6 +7,7 @@ mod first_batches;
 mod guards;
 mod page;
 mod queues;
+mod sequences;
 mod topics;
 
 use crate::broker::{Client, Running, send_http, try_run_with};

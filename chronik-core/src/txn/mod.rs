@@ -3,6 +3,7 @@
 //! - [`coordinator`]: the state machine of one `__transaction_state` partition, and its commands.
 //! - [`early_commits`]: commits that arrive before their records.
 //! - [`held`]: the requests that wait for a change of their transactional id.
+//! - `late`: requests from connections that their producer has given up. `recent`: its bounded map.
 //! - [`transitions`]: the decisions about a single transactional id, as pure functions.
 //! - [`state`]: the state of a transactional id.
 //! - [`records`]: Kafka's record format in `__transaction_state`, byte for byte.
@@ -19,6 +20,10 @@
 pub mod coordinator;
 pub mod early_commits;
 pub mod held;
+#[doc(hidden)]
+pub mod late;
+#[doc(hidden)]
+pub mod recent;
 pub mod records;
 pub mod state;
 pub mod transitions;

@@ -5,7 +5,8 @@
 //!
 //! **The end.** A producer with acks=0 closes its connection without waiting for anything. So all complete requests of a client
 //! that has disconnected are still handled, in their order, and the pending responses are dropped. They count for its quotas, but
-//! cause no pause: that could keep the connection for days, and a new connection would not be paused either.
+//! cause no pause: that could keep the connection for days, and a new connection would not be paused either. Records and
+//! offsets of transactions are an exception: see `late_requests`.
 //!
 //! **Time limits.** A wait for memory does not count as the client's delay. Nor does a pause because of a quota.
 //!
@@ -15,6 +16,7 @@
 
 use super::answer::{Close, Dispatch};
 use super::frames::FrameReader;
+use super::late_requests::needs_open_connection;
 use super::requests::{PendingLimits, Requests};
 use super::send;
 use super::stream::ClientStream;
@@ -29,6 +31,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::time::Duration;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -91,6 +94,9 @@ pub async fn serve(
 ) -> Ended {
     let mut stream = stream.into();
     let ended = boxed_run(&mut stream, &mut dispatch, limits, memory, metrics, std::pin::pin!(shutdown)).await;
+    if let Some(connection) = dispatch.connection() {
+        connection.set_closed();
+    }
     stream.say_goodbye();
     ended
 }
@@ -160,6 +166,12 @@ async fn run(
             }
             // The following bytes arrived with the last read: the frame was not complete before.
             first_read = last_read;
+            if needs_open_connection(&frame)
+                && has_end_arrived(stream.socket())
+                && let Some(connection) = &connection
+            {
+                connection.set_closed();
+            }
             if let Err(close) = requests.dispatch(dispatch, frame, permit) {
                 return close.into();
             }
@@ -272,6 +284,11 @@ async fn run(
 /// Whether nothing is left to do for a client that has disconnected. One that has not authenticated loses its place at once.
 fn is_finished(requests: &Requests, reader: &mut FrameReader, stream: &mut ClientStream) -> bool {
     reader.is_unauthenticated || (requests.is_empty() && !reader.has_frame() && stream.is_exhausted())
+}
+
+/// Whether the runtime has seen that the client has closed its end. Bytes may still be unread. Makes no system call.
+fn has_end_arrived(socket: &TcpStream) -> bool {
+    matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
 }
 
 /// The result of [`proceed`].

@@ -19,6 +19,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 /// The name that the commands of all releases give their software.
 const OWN_SOFTWARE: &str = "chronik-cli";
 
+/// The number of a context whose requests have not come from a connection to this broker.
+pub(super) const NO_CONNECTION: u64 = u64::MAX;
+
 /// A running listener: its configuration and its advertised address.
 #[derive(Clone, Debug)]
 pub struct ListenerContext {
@@ -32,7 +35,7 @@ pub struct ListenerContext {
 pub struct ConnectionContext {
     pub listener: Arc<ListenerContext>,
     pub peer: SocketAddr,
-    /// The sequence number of the connection, which identifies it in logs.
+    /// The sequence number of the connection, which identifies it in logs. A newer connection has a higher one, on any listener.
     pub number: u64,
     /// The measurement of the request that is being dispatched.
     pub ack_sample: AckSampleSlot,
@@ -48,6 +51,7 @@ pub struct ConnectionContext {
     #[doc(hidden)]
     pub activity: Activity,
     is_own_command: AtomicBool,
+    is_closed: AtomicBool,
     user_place: OnceLock<UserPlace>,
 }
 
@@ -65,6 +69,7 @@ impl ConnectionContext {
             cold_reader: OnceLock::new(),
             activity: Activity::begin(),
             is_own_command: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
             user_place: OnceLock::new(),
         }
     }
@@ -92,6 +97,16 @@ impl ConnectionContext {
     /// Whether the client is a command of chronik, such as a mirror or a backup. The client says so itself, so it gives no rights.
     pub(crate) fn is_own_command(&self) -> bool {
         self.is_own_command.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the client takes no more responses.
+    #[doc(hidden)]
+    pub fn set_closed(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Serves requests that other brokers have forwarded. [`crate::cluster::forward`] sends them.
 
-use super::context::{ConnectionContext, ListenerContext};
+use super::context::{ConnectionContext, ListenerContext, NO_CONNECTION};
 use super::dispatch::Dispatcher;
 use super::handlers;
 use super::operations::earlier;
@@ -59,7 +59,7 @@ impl Forwarded for Serve {
         let (broker, elements_max) = (self.broker.clone(), self.elements_max);
         Box::pin(async move {
             let (identity, address) = sender?;
-            let connection = Arc::new(ConnectionContext::new(listener?, SocketAddr::new(address, 0), u64::MAX));
+            let connection = Arc::new(ConnectionContext::new(listener?, SocketAddr::new(address, 0), NO_CONNECTION));
             let identity = Arc::new(identity);
             let dispatcher =
                 Dispatcher { broker, connection, identity, elements_max, session: None, forwards_to_controller: false };

@@ -13,6 +13,7 @@
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
 //!   [`commit_hold`]: delays commits for a backup. [`failover`]: delays Metadata responses until a lost node is fenced.
 //!   [`first_batches`]: keeps a new producer's batches in order. [`share_lag`]: the lag of share groups, for metrics.
+//! - `late_requests`: refuses requests of transactions from connections that their client has given up.
 //! - [`validation`]: checks produced records against their schemas.
 //! - `internal_topics`: creates the topics of streams groups. `group_lag`: the lag in the partitions of other nodes.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
@@ -44,6 +45,7 @@ pub mod handler;
 pub mod handlers;
 mod internal_topics;
 mod last_topic;
+mod late_requests;
 pub mod limits;
 pub mod loggers;
 mod move_report;

@@ -1,7 +1,7 @@
 //! Requests of this broker itself, to the handlers of any broker. They have all rights.
 
 use super::broker::Broker;
-use super::context::{ConnectionContext, ListenerContext, RequestContext};
+use super::context::{ConnectionContext, ListenerContext, NO_CONNECTION, RequestContext};
 use super::handler::{Call, Handler, Reply};
 use crate::cluster::forward::Peers;
 use crate::identity::Identity;
@@ -27,7 +27,7 @@ impl OwnRequests {
     /// Responses have the addresses of this listener.
     pub fn new(broker: Arc<Broker>, listener: Arc<ListenerContext>) -> Self {
         let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        let connection = Arc::new(ConnectionContext::new(listener, nowhere, u64::MAX));
+        let connection = Arc::new(ConnectionContext::new(listener, nowhere, NO_CONNECTION));
         Self { broker, connection, identity: Arc::new(Identity::node()) }
     }
 

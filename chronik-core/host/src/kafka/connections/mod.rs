@@ -17,6 +17,7 @@ pub use activity::Activity;
 use super::broker::Broker;
 use super::connection::Ended;
 use super::context::ConnectionContext;
+use super::late_requests::LateRequests;
 use super::recode::in_pool;
 use crate::runtime::lock;
 use activity::millis;
@@ -36,6 +37,7 @@ pub struct Connections {
     open: Mutex<BTreeMap<u64, Arc<ConnectionContext>>>,
     closed: Mutex<Latest>,
     software: Arc<SoftwareCounts>,
+    pub(super) late_requests: LateRequests,
 }
 
 /// Keeps a connection in the table until it is dropped.

@@ -6,6 +6,7 @@ pub use chronik_proto_kafka::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use crate::coordinators::lookup::READY_TIMEOUT;
 use crate::coordinators::partitions_of;
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::late_requests::{self, Kind};
 use crate::kafka::transactional::{check_id, fenced_code, identity};
 use chronik_core::coordinator::coordinator_partition;
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
@@ -19,6 +20,10 @@ const FENCED_SINCE: i16 = 2;
 
 impl Handler for AddOffsetsToTxnRequest {
     fn handle(self, call: Call) -> Reply<AddOffsetsToTxnResponse> {
+        let producer = identity(self.producer_id, self.producer_epoch);
+        if let Err(close) = late_requests::admit(&call, Kind::AddOffsets, &self.transactional_id, producer) {
+            return Reply::Close(close);
+        }
         Reply::later(async move {
             let code = add(&call, &self).await.err().unwrap_or_default();
             AddOffsetsToTxnResponse { error_code: fenced_code(&call, FENCED_SINCE, code).0, ..Default::default() }
@@ -40,5 +45,8 @@ async fn add(call: &Call, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorC
     let partition = coordinator_partition(group_id, partitions_of(topic));
     let partitions: Partitions = [(CONSUMER_OFFSETS, partition)].into_iter().collect();
     let producer = identity(*producer_id, *producer_epoch);
+    if late_requests::is_late(call, Kind::AddOffsets, id, producer) {
+        return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
+    }
     call.broker.transactions.adder().add_for_client(id, producer, partitions).await
 }

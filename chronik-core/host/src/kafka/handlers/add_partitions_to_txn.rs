@@ -6,6 +6,7 @@
 pub use chronik_proto_kafka::api::add_partitions_to_txn::AddPartitionsToTxnRequest;
 
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::late_requests::{self, Kind};
 use crate::kafka::transactional::{check_id, fenced_code, identity};
 use crate::transactions::adding::results;
 use chronik_core::security::{Operation, Resource};
@@ -21,6 +22,10 @@ const FENCED_SINCE: i16 = 2;
 impl Handler for AddPartitionsToTxnRequest {
     fn handle(self, call: Call) -> Reply<AddPartitionsToTxnResponse> {
         if call.version() < BROKERS_SINCE {
+            let producer = identity(self.producer_id, self.producer_epoch);
+            if let Err(close) = late_requests::admit(&call, Kind::AddPartitions, &self.transactional_id, producer) {
+                return Reply::Close(close);
+            }
             return Reply::later(async move {
                 let added = add(&call, &self).await;
                 let results_by_topic = added.err().unwrap_or_else(|| results(&self.topics, |_, _| ErrorCode::NONE));
@@ -57,6 +62,9 @@ async fn add(call: &Call, request: &AddPartitionsToTxnRequest) -> Result<(), Vec
         return Err(checked);
     }
     let producer = identity(request.producer_id, request.producer_epoch);
+    if late_requests::is_late(call, Kind::AddPartitions, id, producer) {
+        return Err(refuse(ErrorCode::CONCURRENT_TRANSACTIONS));
+    }
     let named = topics.iter().flat_map(|topic| topic.partitions.iter().map(|at| (&*topic.name, *at)));
     let added = call.broker.transactions.adder().add_for_client(id, producer, named.collect()).await;
     added.map_err(refuse)

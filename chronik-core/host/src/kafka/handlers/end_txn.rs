@@ -4,10 +4,11 @@
 pub use chronik_proto_kafka::api::end_txn::EndTxnRequest;
 
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::late_requests::{self, Kind};
 use crate::kafka::transactional::{check_id, fenced_code, fresh_producer_id, identity};
 use crate::transactions::ask;
 use chronik_core::txn::transitions::EPOCH_PER_TRANSACTION;
-use chronik_core::txn::{Decision, EndRequest, Identity, Transaction};
+use chronik_core::txn::{Decision, EndRequest, Identity, Transaction, TransactionError};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::end_txn::*;
 
@@ -18,6 +19,12 @@ const FENCED_SINCE: i16 = 2;
 
 impl Handler for EndTxnRequest {
     fn handle(self, call: Call) -> Reply<EndTxnResponse> {
+        let producer = identity(self.producer_id, self.producer_epoch);
+        if call.version() < V2_SINCE
+            && let Err(close) = late_requests::admit(&call, Kind::End, &self.transactional_id, producer)
+        {
+            return Reply::Close(close);
+        }
         Reply::later(async move {
             match end(&call, &self).await {
                 Ok(next) => {
@@ -50,5 +57,13 @@ async fn end(call: &Call, request: &EndTxnRequest) -> Result<Identity, ErrorCode
     let producer = identity(request.producer_id, request.producer_epoch);
     let decision = if request.committed { Decision::Commit } else { Decision::Abort };
     let end = EndRequest { producer, decision, client_version };
-    ask(shard, |coordinator, now, key| coordinator.end(now, id, end, fresh, key)).await
+    let answer = ask(shard, |coordinator, now, key| {
+        // Under the coordinator's lock, so that the next transaction cannot begin between the check and the decision.
+        if call.version() < V2_SINCE && late_requests::is_late(call, Kind::End, id, producer) {
+            let _ = key.send(Err(TransactionError::Concurrent));
+        } else {
+            coordinator.end(now, id, end, fresh, key);
+        }
+    });
+    answer.await
 }

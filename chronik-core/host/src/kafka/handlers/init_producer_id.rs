@@ -7,6 +7,7 @@
 pub use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::late_requests::{self, Kind};
 use crate::kafka::limits::with_warning;
 use crate::kafka::transactional::{check_id, fenced_code, fresh_producer_id, identity, next_producer_id};
 use crate::transactions::ask;
@@ -21,6 +22,13 @@ const FENCED_SINCE: i16 = 4;
 impl Handler for InitProducerIdRequest {
     fn handle(self, call: Call) -> Reply<InitProducerIdResponse> {
         if let Some(id) = self.transactional_id.clone() {
+            // Without an identity, a late copy looks like the request of a new producer.
+            let sent = identity(self.producer_id, self.producer_epoch);
+            if sent != Identity::NONE
+                && let Err(close) = late_requests::admit(&call, Kind::Initialise, &id, sent)
+            {
+                return Reply::Close(close);
+            }
             return Reply::exclusive(async move {
                 match initialise(&call, &id, &self).await {
                     Ok(given) => InitProducerIdResponse {
@@ -61,6 +69,9 @@ async fn initialise(call: &Call, id: &Str, request: &InitProducerIdRequest) -> R
     }
     let is_needed = |current: Option<&Transaction>| current.is_none_or(Transaction::is_exhausted);
     let fresh = fresh_producer_id(call, &shard, id, is_needed).await?;
+    if expected.is_some_and(|sent| late_requests::is_late(call, Kind::Initialise, id, sent)) {
+        return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
+    }
     let timeout_ms = request.transaction_timeout_ms;
     let answer =
         ask(shard, |coordinator, now, key| coordinator.initialise(now, id, timeout_ms, expected, fresh, key)).await;

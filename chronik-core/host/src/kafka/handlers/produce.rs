@@ -30,6 +30,7 @@ use crate::kafka::broker::Broker;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::first_batches;
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::late_requests;
 use crate::kafka::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
 use crate::kafka::resolve;
 use crate::partitions::ack_latency::AckSampleSlot;
@@ -168,7 +169,7 @@ impl Handler for ProduceRequest {
         };
         let timeout = Duration::from_millis(self.timeout_ms.max(0).unsigned_abs().into());
         let (now, leeway) = call.broker.runtime.now_with_leeway();
-        let (names, entries) = check(&self, &call, acks, now, leeway);
+        let (names, mut entries) = check(&self, &call, acks, now, leeway);
         let is_released =
             |entry: &Entry| matches!(&entry.slot, Slot::Done(Err(it)) if it.words.as_deref() == Some(RELEASED));
         if !entries.is_empty() && entries.iter().all(is_released) && !call.is_node() {
@@ -182,6 +183,11 @@ impl Handler for ProduceRequest {
             }
             Err(code) => return Reply::Now(refuse_all(&self, code)),
         };
+        if transaction.as_ref().is_some_and(|transaction| transaction.refuse_late(&mut entries, &call))
+            && let Err(close) = late_requests::close(&call)
+        {
+            return Reply::Close(close);
+        }
         if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..) | Slot::Unvalidated(_))) {
             let appending = call.clone();
             return exclusively(names, acks, timeout, call, async move {
@@ -193,6 +199,9 @@ impl Handler for ProduceRequest {
                 }
                 if entries.iter().any(|entry| matches!(entry.slot, Slot::Unvalidated(_))) {
                     entries = validated::finish(entries, acks, &appending).await;
+                }
+                if let Some(transaction) = &transaction {
+                    transaction.refuse_late(&mut entries, &appending);
                 }
                 let now = broker.runtime.now();
                 let entries = append(broker, entries, transaction.as_ref(), &AckSampleSlot::default(), acks, now);
@@ -250,7 +259,7 @@ async fn append_rest(
     wait: Wait,
     call: Call,
 ) -> Vec<Entry> {
-    busy::append_when_room(&call.broker, &mut entries, acks, wait).await;
+    busy::append_when_room(&call, transaction.as_ref(), &mut entries, acks, wait).await;
     match transaction {
         Some(transaction) => transaction.append_waiting(entries, acks, &call).await,
         None => entries,

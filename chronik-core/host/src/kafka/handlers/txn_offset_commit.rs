@@ -11,6 +11,7 @@ use crate::groups::stored;
 use crate::kafka::committing::{CheckedOffsets, SentOffset};
 use crate::kafka::coordination::{coordinator_of_members, loaded, with_room};
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::late_requests::{self, Kind};
 use crate::kafka::resolve;
 use crate::kafka::transactional::{check_id, identity};
 use crate::partitions::Partition;
@@ -40,6 +41,10 @@ const LOADING_SINCE: i16 = 2;
 impl Handler for TxnOffsetCommitRequest {
     fn handle(self, call: Call) -> Reply<TxnOffsetCommitResponse> {
         let version = call.version();
+        let producer = identity(self.producer_id, self.producer_epoch);
+        if let Err(close) = late_requests::admit(&call, Kind::CommitOffsets, &self.transactional_id, producer) {
+            return Reply::Close(close);
+        }
         let allowed = check_id(&call, &self.transactional_id);
         let shard = allowed.and_then(|()| coordinator_of_members(&call, &self.group_id, Operation::Read));
         let shard = match shard {
@@ -59,7 +64,6 @@ impl Handler for TxnOffsetCommitRequest {
         if checked.offsets.is_empty() {
             return Reply::Now(respond(self, version, |at, place| checked.code(at, place, ErrorCode::NONE)));
         }
-        let producer = identity(self.producer_id, self.producer_epoch);
         let partition = shard.partition().clone();
         let Identity { producer: id, epoch } = producer;
         let turn = partition.turn(Unverified { producer: id, epoch, sequence: -1, enlists: version >= ENLISTS_SINCE });
@@ -96,6 +100,9 @@ async fn commit(
             })?
         }
     };
+    if late_requests::is_late(call, Kind::CommitOffsets, &request.transactional_id, producer) {
+        return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    }
     let commit = Commit {
         group: request.group_id.to_string(),
         member_id: request.member_id.to_string(),

@@ -3,9 +3,10 @@
 //! Such a batch waits, and later batches of its connection or its transaction wait behind it. A refusal would make the producer send
 //! the bytes again, and would lose records with acks=0. A log does not report when it has room again, so the append is repeated.
 
+use super::transactional::Transaction;
 use super::{Entry, PartitionError, RELEASED, Slot, Stored, refused, try_append};
 use crate::engines::hung::{HUNG_AFTER, HungEngines};
-use crate::kafka::broker::Broker;
+use crate::kafka::handler::Call;
 use crate::partitions::Partition;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::AppendOptions;
@@ -81,23 +82,34 @@ pub fn has_batches(entries: &[Entry]) -> bool {
 }
 
 /// Appends and writes the batches that [`super::append`] has left, in their order.
-pub async fn append_when_room(broker: &Broker, entries: &mut [Entry], acks: Acks, wait: Wait) {
+pub async fn append_when_room(
+    call: &Call,
+    transaction: Option<&Transaction>,
+    entries: &mut [Entry],
+    acks: Acks,
+    wait: Wait,
+) {
     for entry in entries {
         if let Slot::Ready(partition, batch) = &entry.slot {
-            entry.slot = Slot::Done(append_and_write(broker, partition, batch, acks.into(), wait).await);
+            entry.slot = Slot::Done(append_and_write(call, transaction, partition, batch, acks.into(), wait).await);
         }
     }
 }
 
 /// The batch is refused if its engine is still busy at the end of the wait.
 pub async fn append_and_write(
-    broker: &Broker,
+    call: &Call,
+    transaction: Option<&Transaction>,
     partition: &Arc<Partition>,
     batch: &CheckedBatch,
     options: AppendOptions,
     wait: Wait,
 ) -> Result<Stored, PartitionError> {
+    let broker = &*call.broker;
     let attempt = |now| {
+        if let Some(Err(late)) = transaction.map(|transaction| transaction.check_connection(batch.header(), call)) {
+            return Some(Err(late));
+        }
         // The node may have become impaired during the wait.
         if partition.is_released() {
             let error = PartitionError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, RELEASED);

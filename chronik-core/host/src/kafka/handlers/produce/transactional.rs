@@ -3,15 +3,18 @@
 //! The first batch of a transaction in a partition waits until the transaction's coordinator has confirmed that the
 //! partition belongs to the transaction, or has added it (KIP-890). Batches of the same producer that arrive meanwhile are
 //! appended after it. All others are appended immediately. The coordinator is asked once for the partitions of a request.
+//!
+//! Batches from a connection that their client has given up are refused: see [`late_requests`].
 
 use super::busy::{self, Wait};
 use super::{Entry, PartitionError, Slot, refused, refused_by_leader};
 use crate::kafka::handler::Call;
+use crate::kafka::late_requests::{self, Kind};
 use crate::partitions::Partition;
 use crate::partitions::partition::AppendOptions;
 use crate::partitions::partition::turns::{Turn, TurnError};
 use crate::transactions::adding::PartitionsOfTransaction;
-use chronik_core::batch::CheckedBatch;
+use chronik_core::batch::{CheckedBatch, Header};
 use chronik_core::partition::leader::Acks;
 use chronik_core::partition::verification::{Unverified, VerificationToken};
 use chronik_core::security::{Operation, Resource};
@@ -41,6 +44,16 @@ impl Waiting {
     }
 }
 
+/// The header of a batch that is neither in line nor done.
+fn header(entry: &Entry) -> Option<&Header> {
+    match &entry.slot {
+        Slot::Ready(_, batch) => Some(batch.header()),
+        Slot::Recode(_, recode) => Some(recode.header()),
+        Slot::Unvalidated(batch) => Some(batch.header()),
+        Slot::Waiting(_) | Slot::Done(_) => None,
+    }
+}
+
 /// The transaction of a request.
 #[derive(Clone)]
 pub struct Transaction {
@@ -57,12 +70,7 @@ impl Transaction {
         call: &Call,
         timeout: Duration,
     ) -> Result<Option<Self>, ErrorCode> {
-        let is_transactional = |entry: &Entry| match &entry.slot {
-            Slot::Ready(_, batch) => batch.header().attributes.is_transactional(),
-            Slot::Recode(_, recode) => recode.header().attributes.is_transactional(),
-            Slot::Unvalidated(batch) => batch.header().attributes.is_transactional(),
-            Slot::Waiting(_) | Slot::Done(_) => false,
-        };
+        let is_transactional = |entry: &Entry| header(entry).is_some_and(|header| header.attributes.is_transactional());
         if !entries.iter().any(is_transactional) {
             return Ok(None);
         }
@@ -74,6 +82,31 @@ impl Transaction {
 
     fn enlists(&self) -> bool {
         self.version >= ENLISTS_SINCE
+    }
+
+    /// Refuses a batch from a connection that its client has given up. With V2, the epoch shows the batch's transaction.
+    ///
+    /// The refusal is not noted for later batches: it must not delay those of the client's new connection.
+    pub fn check_connection(&self, header: &Header, call: &Call) -> Result<(), PartitionError> {
+        let producer = Identity { producer: header.producer_id, epoch: header.producer_epoch };
+        let may_be_late = header.attributes.is_transactional() && !self.enlists();
+        if may_be_late && late_requests::is_late(call, Kind::Produce, &self.id, producer) {
+            let words = "the producer has closed this connection, or writes on a newer one: send the batch there";
+            return Err(PartitionError::new(ErrorCode::NOT_ENOUGH_REPLICAS, words));
+        }
+        Ok(())
+    }
+
+    /// Applies [`Transaction::check_connection`] to the batches of a request. Returns whether it has refused any.
+    pub fn refuse_late(&self, entries: &mut [Entry], call: &Call) -> bool {
+        let mut has_refused = false;
+        for entry in entries {
+            if let Some(Err(error)) = header(entry).map(|header| self.check_connection(header, call)) {
+                entry.slot = Slot::Done(Err(error));
+                has_refused = true;
+            }
+        }
+        has_refused
     }
 
     /// Determines which batches must wait. Requests must call this in their order.
@@ -173,7 +206,7 @@ impl Transaction {
             Err(TurnError::NotVerified(code)) => return refuse(self.refusal(code)),
         };
         let options = AppendOptions { verified, ..acks.into() };
-        let stored = busy::append_and_write(&call.broker, &partition, &batch, options, wait).await;
+        let stored = busy::append_and_write(call, Some(self), &partition, &batch, options, wait).await;
         // The producer's next batch can be appended now.
         drop(turn);
         Slot::Done(stored)

@@ -269,7 +269,11 @@ fn abort_in_partition(
         producer_id: producer.producer_id,
         producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
         transaction_result: false,
-        topics: vec![WritableTxnMarkerTopic { name: topic.into(), partition_indexes: vec![partition] }],
+        topics: vec![WritableTxnMarkerTopic {
+            name: topic.into(),
+            partition_indexes: vec![partition],
+            ..Default::default()
+        }],
         coordinator_epoch: producer.coordinator_epoch.max(0),
         ..Default::default()
     };

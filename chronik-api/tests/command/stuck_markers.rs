@@ -16,7 +16,7 @@ async fn the_status_names_the_transaction_and_a_command_completes_it() {
     let marker = WritableTxnMarker {
         producer_id: producer.id,
         producer_epoch: producer.epoch,
-        topics: vec![WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![0] }],
+        topics: vec![WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() }],
         coordinator_epoch: 1_000,
         ..Default::default()
     };

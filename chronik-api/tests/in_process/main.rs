@@ -27,6 +27,7 @@ mod first_batches;
 mod flush;
 mod groups;
 mod idle_partitions;
+mod late_requests;
 mod layers;
 mod log_dirs;
 mod many_transactions;

@@ -280,7 +280,11 @@ async fn a_batch_does_not_overtake_one_that_was_not_verified() {
 
 /// Ends the producer's transaction in the partition, as the coordinator with this epoch does.
 async fn mark(producer: &mut Producer, coordinator_epoch: i32) -> ErrorCode {
-    let topic = write_txn_markers::WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![0] };
+    let topic = write_txn_markers::WritableTxnMarkerTopic {
+        name: "t".into(),
+        partition_indexes: vec![0],
+        ..Default::default()
+    };
     let marker = write_txn_markers::WritableTxnMarker {
         producer_id: producer.id,
         producer_epoch: producer.epoch,

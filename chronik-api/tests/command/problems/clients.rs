@@ -60,7 +60,7 @@ async fn a_refused_marker_is_named_until_the_transaction_is_completed() {
     let marker = WritableTxnMarker {
         producer_id: producer.id,
         producer_epoch: producer.epoch,
-        topics: vec![WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![0] }],
+        topics: vec![WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() }],
         coordinator_epoch: 1_000,
         ..Default::default()
     };

@@ -154,7 +154,7 @@ async fn a_failover_aborts_copied_transactions_and_nothing_else_does() {
     let broker = start(|_| ()).await;
     let (mut mirror, mut client) = (Mirror::create(&broker, "t", &[]), Client::to(&broker).await);
     mirror.copy(&from(0, [in_transaction(1, 0, "lost"), in_transaction(2, 0, "lost"), batch(&["a"])]), 0);
-    let topics = vec![WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![0] }];
+    let topics = vec![WritableTxnMarkerTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() }];
     let abort = WritableTxnMarker { producer_id: copied_id(ProducerId(1)).0, topics, ..Default::default() };
     let written = client.ask(WriteTxnMarkersRequest { markers: vec![abort] }).await;
     assert_eq!(ErrorCode(written.markers[0].topics[0].partitions[0].error_code), ErrorCode::POLICY_VIOLATION);

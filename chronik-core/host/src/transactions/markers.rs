@@ -4,6 +4,10 @@
 //! runs on every broker. Markers can be repeated, since the partitions recognise them. If another coordinator has taken over,
 //! the partitions refuse the markers of the former one.
 //!
+//! **Late markers.** With transactions V1, a marker that is delayed would end the producer's next transaction. A node refuses it if it
+//! has seen the retry (`cluster::node::copies`). The retry may have gone to another leader, so a marker also names the leader epoch
+//! for which it was sent, and is refused in any other.
+//!
 //! In a partition of `__consumer_offsets` the group coordinator writes the marker, because the offsets that were committed in
 //! the transaction take effect with it.
 
@@ -18,16 +22,18 @@ use crate::partitions::partition::AckReceiver;
 use crate::runtime::Runtime;
 use chronik_core::batch::EndMarker;
 use chronik_core::group::Reply;
-use chronik_core::ids::{NodeId, ProducerId};
+use chronik_core::ids::{LeaderEpoch, NodeId, ProducerId};
+use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::metadata::{Image, Topic};
 use chronik_core::partition::leader::Abandoned;
 use chronik_core::partition::producers::MarkerRequest;
 use chronik_core::time::Monotonic;
+use chronik_core::txn::transitions::EPOCH_PER_TRANSACTION;
 use chronik_core::txn::{Decision, Identity, Markers, Partitions};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::write_txn_markers::*;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -81,15 +87,18 @@ impl MarkerWriter {
             for topic in marker.topics {
                 let known = image.topic(&topic.name);
                 let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
-                for index in topic.partition_indexes {
+                for (nth, index) in topic.partition_indexes.into_iter().enumerate() {
+                    let epoch = topic.leader_epochs.get(nth).copied().map(LeaderEpoch);
                     let written = match known {
                         None => Written::Done(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-                        Some(known) if &*known.name == CONSUMER_OFFSETS => self.end_in_groups(known, index, request),
+                        Some(known) if &*known.name == CONSUMER_OFFSETS => {
+                            self.end_in_groups(known, index, request, epoch)
+                        }
                         Some(known) => match self.partitions.get(known.id, index) {
                             None => Written::Done(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                             Some(partition) => {
                                 let now = partition.runtime().now();
-                                match partition.append_marker(&request, None, now) {
+                                match partition.append_marker(&request, epoch, now) {
                                     Ok((_, Some(ack))) => {
                                         appended.insert(partition.id(), partition);
                                         Written::Partition(ack)
@@ -127,9 +136,9 @@ impl MarkerWriter {
         results
     }
 
-    fn end_in_groups(&self, topic: &Topic, index: i32, request: MarkerRequest) -> Written {
+    fn end_in_groups(&self, topic: &Topic, index: i32, request: MarkerRequest, epoch: Option<LeaderEpoch>) -> Written {
         match self.groups.find_partition(topic, index) {
-            Ok(shard) if shard.is_loaded() => {
+            Ok(shard) if shard.is_loaded() && epoch.is_none_or(|epoch| epoch == shard.epoch()) => {
                 Written::Group(shard.request(|coordinator, _, key| coordinator.end_transaction(request, key)))
             }
             // The transaction coordinator finds the new leader, or waits until the groups are loaded.
@@ -259,7 +268,10 @@ impl MarkerSender {
             }
             // Another coordinator may have taken over.
             entries.retain(|entry| entry.shard.strong_count() > 0);
-            let markers: Vec<WritableTxnMarker> = entries.iter().map(marker).collect();
+            let markers: Vec<WritableTxnMarker> = {
+                let image = self.metadata.image();
+                entries.iter().map(|entry| marker(entry, &image)).collect()
+            };
             let results = if node == self.peers.own {
                 self.writer.write(markers).await
             } else {
@@ -360,10 +372,19 @@ fn leader(image: &Image, topic: &str, partition: i32) -> Option<Option<NodeId>> 
     Some(image.topic(topic)?.partition(partition)?.leader)
 }
 
-fn marker(entry: &Entry) -> WritableTxnMarker {
+/// The leader epochs of a topic's partitions. One that does not exist gets an epoch that no leader has.
+fn leader_epochs(image: &Image, topic: &str, partitions: &BTreeSet<i32>) -> Vec<i32> {
+    let topic = image.topic(topic);
+    let epoch = |index: &i32| topic.and_then(|topic| topic.partition(*index)).map_or(-1, |it| it.leader_epoch.0);
+    partitions.iter().map(epoch).collect()
+}
+
+fn marker(entry: &Entry, image: &Image) -> WritableTxnMarker {
+    let names_epochs = entry.client_version < EPOCH_PER_TRANSACTION && image.feature_level(RELEASE) >= RELEASE_0_5;
     let topics = entry.partitions.topics().map(|(name, partitions)| WritableTxnMarkerTopic {
         name: name.into(),
         partition_indexes: partitions.iter().copied().collect(),
+        leader_epochs: if names_epochs { leader_epochs(image, name, partitions) } else { Vec::new() },
     });
     WritableTxnMarker {
         producer_id: entry.producer.producer.0,
@@ -372,5 +393,57 @@ fn marker(entry: &Entry) -> WritableTxnMarker {
         topics: topics.collect(),
         coordinator_epoch: entry.coordinator_epoch,
         transaction_version: i8::try_from(entry.client_version).unwrap_or(i8::MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::ids::Offset;
+    use chronik_core::metadata::Delta;
+    use chronik_core::metadata::records::*;
+
+    /// The topic `t` has two partitions, with the leader epochs 4 and 9.
+    fn image(release: i16) -> Image {
+        let topic_id = vec![1; 16];
+        let feature = |name: &str, level: i16| {
+            Record::FeatureLevel(FeatureLevelRecord { name: name.into(), level: level.into(), ..Default::default() })
+        };
+        let partition = |partition, leader_epoch| {
+            let (topic_id, replicas, isr) = (topic_id.clone(), vec![1], vec![1]);
+            let first = PartitionRecord { topic_id, replicas, isr, leader: 1, ..Default::default() };
+            Record::Partition(PartitionRecord { partition, leader_epoch, ..first })
+        };
+        let records = [
+            feature(METADATA_VERSION, METADATA_VERSION_LATEST),
+            feature(RELEASE, release),
+            Record::Topic(TopicRecord { topic_id: topic_id.clone(), name: "t".into() }),
+            partition(0, 4),
+            partition(1, 9),
+        ];
+        let mut image = Image::empty(Default::default());
+        image.apply_entry(Offset::ZERO, LeaderEpoch(0), &records, &mut Delta::default()).expect("consistent");
+        image
+    }
+
+    #[test]
+    fn markers_that_keep_the_producers_epoch_name_the_leader_epochs_after_the_upgrade() {
+        let epochs = |client_version, release| {
+            let entry = Entry {
+                shard: Weak::new(),
+                id: "id".into(),
+                number: 0,
+                producer: Identity { producer: ProducerId(7), epoch: 0 },
+                decision: Decision::Commit,
+                client_version,
+                coordinator_epoch: 0,
+                partitions: [("t", 0), ("t", 1), ("t", 2)].into_iter().collect(),
+                since: Monotonic::default(),
+            };
+            marker(&entry, &image(release)).topics.remove(0).leader_epochs
+        };
+        assert_eq!(epochs(0, RELEASE_0_5), [4, 9, -1]);
+        assert!(epochs(EPOCH_PER_TRANSACTION, RELEASE_0_5).is_empty());
+        assert!(epochs(0, RELEASE_0_5 - 1).is_empty());
     }
 }

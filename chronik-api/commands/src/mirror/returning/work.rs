@@ -229,6 +229,7 @@ impl Work {
                     let topic = WritableTxnMarkerTopic {
                         name: (&*led.topic).into(),
                         partition_indexes: vec![led.id.partition],
+                        ..Default::default()
                     };
                     let (parts, request) = markers.entry(led.leader).or_default();
                     parts.push((at, 0));

@@ -6,6 +6,7 @@
 //! is unknown.
 
 use super::commits::QueuedCommits;
+use super::copies::Unstarted;
 use super::members::participants;
 use super::moves::MoveRounds;
 use super::reply::Reply;
@@ -317,7 +318,7 @@ impl Node {
         if let Request::Forward { frame, .. } = &request
             && !(self.is_for_controller)(frame)
         {
-            return self.serve_forwarded(request, reply);
+            return self.serve_forwarded(request, reply, None);
         }
         if self.controller.is_none() {
             let leader = self.raft.role().leader.filter(|leader| *leader != self.raft.own().node());
@@ -371,7 +372,7 @@ impl Node {
             Request::Forward { .. } if self.forwarded.borrow().is_none() => {
                 self.reply(reply, &Answer::Refused(RequestError::NotController { leader: None }));
             }
-            Request::Forward { .. } => self.serve_forwarded(request, reply),
+            Request::Forward { .. } => self.serve_forwarded(request, reply, None),
         }
     }
 
@@ -395,7 +396,7 @@ impl Node {
     }
 
     /// Serves a forwarded request.
-    fn serve_forwarded(&self, request: Request, reply: Reply) {
+    pub(super) fn serve_forwarded(&self, request: Request, reply: Reply, markers: Option<Unstarted>) {
         let (Request::Forward { listener, frame, client }, Some(forwarded)) =
             (request, self.forwarded.borrow().clone())
         else {
@@ -404,7 +405,12 @@ impl Node {
         };
         let transport = self.transport.clone();
         self.serving.spawn(async move {
-            let answer = match forwarded.serve(listener, client, frame).await {
+            let serving = forwarded.serve(listener, client, frame);
+            let response = match markers {
+                Some(markers) => markers.serve(serving).await,
+                None => serving.await,
+            };
+            let answer = match response {
                 Some(frame) => Answer::Forwarded { frame },
                 None => Answer::Refused(RequestError::Invalid("it cannot be served".into())),
             };

@@ -2,80 +2,114 @@
 //!
 //! A transport may deliver a message twice, or after a later one. In both cases a transaction's marker could arrive during the
 //! producer's next transaction. It would end that transaction if the epoch is the same, as with clients that do not know KIP-890.
+//!
+//! Each request is served by a task of its own, which may be delayed, too. So a retry is refused until the first request has started.
 
 use bytes::Bytes;
 use chronik_core::ids::{NodeId, ProducerId};
+use chronik_core::txn::recent::Recent;
 use chronik_proto_kafka::api::write_txn_markers::WriteTxnMarkersRequest;
 use chronik_proto_kafka::{Decoder, Request, RequestHeader, decode_request};
-use std::collections::{BTreeMap, VecDeque};
+use futures_util::FutureExt;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Weak};
 
-/// The requests and the producers that are remembered for each other node, in about 2 and 4 MiB. At 10,000 requests a second,
-/// a copy is recognised for six seconds.
+/// The requests that are remembered for each other node, in about 2 MiB. At 10,000 requests a second, a copy is recognised for six
+/// seconds.
 const REMEMBERED_MAX: usize = 65_536;
+/// A producer is remembered until a node has sent markers of this many others after its last one. That takes at most about 4 MiB for
+/// each other node.
+const PRODUCERS_MIN: usize = 32_768;
 /// The lower bits of a request's number count the requests of a process. The higher ones are random for each process.
 const COUNTER_BITS: u32 = 32;
 
 /// The latest forwarded requests of each node.
 #[derive(Default)]
 pub(super) struct Copies {
-    numbers: BTreeMap<NodeId, Latest<u64, ()>>,
-    /// For each process and producer, the highest number of a request with a marker.
-    markers: BTreeMap<NodeId, Latest<(u64, ProducerId), u64>>,
+    numbers: BTreeMap<NodeId, Latest>,
+    /// By process and producer.
+    markers: BTreeMap<NodeId, Recent<(u64, ProducerId), LastMarker>>,
 }
 
-/// A map that keeps the last [`REMEMBERED_MAX`] keys.
+/// The last [`REMEMBERED_MAX`] numbers.
 #[derive(Default)]
-struct Latest<K, V> {
-    values: BTreeMap<K, V>,
-    /// The keys in the order of their first arrival.
-    order: VecDeque<K>,
+struct Latest {
+    numbers: BTreeSet<u64>,
+    /// The same numbers in the order of their arrival.
+    order: VecDeque<u64>,
 }
 
-impl<K: Copy + Ord, V> Latest<K, V> {
-    /// Returns whether the key is new.
-    fn insert(&mut self, key: K, value: V) -> bool {
-        if self.values.insert(key, value).is_some() {
+impl Latest {
+    /// Returns whether the number is new.
+    fn insert(&mut self, number: u64) -> bool {
+        if !self.numbers.insert(number) {
             return false;
         }
         if self.order.len() == REMEMBERED_MAX
             && let Some(oldest) = self.order.pop_front()
         {
-            self.values.remove(&oldest);
+            self.numbers.remove(&oldest);
         }
-        self.order.push_back(key);
+        self.order.push_back(number);
         true
+    }
+}
+
+/// The last admitted request with a marker of a producer.
+#[derive(Default)]
+struct LastMarker {
+    number: u64,
+    unstarted: Weak<()>,
+}
+
+/// An admitted request with markers. Until it has started or is dropped, later markers of its producers are refused.
+pub(super) struct Unstarted(Arc<()>);
+
+impl Unstarted {
+    /// Serves the request. Its handler appends all markers when it is first polled, and then waits for their replicas.
+    pub(super) async fn serve<T>(self, mut serving: impl Future<Output = T> + Unpin) -> T {
+        let at_once = (&mut serving).now_or_never();
+        drop(self);
+        match at_once {
+            Some(response) => response,
+            None => serving.await,
+        }
     }
 }
 
 impl Copies {
     /// Notes a request, and returns whether it has arrived before.
     pub(super) fn is_copy(&mut self, from: NodeId, number: u64) -> bool {
-        !self.numbers.entry(from).or_default().insert(number, ())
+        !self.numbers.entry(from).or_default().insert(number)
     }
 
-    /// Notes the markers of a request. Returns whether a later request of the same process had a marker for one of their
-    /// producers. The coordinator sends refused markers again if it still needs them.
-    pub(super) fn has_late_marker(&mut self, from: NodeId, number: u64, frame: &Bytes) -> bool {
+    /// Notes the markers of a request. `None` if one of their producers has a marker in a later request of the same process, or in an
+    /// earlier one that has not started. The coordinator sends refused markers again if it still needs them.
+    pub(super) fn admit_markers(&mut self, from: NodeId, number: u64, frame: &Bytes) -> Option<Unstarted> {
         let producers = producers_that_keep_their_epoch(frame);
         let process = number >> COUNTER_BITS;
-        let latest = self.markers.entry(from).or_default();
+        let recent = self.markers.entry(from).or_insert_with(|| Recent::new(PRODUCERS_MIN));
         for &producer in &producers {
-            if latest.values.get(&(process, producer)).is_some_and(|&highest| highest > number) {
-                return true;
+            let last = recent.entry((process, producer));
+            if last.number > number || last.unstarted.strong_count() > 0 {
+                return None;
             }
         }
+        let admitted = Unstarted(Arc::new(()));
         for producer in producers {
-            latest.insert((process, producer), number);
+            *recent.entry((process, producer)) = LastMarker { number, unstarted: Arc::downgrade(&admitted.0) };
         }
-        false
+        Some(admitted)
     }
 }
 
-/// The producers of a WriteTxnMarkers request whose next transaction has the epoch of the marker. Other requests have none.
+/// Whether a frame is a WriteTxnMarkers request.
+pub(super) fn has_markers(frame: &[u8]) -> bool {
+    frame.starts_with(&WriteTxnMarkersRequest::KEY.to_be_bytes())
+}
+
+/// The producers of a WriteTxnMarkers request whose next transaction has the epoch of the marker.
 fn producers_that_keep_their_epoch(frame: &Bytes) -> Vec<ProducerId> {
-    if !frame.starts_with(&WriteTxnMarkersRequest::KEY.to_be_bytes()) {
-        return Vec::new();
-    }
     let mut input = Decoder::new(frame.clone());
     let Ok(header) = RequestHeader::decode(&mut input) else { return Vec::new() };
     let Ok(request) = decode_request::<WriteTxnMarkersRequest>(&mut input, header.api_version) else {
@@ -123,7 +157,7 @@ pub(super) mod tests {
     fn a_marker_is_late_only_after_a_later_one_of_its_process_and_producer() {
         let process = 5 << 32;
         let mut copies = Copies::default();
-        let mut is_late = |node, number, frame: Bytes| copies.has_late_marker(NodeId(node), number, &frame);
+        let mut is_late = |node, number, frame: Bytes| copies.admit_markers(NodeId(node), number, &frame).is_none();
         assert!(!is_late(1, process + 9, markers(&[7, 7], 0)));
         assert!(is_late(1, process + 8, markers(&[6, 7], 1)));
         assert!(!is_late(1, process + 7, markers(&[6], 0)), "the refused request has not written its markers");
@@ -132,5 +166,28 @@ pub(super) mod tests {
         assert!(!is_late(1, (4 << 32) + 1, markers(&[7], 0)), "another process");
         assert!(!is_late(1, process + 10, markers(&[7], 0)), "the next transaction");
         assert!(is_late(1, process + 9, markers(&[7], 0)));
+    }
+
+    #[test]
+    fn a_producer_is_remembered_from_its_last_marker() {
+        let mut copies = Copies::default();
+        let mut is_late = |number, ids: &[i64]| copies.admit_markers(NodeId(1), number, &markers(ids, 0)).is_none();
+        let others = Vec::from_iter(100..100 + 2 * PRODUCERS_MIN as i64);
+        assert!(!is_late(1, &[7]));
+        assert!(!is_late(2, &others[1..]));
+        assert!(!is_late(4, &[7]), "the retry");
+        assert!(!is_late(5, &others[..1]));
+        assert!(is_late(3, &[7]));
+    }
+
+    #[test]
+    fn a_retry_is_refused_until_the_first_request_has_appended_its_markers() {
+        let mut copies = Copies::default();
+        let mut admit = |number, producer| copies.admit_markers(NodeId(1), number, &markers(&[producer], 0));
+        let mut first = Box::pin(admit(1, 7).expect("the first one").serve(std::future::pending::<()>()));
+        assert!(admit(2, 7).is_none(), "its task has not run");
+        assert!(admit(3, 8).is_some(), "another producer");
+        assert_eq!(first.as_mut().now_or_never(), None);
+        assert!(admit(4, 7).is_some(), "it only waits for the replicas");
     }
 }

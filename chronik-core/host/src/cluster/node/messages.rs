@@ -1,6 +1,7 @@
 //! Handles what the transport reports: messages of other nodes, and the ends of sessions.
 
 use super::Node;
+use super::copies::has_markers;
 use super::members::ASK_THE_LEADER;
 use super::reply::Reply;
 use bytes::Bytes;
@@ -60,8 +61,12 @@ impl Node {
             ASK_CONTROLLER => match Request::from_bytes(body) {
                 // The first one is answered.
                 Ok(Request::Forward { .. }) if self.copies.is_copy(from, number) => {}
-                Ok(Request::Forward { frame, .. }) if self.copies.has_late_marker(from, number, &frame) => {
-                    self.reply(Reply::Remote { to: from, number }, &Answer::Refused(RequestError::Decided));
+                Ok(Request::Forward { listener, frame, client }) if has_markers(&frame) => {
+                    let reply = Reply::Remote { to: from, number };
+                    match self.copies.admit_markers(from, number, &frame) {
+                        None => self.reply(reply, &Answer::Refused(RequestError::Decided)),
+                        markers => self.serve_forwarded(Request::Forward { listener, frame, client }, reply, markers),
+                    }
                 }
                 Ok(request) => self.request(from, request, Reply::Remote { to: from, number }),
                 Err(why) => {

@@ -450,6 +450,7 @@ fn transactions() -> Vec<Row> {
             topics: vec![write_txn_markers::WritableTxnMarkerTopic {
                 name: name("secret"),
                 partition_indexes: vec![0],
+                ..Default::default()
             }],
             ..Default::default()
         }],

@@ -209,7 +209,7 @@ impl ReplicaManager {
                 missing.push(log);
             }
         }
-        Lost { damaged: damaged.into_iter().collect(), missing }
+        Lost { damaged: damaged.into_iter().collect(), missing, ..Lost::NOTHING }
     }
 
     fn set_known_offline(&self, image: &Image) {

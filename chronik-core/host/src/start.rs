@@ -185,7 +185,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         if let Some(cluster) = cluster {
             vitals::first_comparison(&runtime).await;
             partitions.read_watermarks(cluster.directory_id).await;
-            let mut losses = find_losses(&config, &replicas, &metadata.image()).await?;
+            let mut losses = find_losses(&config, &replicas, &metadata.image(), cluster.clean).await?;
             let mut incarnation = cluster.incarnation;
             loop {
                 incarnation = next_incarnation(incarnation);
@@ -206,12 +206,13 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
                 // The registration waits until the metadata of this node is up to date. Before, it may have lacked some or
                 // all of the logs of this node. Lost data in these logs must be reported before other brokers rely on them,
                 // which they do only after the first heartbeat.
-                let found = find_losses(&config, &replicas, &metadata.image()).await?;
+                let found = find_losses(&config, &replicas, &metadata.image(), cluster.clean).await?;
                 if found == losses {
                     break;
                 }
                 losses = found;
             }
+            partitions.warn_of_short_logs(&losses.lost);
             handles = Some(cluster.handles);
         }
         engines.start_disks(node, &config.storage, &metadata.image(), &runtime).await.map_err(StartError::Disks)?;
@@ -265,14 +266,21 @@ struct Losses {
 }
 
 /// Opens the logs that this image names, and the disks before them.
-async fn find_losses(config: &Config, replicas: &ReplicaManager, image: &Image) -> Result<Losses, StartError> {
+async fn find_losses(
+    config: &Config,
+    replicas: &ReplicaManager,
+    image: &Image,
+    was_stop_clean: bool,
+) -> Result<Losses, StartError> {
     let (engines, runtime) = (replicas.partitions.engines(), replicas.partitions.runtime());
     // Metadata without the cluster's id has no replicas yet, and cannot tell whose a disk is.
     if !image.cluster_id().is_empty() {
         engines.start_disks(replicas.node, &config.storage, image, runtime).await.map_err(StartError::Disks)?;
     }
-    let lost = replicas.open_without_role(image).await;
-    Ok(Losses { lost, are_disks_clean: engines.were_disks_clean() })
+    let mut lost = replicas.open_without_role(image).await;
+    let are_disks_clean = engines.were_disks_clean();
+    lost.short = replicas.partitions.short_logs(replicas.node, image, was_stop_clean && are_disks_clean);
+    Ok(Losses { lost, are_disks_clean })
 }
 
 impl Begun {

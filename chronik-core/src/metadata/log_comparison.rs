@@ -11,10 +11,19 @@
 //! 5. A candidate that has not answered is [`Partition::uncompared`]. As long as it stays eligible, nothing is committed
 //!    without it. It is then [`Comparison::awaited`], and its return repeats the election.
 //! 6. If only one log has answered, the other candidates are [`Comparison::retained`].
+//!
+//! A replica whose stored high watermark lies beyond its log knows that it lacks committed records. That adds these steps:
+//!
+//! 1. Its registration sets [`Comparison::committed`]. Each unverified candidate must then answer, even if it is the only one.
+//! 2. The controller marks the eligible replicas whose answers are below that value as [`Comparison::lacking`].
+//! 3. These are not elected while another eligible replica is [`Partition::unreported`]. This wait has no time limit.
+//! 4. If none is left, or an unclean election is allowed, all replicas become candidates, and the election is unclean.
 
-use super::features::{RELEASE, RELEASE_0_4};
+use super::features::{RELEASE, RELEASE_0_4, RELEASE_0_5};
 use super::image::{Image, Partition};
+use super::topic_config::TopicConfig;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use crate::partition::watermark::StoredWatermark;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +33,16 @@ pub struct LogEnd {
     /// The leader epoch of the last record.
     pub last_epoch: Option<LeaderEpoch>,
     pub offset: Offset,
+}
+
+impl LogEnd {
+    /// Whether the log ends before the last record that `committed` names.
+    ///
+    /// A log with records of a later epoch does not: the election of that epoch has decided which records stay. A log whose
+    /// records were all deleted may have no epoch.
+    pub fn lacks(self, committed: StoredWatermark) -> bool {
+        (self.last_epoch.unwrap_or(committed.epoch), self.offset) < (committed.epoch, committed.offset)
+    }
 }
 
 /// The answer of one candidate.
@@ -49,12 +68,25 @@ pub struct Comparison {
     /// Candidates that were absent when the only log that answered was elected. They may have the only copy of committed records.
     /// No reassignment removes them until they are in sync or compared, have lost their log, or are unregistered.
     pub retained: BTreeSet<NodeId>,
+    /// The latest stored high watermark that an eligible replica's log may not reach. It ends with an unclean election, or when
+    /// there is a leader and no replica is unverified.
+    pub committed: Option<StoredWatermark>,
+    /// Eligible replicas whose reported logs end before `committed`. Empty while there is a leader.
+    pub lacking: BTreeSet<NodeId>,
 }
 
 impl Comparison {
     /// Whether an election waits for the answers of its candidates.
     pub fn is_pending(&self) -> bool {
         !self.candidates.is_empty()
+    }
+
+    /// Notes that the log of an eligible replica may end before this high watermark.
+    pub(super) fn expect(&mut self, node: NodeId, stored: StoredWatermark) {
+        self.unverified.insert(node);
+        if self.committed.is_none_or(|known| stored.is_after(known)) {
+            self.committed = Some(stored);
+        }
     }
 }
 
@@ -63,6 +95,16 @@ impl Partition {
     #[doc(hidden)]
     pub fn leader_to_follow(&self, node: NodeId) -> Option<NodeId> {
         if self.comparison.awaited.contains(&node) { None } else { self.leader }
+    }
+
+    /// The eligible replicas that may have the records which the [`Comparison::lacking`] ones lack, while the election waits for
+    /// them without a time limit.
+    pub(crate) fn unreported(&self, image: &Image, config: &TopicConfig) -> Vec<NodeId> {
+        let Comparison { lacking, is_among_running, .. } = &self.comparison;
+        if lacking.is_empty() || *is_among_running || config.unclean_leader_election_enable {
+            return Vec::new();
+        }
+        image.may_be_complete(&self.elr, lacking)
     }
 
     /// The [`Comparison::retained`] replicas for which a reassignment waits.
@@ -75,6 +117,27 @@ impl Image {
     /// Whether the feature level allows elections to compare logs.
     pub(super) fn compares_logs(&self) -> bool {
         self.feature_level(RELEASE) >= RELEASE_0_4
+    }
+
+    /// Whether elections expect the records below this stored high watermark of a replica.
+    ///
+    /// Without syncs, a crash may lose committed records. An only replica has no other copy to wait for.
+    #[doc(hidden)]
+    pub fn expects_records(&self, node: NodeId, log: LogId, stored: StoredWatermark) -> bool {
+        let Some(topic) = self.existing_or_kept(log.topic) else { return false };
+        let Some(state) = topic.partition(log.partition) else { return false };
+        // The return of an awaited replica repeats the election that has passed over it.
+        let passed_over = state.uncompared.get(&node).copied().filter(|_| !state.comparison.awaited.contains(&node));
+        let is_loss_accepted = Some(stored.epoch) < state.unclean_epoch.max(passed_over);
+        self.feature_level(RELEASE) >= RELEASE_0_5
+            && !state.is_unsynced(&topic.config)
+            && state.replicas.len() > 1
+            && !is_loss_accepted
+    }
+
+    /// Those of these eligible replicas that are not known to lack records. An unregistered broker is not expected to return.
+    pub(super) fn may_be_complete(&self, eligible: &[NodeId], lacking: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        eligible.iter().copied().filter(|node| !lacking.contains(node) && self.broker(*node).is_some()).collect()
     }
 
     /// The partitions whose elections wait for the answers of their candidates.
@@ -99,6 +162,31 @@ pub struct ComparisonRecord {
     pub uncompared: Vec<UncomparedRecord>,
     #[prost(int32, repeated, tag = "6")]
     pub retained: Vec<i32>,
+    /// Absent before level 2 of `chronik.release`.
+    #[prost(message, optional, tag = "7")]
+    pub committed: Option<WatermarkRecord>,
+    /// Empty before that level.
+    #[prost(int32, repeated, tag = "8")]
+    pub lacking: Vec<i32>,
+}
+
+/// The encoding of a [`StoredWatermark`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct WatermarkRecord {
+    #[prost(int64, tag = "1")]
+    pub offset: i64,
+    #[prost(int32, tag = "2")]
+    pub leader_epoch: i32,
+}
+
+impl WatermarkRecord {
+    pub(super) fn of(stored: StoredWatermark) -> Self {
+        Self { offset: stored.offset.0, leader_epoch: stored.epoch.0 }
+    }
+
+    pub(super) fn to_watermark(self) -> StoredWatermark {
+        StoredWatermark { offset: Offset(self.offset), epoch: LeaderEpoch(self.leader_epoch) }
+    }
 }
 
 /// An entry of [`Partition::uncompared`].
@@ -127,6 +215,8 @@ impl ComparisonRecord {
             awaited: numbers(&comparison.awaited),
             uncompared: uncompared.collect(),
             retained: numbers(&comparison.retained),
+            committed: comparison.committed.map(WatermarkRecord::of),
+            lacking: numbers(&comparison.lacking),
         }))
     }
 
@@ -138,6 +228,8 @@ impl ComparisonRecord {
             is_among_running: self.is_among_running,
             awaited: nodes(&self.awaited),
             retained: nodes(&self.retained),
+            committed: self.committed.map(WatermarkRecord::to_watermark),
+            lacking: nodes(&self.lacking),
         }
     }
 

@@ -181,6 +181,7 @@ mod tests {
     use crate::metadata::log_comparison::LogEnd;
     use crate::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
     use crate::metadata::raft::{VoterChangeError, VoterDelay};
+    use crate::partition::watermark::StoredWatermark;
     use std::sync::Arc;
 
     const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 3 };
@@ -206,7 +207,11 @@ mod tests {
                 rack: Some(String::new()),
                 listeners: vec![Listener { name: "main".into(), host: "h".into(), port: 9092 }],
                 clean: true,
-                lost: Lost { damaged: vec![LOG, LogId::default()], missing: vec![LogId::default()] },
+                lost: Lost {
+                    damaged: vec![LOG, LogId::default()],
+                    missing: vec![LogId::default()],
+                    short: vec![(LOG, StoredWatermark { offset: Offset(20), epoch: LeaderEpoch(0) })],
+                },
                 replication_address: Some("h:9192".into()),
                 features: supported_features(),
                 after: Some(Offset(0)),

@@ -26,6 +26,11 @@ impl StoredWatermark {
         Some(Self { offset: high_watermark, epoch: epoch_before(high_watermark, epochs)? })
     }
 
+    /// Whether this value names a later record than the other one.
+    pub fn is_after(self, other: Self) -> bool {
+        (self.epoch, self.offset) > (other.epoch, other.offset)
+    }
+
     /// The committed offsets that a log lacks, or has given to records of later epochs. Excludes those below its start.
     pub fn lacked_by(self, epochs: &Epochs, log: Range<Offset>) -> Range<Offset> {
         let common_end = epochs.end_of(self.epoch, log.end).map_or(log.start, |(_, end)| end);

@@ -19,6 +19,7 @@ pub mod disks;
 #[doc(hidden)]
 pub mod findings;
 mod kind;
+mod lacking;
 mod logs;
 mod mirrors;
 mod obstacles;

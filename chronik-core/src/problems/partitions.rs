@@ -1,6 +1,7 @@
 //! Problems of partitions and their replicas.
 
 use super::brokers::fault_of_tls;
+use super::lacking::Waiting;
 use super::words::{have, nodes};
 use super::{Facts, Kind, Problem, retained};
 use crate::ids::NodeId;
@@ -40,6 +41,7 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     let (mut could_lead, mut lacking) = (BTreeSet::new(), BTreeSet::new());
     let mut comparing = Vec::new();
     let mut candidates: BTreeSet<NodeId> = BTreeSet::new();
+    let mut waiting = Waiting::default();
     let mut retaining = Vec::new();
     let mut holders = BTreeSet::new();
     // The first ones are named, so the operator's own topics come before internal ones.
@@ -54,7 +56,10 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
                 retaining.push(name());
                 holders.extend(partition.retained_removals());
             }
-            if partition.comparison.is_pending() {
+            let unreported = partition.unreported(facts.image, &topic.config);
+            if !unreported.is_empty() {
+                waiting.add(name(), &topic.name, &partition.comparison.lacking, unreported);
+            } else if partition.comparison.is_pending() {
                 comparing.push(name());
                 candidates.extend(&partition.comparison.candidates);
             } else if partition.leader.is_none() {
@@ -79,6 +84,7 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
             .unwrap_or_else(|| format!("Look at the disks and logs of {}{reason}.", nodes(&could_lead)));
         found.push(Problem::new(Kind::NoLeader, true, what, todo).with_command(status));
     }
+    found.extend(waiting.problem(facts));
     if !comparing.is_empty() {
         let what = format!("{} no leader until the logs of {} are compared.", have(&comparing), nodes(&candidates));
         let todo = "Start those of these nodes that are down. After cluster.log_comparison_timeout_ms, the best of the other \

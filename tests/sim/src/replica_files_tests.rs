@@ -24,6 +24,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+mod lacking;
+
 const LOG: LogId = LogId { topic: TopicId([9; 16]), partition: 0 };
 const UNCLEAN: &[(&str, &str)] = &[("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")];
 
@@ -46,6 +48,15 @@ fn run_without_records(
     configs: &'static [(&str, &str)],
     script: impl AsyncFnOnce(Cluster) + 'static,
 ) {
+    run_with_replicas(2, release_max, configs, script);
+}
+
+fn run_with_replicas(
+    replication_factor: i16,
+    release_max: Option<i16>,
+    configs: &'static [(&str, &str)],
+    script: impl AsyncFnOnce(Cluster) + 'static,
+) {
     script::run_with(
         |scenario| {
             scenario.node.checkpoint_every = Duration::from_secs(3600);
@@ -55,7 +66,7 @@ fn run_without_records(
             simulation.sim.sleep(SIMULATION, Duration::from_secs(5)).await;
             let configs = configs.iter().chain(&[("chronik.durability", "fsync")]);
             let configs = configs.map(|(name, value)| (name.to_string(), Some(value.to_string()))).collect();
-            let topic = NewTopic { partitions: 1, replication_factor: 2, configs, ..NewTopic::with_defaults(TOPIC) };
+            let topic = NewTopic { partitions: 1, replication_factor, configs, ..NewTopic::with_defaults(TOPIC) };
             let node = simulation.controller().expect("all nodes run");
             simulation.decide(&node, move |image| controller::create_topics(image, &[topic], || LOG.topic), |_| {});
             simulation.until_all_nodes_have(true).await;
@@ -233,6 +244,8 @@ fn a_follower_names_the_committed_records_that_a_cleanly_elected_leader_lacks() 
         cluster.cut_power(first);
         cluster.simulation.rules.borrow_mut().ignore_logs();
         cluster.disk(first).put_file(Path::new(&format!("{LOG}/{:020}.log", 0)), Vec::new());
+        // With this file, the node would know of its loss.
+        cluster.disk(first).remove_file(Path::new(WATERMARKS)).expect("it was written");
         cluster.replicas.into_iter().for_each(|node| cluster.simulation.start(node));
         cluster.seconds(10).await;
         let diverged = cluster.simulation.node(second).and_then(|it| it.broker()).expect("it runs").findings().diverged;

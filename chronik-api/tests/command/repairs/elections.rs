@@ -4,6 +4,7 @@ use super::removed::{kill, started, until_alone_in_sync};
 use super::{NO_SCRUB, healthy, place, records, shorten, spoil, write};
 use crate::isolation::nodes::Nodes;
 use std::fs;
+use std::time::{Duration, Instant};
 
 #[tokio::test]
 async fn a_damaged_last_batch_makes_no_intact_replica_truncate() {
@@ -28,6 +29,40 @@ async fn a_damaged_last_batch_makes_no_intact_replica_truncate() {
         healthy(&nodes);
         assert_eq!(nodes.records("t"), written);
     }
+}
+
+#[tokio::test]
+async fn the_status_names_a_replica_that_lacks_records_and_its_remedy_elects_the_best_log() {
+    let mut nodes = started(2);
+    nodes.run("topic create t --partitions 1", "");
+    healthy(&nodes);
+    nodes.run("produce t", "record-00\n");
+    let watermarks = nodes.path(1, "data/watermarks.json");
+    nodes.wait("the watermark is stored", || fs::read_to_string(&watermarks).is_ok_and(|it| it.contains(",1]]")));
+    kill(&nodes, 3);
+    let began = Instant::now();
+    while nodes.partition(1, "t").await.isr_nodes.contains(&3) {
+        nodes.check_time(began, "node 3 is not in sync");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    kill(&nodes, 1);
+    kill(&nodes, 2);
+    spoil(place(&nodes, 1, 0));
+    nodes.start(1);
+    nodes.start(3);
+    let what =
+        "Partition t-0 has no leader: committed records are missing on node 1, and the election waits for node 2";
+    nodes.wait("both replicas are named", || nodes.status(1).contains(what));
+    nodes.wait_for_log(1, "logs lack records that were committed before the start");
+    let remedy = "topic configure t unclean.leader.election.enable=true";
+    let status = nodes.status(1);
+    assert!(status.contains(&format!("Start node 2. Only if those logs are lost, run `chronik {remedy}`")), "{status}");
+    nodes.run(remedy, "");
+    nodes.wait("there is a leader", || {
+        let status = nodes.status(1);
+        status.contains("node_down") && !status.contains("no_leader")
+    });
+    assert_eq!(nodes.records("t"), "record-00\n");
 }
 
 #[tokio::test]

@@ -102,6 +102,8 @@ async fn a_replica_keeps_its_log_if_a_cleanly_elected_leader_lacks_committed_rec
     until_alone_in_sync(&nodes, first).await;
     kill(&nodes, first);
     spoil(place(&nodes, first, 0));
+    // With this file, the node would know of its loss. It may not have written one yet.
+    _ = fs::remove_file(nodes.path(first, "data/watermarks.json"));
     nodes.start(first);
     nodes.start(second);
     nodes.wait("the offsets are named", || nodes.status(first).contains("lacks committed records: offsets 0 to 0"));

@@ -279,7 +279,7 @@ impl MetadataLog {
             listeners,
             clean,
             // No other replica could have the missing records.
-            lost: Lost { damaged, missing: Vec::new() },
+            lost: Lost { damaged, ..Lost::NOTHING },
             replication_address: None,
             features: controller::supported_features(),
             after: None,

@@ -199,6 +199,11 @@ impl PartitionTable {
         lock(&self.wanted).get(&id).is_some_and(|it| it.second_engine.is_some() || !is_volatile(&it.storage))
     }
 
+    /// Whether the replica was assigned after the registration of this process.
+    pub(super) fn has_role(&self, id: LogId) -> bool {
+        lock(&self.wanted).get(&id).is_some_and(|it| it.role_change.epoch >= LeaderEpoch(0))
+    }
+
     /// The assigned replicas for which `holds`.
     pub fn assigned(&self, holds: impl Fn(LogId) -> bool) -> Vec<Assignment> {
         lock(&self.wanted).values().filter(|wanted| holds(wanted.id)).cloned().collect()

@@ -4,17 +4,23 @@
 //! up to its last checkpoint. A single broker commits all its records when it starts, and does not use the file.
 //!
 //! The file only raises watermarks. If it is missing, damaged or outdated, the checkpoints apply.
+//!
+//! A value beyond its log shows that committed records are missing. The registration reports it for the elections
+//! ([`chronik_core::metadata::log_comparison`]), and it stays in the file until the records are back or their loss is accepted.
 
-use super::PartitionTable;
 use super::lists::List;
+use super::{Partition, PartitionTable};
 use crate::engines::notes::WATERMARKS;
 use crate::runtime::lock;
-use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use chronik_core::metadata::Image;
+use chronik_core::metadata::controller::Lost;
 use chronik_core::metadata::features::RELEASE_0_4;
+use chronik_core::metadata::log_comparison::LogEnd;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::watermark::StoredWatermark;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -27,6 +33,8 @@ const WRITE_AFTER: Duration = Duration::from_secs(2);
 /// How often a locked replica is tried for one write, and the pause in between. A busy one holds its lock for microseconds.
 const LOCK_ATTEMPTS: u32 = 50;
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
+/// The short logs of one registration. Each takes at most 50 bytes, so they fill at most half of the largest request.
+const SHORT_LOGS_MAX: usize = 20_000;
 
 type ByLog = BTreeMap<LogId, StoredWatermark>;
 
@@ -117,6 +125,67 @@ impl PartitionTable {
         *watermarks.is_unwritten.lock().await = is_unusable;
     }
 
+    /// The value of [`Lost::short`]. A log that is not open yet may turn out to be short after a crash. After a clean stop, its
+    /// checkpoint shows that.
+    pub(crate) fn short_logs(
+        &self,
+        node: NodeId,
+        image: &Image,
+        was_stop_clean: bool,
+    ) -> Vec<(LogId, StoredWatermark)> {
+        let all = lock(&self.totals().watermarks.latest).clone();
+        let missing = BTreeSet::from_iter(self.missing());
+        let (mut short, mut unopened) = (Vec::new(), Vec::new());
+        for (id, stored) in all {
+            if !self.is_persistent(id) || !image.expects_records(node, id, stored) {
+                continue;
+            }
+            match self.is_short(id, stored) {
+                Some(true) => short.push((id, stored)),
+                None if !was_stop_clean && !missing.contains(&id) => unopened.push((id, stored)),
+                Some(false) | None => {}
+            }
+        }
+        short.into_iter().chain(unopened).take(SHORT_LOGS_MAX).collect()
+    }
+
+    /// Whether the log ends before this high watermark. `None` if it is not open.
+    fn is_short(&self, id: LogId, stored: StoredWatermark) -> Option<bool> {
+        let partition = self.get(id.topic, id.partition)?;
+        let end = partition.with_epochs(|epochs, offset| LogEnd { last_epoch: epochs.latest(), offset });
+        // The records below the start were deleted on purpose.
+        Some(stored.offset > partition.log_state().start && end.lacks(stored))
+    }
+
+    /// Writes one line for all short logs of a registration.
+    pub(crate) fn warn_of_short_logs(&self, lost: &Lost) {
+        let short = Vec::from_iter(lost.short.iter().filter(|(id, stored)| self.is_short(*id, *stored) == Some(true)));
+        let Some((id, stored)) = short.first() else { return };
+        let Some(first) = self.get(id.topic, id.partition) else { return };
+        tracing::warn!(
+            topic = first.topic(),
+            partition = id.partition,
+            log_end = first.log_state().end.0,
+            committed_end = stored.offset.0,
+            logs = short.len(),
+            "logs lack records that were committed before the start. They get them from another replica: start all nodes, and \
+             check this node's disk. The first of them"
+        );
+    }
+
+    /// Whether the stored value stays in the place of a lower one, so that the next start knows of the missing records, too.
+    fn keeps_watermark(&self, partition: &Partition, new: Option<StoredWatermark>) -> bool {
+        let id = partition.id();
+        let Some(stored) = self.totals().watermarks.get(id) else { return false };
+        let Some((node, image)) = self.engines().metadata() else { return false };
+        if new.is_some_and(|new| !stored.is_after(new)) || !image.expects_records(node, id, stored) {
+            return false;
+        }
+        // An in-sync replica has all records that are left. Before the registration, the set is that of the former process.
+        let is_in_sync = image.replica_of(node, id).is_some_and(|state| state.isr.contains(&node));
+        self.is_persistent(id) && !(is_in_sync && self.has_role(id))
+    }
+
     /// Returns whether one has changed. A replica that stays locked keeps its former value, and stays listed.
     async fn collect_watermarks(&self) -> bool {
         let watermarks = &self.totals().watermarks;
@@ -127,6 +196,7 @@ impl PartitionTable {
                 let Some(partition) = self.get(id.topic, id.partition) else { continue };
                 match partition.take_watermark() {
                     Poll::Pending => _ = left.insert(id),
+                    Poll::Ready(new) if self.keeps_watermark(&partition, new) => {}
                     Poll::Ready(Some(new)) if self.is_persistent(id) => {
                         has_changed |= lock(&watermarks.latest).insert(id, new) != Some(new);
                     }
@@ -201,7 +271,6 @@ mod tests {
     use crate::runtime::clock::Clock;
     use chronik_core::ids::TopicId;
     use chronik_storage_memory::MemoryEngine;
-    use std::collections::BTreeSet;
     use std::sync::mpsc;
 
     const FORMAT_1: &str = r#"{"topics":{"07070707070707070707070707070707":[[2,3,100]]},"directory_id":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1]}"#;

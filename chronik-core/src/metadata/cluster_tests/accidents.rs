@@ -125,7 +125,7 @@ fn a_survivor_leads_everything_in_another_history() {
     let holdings = logs.map(|log| Holding::of(cluster.state(log), NodeId(1)));
     assert_eq!(holdings, [Holding::Complete, Holding::Behind, Holding::Absent]);
     cluster.apply(&continue_alone(&before, &Survivor { node: NodeId(1), directory_id: [7; 16], history_id: [8; 16] }));
-    cluster.up(1, Start { directory: 7, lost: Lost { damaged: Vec::new(), missing: vec![logs[2]] }, ..CRASHED });
+    cluster.up(1, Start { directory: 7, lost: Lost { missing: vec![logs[2]], ..Lost::NOTHING }, ..CRASHED });
     for (log, holding) in logs.into_iter().zip(holdings) {
         let is = cluster.state(log);
         assert_eq!((is.leader, &is.replicas, is.leader_epoch), (Some(NodeId(1)), &nodes(&[1]), LeaderEpoch(10_001)));

@@ -7,6 +7,8 @@ use crate::metadata::undo::{Command, Restore};
 use crate::time::Monotonic;
 use std::time::Duration;
 
+mod lacking;
+
 const TIMEOUT: Duration = Duration::from_secs(5);
 const START: Monotonic = Monotonic(Duration::ZERO);
 const DEADLINE: Monotonic = Monotonic(TIMEOUT);

@@ -144,7 +144,9 @@ fn a_last_leader_without_its_log_is_forgotten() {
         cluster.start(3, CRASHED).expect("admitted");
         assert_eq!(cluster.state(log).last_known_elr, nodes(&[3]));
         let damaged = if damaged { vec![log] } else { Vec::new() };
-        cluster.start(2, Start { lost: Lost { damaged, missing: vec![log] }, ..CRASHED }).expect("admitted");
+        cluster
+            .start(2, Start { lost: Lost { damaged, missing: vec![log], ..Lost::NOTHING }, ..CRASHED })
+            .expect("admitted");
         cluster.unfence(&[1, 2, 3]);
         let state = cluster.state(log);
         assert_eq!((state.leader, state.unclean_epoch), (Some(NodeId(3)), Some(state.leader_epoch)));

@@ -170,7 +170,7 @@ impl Simulation {
             }
         }
         self.cluster
-            .start(id, Start { clean, lost: Lost { damaged, missing }, directory, rack: None })
+            .start(id, Start { clean, lost: Lost { damaged, missing, ..Lost::NOTHING }, directory, rack: None })
             .expect("admitted");
         let node = self.nodes.get_mut(&id).expect("one of five");
         node.epoch = Some(self.cluster.at(id).1);

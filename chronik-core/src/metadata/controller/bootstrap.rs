@@ -10,6 +10,7 @@ use crate::metadata::records::{
     ProducerIdsRecord, Record, RegisterBrokerRecord,
 };
 use crate::metadata::snapshot::{feature_records, listener_records, log_record, partition_record};
+use crate::partition::watermark::StoredWatermark;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -94,10 +95,14 @@ pub struct Lost {
     pub damaged: Vec<LogId>,
     /// Logs that are assigned to the broker but do not exist: they were never created, or were removed.
     pub missing: Vec<LogId>,
+    /// Logs that end before their stored high watermarks, or could not be compared with them. Empty before level 2 of
+    /// `chronik.release`.
+    #[doc(hidden)]
+    pub short: Vec<(LogId, StoredWatermark)>,
 }
 
 impl Lost {
-    pub const NOTHING: Self = Self { damaged: Vec::new(), missing: Vec::new() };
+    pub const NOTHING: Self = Self { damaged: Vec::new(), missing: Vec::new(), short: Vec::new() };
 }
 
 /// The registration of a broker process.

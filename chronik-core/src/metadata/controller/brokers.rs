@@ -13,7 +13,7 @@ use crate::metadata::features::FEATURES;
 use crate::metadata::image::{Image, Partition};
 use crate::metadata::obstacles::Obstacle;
 use crate::metadata::records::{BrokerUnregisteredRecord, Record, RegisterBrokerRecord};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of partitions per round whose leadership returns to the preferred replica (Kafka's number), or moves
 /// away from a broker with an obstacle. So a restarted broker does not get all its load at once, and entries have a
@@ -73,8 +73,15 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
     let (all_damaged, all_missing): (BTreeSet<_>, BTreeSet<_>) =
         (registration.lost.damaged.iter().collect(), registration.lost.missing.iter().collect());
     let may_lack_ends = !registration.clean && image.compares_logs();
-    let after_start = |state: &Partition| {
+    let mut all_short = BTreeMap::from_iter(registration.lost.short.iter().copied());
+    all_short.retain(|log, stored| image.expects_records(node, *log, *stored));
+    let after_start = |log: LogId, state: &Partition| {
         let mut target = state.clone();
+        // The operator may have put the files back.
+        target.comparison.lacking.remove(&node);
+        if let Some(stored) = all_short.get(&log).filter(|_| state.isr.contains(&node) || state.elr.contains(&node)) {
+            target.comparison.expect(node, *stored);
+        }
         if may_lack_ends && target.replicas.len() > 1 {
             target.comparison.unverified.insert(node);
         }
@@ -94,7 +101,8 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
         if loss.is_none() && all_missing.contains(&log) {
             draft.note_lost_records(log);
         }
-        let Some(target) = draft.image().partition(log.topic, log.partition).map(after_start) else { continue };
+        let Some(state) = draft.image().partition(log.topic, log.partition) else { continue };
+        let target = after_start(log, state);
         draft.update_from(log, target, loss, Lead::Keep);
     }
     // The same for deleted topics that can be restored. Their missing logs always count as lost: nothing is offline meanwhile,
@@ -106,7 +114,7 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
             if whole || !same_directory || all_damaged.contains(&log) || !registration.clean && state.unsynced {
                 draft.update_from(log, state.clone(), Some(Loss { node, whole }), Lead::Keep);
             } else if may_lack_ends {
-                draft.update_from(log, after_start(state), None, Lead::Keep);
+                draft.update_from(log, after_start(log, state), None, Lead::Keep);
             }
         }
     }

@@ -27,6 +27,8 @@ struct Answers {
     deadline: Monotonic,
     /// Each with the broker epoch of the process that has sent it.
     ends: BTreeMap<NodeId, (Offset, LogEnd)>,
+    /// All replicas that have been candidates since the first answer.
+    asked: BTreeSet<NodeId>,
 }
 
 impl Answers {
@@ -50,6 +52,26 @@ impl Answers {
             None => false,
         }
     }
+}
+
+/// The state with the eligible replicas that lack committed records according to these answers. `None` if it has them already.
+fn with_lacking(state: &Partition, ends: &BTreeMap<NodeId, LogEnd>) -> Option<Partition> {
+    let committed = state.comparison.committed?;
+    let was_lacking = |node: &NodeId| state.comparison.lacking.contains(node);
+    let lacks = |node: &NodeId| ends.get(node).map_or(was_lacking(node), |end| end.lacks(committed));
+    if state.elr.iter().all(|node| lacks(node) == was_lacking(node)) {
+        return None;
+    }
+    let mut target = state.clone();
+    target.comparison.lacking = state.elr.iter().copied().filter(lacks).collect();
+    target.comparison.unverified.extend(&target.comparison.lacking);
+    Some(target)
+}
+
+/// Whether only logs that lack committed records have answered, and the election waits for another one without a time limit.
+fn waits_for_records(image: &Image, log: LogId, state: &Partition, ends: &BTreeMap<NodeId, LogEnd>) -> bool {
+    ends.keys().all(|node| state.comparison.lacking.contains(node))
+        && image.topic_by_id(log.topic).is_some_and(|topic| !state.unreported(image, &topic.config).is_empty())
 }
 
 /// The elections of one round, for the controller's log.
@@ -81,10 +103,10 @@ impl Comparisons {
             return;
         }
         for &ReportedEnd { log, leader_epoch, end } in ends {
-            if !pending(image, log, leader_epoch).is_some_and(|state| state.comparison.candidates.contains(&node)) {
-                continue;
-            }
-            let new = || Answers { leader_epoch, deadline: now + self.timeout, ends: BTreeMap::new() };
+            let candidates = pending(image, log, leader_epoch).map(|state| &state.comparison.candidates);
+            let Some(candidates) = candidates.filter(|all| all.contains(&node)) else { continue };
+            let deadline = now + self.timeout;
+            let new = || Answers { leader_epoch, deadline, ends: BTreeMap::new(), asked: candidates.clone() };
             let answers = self.answers.entry(log).or_insert_with(new);
             if answers.leader_epoch != leader_epoch {
                 *answers = new();
@@ -102,15 +124,34 @@ impl Comparisons {
             return Decision::new(Vec::new(), compared);
         }
         let mut draft = Draft::new(image);
+        let mut changed = 0;
         self.answers.retain(|log, answers| {
             let Some(state) = pending(image, *log, answers.leader_epoch) else { return false };
-            if compared.partitions == LEADER_MOVES_PER_ROUND {
+            if changed == LEADER_MOVES_PER_ROUND {
                 return true;
             }
             let ends = answers.usable(image, *log, state);
+            if let Some(target) = with_lacking(state, &ends) {
+                changed += usize::from(draft.update_from(*log, target, None, Lead::Keep));
+                return true;
+            }
+            if waits_for_records(image, *log, state, &ends) {
+                // A candidate that has just returned when this wait ends still gets its `GRACE`.
+                answers.deadline = answers.deadline.max(now);
+                return true;
+            }
+            if state.comparison.committed.is_some() && !state.comparison.candidates.is_subset(&answers.asked) {
+                answers.asked.extend(&state.comparison.candidates);
+                answers.deadline = now + self.timeout;
+            }
             let absent = || state.comparison.candidates.iter().filter(|node| !ends.contains_key(node));
             let waits = absent().any(|node| answers.waits_for(*node, now, image, *log, state));
             if !waits && !ends.is_empty() && draft.update(*log, None, Lead::Best(&ends)) {
+                changed += 1;
+                // Only the candidates have changed.
+                if pending(draft.image(), *log, answers.leader_epoch).is_some() {
+                    return true;
+                }
                 compared.partitions += 1;
                 compared.absent.extend(absent());
                 // No second log has confirmed the end of the elected one. An unclean election notes its loss itself.
@@ -120,7 +161,7 @@ impl Comparisons {
             }
             true
         });
-        self.next_check = (compared.partitions < LEADER_MOVES_PER_ROUND).then_some(now + CHECK_INTERVAL);
+        self.next_check = (changed < LEADER_MOVES_PER_ROUND).then_some(now + CHECK_INTERVAL);
         draft.decide(compared)
     }
 }

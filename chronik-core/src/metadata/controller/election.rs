@@ -2,6 +2,7 @@
 //!
 //! | Running replicas | Candidates | Unclean |
 //! |---|---|---|
+//! | any, if eligible ones lack committed records, and no other eligible one is waited for | all | yes |
 //! | an eligible one | the eligible ones | no |
 //! | any, if the configuration or the request allows it | all | yes |
 //! | a fallback, if none is eligible and the last leader's log is lost | the fallbacks, or else all | yes |
@@ -28,6 +29,10 @@ pub(super) struct Election<'a> {
     pub eligible: &'a [NodeId],
     /// The eligible replicas that are not [`Comparison::unverified`].
     pub verified: &'a [NodeId],
+    /// See [`Comparison::lacking`].
+    pub lacking: &'a BTreeSet<NodeId>,
+    /// The other eligible replicas, if their brokers are registered.
+    pub may_be_complete: &'a [NodeId],
     /// `None` if its log is lost.
     pub last_leader: Option<NodeId>,
     /// The next best replicas after the last leader.
@@ -53,16 +58,38 @@ impl Election<'_> {
     pub fn decide(&self) -> Elected {
         let mut elected = self.without_comparison();
         let Some(preferred) = elected.leader else { return Elected::default() };
-        if !self.compares_logs || elected.candidates.len() < 2 {
+        let expects_records = self.was.comparison.committed.is_some();
+        let checks_only_candidate = expects_records && !elected.is_unclean && elected.candidates.len() == 1;
+        if !checks_only_candidate && (!self.compares_logs || elected.candidates.len() < 2) {
             elected.candidates.clear();
             return elected;
         }
-        let best = best_logs(self.lead.log_ends());
+        let mut ends = self.lead.log_ends().clone();
+        if expects_records && !elected.is_unclean {
+            ends.retain(|node, _| self.is_complete(*node));
+        } else if expects_records && !elected.candidates.is_subset(&self.was.comparison.candidates) {
+            // The new candidates have not been asked yet.
+            ends.clear();
+        }
+        let best = best_logs(&ends);
         if !best.contains(&preferred) {
             elected.leader = (self.first)(&best);
         }
         elected.is_unclean &= elected.leader.is_some();
         elected
+    }
+
+    /// Whether a replica that has answered may lead after a clean election.
+    fn is_complete(&self, node: NodeId) -> bool {
+        self.eligible.contains(&node) && !self.lacking.contains(&node)
+    }
+
+    /// Whether eligible replicas lack committed records, and the election no longer waits for one that has them.
+    fn accepts_loss(&self, may_be_unclean: bool) -> bool {
+        let has_lacking = self.eligible.iter().any(|node| self.lacking.contains(node));
+        let has_complete =
+            (self.first)(self.verified).is_some() || self.lead.log_ends().keys().any(|node| self.is_complete(*node));
+        has_lacking && !has_complete && (may_be_unclean || self.may_be_complete.is_empty())
     }
 
     /// The candidates, and the leader if their logs are equal.
@@ -71,7 +98,9 @@ impl Election<'_> {
         let serves = |node: &NodeId| first(&[*node]).is_some();
         let last = first(self.last_leader.as_slice());
         let is_requested = self.lead == Lead::AnyReplica || was.comparison.is_among_running;
-        if let Some(preferred) = first(self.eligible) {
+        let may_be_unclean = is_requested || self.config.unclean_leader_election_enable;
+        let accepts_loss = self.accepts_loss(may_be_unclean);
+        if !accepts_loss && let Some(preferred) = first(self.eligible) {
             let is_awaited = |node: &NodeId| was.comparison.awaited.contains(node);
             let has_returned = self.eligible.iter().any(|node| is_awaited(node) && serves(node));
             if !has_returned && let Some(verified) = first(self.verified) {
@@ -86,7 +115,7 @@ impl Election<'_> {
             return Elected { leader: Some(leader), is_unclean: false, candidates, is_among_running: is_requested };
         }
         let mut elected = Elected { is_unclean: true, ..Elected::default() };
-        if is_requested || self.config.unclean_leader_election_enable {
+        if may_be_unclean || accepts_loss {
             elected.leader = last.or_else(|| [self.fallbacks, self.older, self.replicas].into_iter().find_map(first));
             // A failover does not wait for the leader that has just failed.
             elected.is_among_running = is_requested || was.leader.is_some();
@@ -111,7 +140,8 @@ fn best_logs(ends: &BTreeMap<NodeId, LogEnd>) -> Vec<NodeId> {
 impl Elected {
     /// Updates what `is` says about comparisons. It has its new leader and sets. `epoch` is that of a new leader.
     pub fn record(self, is: &mut Partition, epoch: LeaderEpoch, lead: Lead<'_>, serves: impl Fn(&NodeId) -> bool) {
-        let Comparison { unverified, candidates, is_among_running, awaited, retained } = &mut is.comparison;
+        let Comparison { unverified, candidates, is_among_running, awaited, retained, committed, lacking } =
+            &mut is.comparison;
         *is_among_running = is.leader.is_none() && self.is_among_running;
         candidates.clear();
         if let Some(leader) = is.leader {
@@ -143,6 +173,12 @@ impl Elected {
         }
         unverified.retain(|node| is.elr.contains(node));
         awaited.retain(|node| is.elr.contains(node));
+        // A follower may get the records back.
+        lacking.retain(|node| is.leader.is_none() && is.elr.contains(node));
+        // No replica is eligible after an unclean election, so that ends the value, too.
+        if is.leader.is_some() && unverified.is_empty() {
+            *committed = None;
+        }
         is.uncompared.retain(|node, _| is.replicas.contains(node) && !is.isr.contains(node));
         retained.retain(|node| is.uncompared.contains_key(node));
     }

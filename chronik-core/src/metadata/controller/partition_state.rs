@@ -180,6 +180,8 @@ pub(super) fn next_state(
             replicas: &is.replicas,
             eligible: &eligible,
             verified: &verified,
+            lacking: &is.comparison.lacking,
+            may_be_complete: &image.may_be_complete(&eligible, &is.comparison.lacking),
             last_leader,
             fallbacks: &fallbacks,
             older: &older,

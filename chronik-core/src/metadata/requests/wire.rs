@@ -10,11 +10,12 @@ use super::{FORWARD_BYTES_MAX, ForwardedClient, NotARequest, REQUEST_BYTES_MAX, 
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use crate::metadata::controller::{AlterPartitions, Heartbeat, Lost, Registration, WantedInSync};
 use crate::metadata::image::Listener;
-use crate::metadata::log_comparison::{LogEnd, ReportedEnd};
+use crate::metadata::log_comparison::{LogEnd, ReportedEnd, WatermarkRecord};
 use crate::metadata::obstacles::{BrokerObstacles, Obstacle};
 use crate::metadata::raft::VoterChange;
 use crate::metadata::records::{FeatureRangeRecord, ListenerRecord, LogRecord, RemoteRecord};
 use crate::metadata::snapshot::{feature_records, listener_records, log_record};
+use crate::partition::watermark::StoredWatermark;
 use bytes::Bytes;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,6 +129,16 @@ struct RegisterAsk {
     after: Option<i64>,
     #[prost(message, repeated, tag = "11")]
     missing: Vec<LogRecord>,
+    #[prost(message, repeated, tag = "12")]
+    short: Vec<ShortLogAsk>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ShortLogAsk {
+    #[prost(message, optional, tag = "1")]
+    log: Option<LogRecord>,
+    #[prost(message, optional, tag = "2")]
+    stored: Option<WatermarkRecord>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -435,6 +446,10 @@ impl TryFrom<ClientAsk> for ForwardedClient {
 
 impl From<&Registration> for RegisterAsk {
     fn from(registration: &Registration) -> Self {
+        let short = |(log, stored): &(LogId, StoredWatermark)| ShortLogAsk {
+            log: Some(log_record(log)),
+            stored: Some(WatermarkRecord::of(*stored)),
+        };
         RegisterAsk {
             node: registration.node.0,
             incarnation: registration.incarnation.to_vec(),
@@ -444,6 +459,7 @@ impl From<&Registration> for RegisterAsk {
             clean: registration.clean,
             damaged: registration.lost.damaged.iter().map(log_record).collect(),
             missing: registration.lost.missing.iter().map(log_record).collect(),
+            short: registration.lost.short.iter().map(short).collect(),
             replication_address: registration.replication_address.clone(),
             features: feature_records(&registration.features),
             after: registration.after.map(|epoch| epoch.0),
@@ -459,6 +475,10 @@ impl TryFrom<RegisterAsk> for Registration {
             Ok(Listener { name: listener.name, host: listener.host, port })
         };
         let level = |level: i32| i16::try_from(level).map_err(|_| NotARequest::BadField("a feature's level"));
+        let short = |asked: &ShortLogAsk| -> Result<(LogId, StoredWatermark), NotARequest> {
+            let stored = asked.stored.ok_or(NotARequest::BadField("a stored high watermark"))?;
+            Ok((named_log(asked.log.as_ref())?, stored.to_watermark()))
+        };
         let mut features = BTreeMap::new();
         for range in asked.features {
             // The encoding has the features in ascending order.
@@ -477,6 +497,7 @@ impl TryFrom<RegisterAsk> for Registration {
             lost: Lost {
                 damaged: asked.damaged.iter().map(log_id).collect::<Result<_, _>>()?,
                 missing: asked.missing.iter().map(log_id).collect::<Result<_, _>>()?,
+                short: asked.short.iter().map(short).collect::<Result<_, _>>()?,
             },
             replication_address: asked.replication_address,
             features,

@@ -109,7 +109,7 @@ pub(super) fn requests() -> Vec<Request> {
     vec![
         Request::Register(Registration {
             incarnation: [5; 16],
-            lost: Lost { damaged: vec![log], missing: vec![log] },
+            lost: Lost { damaged: vec![log], missing: vec![log], ..Lost::NOTHING },
             after: Some(broker_epoch(NODES[1])),
             ..registration(NODES[1])
         }),

@@ -413,7 +413,7 @@ async fn a_log_that_was_moved_by_hand_is_used_and_reported_once() {
     cluster.rename(&format!("a/logs/{LOG}"), &format!("b/logs/{LOG}"));
     for damaged in [vec![LOG], Vec::new()] {
         let node = cluster.start_on(BOTH).await;
-        assert_eq!((node.end(), &node.lost), (Some(Offset(1)), &Lost { damaged, missing: Vec::new() }));
+        assert_eq!((node.end(), &node.lost), (Some(Offset(1)), &Lost { damaged, ..Lost::NOTHING }));
         node.stop().await;
     }
 }

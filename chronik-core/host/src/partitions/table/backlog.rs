@@ -129,6 +129,8 @@ impl PartitionTable {
         partition.set_mirrored(wanted.mirrored);
         partition.note_missing_segments(wanted.is_only_copy);
         partition.apply_role(wanted.role_change);
+        // The change may end the reason for which a higher value stays stored.
+        partition.list_watermark();
         partition.abort_after_restore();
     }
 

@@ -26,6 +26,8 @@ mod failed_metadata_tests;
 pub mod faults;
 #[cfg(test)]
 mod follower_reads_tests;
+#[cfg(test)]
+mod former_leader_tests;
 mod impaired;
 pub mod keyed;
 pub mod logs;

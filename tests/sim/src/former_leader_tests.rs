@@ -10,9 +10,7 @@ use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::ids::{NodeId, ProducerId, TopicId};
 use chronik_core::metadata::controller::{self, NewTopic};
 use chronik_core::time::Timestamp;
-use chronik_proto_kafka::api::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
+use chronik_proto_kafka::api::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use chronik_proto_kafka::{ErrorCode, Uuid};
@@ -21,11 +19,8 @@ use std::time::Duration;
 
 const TOPIC_ID: TopicId = TopicId([9; 16]);
 const DOUBTED: [ErrorCode; 3] = [ErrorCode::NOT_LEADER_OR_FOLLOWER; 3];
-const CONFIRMED: [ErrorCode; 3] = [
-    ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
-    ErrorCode::OFFSET_OUT_OF_RANGE,
-    ErrorCode::OFFSET_OUT_OF_RANGE,
-];
+const CONFIRMED: [ErrorCode; 3] =
+    [ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::OFFSET_OUT_OF_RANGE];
 
 struct Cluster {
     simulation: Rc<Simulation>,
@@ -35,55 +30,24 @@ struct Cluster {
 }
 
 /// The script begins when the partition has sequence number 0.
-fn run(
-    nodes: i32,
-    replication_factor: i16,
-    is_led_by_controller: bool,
-    script: impl AsyncFnOnce(Cluster) + 'static,
-) {
+fn run(nodes: i32, replication_factor: i16, is_led_by_controller: bool, script: impl AsyncFnOnce(Cluster) + 'static) {
     script::run_with(
         |scenario| scenario.nodes = nodes,
         async move |simulation| {
-            simulation
-                .sim
-                .sleep(SIMULATION, Duration::from_secs(5))
-                .await;
+            simulation.sim.sleep(SIMULATION, Duration::from_secs(5)).await;
             // The rules do not know these batches.
             simulation.rules.borrow_mut().ignore_logs();
-            let topic = NewTopic {
-                partitions: nodes,
-                replication_factor,
-                ..NewTopic::with_defaults(TOPIC)
-            };
+            let topic = NewTopic { partitions: nodes, replication_factor, ..NewTopic::with_defaults(TOPIC) };
             let node = simulation.controller().expect("all nodes run");
-            simulation.decide(
-                &node,
-                move |image| controller::create_topics(image, &[topic], || TOPIC_ID),
-                |_| {},
-            );
+            simulation.decide(&node, move |image| controller::create_topics(image, &[topic], || TOPIC_ID), |_| {});
             simulation.until_all_nodes_have(true).await;
             let image = simulation.image().expect("all nodes run");
-            let replicas_of = |partition| {
-                image
-                    .partition(TOPIC_ID, partition)
-                    .expect("created")
-                    .replicas
-                    .to_vec()
-            };
-            let fits = |partition: &i32| {
-                (replicas_of(*partition)[0] == node.context.node) == is_led_by_controller
-            };
+            let replicas_of = |partition| image.partition(TOPIC_ID, partition).expect("created").replicas.to_vec();
+            let fits = |partition: &i32| (replicas_of(*partition)[0] == node.context.node) == is_led_by_controller;
             let partition = (0..nodes).find(fits).expect("each node leads one");
-            let cluster = Cluster {
-                simulation,
-                partition,
-                replicas: replicas_of(partition),
-            };
+            let cluster = Cluster { simulation, partition, replicas: replicas_of(partition) };
             cluster.wait(5_000).await;
-            assert_eq!(
-                cluster.produce(cluster.replicas[0], 0).await,
-                ErrorCode::NONE
-            );
+            assert_eq!(cluster.produce(cluster.replicas[0], 0).await, ErrorCode::NONE);
             assert_eq!(cluster.errors().await, CONFIRMED);
             script(cluster).await;
         },
@@ -92,50 +56,24 @@ fn run(
 
 impl Cluster {
     async fn wait(&self, ms: u64) {
-        self.simulation
-            .sim
-            .sleep(SIMULATION, Duration::from_millis(ms))
-            .await;
+        self.simulation.sim.sleep(SIMULATION, Duration::from_millis(ms)).await;
     }
 
     fn set_paused(&self, node: NodeId, is_paused: bool) {
         let process = self.simulation.node(node).expect("it runs").context.process;
-        if is_paused {
-            self.simulation.sim.pause(process)
-        } else {
-            self.simulation.sim.resume(process)
-        }
+        if is_paused { self.simulation.sim.pause(process) } else { self.simulation.sim.resume(process) }
     }
 
     async fn produce(&self, node: NodeId, sequence: i32) -> ErrorCode {
         let mut builder = Builder::new(Timestamp(1)).idempotent(ProducerId(1 << 40), 0, sequence);
-        builder.push(&RecordOut {
-            key: Some(b"key"),
-            ..RecordOut::default()
-        });
+        builder.push(&RecordOut { key: Some(b"key"), ..RecordOut::default() });
         let batch = builder.build();
-        let records: Bytes = [&batch.header.to_bytes()[..], &batch.records]
-            .concat()
-            .into();
+        let records: Bytes = [&batch.header.to_bytes()[..], &batch.records].concat().into();
         let records = Some(std::iter::once(records).collect());
-        let partition_data = vec![PartitionProduceData {
-            index: self.partition,
-            records,
-        }];
-        let topic_data = vec![TopicProduceData {
-            topic_id: Uuid(TOPIC_ID.0),
-            partition_data,
-            ..Default::default()
-        }];
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 2_000,
-            topic_data,
-            ..Default::default()
-        };
-        let response = Client::new(self.simulation.clone())
-            .call(node, 13, &request, PATIENCE)
-            .await;
+        let partition_data = vec![PartitionProduceData { index: self.partition, records }];
+        let topic_data = vec![TopicProduceData { topic_id: Uuid(TOPIC_ID.0), partition_data, ..Default::default() }];
+        let request = ProduceRequest { acks: -1, timeout_ms: 2_000, topic_data, ..Default::default() };
+        let response = Client::new(self.simulation.clone()).call(node, 13, &request, PATIENCE).await;
         ErrorCode(response.expect("it answers").responses[0].partition_responses[0].error_code)
     }
 
@@ -143,47 +81,13 @@ impl Cluster {
     async fn errors(&self) -> [ErrorCode; 3] {
         let (client, leader) = (Client::new(self.simulation.clone()), self.replicas[0]);
         let of_batch = self.produce(leader, 2).await;
-        let partitions = vec![FetchPartition {
-            partition: self.partition,
-            fetch_offset: 2,
-            ..Default::default()
-        }];
-        let topics = vec![FetchTopic {
-            topic: TOPIC.into(),
-            partitions,
-            ..Default::default()
-        }];
-        let fetched = client
-            .call(
-                leader,
-                11,
-                &FetchRequest {
-                    topics,
-                    ..Default::default()
-                },
-                PATIENCE,
-            )
-            .await;
+        let partitions = vec![FetchPartition { partition: self.partition, fetch_offset: 2, ..Default::default() }];
+        let topics = vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }];
+        let fetched = client.call(leader, 11, &FetchRequest { topics, ..Default::default() }, PATIENCE).await;
         let of_read = fetched.expect("it answers").responses[0].partitions[0].error_code;
-        let partitions = vec![DeleteRecordsPartition {
-            partition_index: self.partition,
-            offset: 2,
-        }];
-        let topics = vec![DeleteRecordsTopic {
-            name: TOPIC.into(),
-            partitions,
-        }];
-        let deleted = client
-            .call(
-                leader,
-                2,
-                &DeleteRecordsRequest {
-                    topics,
-                    timeout_ms: 2_000,
-                },
-                PATIENCE,
-            )
-            .await;
+        let partitions = vec![DeleteRecordsPartition { partition_index: self.partition, offset: 2 }];
+        let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
+        let deleted = client.call(leader, 2, &DeleteRecordsRequest { topics, timeout_ms: 2_000 }, PATIENCE).await;
         let of_deletion = deleted.expect("it answers").topics[0].partitions[0].error_code;
         [of_batch, ErrorCode(of_read), ErrorCode(of_deletion)]
     }
@@ -191,15 +95,8 @@ impl Cluster {
     /// Waits until another replica leads, and stores sequence number 1 there.
     async fn write_to_successor(&self) {
         let leads = |node: &&NodeId| {
-            let broker = self
-                .simulation
-                .node(**node)
-                .and_then(|it| it.broker())
-                .expect("it runs");
-            broker
-                .partitions
-                .get(TOPIC_ID, self.partition)
-                .is_some_and(|it| it.status().leads)
+            let broker = self.simulation.node(**node).and_then(|it| it.broker()).expect("it runs");
+            broker.partitions.get(TOPIC_ID, self.partition).is_some_and(|it| it.status().leads)
         };
         loop {
             if let Some(successor) = self.replicas[1..].iter().find(leads) {
@@ -251,14 +148,10 @@ fn followers_confirm_a_leader_without_a_controller() {
     run(5, 2, false, async |cluster| {
         let mut others = cluster.simulation.ids();
         others.retain(|node| !cluster.replicas.contains(node));
-        others
-            .iter()
-            .for_each(|node| cluster.set_paused(*node, true));
+        others.iter().for_each(|node| cluster.set_paused(*node, true));
         cluster.wait(10_000).await;
         assert_eq!(cluster.errors().await, CONFIRMED);
-        others
-            .iter()
-            .for_each(|node| cluster.set_paused(*node, false));
+        others.iter().for_each(|node| cluster.set_paused(*node, false));
     });
 }
 
@@ -266,16 +159,8 @@ fn followers_confirm_a_leader_without_a_controller() {
 fn the_controller_confirms_a_leader_that_has_lost_a_follower() {
     for is_led_by_controller in [false, true] {
         run(3, 3, is_led_by_controller, async |cluster| {
-            let controller = cluster
-                .simulation
-                .controller()
-                .expect("all nodes run")
-                .context
-                .node;
-            let follower = cluster.replicas[1..]
-                .iter()
-                .find(|node| **node != controller)
-                .expect("there are two");
+            let controller = cluster.simulation.controller().expect("all nodes run").context.node;
+            let follower = cluster.replicas[1..].iter().find(|node| **node != controller).expect("there are two");
             cluster.simulation.end(*follower, false, false, true);
             for _ in 0..40 {
                 assert_eq!(cluster.errors().await, CONFIRMED);

@@ -3,10 +3,10 @@
 use super::{for_tests, http};
 use crate::broker::*;
 use crate::first_batches::send;
-use crate::producer::{ID, Producer, Protocol};
+use crate::producer::{ID, Producer, Protocol, initialise};
 use chronik_api::config::{Config, Engine};
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::{delete_records, produce};
+use chronik_proto_kafka::api::{create_topics, delete_records, find_coordinator, produce};
 use serde_json::json;
 
 const STORED: ErrorCode = ErrorCode::NONE;
@@ -117,6 +117,61 @@ async fn sequences_of_an_ended_transaction_are_refused_with_the_log_start_also_a
     producer.write("orders", &["v"]).await;
     assert_eq!(producer.end(true).await, ErrorCode::NONE);
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_new_leader_refuses_sequences_of_an_ended_transaction() {
+    let home = tempfile::tempdir().expect("a directory");
+    let mut brokers = crate::new_leader::three(home.path()).await;
+    let mut client = Client::to(&brokers[0]).await;
+    let coordinator_keys = vec![ID.into()];
+    let find = find_coordinator::FindCoordinatorRequest { key_type: 1, coordinator_keys, ..Default::default() };
+    let mut coordinator = -1;
+    until("there is a coordinator", async || {
+        coordinator = client.ask(find.clone()).await.coordinators[0].node_id;
+        coordinator > 0
+    })
+    .await;
+    // The coordinator's node follows, and then leads.
+    let leader = coordinator % 3 + 1;
+    let broker_ids = vec![leader, coordinator];
+    let topic = create_topics::CreatableTopic {
+        name: "orders".into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![create_topics::CreatableReplicaAssignment { partition_index: 0, broker_ids }],
+        configs: vec![create_topics::CreatableTopicConfig {
+            name: "min.insync.replicas".into(),
+            value: Some("1".into()),
+        }],
+    };
+    let request = create_topics::CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
+    assert_eq!(client.ask(request).await.topics[0].error_code, 0);
+    let [leader, coordinator] = [leader, coordinator].map(|node| node as usize - 1);
+    let mut client = Client::to(&brokers[coordinator]).await;
+    until("the coordinator is loaded", async || initialise(&mut client, ID).await.error_code == 0).await;
+    let mut producer = Producer::of(client, Protocol::V1).await;
+    begin(&mut producer).await;
+    let of_coordinator = std::mem::replace(&mut producer.client, Client::to(&brokers[leader]).await);
+    assert_eq!(final_error(&mut producer, 0).await, STORED);
+    producer.client = of_coordinator;
+    assert_eq!(producer.end(false).await, ErrorCode::NONE);
+    begin(&mut producer).await;
+
+    brokers.remove(leader).stop().await;
+    assert_eq!(final_error(&mut producer, 0).await, REUSED);
+    assert_eq!(final_error(&mut producer, 1).await, STORED);
+}
+
+/// Repeats a batch while its error is retriable.
+async fn final_error(producer: &mut Producer, sequence: i32) -> ErrorCode {
+    let mut code = RETRY;
+    until("the answer is final", async || {
+        code = ErrorCode(answer(producer, sequence).await.error_code);
+        !code.is_retriable()
+    })
+    .await;
+    code
 }
 
 /// After a success of the second batch, librdkafka would not send the first one again.

@@ -69,6 +69,10 @@ async function produce() {
     const sent = { topic: o.topic, compression: CODECS[o.codec], acks: -1, messages: messages.slice(i, i + 50) }
     await (transaction || producer).send(sent)
   }
+  if (o.hold) {
+    emit({ event: 'written' })
+    await new Promise(resolve => process.stdin.on('end', resolve).resume())
+  }
   if (transaction) await (o.abort ? transaction.abort() : transaction.commit())
   await producer.disconnect()
   emit({ event: 'produced', count: messages.length })

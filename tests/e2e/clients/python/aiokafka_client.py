@@ -55,6 +55,7 @@ async def produce(o):
         key, value, headers, timestamp = common.record(o, i)
         sent.append(await producer.send(o["topic"], key=key, value=value, headers=headers, timestamp_ms=timestamp))
     await asyncio.gather(*sent)
+    await asyncio.to_thread(common.hold, o)
     if "transaction" in o:
         await (producer.abort_transaction() if "abort" in o else producer.commit_transaction())
     await producer.stop()

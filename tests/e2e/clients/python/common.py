@@ -8,7 +8,9 @@
 
     produce  --topic T --codec C --prefix P --count N --first-timestamp MS [--idempotent true] [--transaction ID [--abort true]]
                                             the records that `record` creates, then {"event":"produced"}. With --transaction, in
-                                            a transaction of this transactional id, which is committed or aborted
+                                            a transaction of this transactional id, which is committed or aborted. With --hold true,
+                                            {"event":"written"} follows the records, and the transaction stays open until standard
+                                            input ends
     consume  --topics A,B --count N [--committed true] [--group G]
                                             every record from the beginning, as {"event":"record"}, then {"event":"end"}. With
                                             --committed, without records of aborted transactions. Clients that can read only as
@@ -123,6 +125,13 @@ _output = threading.Lock()
 def emit(**fields):
     with _output:
         print(json.dumps(fields), flush=True)
+
+
+def hold(o):
+    """With --hold, reports that the records are written, and waits for the end of standard input."""
+    if "hold" in o:
+        emit(event="written")
+        sys.stdin.read()
 
 
 def text(value):

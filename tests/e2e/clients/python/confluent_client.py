@@ -50,6 +50,7 @@ def produce(o):
             on_delivery=lambda error, _: failures.append(str(error)) if error else None,
         )
     left = producer.flush(common.TIMEOUT_S)
+    common.hold(o)
     if "transaction" in o:
         (producer.abort_transaction if "abort" in o else producer.commit_transaction)(common.TIMEOUT_S)
     emit(event="produced", count=int(o["count"]) - left - len(failures), failures=failures)

@@ -56,6 +56,7 @@ def produce(o):
         sent.append(producer.send(o["topic"], key=key, value=value, headers=headers, timestamp_ms=timestamp))
     for future in sent:
         future.get(timeout=60)
+    common.hold(o)
     if "transaction" in o:
         (producer.abort_transaction if "abort" in o else producer.commit_transaction)()
     producer.close()

@@ -171,6 +171,10 @@ fn produce(o: &Options) {
     }
     if is_transactional {
         producer.flush(TIMEOUT).expect("everything is delivered");
+        if o.find("hold").is_some() {
+            emit(json!({"event": "written"}));
+            std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).expect("standard input ends");
+        }
         let abort = o.find("abort").is_some();
         let ended = if abort { producer.abort_transaction(TIMEOUT) } else { producer.commit_transaction(TIMEOUT) };
         ended.expect("the transaction ends");

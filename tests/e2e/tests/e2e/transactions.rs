@@ -8,6 +8,8 @@
 //! number of records in a transaction. `tests/e2e/transactions` runs the test with a million records.
 //! `CHRONIK_CLUSTER_TRANSPORT`: see `chaos.rs`.
 
+mod moved_coordinator;
+
 use chronik_e2e::client::{self, Client, Running};
 use chronik_e2e::cluster::{Cluster, TIMEOUT};
 use chronik_e2e::workload::{self, number, seeded, sleep_up_to};

@@ -203,6 +203,14 @@ func Leave() <-chan struct{} {
 	return leave
 }
 
+// Hold reports that the records are written, and waits for the end of standard input. Without --hold it does nothing.
+func (o Options) Hold() {
+	if o["hold"] != "" {
+		Emit(F{"event": "written"})
+		<-Leave()
+	}
+}
+
 // Eventually waits until the condition is true, and returns whether it became true in time. Administrative calls take
 // effect later.
 func Eventually(condition func() bool) bool {

@@ -96,6 +96,7 @@ func produce(o common.Options) {
 		records = append(records, record)
 	}
 	common.Must(client.ProduceSync(ctx, records...).FirstErr())
+	o.Hold()
 	if o["transaction"] != "" {
 		common.Must(client.EndTransaction(ctx, kgo.TransactionEndTry(o["abort"] == "")))
 	}

@@ -122,6 +122,7 @@ func produce(o common.Options) {
 		err = failed[0]
 	}
 	common.Must(err)
+	o.Hold()
 	if o["abort"] != "" {
 		common.Must(producer.AbortTxn())
 	} else if o["transaction"] != "" {

@@ -89,6 +89,10 @@ public final class JavaClient {
             for (Future<?> one : sent) {
                 one.get();
             }
+            if (options.get("hold") != null) {
+                Options.emit("event", "written");
+                System.in.readAllBytes();
+            }
             if (options.get("abort") != null) {
                 producer.abortTransaction();
             } else if (options.get("transaction") != null) {

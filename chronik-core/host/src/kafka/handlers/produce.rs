@@ -20,7 +20,7 @@ mod validated;
 pub use chronik_proto_kafka::api::produce::ProduceRequest;
 
 use self::busy::Wait;
-use self::refusal::{refused, refused_by_leader, too_early};
+use self::refusal::{check_duplicate, refused, refused_by_leader, too_early};
 use self::response::{answer_when_stored, close_on_error, refuse_all, respond, take_acks};
 use self::transactional::{Transaction, Waiting};
 use self::validated::{Checking, Unvalidated};
@@ -445,7 +445,10 @@ fn try_append(
         );
     }
     match appended {
-        Ok((placed, ack)) => Some(Ok(Stored::new(partition, header, placed, ack))),
+        Ok((placed, ack)) => Some(match check_duplicate(broker, partition, header, placed.found) {
+            Ok(()) => Ok(Stored::new(partition, header, placed, ack)),
+            Err(error) => Err(refused(broker, partition, header, error)),
+        }),
         Err(AppendError::Log(Refused::Busy)) => None,
         Err(why) => Some(Err(refused_by_leader(broker, partition, header, why))),
     }

@@ -6,9 +6,10 @@ use crate::kafka::first_batches::{self, Awaited};
 use crate::kafka::resolve;
 use crate::partitions::Partition;
 use chronik_core::batch::Header;
-use chronik_core::driver::AppendError;
+use chronik_core::driver::{AppendError, Found};
 use chronik_core::partition::{leader, producers};
 use chronik_proto_kafka::ErrorCode;
+use std::fmt::Display;
 
 /// Notes that a batch was not appended, and returns its error.
 pub fn refused(broker: &Broker, partition: &Partition, header: &Header, error: PartitionError) -> PartitionError {
@@ -30,6 +31,28 @@ pub fn refused_by_leader(broker: &Broker, partition: &Partition, header: &Header
     refused(broker, partition, header, from_log(broker, partition, why))
 }
 
+/// Refuses a transactional duplicate if another broker may lead the partition. This log may then lack the marker of the original's
+/// transaction, and the batch may have the records of the next one.
+#[inline]
+pub fn check_duplicate(
+    broker: &Broker,
+    partition: &Partition,
+    header: &Header,
+    found: Found,
+) -> Result<(), PartitionError> {
+    let is_doubtful = found != Found::New && header.attributes.is_transactional();
+    if is_doubtful && !resolve::is_confirmed_leader(broker, partition) {
+        return Err(maybe_replaced("the batch looks like a retry"));
+    }
+    Ok(())
+}
+
+#[cold]
+fn maybe_replaced(finding: impl Display) -> PartitionError {
+    let words = format!("{finding}, but another broker may lead the partition by now: ask for its leader, and retry");
+    PartitionError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, words)
+}
+
 /// The error of a batch that would overtake its producer's first one.
 pub fn too_early(broker: &Broker, partition: &Partition, header: &Header, awaited: Awaited) -> PartitionError {
     match awaited {
@@ -49,8 +72,7 @@ fn behind_refused() -> PartitionError {
 /// The error of a batch that does not fit its producer's state in this log.
 fn from_log(broker: &Broker, partition: &Partition, why: producers::Refused) -> PartitionError {
     if !resolve::is_confirmed_leader(broker, partition) {
-        let words = format!("{why}, but another broker may lead the partition by now: ask for its leader, and retry");
-        return PartitionError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, words);
+        return maybe_replaced(why);
     }
     let mut error = PartitionError::from(AppendError::Leader(why.into()));
     if let producers::Refused::SequenceReused { .. } = why {

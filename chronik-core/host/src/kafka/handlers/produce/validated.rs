@@ -3,7 +3,7 @@
 //! A batch whose schemas are cached is validated together with its other checks, and a compressed one is decompressed only once.
 //! A batch that needs the blocking pool or the registry's leader makes the connection's next request wait.
 
-use super::{Entry, PartitionError, Slot, Stored, refused};
+use super::{Entry, PartitionError, Slot, Stored, check_duplicate, refused};
 use crate::kafka::handler::Call;
 use crate::kafka::recode::{self, BatchCheck, BatchRequirements, Recode};
 use crate::kafka::validation::{self, Questions, Scan, Sources, Verdict};
@@ -182,6 +182,7 @@ fn conclude(
     // A retry of a stored batch must succeed, even if its schema was deleted since.
     let header = *batch.header();
     if let Some((placed, ack)) = partition.find_duplicate(batch, acks, call.broker.runtime.now())? {
+        check_duplicate(&call.broker, &partition, &header, placed.found)?;
         return Ok(Slot::Done(Ok(Stored::new(&partition, &header, placed, ack))));
     }
     validation::report(call, &partition, scan);

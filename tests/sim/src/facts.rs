@@ -4,6 +4,7 @@ use crate::keyed::KeyedRecord;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
+use chronik_core::txn::Identity;
 use chronik_host::runtime::lock;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -108,6 +109,8 @@ pub enum Fact {
     Acknowledged { log: LogId, epoch: LeaderEpoch, producer: i64, sequence: i32, base: Offset, crc: u32 },
     /// A producer has retried a pending batch and learned that it is stored, but not at which offset.
     ToldNoPlace { log: LogId, producer: i64, sequence: i32 },
+    /// A producer has given up a batch after an error, and does not use its sequence numbers again.
+    GaveUpBatch { log: LogId, producer: Identity },
     /// A consumer got these committed batches. `from` is the requested offset.
     Read { consumer: u64, node: NodeId, epoch: LeaderEpoch, log: LogId, from: Offset, batches: Vec<Placed> },
     /// A leader that knows the previous high watermark has returned the end offset for consumers.

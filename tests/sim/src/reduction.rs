@@ -28,6 +28,10 @@ pub enum Part {
     /// No partitions are added for the share group.
     AddedPartitions,
     Transactions,
+    /// No producers that behave like librdkafka.
+    Librdkafka,
+    /// Such producers in every run.
+    JavaOnly,
     /// No clients of the schema registry.
     Schemas,
     Trims,
@@ -124,6 +128,12 @@ impl Reduction {
                 Part::Shares => scenario.shares = None,
                 Part::AddedPartitions => scenario.shares.iter_mut().for_each(|group| group.added_partitions = None),
                 Part::Transactions => scenario.transactions = 0,
+                Part::Librdkafka => scenario.librdkafka = None,
+                Part::JavaOnly => {
+                    scenario.transactions = scenario.transactions.max(1);
+                    // Any value that differs from run to run.
+                    scenario.librdkafka.get_or_insert(scenario.disk_most.subsec_micros().into());
+                }
                 Part::Schemas => scenario.node.has_registry = false,
                 Part::Trims => scenario.trims = false,
                 Part::Compaction => scenario.compacts = false,
@@ -175,6 +185,8 @@ impl fmt::Display for Reduction {
             Part::Shares => "shares".into(),
             Part::AddedPartitions => "added-partitions".into(),
             Part::Transactions => "transactions".into(),
+            Part::Librdkafka => "librdkafka".into(),
+            Part::JavaOnly => "java-only-runs".into(),
             Part::Schemas => "schemas".into(),
             Part::Trims => "trims".into(),
             Part::Compaction => "compaction".into(),
@@ -226,6 +238,8 @@ impl FromStr for Reduction {
                 "shares" => Part::Shares,
                 "added-partitions" => Part::AddedPartitions,
                 "transactions" => Part::Transactions,
+                "librdkafka" => Part::Librdkafka,
+                "java-only-runs" => Part::JavaOnly,
                 "schemas" => Part::Schemas,
                 "trims" => Part::Trims,
                 "compaction" => Part::Compaction,
@@ -306,6 +320,7 @@ pub fn reduce(
         Part::Shares,
         Part::AddedPartitions,
         Part::Schemas,
+        Part::Librdkafka,
         Part::Administration,
         Part::Trims,
         Part::Compaction,

@@ -5,6 +5,7 @@
 
 use crate::absences::Absences;
 use crate::accidents::Accidents;
+use crate::clients::librdkafka;
 use crate::clients::workers::growing;
 use crate::net::LinkConditions;
 use crate::node::NodeSettings;
@@ -204,6 +205,8 @@ pub struct Scenario {
     pub shares: Option<ShareGroup>,
     /// Number of transactional ids; zero for no transactions.
     pub transactions: u64,
+    /// The seed of the producers that behave like librdkafka. Only with transactions.
+    pub librdkafka: Option<u64>,
     /// Topics may allow unclean leader elections.
     pub may_lose: bool,
     /// Topics may have `durability=replicated`.
@@ -326,6 +329,7 @@ impl Scenario {
             protocols: Protocols::Classic,
             shares: None,
             transactions: if rng.once_in(3) { rng.between(1, 3) } else { 0 },
+            librdkafka: librdkafka::seed_of(rng),
             may_lose,
             unsynced,
             singles,
@@ -484,7 +488,11 @@ impl Scenario {
                 Protocols::Both => "; a group whose members change their protocol",
             },
             if self.shares.is_some() { "; a share group" } else { "" },
-            if self.transactions > 0 { "; transactions" } else { "" },
+            match self.librdkafka {
+                _ if self.transactions == 0 => "",
+                Some(_) => "; transactions; librdkafka",
+                None => "; transactions",
+            },
             if self.node.has_registry { "; schemas" } else { "" },
             if self.may_lose { "; unclean leader elections" } else { "" },
             if self.unsynced { "; topics without fsync" } else { "" },

@@ -5,7 +5,7 @@
 //! producers must be stored.
 
 use crate::check::{Rules, Violation};
-use crate::clients::transactions::Ledger;
+use crate::clients::ledger::Ledger;
 use crate::disk::SimDisk;
 use crate::facts::{Fact, FactQueue};
 use crate::net::Net;
@@ -70,6 +70,7 @@ pub struct Simulation {
     slots: RefCell<BTreeMap<NodeId, Slot>>,
     lives: Cell<u64>,
     clients: Cell<u64>,
+    connections: Cell<u64>,
     is_ending: Cell<bool>,
     faults: RefCell<BTreeMap<&'static str, u64>>,
     pub(crate) producing: Cell<u64>,
@@ -146,6 +147,7 @@ impl Simulation {
             scenario,
             lives: Cell::new(0),
             clients: Cell::new(0),
+            connections: Cell::new(0),
             is_ending: Cell::new(false),
             faults: RefCell::default(),
             producing: Cell::new(0),
@@ -172,6 +174,12 @@ impl Simulation {
     pub fn next_client(&self) -> u64 {
         self.clients.set(self.clients.get() + 1);
         self.clients.get()
+    }
+
+    /// As in a broker, a newer connection has a higher number.
+    pub(crate) fn next_connection(&self) -> u64 {
+        self.connections.set(self.connections.get() + 1);
+        self.connections.get()
     }
 
     /// Whether the first part of the run is over: no new faults begin, and clients finish their work.

@@ -5,7 +5,7 @@ use super::cluster_state::ClusterState;
 use super::{Rule, Violation, violation};
 use crate::facts::{Fact, Placed};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A batch acknowledged with acks=all is committed at the reported offset. Each batch is stored once, in its producer's
 /// order.
@@ -22,6 +22,8 @@ struct Checked {
     last: BTreeMap<(i64, i16), i32>,
     /// The last unclean election that was taken into account.
     reconciled: Option<LeaderEpoch>,
+    /// The producers that have given up a batch. Their first stored batch may have any sequence number.
+    with_gaps: BTreeSet<(i64, i16)>,
 }
 
 impl Rule for AcknowledgedBatches {
@@ -51,9 +53,13 @@ impl Rule for AcknowledgedBatches {
                     format!("{log}: the leader no longer knows the offset of {sequence} from producer {producer}"),
                 )
             }
+            Fact::GaveUpBatch { log, producer } => {
+                self.checked.entry(*log).or_default().with_gaps.insert((producer.producer.0, producer.epoch));
+                Ok(())
+            }
             Fact::Stands { replica, status } if status.leads && !cluster.has_copies => {
                 let Some(history) = cluster.histories.get(&replica.log) else { return Ok(()) };
-                let Checked { upto, last, reconciled } = self.checked.entry(replica.log).or_default();
+                let Checked { upto, last, reconciled, with_gaps } = self.checked.entry(replica.log).or_default();
                 if *reconciled != history.reconciled {
                     // Keep what was checked and has not been lost. The next batches may start with any sequence number.
                     *reconciled = history.reconciled;
@@ -68,6 +74,7 @@ impl Rule for AcknowledgedBatches {
                 }
                 for batch in history.batches.range(*upto..).filter(|batch| is_numbered(batch)) {
                     let lost = match reconciled {
+                        None if with_gaps.contains(&(batch.producer, batch.producer_epoch)) => Lost::Records,
                         None => Lost::Nothing,
                         Some(_) if cluster.forms.is_compacted(replica.log) => Lost::WithCompaction,
                         Some(_) => Lost::Records,
@@ -87,7 +94,7 @@ fn is_numbered(batch: &Placed) -> bool {
     batch.producer >= 0 && batch.sequence >= 0
 }
 
-/// What unclean elections have discarded.
+/// What unclean elections have discarded, or the producer has given up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lost {
     Nothing,

@@ -395,6 +395,7 @@ impl ClusterState {
             | Fact::Owned { .. }
             | Fact::Unconfirmed { .. }
             | Fact::OffsetSent { .. }
+            | Fact::GaveUpBatch { .. }
             | Fact::ToldNoPlace { .. } => {}
         }
         Ok(())

@@ -15,6 +15,7 @@ use chronik_host::kafka::context::ConnectionContext;
 use chronik_host::kafka::dispatch::Dispatcher;
 use chronik_host::kafka::requests::{PendingLimits, Requests};
 use chronik_proto_kafka::{Request, decode_response, encode_request, in_memory};
+use futures::future::{Either, select};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -32,12 +33,14 @@ pub const ELEMENTS_MAX: usize = 10_000;
 
 /// Called with the response when it leaves the broker.
 type OnAnswer = Box<dyn FnOnce(&Bytes)>;
-/// Called when the broker dispatches the request.
-type OnDispatch = Box<dyn FnOnce(&Broker) -> OnAnswer>;
+/// Called before the broker dispatches the request, with [`Sent::is_abandoned`]. With `None`, the connection breaks instead.
+type OnDispatch = Box<dyn FnOnce(&Broker, bool) -> Option<OnAnswer>>;
 
 struct Sent {
     frame: Bytes,
     look: Option<OnDispatch>,
+    /// The broker knows that the client has closed the connection before it reads this request.
+    is_abandoned: bool,
 }
 
 /// The client's end of a connection.
@@ -46,6 +49,7 @@ struct ClientEnd {
     /// The requests without a response yet, in order.
     waiting: RefCell<VecDeque<oneshot::Sender<Bytes>>>,
     is_closed: Cell<bool>,
+    loses_responses: Cell<bool>,
     /// When the last response arrives.
     arrives: Cell<Duration>,
 }
@@ -73,6 +77,35 @@ struct Connection {
     end: Rc<ClientEnd>,
     /// When the last request arrives.
     arrives: Cell<Duration>,
+    /// The requests that the network holds back, while the connection stalls.
+    stalled: RefCell<Option<Vec<Sent>>>,
+}
+
+impl Connection {
+    fn carry(&self, simulation: &Simulation, sent: Sent) {
+        if let Some(stalled) = self.stalled.borrow_mut().as_mut() {
+            return stalled.push(sent);
+        }
+        let (frames, arrives) = (self.frames.clone(), simulation.arrival(&self.arrives));
+        // Fails if the broker has closed the connection.
+        simulation.sim.after(self.process, arrives, move || drop(frames.send(sent)));
+    }
+}
+
+/// A connection whose requests do not arrive for now. The broker's end stays open, also if the client gives it up.
+pub(crate) struct Stall {
+    simulation: Rc<Simulation>,
+    connection: Rc<Connection>,
+}
+
+impl Stall {
+    /// The requests arrive, in their order. If the client has closed the connection, its FIN arrives with them or later.
+    pub fn end(self, with_fin: bool) {
+        let is_abandoned = with_fin && self.connection.end.is_closed.get();
+        for sent in self.connection.stalled.take().unwrap_or_default() {
+            self.connection.carry(&self.simulation, Sent { is_abandoned, ..sent });
+        }
+    }
 }
 
 /// A client with one connection to each broker.
@@ -122,7 +155,8 @@ impl Client {
         let (frames, inbox) = mpsc::unbounded_channel();
         let end = Rc::new(ClientEnd::default());
         let peer = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
-        let connection = Arc::new(ConnectionContext::new(node::listener(node.context.node), peer, self.number));
+        let number = self.simulation.next_connection();
+        let connection = Arc::new(ConnectionContext::new(node::listener(node.context.node), peer, number));
         connection.set_software(self.software, chronik_core::RELEASE);
         let dispatcher = Dispatcher {
             broker: broker.clone(),
@@ -135,6 +169,9 @@ impl Client {
         let (simulation, answers) = (self.simulation.clone(), end.clone());
         let is_former = node.context.reporter.is_former.clone();
         let send = move |frames: Vec<Bytes>| {
+            if answers.loses_responses.get() {
+                return;
+            }
             let arrives = simulation.arrival(&answers.arrives);
             let answers = answers.clone();
             simulation.sim.after(SIMULATION, arrives, move || {
@@ -148,9 +185,25 @@ impl Client {
         let broker_end = BrokerEnd(end.clone());
         sim.spawn(process, async move {
             let _closes = broker_end;
+            let context = dispatcher.connection.clone();
             serve(broker, dispatcher, inbox, &is_former, send).await;
+            context.set_closed();
         });
-        Some(Connection { process, frames, end, arrives: Cell::default() })
+        Some(Connection { process, frames, end, arrives: Cell::default(), stalled: RefCell::default() })
+    }
+
+    /// Holds back the further requests of the present connection. `None` if it stalls already, or the broker does not run.
+    pub(crate) fn stall(&self, to: NodeId) -> Option<Stall> {
+        let connection = self.connection(to).filter(|connection| connection.stalled.borrow().is_none())?;
+        connection.stalled.replace(Some(Vec::new()));
+        Some(Stall { simulation: self.simulation.clone(), connection })
+    }
+
+    /// Drops the further responses of the present connection.
+    pub(crate) fn lose_responses(&self, to: NodeId) {
+        if let Some(connection) = self.connection(to) {
+            connection.end.loses_responses.set(true);
+        }
     }
 
     /// Sends a request and returns its response; `None` if the connection breaks or there is no response in time.
@@ -164,7 +217,7 @@ impl Client {
     where
         R::Response: 'static,
     {
-        self.send(to, version, request, patience, None).await
+        self.send(to, version, request, patience, None)?.await
     }
 
     /// Like [`Client::call`]. `look` is called when the broker dispatches the request, and its result when the response
@@ -180,25 +233,42 @@ impl Client {
     where
         R::Response: 'static,
     {
-        let look: OnDispatch = Box::new(move |broker| {
-            let answered = look(broker);
-            Box::new(move |frame: &Bytes| {
+        self.begin(to, version, request, patience, move |broker, _| Some(look(broker)))?.await
+    }
+
+    /// Like [`Client::call_and_look`], but sends the request before it returns. `None` if it was not sent. `look` also learns whether
+    /// the broker knows that the connection is closed. If it returns `None`, the connection breaks before the broker gets the request.
+    pub(crate) fn begin<R: Request, L>(
+        &self,
+        to: NodeId,
+        version: i16,
+        request: &R,
+        patience: Duration,
+        look: L,
+    ) -> Option<impl Future<Output = Option<R::Response>> + use<R, L>>
+    where
+        R::Response: 'static,
+        L: FnOnce(&Broker, bool) -> Option<Box<dyn FnOnce(R::Response)>> + 'static,
+    {
+        let look: OnDispatch = Box::new(move |broker, is_abandoned| {
+            let answered = look(broker, is_abandoned)?;
+            Some(Box::new(move |frame: &Bytes| {
                 if let Ok((_, response)) = decode_response::<R>(frame.clone(), version) {
                     answered(response);
                 }
-            })
+            }))
         });
-        self.send(to, version, request, patience, Some(look)).await
+        self.send(to, version, request, patience, Some(look))
     }
 
-    async fn send<R: Request>(
+    fn send<R: Request>(
         &self,
         to: NodeId,
         version: i16,
         request: &R,
         patience: Duration,
         look: Option<OnDispatch>,
-    ) -> Option<R::Response> {
+    ) -> Option<impl Future<Output = Option<R::Response>> + use<R>> {
         let connection = self.connection(to)?;
         if self.simulation.loses() {
             // What was sent before may still have an effect.
@@ -208,17 +278,17 @@ impl Client {
         let frame: Bytes = encode_request(request, version, 0, Some("simulated")).concat().split_off(4).into();
         let (answer, answered) = oneshot::channel();
         connection.end.waiting.borrow_mut().push_back(answer);
-        let (frames, arrives) = (connection.frames.clone(), self.simulation.arrival(&connection.arrives));
-        // Fails if the broker has closed the connection.
-        let sim = &self.simulation.sim;
-        sim.after(connection.process, arrives, move || drop(frames.send(Sent { frame, look })));
-        match sim.within(SIMULATION, patience, answered).await {
-            Some(answer) => decode_response::<R>(answer.ok()?, version).ok().map(|(_, response)| response),
-            None => {
-                connection.end.close();
-                None
+        connection.carry(&self.simulation, Sent { frame, look, is_abandoned: false });
+        let time_limit = self.simulation.sim.sleep(SIMULATION, patience);
+        Some(async move {
+            match select(answered, time_limit).await {
+                Either::Left((answer, _)) => decode_response::<R>(answer.ok()?, version).ok().map(|(_, it)| it),
+                Either::Right(_) => {
+                    connection.end.close();
+                    None
+                }
             }
-        }
+        })
     }
 }
 
@@ -256,9 +326,15 @@ async fn serve(
     loop {
         while requests.may_dispatch(LIMITS)
             && dispatcher.pause().is_zero()
-            && let Some(Sent { frame, look }) = next.take().or_else(|| inbox.try_recv().ok())
+            && let Some(Sent { frame, look, is_abandoned }) = next.take().or_else(|| inbox.try_recv().ok())
         {
-            looks.push_back(look.map(|look| look(&broker)));
+            if is_abandoned {
+                dispatcher.connection.set_closed();
+            }
+            match look.map(|look| look(&broker, is_abandoned)) {
+                Some(None) => return,
+                look => looks.push_back(look.flatten()),
+            }
             if requests.dispatch(&mut dispatcher, frame, None).is_err() {
                 return;
             }

@@ -5,10 +5,13 @@
 //!
 //! - [`connection`]: connections to brokers. [`consumer`]: reads a partition. [`members`]: a consumer group.
 //!   [`transactions`]: transactional producers. [`workers`]: a share group.
+//! - `librdkafka`: producers that behave like that client instead. [`ledger`]: the rules for them and for transactions.
 //! - [`rights`]: a user whose rights change. [`quotas`]: limits that change. [`schemas`]: clients of the schema registry.
 
 pub mod connection;
 pub mod consumer;
+pub mod ledger;
+pub(crate) mod librdkafka;
 pub mod members;
 pub mod quotas;
 pub mod rights;

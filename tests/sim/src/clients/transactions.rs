@@ -4,18 +4,18 @@
 //! refused. A transaction writes to several partitions of one topic and commits an offset. It uses the protocol of KIP-890 or
 //! the earlier one.
 //!
-//! **Checked:** consumers get all records of a transaction or none, and none twice. They get those of each transaction whose
-//! commit was confirmed, and of none whose abort was. The committed offset is that of the last such transaction. In the end
+//! **Checked:** the rules of the [ledger](super::ledger). The committed offset is that of the last committed transaction. In the end
 //! no partition has an open transaction.
 
 use super::connection::Client;
+use super::ledger::Record;
 use super::{KnownLeader, PATIENCE, REQUEST_TIMEOUT_MS};
 use crate::facts::Fact;
 use crate::rt::SIMULATION;
 use crate::simulation::Simulation;
 use bytes::Bytes;
 use chronik_core::batch::{self, Batch, Builder, EndMarker, RecordOut, Records};
-use chronik_core::ids::{LogId, NodeId, Offset, ProducerId};
+use chronik_core::ids::{LogId, NodeId, Offset, ProducerId, TopicId};
 use chronik_core::payload::Payload;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
@@ -37,39 +37,13 @@ pub const LEDGER: &str = "ledger";
 pub const PARTITIONS: i32 = 3;
 
 pub(super) const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+pub(super) const TRANSACTION: i8 = 1;
 const READ_COMMITTED: i8 = 1;
 const INIT_PRODUCER_ID: i16 = 5;
 const FETCH: i16 = 17;
 /// Attempts of a request. They last longer than an election.
 const ATTEMPTS: usize = 60;
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// A record: the number of its transaction, and its place among the records of the transaction.
-type Record = (u64, u64);
-
-/// What the clients know about a transaction.
-#[derive(Debug, Default)]
-struct Transaction {
-    id: usize,
-    records: BTreeSet<Record>,
-    commits_offset: bool,
-    /// Whether it was committed, if a broker has confirmed that.
-    outcome: Option<bool>,
-}
-
-/// All transactions, and what the consumers have read.
-#[derive(Debug, Default)]
-pub struct Ledger {
-    transactions: BTreeMap<u64, Transaction>,
-    read: BTreeMap<Record, u64>,
-    /// The partitions and offsets of these records.
-    pub(super) offsets: BTreeSet<(i32, i64)>,
-    positions: BTreeMap<i32, Offset>,
-    /// The number of producers that have not finished.
-    writing: usize,
-    next: u64,
-}
 
 /// A producer's identity, and the next sequence number in each partition.
 struct Producer {
@@ -91,18 +65,26 @@ struct Writer {
     coordinators: BTreeMap<i8, NodeId>,
 }
 
-fn name(number: usize) -> Str {
+pub(super) fn name(number: usize) -> Str {
     format!("writer-{number}").into()
 }
 
 impl Simulation {
     /// Starts the producers and the consumers.
     pub fn begin_transactions(self: &Rc<Self>, log: LogId) {
-        for number in 0..usize::try_from(self.scenario.transactions).unwrap_or(0) {
+        let ids = usize::try_from(self.scenario.transactions).unwrap_or(0);
+        for number in 0..ids {
             self.sim.spawn(SIMULATION, self.clone().transact(number, log));
         }
+        self.begin_reading_ledger(log.topic);
+        if let Some(seed) = self.scenario.librdkafka {
+            self.begin_librdkafka(log.topic, ids, seed);
+        }
+    }
+
+    pub(super) fn begin_reading_ledger(self: &Rc<Self>, topic: TopicId) {
         for partition in 0..PARTITIONS {
-            self.sim.spawn(SIMULATION, self.clone().read_committed(LogId { partition, ..log }, Self::take_committed));
+            self.sim.spawn(SIMULATION, self.clone().read_committed(LogId { topic, partition }, Self::take_committed));
         }
     }
 
@@ -210,7 +192,7 @@ impl Simulation {
     pub fn transactions_lack(&self) -> Option<String> {
         let ledger = self.ledger.borrow();
         if ledger.writing > 0 {
-            return Some(format!("{} transactional producers have not finished", ledger.writing));
+            return Some(format!("{} producers of the ledger have not finished", ledger.writing));
         }
         let image = self.image()?;
         let topic = image.topic(LEDGER)?;
@@ -222,7 +204,7 @@ impl Simulation {
                 return Some(format!("consumers of committed records of {log} stand at {position} of {end}"));
             }
         }
-        for number in 0..usize::try_from(self.scenario.transactions).unwrap_or(0) {
+        for number in ledger.ids() {
             let wanted = ledger.last_offset(number);
             let found = self.committed_offset(number);
             if found != wanted {
@@ -241,33 +223,6 @@ impl Simulation {
         let shards = self.running().into_iter().filter_map(|node| node.broker()?.groups.find(&name).ok());
         let mut loaded = shards.filter(|shard| shard.is_loaded());
         loaded.find_map(|shard| shard.read(|groups| Some(groups.committed_offsets(&name).get(LEDGER, 0)?.offset)))
-    }
-}
-
-impl Ledger {
-    /// The offset that the last transaction of a transactional id has committed.
-    fn last_offset(&self, id: usize) -> Option<i64> {
-        let of_id = self.transactions.iter().rev().filter(|(_, transaction)| transaction.id == id);
-        let mut committed = of_id.filter(|(number, one)| one.commits_offset && self.read.contains_key(&(**number, 0)));
-        committed.next().and_then(|(number, _)| i64::try_from(*number).ok())
-    }
-
-    fn wrong(&self) -> Option<String> {
-        if let Some((record, count)) = self.read.iter().find(|(_, count)| **count > 1) {
-            return Some(format!("consumers of committed records got {record:?} {count} times"));
-        }
-        self.transactions.iter().find_map(|(number, transaction)| {
-            let read = transaction.records.iter().filter(|record| self.read.contains_key(record)).count();
-            let (all, outcome) = (transaction.records.len(), transaction.outcome);
-            let is_right = match outcome {
-                Some(true) => read == all,
-                Some(false) => read == 0,
-                None => read == 0 || read == all,
-            };
-            (!is_right).then(|| {
-                format!("consumers got {read} of {all} records of transaction {number}, whose outcome is {outcome:?}")
-            })
-        })
     }
 }
 
@@ -400,18 +355,16 @@ impl Writer {
         }
         let number = {
             let mut ledger = self.simulation.ledger.borrow_mut();
-            ledger.next += 1;
-            let (number, id) = (ledger.next, self.number);
-            ledger.transactions.insert(number, Transaction { id, commits_offset: with_offset, ..Default::default() });
+            let number = ledger.begin(Some(self.number));
+            ledger.entry(number).commits_offset = with_offset;
             number
         };
         if !self.is_v2 && !self.add_partitions(producer, &partitions).await {
             return false;
         }
-        let mut place = 0;
         for partition in partitions {
             for _ in 0..self.simulation.sim.roll(|rng| rng.between(1, 2)) {
-                let batch = self.batch(producer, partition, number, &mut place);
+                let batch = self.batch(producer, partition, number);
                 if !self.store(partition, &batch).await {
                     self.count("transactional batch refused");
                     return false;
@@ -436,9 +389,7 @@ impl Writer {
             *producer = Producer { id: ended.producer_id, epoch: ended.producer_epoch, sequences: BTreeMap::new() };
         }
         self.count(if commits { "transaction committed" } else { "transaction aborted" });
-        if let Some(transaction) = self.simulation.ledger.borrow_mut().transactions.get_mut(&number) {
-            transaction.outcome = Some(commits);
-        }
+        self.simulation.ledger.borrow_mut().entry(number).outcome = Some(commits);
         true
     }
 
@@ -489,19 +440,14 @@ impl Writer {
         self.ask(GROUP, if self.is_v2 { 5 } else { 3 }, &request, code).await.is_ok()
     }
 
-    fn batch(&self, producer: &mut Producer, partition: i32, number: u64, place: &mut u64) -> Batch {
+    fn batch(&self, producer: &mut Producer, partition: i32, number: u64) -> Batch {
         let sequence = producer.sequences.entry(partition).or_default();
         let mut builder =
             Builder::new(Timestamp(1)).idempotent(ProducerId(producer.id), producer.epoch, *sequence).transactional();
         let count = self.simulation.sim.roll(|rng| rng.between(1, 3));
-        let mut ledger = self.simulation.ledger.borrow_mut();
-        for _ in 0..count {
+        for place in self.simulation.ledger.borrow_mut().add_records(number, count) {
             let value = format!("{number}:{place}");
             builder.push(&RecordOut { value: Some(value.as_bytes()), ..RecordOut::default() });
-            if let Some(transaction) = ledger.transactions.get_mut(&number) {
-                transaction.records.insert((number, *place));
-            }
-            *place += 1;
         }
         *sequence += i32::try_from(count).unwrap_or(0);
         builder.build()

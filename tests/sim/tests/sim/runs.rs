@@ -11,9 +11,10 @@ use chronik_sim::simulation::{Outcome, run_reduced};
 use chronik_sim::tiers::stream::StreamFault;
 use chronik_sim::trace::TraceOutput;
 
-/// A share group and schemas make a run longer. The seeds were chosen for nodes with one disk.
+/// A share group and schemas make a run longer. The seeds were chosen for nodes with one disk, and Java's producers.
 fn run_without_shares(seed: u64, engine: Option<&OwnEngine>) -> Outcome {
-    run_reduced(seed, TraceOutput::Silent, &Reduction(vec![Part::Schemas, Part::Shares, Part::Disks]), engine)
+    let short = Reduction(vec![Part::Schemas, Part::Shares, Part::Disks, Part::Librdkafka]);
+    run_reduced(seed, TraceOutput::Silent, &short, engine)
 }
 
 #[test]
@@ -41,7 +42,8 @@ fn a_few_runs_succeed_and_cover_enough_events() {
 #[test]
 fn a_share_group_finishes_committed_records_and_writes_dead_letters() {
     // It has transactions, and its group reads only committed records.
-    let outcome = run_reduced(11, TraceOutput::Silent, &Reduction(vec![Part::Schemas, Part::Disks]), None);
+    let short = Reduction(vec![Part::Schemas, Part::Disks, Part::Librdkafka]);
+    let outcome = run_reduced(11, TraceOutput::Silent, &short, None);
     assert_eq!(outcome.violation, None, "{}", outcome.described);
     for event in ["records delivered again", "acknowledgements confirmed", "dead letter read", "transaction aborted"] {
         assert!(outcome.seen.contains_key(event), "{event}: {:?}", outcome.seen);
@@ -102,7 +104,7 @@ fn each_procedure_ends_despite_power_cuts_at_its_steps() {
 /// The transport delivers a marker twice, and the copy arrives during the producer's next transaction.
 #[test]
 fn a_copy_of_a_marker_ends_no_later_transaction() {
-    let short = "link-only-runs,rights,schemas,shares,disks,moves,after=12000";
+    let short = "link-only-runs,rights,schemas,shares,disks,moves,librdkafka,after=12000";
     let outcome = run_reduced(5653, TraceOutput::Silent, &short.parse().expect("these parts exist"), None);
     assert_eq!(outcome.violation, None, "{}", outcome.described);
 }

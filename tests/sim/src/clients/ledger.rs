@@ -1,0 +1,88 @@
+//! What producers have written to the ledger, and what its consumers have read.
+//!
+//! **Checked:** consumers get all records of a transaction or none, and none twice. They get those of each transaction whose
+//! commit was confirmed, and of none whose abort was. An idempotent batch counts as a transaction of its own.
+
+use chronik_core::ids::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// A record: the number of its entry, and its place among the records of the entry.
+pub(super) type Record = (u64, u64);
+
+/// What the clients know about a transaction, or about an idempotent batch.
+#[derive(Debug, Default)]
+pub(super) struct Entry {
+    /// The place of its transactional id.
+    id: Option<usize>,
+    records: u64,
+    pub commits_offset: bool,
+    /// Whether it was committed, if that is known.
+    pub outcome: Option<bool>,
+    /// Its producer has sent it with two different numbers, for a reason that no broker can see.
+    pub may_repeat: bool,
+}
+
+/// All entries, and what the consumers have read.
+#[derive(Debug, Default)]
+pub struct Ledger {
+    entries: BTreeMap<u64, Entry>,
+    pub(super) read: BTreeMap<Record, u64>,
+    /// The partitions and offsets of these records.
+    pub(super) offsets: BTreeSet<(i32, i64)>,
+    pub(super) positions: BTreeMap<i32, Offset>,
+    /// The number of producers that have not finished.
+    pub(super) writing: usize,
+}
+
+impl Ledger {
+    /// Adds an entry, and returns its number.
+    pub(super) fn begin(&mut self, id: Option<usize>) -> u64 {
+        let number = self.entries.len() as u64 + 1;
+        self.entries.insert(number, Entry { id, ..Entry::default() });
+        number
+    }
+
+    pub(super) fn entry(&mut self, number: u64) -> &mut Entry {
+        self.entries.get_mut(&number).expect("numbers come from `begin`")
+    }
+
+    /// Returns the places of the new records.
+    pub(super) fn add_records(&mut self, number: u64, count: u64) -> Range<u64> {
+        let entry = self.entry(number);
+        entry.records += count;
+        entry.records - count..entry.records
+    }
+
+    /// The places of the transactional ids that have begun a transaction.
+    pub(super) fn ids(&self) -> BTreeSet<usize> {
+        self.entries.values().filter_map(|entry| entry.id).collect()
+    }
+
+    /// The offset that the last transaction of a transactional id has committed.
+    pub(super) fn last_offset(&self, id: usize) -> Option<i64> {
+        let of_id = self.entries.iter().rev().filter(|(_, entry)| entry.id == Some(id));
+        let mut committed = of_id.filter(|(number, one)| one.commits_offset && self.read.contains_key(&(**number, 0)));
+        committed.next().and_then(|(number, _)| i64::try_from(*number).ok())
+    }
+
+    pub(super) fn wrong(&self) -> Option<String> {
+        let may_repeat = |(number, _): &Record| self.entries.get(number).is_some_and(|entry| entry.may_repeat);
+        if let Some((record, count)) = self.read.iter().find(|(record, count)| **count > 1 && !may_repeat(record)) {
+            return Some(format!("consumers of committed records got {record:?} {count} times"));
+        }
+        self.entries.iter().find_map(|(number, entry)| {
+            let read = self.read.range((*number, 0)..(number + 1, 0)).count() as u64;
+            let (all, outcome) = (entry.records, entry.outcome);
+            let is_right = match outcome {
+                Some(true) => read == all,
+                Some(false) => read == 0,
+                None => read == 0 || read == all,
+            };
+            let kind = if entry.id.is_some() { "transaction" } else { "batch" };
+            (!is_right).then(|| {
+                format!("consumers got {read} of {all} records of {kind} {number}, whose outcome is {outcome:?}")
+            })
+        })
+    }
+}

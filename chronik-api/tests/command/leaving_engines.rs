@@ -17,10 +17,10 @@ fn start(keys: &str, keys_of_plugin: &str) -> Nodes {
 /// Creates the topic `t`, whose tombstones expire at once. It has the keys a and b, and has had the key d.
 fn create_compacted(nodes: &Nodes) {
     nodes.run("topic create t --config cleanup.policy=compact --config delete.retention.ms=0", "");
-    for lines in ["d:1\na:1\n", "b:1\na:2\n"] {
-        nodes.run("produce t --key-separator :", lines);
-    }
+    nodes.run("produce t --key-separator :", "d:1\na:1\n");
     nodes.run("produce t --input json", r#"{"key": "d", "value": null}"#);
+    // The last record of a log is never removed.
+    nodes.run("produce t --key-separator :", "b:1\na:2\n");
 }
 
 fn compact_twice(nodes: &Nodes, topic: &str) {

@@ -43,6 +43,16 @@ impl Filter {
 
     /// Selects the records of a batch. `records` are its decompressed records.
     pub fn apply(&self, header: &Header, records: &[u8]) -> Result<Remains, NotARecord> {
+        self.apply_keeping(header, records, None)
+    }
+
+    /// Like [`Filter::apply`]. The record at the offset `last` remains in any case.
+    pub(super) fn apply_keeping(
+        &self,
+        header: &Header,
+        records: &[u8],
+        last: Option<Offset>,
+    ) -> Result<Remains, NotARecord> {
         let horizon = header.delete_horizon();
         let keeps_tombstones = self.keeps_tombstones || horizon.is_none_or(|horizon| self.now < horizon);
         let mut all = Records::new(records);
@@ -55,7 +65,7 @@ impl Filter {
             let offset = header.base_offset + i64::from(record.offset_delta);
             let is_tombstone = record.value.is_none();
             let has_value = !is_tombstone || keeps_tombstones || offset >= self.keys.end();
-            if has_value && self.is_latest(record.key, offset) {
+            if last == Some(offset) || has_value && self.is_latest(record.key, offset) {
                 has_tombstones |= is_tombstone;
                 count += 1;
                 max_timestamp = max_timestamp.max(timestamp(header, &record));

@@ -21,6 +21,7 @@
 //! - **No offsets are missing.** Every offset of a log belongs to a batch. Followers append only what begins at the end of
 //!   their log, and derive the start of each leader epoch from the batches. Therefore a batch without records stands in
 //!   the place of removed batches of the same epoch.
+//! - **The last record stays**, also a tombstone or a marker ([`rewrite::Rewriter::keeping_last_before`]).
 //! - What cannot be read is not removed.
 
 pub mod filter;

@@ -67,6 +67,8 @@ pub struct Rewriter {
     gaps: Gaps,
     removes: bool,
     removed_aborts: Vec<Offset>,
+    /// The offset of the last record that consumers can read.
+    last: Option<Offset>,
 }
 
 impl Rewriter {
@@ -77,14 +79,26 @@ impl Rewriter {
             gaps: Gaps::default(),
             removes: false,
             removed_aborts: Vec::new(),
+            last: None,
         }
+    }
+
+    /// Keeps the record or marker before `end`, the offset up to which all consumers can read. Some clients, such as librdkafka,
+    /// move their position only with a record or a marker, and would never reach that offset. Kafka keeps its last record because
+    /// it never compacts the newest segment.
+    ///
+    /// An aborted record is never the last one, because its marker follows it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keeping_last_before(self, end: Offset) -> Self {
+        Self { last: Some(Offset(end.0 - 1)), ..self }
     }
 
     /// Passes on what remains of the batch, and of the removed batches before it.
     pub fn add(&mut self, batch: Batch, codecs: &impl Codecs, out: &mut Vec<Batch>) -> Result<(), Unreadable> {
         let header = &batch.header;
         let is_control = header.attributes.is_control();
-        let is_removable_marker = self.markers.add(&batch);
+        let is_removable_marker = self.markers.add(&batch) && self.last != Some(header.last_offset());
         let history = &self.markers.history;
         let unreadable = |why: NotARecord| Unreadable { at: header.base_offset, why: why.to_string() };
         let remains = if header.records_count == 0 && !is_control {
@@ -96,7 +110,7 @@ impl Rewriter {
         } else if history.is_aborted(header) {
             Remains::Nothing
         } else if let Some(records) = inflate(&batch, codecs)? {
-            self.filter.apply(header, &records).map_err(unreadable)?
+            self.filter.apply_keeping(header, &records, self.last).map_err(unreadable)?
         } else {
             // The records are too large to be held in memory. They may have a value of any key, so a later tombstone of this
             // key must stay.

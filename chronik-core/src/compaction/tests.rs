@@ -251,3 +251,54 @@ fn compaction_keeps_the_last_value_of_each_key_and_all_offsets_epochs_and_produc
         assert!(markers <= records(&log, &producers).len() + 2 * 2, "{markers} markers are left");
     }
 }
+
+/// Compacts the whole log until nothing more is removed. Its producers have expired, so nothing is kept for them.
+fn compact_without_producers(mut log: Log, end: Offset) -> Log {
+    let history = Arc::new(ProducerHistory::default());
+    for now in [1_000, 2_000, 3_000, 4_000] {
+        let mut keys = KeyMap::new(Offset(0), 100, 1 << 20, [1; 16]);
+        log.iter().for_each(|batch| assert_eq!(read_keys(&mut keys, batch, &history, &Uncompressed), Ok(true)));
+        let filter = Filter { keys, now: Timestamp(now), delete_retention_ms: 100, keeps_tombstones: false };
+        let mut rewriter = Rewriter::new(filter, history.clone()).keeping_last_before(end);
+        let mut left = Log::new();
+        log.drain(..).for_each(|batch| rewriter.add(batch, &Uncompressed, &mut left).expect("valid"));
+        rewriter.end_segment(&mut left);
+        log = left;
+    }
+    log
+}
+
+#[test]
+fn the_last_record_stays_also_if_it_is_a_tombstone_a_marker_or_has_no_key() {
+    let of_two = |last: RecordOut<'_>| {
+        let mut builder = Builder::new(Timestamp(1));
+        builder.push(&RecordOut { key: Some(b"deleted"), ..RecordOut::default() });
+        builder.push(&last);
+        vec![builder.build()]
+    };
+    let two_markers = |aborts| {
+        let (mut log, mut producers) = (Log::new(), Producers::default());
+        for producer in [3, 4] {
+            end_transaction(&mut log, &mut producers, ProducerId(producer), 0, aborts);
+        }
+        log
+    };
+    let offsets = |log: Log| {
+        let mut all = Vec::new();
+        for batch in &log {
+            let deltas = Records::new(&batch.records).map(|record| record.expect("valid").offset_delta);
+            all.extend(deltas.map(|delta| batch.header.base_offset + i64::from(delta)));
+        }
+        all
+    };
+    for log in [
+        of_two(RecordOut { key: Some(b"last"), ..RecordOut::default() }),
+        of_two(RecordOut { value: Some(b"without a key"), ..RecordOut::default() }),
+        two_markers(false),
+        two_markers(true),
+    ] {
+        let left = compact_without_producers(log, Offset(2));
+        assert_eq!(offsets(left.clone()), [Offset(1)]);
+        assert_eq!(offsets(compact_without_producers(left, Offset(3))), [], "it is removed when it is not the last");
+    }
+}

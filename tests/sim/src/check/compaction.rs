@@ -130,7 +130,8 @@ pub fn last_values(cluster: &ClusterState, log: LogId, history: &CommittedHistor
     last.into_values().filter(|record| record.value.is_some()).map(|record| record.offset).collect()
 }
 
-/// A compaction changes only committed records. It removes those that a later one replaces, and tombstones.
+/// A compaction changes only committed records. It removes those that a later one replaces, and tombstones, but never the last
+/// record.
 pub struct Compactions;
 
 impl Rule for Compactions {
@@ -178,6 +179,12 @@ impl Rule for Compactions {
                 {
                     return violation(
                         "compaction keeps the last value of each key",
+                        format!("n{node} compacts {log} from {from} to {upto} and removes {was:?}"),
+                    );
+                }
+                None if was.offset + 1 == history.end => {
+                    return violation(
+                        "compaction keeps the last record of a log",
                         format!("n{node} compacts {log} from {from} to {upto} and removes {was:?}"),
                     );
                 }

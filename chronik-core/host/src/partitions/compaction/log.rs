@@ -99,7 +99,10 @@ pub async fn compact(
     let now = runtime.expiry_time();
     let delete_retention_ms = rules.delete_retention_ms.saturating_add(runtime.wall().0.saturating_sub(now.0).max(0));
     let filter = Filter { keys, now, delete_retention_ms, keeps_tombstones: false };
-    let mut rewriter = Rewriter::new(filter, history);
+    // Later records may still be truncated, or are hidden from consumers of committed records.
+    let status = partition.stored_status();
+    let readable_end = status.high_watermark.min(status.last_stable_offset).max(extent.upto);
+    let mut rewriter = Rewriter::new(filter, history).keeping_last_before(readable_end);
     let segments = partition.log().segmented().map(|segmented| segmented.segments()).unwrap_or_default();
     let mut saved_bytes = 0;
     for range in groups(&segments, extent.upto, end, rules.segment_bytes) {

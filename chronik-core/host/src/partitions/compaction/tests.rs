@@ -259,3 +259,56 @@ async fn a_new_configuration_concerns_only_the_logs_of_its_topic() {
         assert_eq!(log.compactions.is_changed_log_due(&log.table, |_| Some(RULES)).await, is_due);
     }
 }
+
+impl Log {
+    /// Appends a tombstone for each key, all in one batch. The next batch begins a new segment.
+    async fn delete(&self, keys: &[&str]) {
+        let mut builder = Builder::new(self.clock.wall());
+        for key in keys {
+            builder.push(&RecordOut { key: Some(key.as_bytes()), ..RecordOut::default() });
+        }
+        self.append(builder, Acks::All).await;
+        self.partition.roll().await;
+    }
+
+    /// Compacts all sealed segments twice, which removes their tombstones.
+    async fn compact_twice(&self) {
+        for _ in 0..2 {
+            let truncations = self.partition.truncations();
+            self.compactions.save(&self.partition, Progress::default(), truncations).await.expect("stored");
+            self.compact_all().await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_last_record_stays_until_another_one_follows() {
+    let log = Log::open().await;
+    log.put("abc").await;
+    log.delete(&["b", "c"]).await;
+    log.compact_twice().await;
+    assert_eq!(log.keys().await, "ac");
+    // This record stays in the segment that is not compacted.
+    let mut builder = Builder::new(log.clock.wall());
+    builder.push(&RecordOut { key: Some(b"d"), value: Some(b"v"), ..RecordOut::default() });
+    log.append(builder, Acks::All).await;
+    log.compact_twice().await;
+    assert_eq!(log.keys().await, "ad");
+}
+
+#[tokio::test]
+async fn the_last_record_before_an_open_transaction_stays() {
+    let log = Log::open().await;
+    log.put("ab").await;
+    log.delete(&["b"]).await;
+    let producer = ProducerId(7);
+    let first = Unverified { producer, epoch: 0, sequence: 0, enlists: true };
+    let mut turn = log.partition.turn(first).expect("the transaction begins");
+    let verified = turn.ready(|| async { Ok(()) }).await.expect("verified");
+    let mut builder = Builder::new(log.clock.wall()).idempotent(producer, 0, 0).transactional();
+    builder.push(&RecordOut { key: Some(b"t"), value: Some(b"v"), ..RecordOut::default() });
+    log.append(builder, AppendOptions { acks: Acks::All, verified, epoch: None }).await;
+    log.compact_twice().await;
+    assert_eq!(log.keys().await, "abt", "consumers of committed records end after the tombstone");
+}

@@ -304,16 +304,15 @@ pub fn restored(broker: &mut Broker) -> Log {
     log
 }
 
-/// Its last records were tombstones. Kafka keeps those, because they are in the active segment.
-pub fn ending_in_gap(broker: &Broker) -> Log {
-    let mut log = create_compacted(broker, "ending-in-gap", "delete.retention.ms=0");
-    log.write(&mut log.producer(None), "a, b, c, d, e");
-    log.write(&mut Producer::default(), "d=null, e=null");
-    WAIT.pause_ms(300).until("the tombstones are removed", || {
-        broker.begin_compaction(&log);
-        log.stored_batches()[3..].iter().all(is_empty)
-    });
-    log.ledger.remove(|entry| entry.offset >= 3);
+/// Its last records were damaged and given up. Compaction leaves no such log, because it keeps the last record.
+pub fn ending_in_gap(broker: &mut Broker) -> Log {
+    let mut log = create(broker, "ending-in-gap", "");
+    log.write(&mut log.producer(None), "a, b, c, lost");
+    // Each leader epoch gets its own empty batch.
+    broker.stop_and_start();
+    log.write(&mut Producer::default(), "lost");
+    give_up_lost(broker, &mut log);
+    assert!(log.stored_batches()[3..].iter().all(is_empty));
     assert_empty_batches_in_a_row(&log);
     log
 }
@@ -322,18 +321,23 @@ pub fn ending_in_gap(broker: &Broker) -> Log {
 pub fn given_up(broker: &mut Broker) -> Log {
     let mut log = create(broker, "given-up", "");
     log.write(&mut log.producer(None), "a b, lost lost, c, lost, lost lost, lost, d=20000, e");
+    give_up_lost(broker, &mut log);
+    assert_empty_batch_before(&log, 20_000);
+    log
+}
+
+/// Damages the batches with the key `lost`, and gives them up.
+fn give_up_lost(broker: &mut Broker, log: &mut Log) {
     // Afterwards, no copy is in memory.
     broker.stop_and_start();
     log.ledger.remove(|entry| entry.key == "lost");
     for entry in log.ledger.gaps().concat() {
-        let found = find(&broker.data().join("logs"), &format!("given-up@{}.", entry.offset));
+        let found = find(&broker.data().join("logs"), &format!("{}@{}.", log.topic, entry.offset));
         let (path, at) = found.expect("a segment has the record");
         let file = std::fs::File::options().write(true).open(path).expect("it exists");
         file.write_all_at(b"?", at).expect("written");
     }
-    log.run("cluster scrub given-up --give-up");
-    assert_empty_batch_before(&log, 20_000);
-    log
+    log.run(&format!("cluster scrub {} --give-up", log.topic));
 }
 
 /// A file at or below the path that has this text, and the text's position.

@@ -115,7 +115,7 @@ fn every_client_reads_every_kind_of_log() {
     let plugin = fjall_plugin();
     let mut broker = Broker::with(&[SETTINGS, &[&remote, &plugin, "topics.retention_check_interval_ms=500"]].concat());
     let mut restored_broker = Broker::with(SETTINGS);
-    let mut columns = vec![(kinds::given_up(&mut broker), None), (kinds::ending_in_gap(&broker), None)];
+    let mut columns = vec![(kinds::given_up(&mut broker), None), (kinds::ending_in_gap(&mut broker), None)];
     let common = COMMON_KINDS.map(|build| build(&mut broker));
     let mixed = [kinds::tiered(&broker), kinds::in_plugin(&broker), kinds::restored(&mut restored_broker)];
 

@@ -35,6 +35,7 @@ mod timestamps;
 mod transfer;
 mod values;
 mod verified;
+mod watched;
 mod write;
 mod writeback;
 

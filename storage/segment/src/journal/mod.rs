@@ -323,7 +323,8 @@ impl Journal {
                     self.note_refusal(shared, &mut state);
                     return None;
                 };
-                let read = |position, buffer: &mut [u8]| match read_full(&*part.file, buffer, position, Wait::Yes) {
+                let watched = one.log.watched(&part.segment, &*part.file);
+                let read = |position, buffer: &mut [u8]| match read_full(&watched, buffer, position, Wait::Yes) {
                     Ok(read) if read == buffer.len() => Ok(()),
                     // The log's own sync will report the problem of the file.
                     _ => Err(()),

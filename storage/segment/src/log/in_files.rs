@@ -46,23 +46,26 @@ impl SegmentLog {
         };
         let handle = self.handle(&piece.file, Wait::No).ok()?;
         let file = handle.file.clone().descriptor()?;
+        let watched = self.watched(&piece.file, &*handle.file);
         let mut position = self.position_of(&piece, &handle, from, Wait::No).ok()?;
         let mut headers = Headers::new(if piece.has_tables { TABLE_BYTES } else { HEADER_BYTES });
-        let start = headers.at(&*handle.file, position, piece.file.salt)?.span(position).added().start;
+        let start = headers.at(&watched, position, piece.file.salt)?.span(position).added().start;
         let known_end = self.inner().reads.verified.verified_end(piece.file.number, start).min(piece.end.data);
         let mut chunk = ChunkInFiles { base: from, next_offset: from, parts: Vec::new() };
         let (mut bytes, mut probed, mut end) = (0, start, start);
         // Reading more headers is not worth a small part.
         while position < piece.end.header && (headers.has(position) || bytes + RUN_BYTES_MIN <= range.max_bytes) {
             let first = chunk.parts.is_empty();
-            let Some(header) = headers.at(&*handle.file, position, piece.file.salt) else { break };
+            let Some(header) = headers.at(&watched, position, piece.file.salt) else { break };
+            // A header that was just read is in memory, so it serves as a probe.
+            probed = probed.max(headers.at);
             let (span, payload_bytes) = (header.span(position), header.payload_bytes as usize);
             let follows = chunk.next_offset < header.next_offset && header.next_offset <= piece.log_end;
             if !follows
                 || span.payload < end
                 || span.end() > known_end
                 || !takes(&range, range.max_bytes.saturating_sub(bytes), first, header.next_offset, payload_bytes)
-                || !is_in_memory(&*handle.file, &mut probed, span.end())
+                || !is_in_memory(&watched, &mut probed, span.end())
             {
                 break;
             }
@@ -84,14 +87,15 @@ impl SegmentLog {
             }
         }
         let small_runs = bytes < chunk.parts.len() * RUN_BYTES_MIN;
-        let is_useful = !small_runs && bytes >= ANSWER_BYTES_MIN && has_byte(&*handle.file, end - 1);
+        let is_useful = !small_runs && bytes >= ANSWER_BYTES_MIN && has_byte(&watched, end - 1);
         let mut inner = self.inner();
         // The log was truncated, compacted or closed meanwhile, so the data may no longer exist.
         if inner.layout() != piece.layout || from < inner.offsets.start || inner.check_open().is_err() {
             return None;
         }
         inner.reads.small_runs = small_runs;
-        if !is_useful {
+        // One of the probes, or another read, may have used the device meanwhile.
+        if !is_useful || inner.reads.verified.verified_end(piece.file.number, start) < end {
             return None;
         }
         inner.put_bookmark(chunk.next_offset, piece.file.number, position);

@@ -335,7 +335,7 @@ impl SegmentLog {
         }
         // The payloads of earlier runs may lie between the table and the first payload that is needed.
         let mut table = [0; TABLE_BYTES];
-        let read = read_full(&*handle.file, &mut table, position, wait)?;
+        let read = read_full(&self.watched(&piece.file, &*handle.file), &mut table, position, wait)?;
         let first = FrameHeader::decode(&table[..read], piece.file.salt).map(|header| header.span(position));
         let at = first.map_or(position, |first| first.added().start.min(piece.end.data));
         self.read_window(piece, handle, Window { at: position, bytes: &table[..read] }, at, gathered, wait)
@@ -352,6 +352,7 @@ impl SegmentLog {
         wait: Wait,
     ) -> Result<bool, LookupError> {
         let file = &piece.file;
+        let watched = self.watched(file, &*handle.file);
         let wanted = gathered.bytes_left().saturating_add(gathered.bytes_left() / 16 + HEADERS_BYTES);
         let mut bytes = wanted.min(piece.end.data - at);
         if bytes > SCRATCH_BYTES as u64 {
@@ -367,13 +368,13 @@ impl SegmentLog {
             let (frames, buffer) = if bytes <= SCRATCH_BYTES as u64 {
                 // Copying only the frames that fit keeps the memory for many small answers low.
                 with_scratch(|scratch| {
-                    let read = read_full(&*handle.file, &mut scratch[..bytes as usize], at, wait)?;
+                    let read = read_full(&watched, &mut scratch[..bytes as usize], at, wait)?;
                     let frames = find(&scratch[..read])?;
                     let needed = frames.last.map_or(HEADER_BYTES.min(read), |last| (last.end() - at) as usize);
                     Ok::<_, LookupError>((frames, Bytes::copy_from_slice(&scratch[..needed])))
                 })?
             } else {
-                let buffer = self.shared.read_buffers(self.id()).read(&*handle.file, bytes as usize, at, wait)?;
+                let buffer = self.shared.read_buffers(self.id()).read(&watched, bytes as usize, at, wait)?;
                 (find(&buffer)?, buffer)
             };
             if let Some(end) = frames.last.map(|last| last.after()) {

@@ -303,7 +303,7 @@ impl SegmentLog {
         };
         entries.extend_from_slice(&added);
         let mut header = [0; HEADER_BYTES];
-        read_full(&*handle.file, &mut header, last_position, Wait::Yes)?;
+        read_full(&self.watched(&file, &*handle.file), &mut header, last_position, Wait::Yes)?;
         if FrameHeader::decode(&header, file.salt).is_none() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the last frame is damaged"));
         }

@@ -112,7 +112,8 @@ impl Outgoing {
         let layout = self.log.inner().layout();
         let handle = self.log.handle(&self.file, wait)?;
         let wanted = (range.end - range.start) as usize;
-        let bytes = self.log.shared.read_buffers(self.log.id()).read(&*handle.file, wanted, range.start, wait)?;
+        let watched = self.log.watched(&self.file, &*handle.file);
+        let bytes = self.log.shared.read_buffers(self.log.id()).read(&watched, wanted, range.start, wait)?;
         let inner = self.log.inner();
         let is_there = inner.segment_of(self.file.number).is_some() && inner.offsets.start <= self.info.base;
         match wait {

@@ -2,8 +2,9 @@
 //! were read since and had valid checksums. Only these are sent directly from the files.
 //!
 //! This module does not know whether verified bytes are still in memory, and the device may change bytes that memory
-//! has evicted. Callers must check that the bytes are still cached. A segment that is shortened by a truncation gets a
-//! new number, so ranges of the old segment never apply to new data. A truncation clears all ranges.
+//! has evicted. Callers must check that the bytes are still cached, and [`super::watched`] removes those that the kernel may
+//! have read again. A segment that is shortened by a truncation gets a new number, so ranges of the old segment never apply
+//! to new data. A truncation clears all ranges.
 
 use std::ops::Range;
 
@@ -30,6 +31,20 @@ impl VerifiedRanges {
             let bytes = |(_, range): &(u64, Range<u64>)| range.end - range.start;
             let shortest = (0..self.0.len()).min_by_key(|place| bytes(&self.0[*place]));
             shortest.map(|place| self.0.swap_remove(place));
+        }
+    }
+
+    pub fn remove(&mut self, segment: u64, range: Range<u64>) {
+        let overlaps = |(number, known): &(u64, Range<u64>)| {
+            *number == segment && known.start < range.end && range.start < known.end
+        };
+        while let Some(place) = self.0.iter().position(overlaps) {
+            let (_, known) = self.0.swap_remove(place);
+            for rest in [known.start..range.start, range.end..known.end] {
+                if !rest.is_empty() {
+                    self.add(segment, rest);
+                }
+            }
         }
     }
 
@@ -66,6 +81,18 @@ mod tests {
         assert_eq!(verified.0.len(), 2);
         verified.clear();
         assert_eq!(verified.verified_end(1, 5), 5);
+    }
+
+    #[test]
+    fn a_removal_leaves_the_bytes_around_it_and_other_segments() {
+        let mut verified = VerifiedRanges::default();
+        for (segment, range) in [(1, 0..10), (1, 12..14), (1, 20..30), (1, 40..60), (2, 0..30)] {
+            verified.add(segment, range);
+        }
+        verified.remove(1, 5..25);
+        verified.remove(1, 45..50);
+        verified.0.sort_by_key(|(segment, range)| (*segment, range.start));
+        assert_eq!(verified.0, [(1, 0..5), (1, 25..30), (1, 40..45), (1, 50..60), (2, 0..30)]);
     }
 
     #[test]

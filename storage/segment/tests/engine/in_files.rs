@@ -1,5 +1,7 @@
 //! File ranges that the kernel can send directly: only verified data, and exactly the data that a read returns.
 
+#[cfg(target_os = "linux")]
+mod evicted;
 mod loans;
 
 use chronik_base::ids::Offset;

@@ -9,7 +9,7 @@ use super::config_roles::Role;
 use super::dynamic_broker_config::DYNAMIC_BROKER_CONFIGS;
 use super::group_config::{GROUP_CONFIGS, GroupConfigDef};
 use super::image::{ConfigResource, Image};
-use super::topic_config::{Kind, MIN_INSYNC_REPLICAS, TOPIC_CONFIGS, TopicConfigDef, normalised};
+use super::topic_config::{Kind, MIN_INSYNC_REPLICAS, TOPIC_CONFIGS, TopicConfigDef, level_of_switch, normalised};
 use crate::ids::NodeId;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -132,7 +132,10 @@ pub fn topic_entries(image: &Image, overrides: &BTreeMap<String, String>) -> Vec
     let entry = |def: &'static TopicConfigDef| {
         let own = overrides.get(def.name).map(|text| ConfigSynonym::new(def.name, def.kind, text, ConfigSource::Topic));
         let synonyms = own.into_iter().chain(sources.of_topics(def)).collect();
-        let default = || Some(image.topic_default(def));
+        let default = || match level_of_switch(def.name, overrides) {
+            Some(level) => Some(level.to_owned()),
+            None => Some(image.topic_default(def)),
+        };
         entry(def.name, def.kind, def.documentation, def.fixed, synonyms, default)
     };
     listed.map(entry).collect()

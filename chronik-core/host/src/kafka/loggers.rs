@@ -14,7 +14,8 @@ pub const BROKER_LOGGER: i8 = 8;
 /// Kafka's number for "set at run time for a logger".
 const DYNAMIC_BROKER_LOGGER: i8 = 6;
 /// Kafka's names, each with the level that it means here.
-const LEVELS: [(&str, LevelFilter); 6] = [
+const LEVELS: [(&str, LevelFilter); 7] = [
+    ("OFF", LevelFilter::OFF),
     ("FATAL", LevelFilter::ERROR),
     ("ERROR", LevelFilter::ERROR),
     ("WARN", LevelFilter::WARN),

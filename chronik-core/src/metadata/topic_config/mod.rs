@@ -15,6 +15,7 @@ mod value;
 mod via;
 
 pub use effective::{CleanupPolicy, CompressionPolicy, Durability, ThrottledReplicas, TopicConfig};
+pub(super) use schemas::level_of_switch;
 #[doc(hidden)]
 pub use schemas::{CONTEXT as SCHEMA_CONTEXT, schema_context};
 pub use schemas::{SchemaLevel, SchemaRule, SchemaRules, SubjectStrategy, check_schemas};

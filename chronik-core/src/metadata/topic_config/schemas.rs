@@ -97,6 +97,12 @@ impl SchemaRules {
     }
 }
 
+/// The level that Confluent's switch in `own` gives to the configuration with this name, if it is on.
+pub(in crate::metadata) fn level_of_switch(name: &str, own: &BTreeMap<String, String>) -> Option<&'static str> {
+    let names = [KEY, VALUE].into_iter().find(|names| names.level == name)?;
+    own.get(names.switch)?.trim().eq_ignore_ascii_case("true").then_some("id")
+}
+
 /// The context that a value of `confluent.schema.validation.context.name` names, without its dot.
 pub fn schema_context(value: &str) -> &str {
     match value.trim() {

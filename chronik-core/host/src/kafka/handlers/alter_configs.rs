@@ -4,6 +4,7 @@
 pub use chronik_proto_kafka::api::alter_configs::AlterConfigsRequest;
 
 use super::describe_configs::secured;
+use super::sent_back;
 use crate::audit::{self, AuditEvent, Kind};
 use crate::error_codes::{KafkaError, code_and_message};
 use crate::kafka::audited;
@@ -36,7 +37,8 @@ impl Handler for AlterConfigsRequest {
                     .map(|config| (config.name.to_string(), config.value.as_ref().map(|value| value.to_string())))
                     .collect(),
             };
-            let requested = self.resources.into_iter().map(alteration).collect();
+            let mut requested: Vec<_> = self.resources.into_iter().map(alteration).collect();
+            sent_back::clean_alterations(&call, &mut requested, |value: &Option<String>| value.as_deref());
             let outcomes = alter(&call, requested, self.validate_only, controller::replace_configs).await;
             AlterConfigsResponse { throttle_time_ms: 0, responses: outcomes.into_iter().map(response).collect() }
         })

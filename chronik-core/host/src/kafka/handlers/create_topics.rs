@@ -32,7 +32,8 @@ async fn create(request: CreateTopicsRequest, call: &Call) -> Vec<CreatableTopic
     let allows_all = call.suffices(Operation::Create, Resource::Cluster);
     let is_allowed =
         |topic: &CreatableTopic| allows_all || call.allows(Operation::Create, Resource::Topic(&topic.name));
-    let (allowed, forbidden): (Vec<_>, Vec<_>) = request.topics.into_iter().partition(is_allowed);
+    let (mut allowed, forbidden): (Vec<_>, Vec<_>) = request.topics.into_iter().partition(is_allowed);
+    super::sent_back::clean_new_topics(call, &mut allowed);
     let wanted: Vec<NewTopic> = allowed.iter().map(new_topic).collect();
     let validate_only = request.validate_only;
     let runtime = call.broker.runtime.clone();

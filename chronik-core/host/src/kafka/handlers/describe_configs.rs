@@ -12,16 +12,19 @@ use crate::kafka::loggers::{self, BROKER_LOGGER, check_own_id};
 use crate::kafka::operations::earlier;
 use crate::kafka::resolve;
 use crate::metadata::settings;
+use chronik_core::ids::NodeId;
 use chronik_core::metadata::broker_config::{self, BrokerSettings};
+use chronik_core::metadata::controller::AlterResource;
 use chronik_core::metadata::describe_config::{self, ConfigEntry};
+use chronik_core::metadata::second_engine::{MOVE, SHADOW};
 use chronik_core::metadata::{ConfigResource, Image, names};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_configs::*;
 use chronik_proto_kafka::{ErrorCode, Str};
 use std::borrow::Cow;
 
-/// A broker setting that is also reported for topics.
-const STORAGE_SURVIVES: &str = "chronik.storage.survives";
+/// A broker setting that is also reported for topics. A request that sets it for a topic has no effect.
+pub(super) const STORAGE_SURVIVES: &str = "chronik.storage.survives";
 /// The value for a storage engine that this broker does not have.
 const UNKNOWN: &str = "unknown";
 
@@ -72,7 +75,12 @@ fn describe(
         // A missing or empty list of names selects all but private state.
         let names = resource.configuration_keys.as_ref().filter(|names| !names.is_empty());
         let wanted = |entry: &str| names.is_none_or(|names| names.iter().any(|name| **name == *entry));
-        let entries = entries.into_iter().filter(|entry| wanted(&entry.name) && (names.is_some() || entry.is_listed()));
+        let is_listed = |entry: &ConfigEntry| {
+            // A console would create the topic again with these, and a new topic cannot have a second engine.
+            let is_of_second_engine = [MOVE, SHADOW].contains(&&*entry.name);
+            entry.is_listed() && (!is_of_second_engine || call.context.connection.is_own_command())
+        };
+        let entries = entries.into_iter().filter(|entry| wanted(&entry.name) && (names.is_some() || is_listed(entry)));
         let mut configs: Vec<_> = entries.map(|entry| row(entry, &request)).collect();
         if resource.resource_type == BROKER_LOGGER && error_code == ErrorCode::NONE {
             configs.extend(loggers::describe().into_iter().filter(|row| wanted(&row.name)));
@@ -124,6 +132,29 @@ fn topic_entries(call: &Call, image: &Image, name: &str) -> Result<Vec<ConfigEnt
     entries.extend(def.map(|def| ConfigEntry::read_only(def.name, survives.to_owned(), def.documentation)));
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
+}
+
+/// The described values that a resource has not set itself. Of a broker, only those that are not read-only. This broker's
+/// configuration file stands for that of another broker.
+pub(super) fn inherited(call: &Call, image: &Image, resource: &AlterResource) -> Vec<ConfigEntry> {
+    let name = &resource.name;
+    let (owner, mut entries) = match (resource.kind, name.parse().map(NodeId)) {
+        (TOPIC, _) => {
+            let owner = ConfigResource::Topic(name.clone());
+            let entries = describe_config::topic_entries(image, image.overrides(&owner));
+            (owner, entries)
+        }
+        (GROUP, _) => (ConfigResource::Group(name.clone()), describe_config::group_entries(image, name)),
+        (BROKER, Ok(node)) if image.broker(node).is_some() => {
+            let mut entries = describe_config::broker_entries(image, node, &own_settings(call, image));
+            entries.retain(|entry| !entry.read_only);
+            (ConfigResource::Broker(node), entries)
+        }
+        _ => return Vec::new(),
+    };
+    let own = image.overrides(&owner);
+    entries.retain(|entry| !own.contains_key(&*entry.name));
+    entries
 }
 
 fn own_settings(call: &Call, image: &Image) -> BrokerSettings {

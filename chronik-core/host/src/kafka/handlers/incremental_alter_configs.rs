@@ -3,6 +3,7 @@
 pub use chronik_proto_kafka::api::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::alter_configs::{Outcome, alter, response};
+use super::sent_back;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER};
 use crate::kafka::operations::earlier;
@@ -27,7 +28,8 @@ impl Handler for IncrementalAlterConfigsRequest {
             let (commands, others): (Vec<_>, Vec<_>) = others.into_iter().partition(earlier::is_command);
             outcomes.extend(earlier::carry_out(&call, commands, self.validate_only).await);
             if !others.is_empty() {
-                let asked = others.into_iter().map(alteration).collect();
+                let mut asked: Vec<_> = others.into_iter().map(alteration).collect();
+                sent_back::clean_alterations(&call, &mut asked, set_value);
                 outcomes.extend(alter(&call, asked, self.validate_only, controller::alter_configs).await);
             }
             IncrementalAlterConfigsResponse {
@@ -44,6 +46,10 @@ fn alter_loggers(call: &Call, resource: AlterConfigsResource, validate_only: boo
         allowed.and_then(|()| loggers::alter(call, &resource.resource_name, &resource.configs, validate_only));
     let (code, words) = altered.map_or_else(|(code, words)| (code, Some(words.into())), |()| (ErrorCode::NONE, None));
     (AlterResource { kind: BROKER_LOGGER, name: resource.resource_name.to_string() }, (code.0, words))
+}
+
+fn set_value(operation: &AlterOp) -> Option<&str> {
+    if let AlterOp::Set(value) = operation { value.as_deref() } else { None }
 }
 
 fn operation(config: &AlterableConfig) -> AlterOp {

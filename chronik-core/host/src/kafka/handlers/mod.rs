@@ -51,6 +51,7 @@ pub mod produce;
 pub mod raft_voters;
 pub mod sasl;
 pub mod scram_credentials;
+mod sent_back;
 pub mod share_fetch;
 pub mod share_group;
 pub mod share_group_offsets;

@@ -17,6 +17,7 @@
 
 pub mod compression;
 mod connection;
+mod controller;
 mod error;
 pub mod fetcher;
 pub mod groups;
@@ -62,9 +63,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The pauses before retries. The longest is short, since a new leader is elected within a fraction of a second.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(250));
-
-/// How long a controller may be silent before the client asks whether it has a successor. An election takes about as long.
-const CONTROLLER_SILENCE_MIN: Duration = Duration::from_secs(1);
 
 /// Special timestamps of ListOffsets for the ends of a log.
 pub const LATEST: i64 = -1;
@@ -430,33 +428,6 @@ impl Client {
             let result = answer.topics.into_iter().next().unwrap_or_default();
             check(result.error_code, result.error_message.as_ref(), || format!("creating topic {name}"))
         })
-    }
-
-    /// The controller, or any broker if it is unknown, since brokers forward these requests.
-    ///
-    /// A controller that was just paused is still named, and a request to it would use up the time-out. So the client first
-    /// gives it a short time to answer. That time doubles, because the controller may only be slow.
-    pub fn controller(&mut self) -> Result<To, ClientError> {
-        let mut silence = CONTROLLER_SILENCE_MIN;
-        loop {
-            let node = self.metadata(Some(&[]), false)?.controller_id;
-            let Some(address) = self.nodes.get(&node) else { return Ok(To::Any) };
-            let may_be_replaced = self.nodes.len() > 1 && !self.is_of_one_broker && silence <= self.timeout / 2;
-            if !may_be_replaced || self.connections.contains_key(address) || !self.is_silent(address, silence) {
-                return Ok(To::Node(node));
-            }
-            silence *= 2;
-        }
-    }
-
-    /// Whether a broker neither answers nor refuses a connection within this time. It needs no login.
-    fn is_silent(&self, address: &str, time: Duration) -> bool {
-        let security = Security { login: None, ..self.security.clone() };
-        match Connection::open(address, || self.connector.connect(address, time), time, &security) {
-            Err(ClientError::TimedOut { .. } | ClientError::Tls { why: TlsFault::TimedOut, .. }) => true,
-            Err(ClientError::Unreachable { why, .. }) => why.kind() == io::ErrorKind::TimedOut,
-            _ => false,
-        }
     }
 
     /// The node that has the role now.

@@ -339,3 +339,46 @@ fn the_successor_of_a_paused_controller_is_found() {
     });
     assert_eq!(client(address).controller().expect("answered"), To::Node(2));
 }
+
+/// A mock node that names `controller_id` in its metadata, and says of itself whether it is the controller.
+fn claiming(is_controller: bool, controller_id: i32, others: Vec<MetadataResponseBroker>) -> SocketAddr {
+    use chronik_proto_kafka::api::api_versions::SupportedFeatureKey;
+    use chronik_proto_kafka::api::chronik_operation::{ChronikOperationRequest, ChronikOperationResponse};
+    let own = std::sync::Arc::new(std::sync::OnceLock::new());
+    let known = own.clone();
+    let address = broker(Box::new(move |header, _| match header.api_key {
+        ApiVersionsRequest::KEY => {
+            let mut versions = versions(5);
+            versions.api_keys.push(ApiVersion { api_key: ChronikOperationRequest::KEY, ..Default::default() });
+            let name = chronik_core::metadata::features::OPERATIONS.into();
+            versions.supported_features.push(SupportedFeatureKey { name, min_version: 1, max_version: 1 });
+            framed::<ApiVersionsRequest>(&header, &versions)
+        }
+        MetadataRequest::KEY => {
+            let brokers = others.iter().cloned().chain([node(controller_id, *known.get()?)]).collect();
+            framed::<MetadataRequest>(&header, &MetadataResponse { brokers, controller_id, ..Default::default() })
+        }
+        _ => {
+            let response = ChronikOperationResponse { report: is_controller.to_string().into(), ..Default::default() };
+            framed::<ChronikOperationRequest>(&header, &response)
+        }
+    }));
+    *own.get_or_init(|| address)
+}
+
+#[test]
+fn a_node_that_is_cut_off_does_not_count_as_the_controller() {
+    let cut_off = |is_any_controller| {
+        let others = vec![node(2, closed_port()), node(3, claiming(is_any_controller, 3, Vec::new()))];
+        client(claiming(false, 1, others))
+    };
+    let mut client = cut_off(true);
+    assert_eq!(client.controller().expect("answered"), To::Node(3));
+    assert_eq!(client.metadata(None, false).expect("answered").controller_id, 3, "the outdated node is left");
+    assert_eq!(cut_off(true).confirmed_controller().expect("answered"), To::Node(3));
+
+    let mut client = cut_off(false);
+    assert_eq!(client.controller().expect("answered"), To::Node(1), "it forwards when there is a controller again");
+    let why = client.confirmed_controller().expect_err("there is none");
+    assert!(why.is_transient() && why.to_string().contains("no node is the controller"), "{why}");
+}

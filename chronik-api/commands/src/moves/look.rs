@@ -78,7 +78,7 @@ impl Look {
     fn ask(client: &mut Client) -> Result<Self, ClientError> {
         let doing = "asking for the moves of replicas";
         // One node answers all requests, so later answers are not older.
-        let to = client.controller()?;
+        let to = client.confirmed_controller()?;
         let metadata = client.ask(to, &MetadataRequest { topics: None, ..Default::default() })?;
         let moving = client.ask(to, &ListPartitionReassignmentsRequest { topics: None, ..Default::default() })?;
         check(moving.error_code, moving.error_message.as_ref(), || doing.into())?;

@@ -6,7 +6,7 @@ use crate::follow::follow;
 use crate::output::{self, Failure, counted};
 use crate::{ClientArgs, earlier};
 use chronik_client::operations::reports::Compaction;
-use chronik_client::operations::{CompactTopic, DescribeCompaction, Place};
+use chronik_client::operations::{CompactTopic, DescribeCompaction};
 use chronik_client::{Client, ClientError, To};
 use chronik_proto_kafka::ErrorCode;
 use serde_json::json;
@@ -58,7 +58,7 @@ fn describe(client: &mut Client, to: To, name: &str) -> Result<Compaction, Clien
 
 /// The value that identifies the topic's latest request. The controller knows it first.
 fn latest_request(client: &mut Client, name: &str) -> Result<i64, ClientError> {
-    client.retry_at(Place::Controller, |client, to| describe(client, to, name)).map(|report| report.request)
+    client.retry_at_confirmed_controller(|client, to| describe(client, to, name)).map(|report| report.request)
 }
 
 /// The replicas that have not carried out a request.

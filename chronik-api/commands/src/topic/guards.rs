@@ -9,7 +9,7 @@ use chronik_core::metadata::names;
 
 /// The first guard that refuses, in the broker's order. Fails if there is none, and one could not be read.
 pub(super) fn refusal(client: &mut Client, name: &str) -> Result<Option<DeleteTopicError>, ClientError> {
-    let to @ To::Node(node) = client.controller()? else {
+    let to @ To::Node(node) = client.confirmed_controller()? else {
         return Err(ClientError::not_yet("finding the controller"));
     };
     let mut has = |owner: Owner<'_>, config: &str, value: &str| -> Result<bool, ClientError> {

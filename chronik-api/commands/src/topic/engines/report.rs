@@ -4,8 +4,8 @@ use crate::configs::{self, Owner};
 use crate::earlier;
 use crate::hints::explained;
 use crate::output::{Table, printable, size};
+use chronik_client::operations::DescribeSecondLogs;
 use chronik_client::operations::reports::SecondLogs;
-use chronik_client::operations::{DescribeSecondLogs, Place};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::engines::{BUILT_IN, STORAGE};
 use chronik_core::metadata::second_engine::{MOVE, SHADOW, SecondEngine};
@@ -33,10 +33,11 @@ pub(super) struct Report {
 
 impl Report {
     pub fn of(client: &mut Client, topic: &str) -> Result<Self, ClientError> {
-        let described = client.retry_anywhere(|client| client.describe_topic(topic, false))?;
         let doing = format!("asking for the storage of topic {topic}");
-        // The controller knows a change first.
-        let values = client.retry_at(Place::Controller, |client, to| {
+        // Another node may not know the latest change. This also makes the client leave a node that is cut off.
+        client.retry_anywhere(Client::confirmed_controller)?;
+        let described = client.retry_anywhere(|client| client.describe_topic(topic, false))?;
+        let values = client.retry_at_confirmed_controller(|client, to| {
             configs::describe(client, to, Owner::Topic(topic), &[STORAGE, MOVE, SHADOW, DURABILITY], &doing)
         })?;
         let value = |name: &str| values.iter().find(|it| *it.name == *name).and_then(|it| it.value.as_deref());

@@ -33,6 +33,7 @@ impl Default for Operations {
         all.serve(super::compaction::describe);
         all.serve(restart_shadow);
         all.serve(second_logs);
+        all.serve(|call, IsController {}| async move { Ok(call.broker.is_controller()) });
         all.serve(undo::list_kept);
         all.serve(undo::run);
         all.serve(move_report::moves);

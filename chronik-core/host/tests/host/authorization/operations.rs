@@ -36,6 +36,7 @@ pub fn rows() -> Vec<Row> {
         needing(&[(DescribeConfigs, T)], DescribeCompaction { topic: topic() }, invalid),
         needing(&[(AlterConfigs, T)], RestartShadow { topic: topic(), kills: true }, invalid),
         needing(&[(DescribeConfigs, T)], DescribeSecondLogs { topic: topic() }, done),
+        needing(&[], IsController {}, done),
         needing(&[], ListKept {}, done),
         needing(&[(Create, T)], undo(Command::Restore(id, Restore::default())), not_kept),
         needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, replace)), not_kept),

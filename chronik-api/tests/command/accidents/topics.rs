@@ -308,7 +308,9 @@ fn queue() -> Site {
 
 fn shares(site: &Site) -> Vec<std::path::PathBuf> {
     let is_share = |path: &std::path::PathBuf| path.parent().is_some_and(|it| it.ends_with("state/shares"));
-    files(&site.path("store")).into_iter().filter(is_share).collect()
+    // An object has a name such as `49#1` while it is being written.
+    let is_complete = |path: &std::path::PathBuf| !path.to_string_lossy().contains('#');
+    files(&site.path("store")).into_iter().filter(is_share).filter(is_complete).collect()
 }
 
 fn work(site: &Site, jobs: usize) -> Vec<String> {

@@ -362,6 +362,17 @@ fn the_features_of_releases_cannot_be_lowered_and_the_error_names_them() {
 }
 
 #[test]
+fn the_level_of_0_5_cannot_be_lowered_to_that_of_0_4() {
+    use crate::metadata::features::{RELEASE, RELEASE_0_4, RELEASE_0_5};
+    let mut cluster = Cluster::with_undo(&[1, 2]);
+    cluster.set_level(RELEASE, RELEASE_0_4, UpdateKind::Upgrade).expect("supported");
+    cluster.set_level(RELEASE, RELEASE_0_5, UpdateKind::Upgrade).expect("supported");
+    let lower = FeatureUpdate { name: RELEASE.into(), level: RELEASE_0_4, kind: UpdateKind::UnsafeDowngrade };
+    let refused = update_features(&cluster.image, &BTreeSet::from([NodeId(1), NodeId(2)]), &[lower]);
+    assert!(matches!(refused, Err(UpdateFeaturesError::IsPermanent { level: RELEASE_0_4, .. })), "{refused:?}");
+}
+
+#[test]
 fn groups_need_a_level_that_released_brokers_refuse() {
     let mut cluster = Cluster::of(&[1, 2]);
     let members = BTreeSet::from([NodeId(1), NodeId(2)]);

@@ -22,6 +22,8 @@ use std::path::{Path, PathBuf};
 const TOKENS: &str = "org.apache.kafka.tools.DelegationTokenCommand";
 const CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 const FEATURES: &str = "org.apache.kafka.tools.FeatureCommand";
+/// What release 0.3.0 says about a finalized upgrade.
+const UNKNOWN_TO_0_3: &str = "the feature chronik.release at level 2, which this release does not know";
 
 /// The broker of an earlier release, by its name in `prepare_releases` of `tests/e2e/prepare`.
 fn release(name: &str) -> PathBuf {
@@ -195,17 +197,32 @@ fn enable_log_format_2(cluster: &Cluster) {
 #[test]
 #[ignore = "run by tests/run"]
 fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
-    upgrade_and_secure(release("earlier"), "chronik.marks");
+    upgrade_and_secure(
+        release("earlier"),
+        "chronik.marks",
+        "the feature chronik.marks at level 1, which this release does not know",
+    );
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_cluster_of_0_3_is_upgraded_and_secured() {
+    upgrade_and_secure(release("d2f03bd"), "chronik.release", UNKNOWN_TO_0_3);
 }
 
 #[test]
 #[ignore = "run by tests/run"]
 fn a_cluster_of_the_last_release_is_upgraded_and_secured() {
-    upgrade_and_secure(release("d2f03bd"), "chronik.release");
+    upgrade_and_secure(
+        release("9887af2"),
+        "chronik.release",
+        "chronik.release 2, which is not among the levels 0 to 1",
+    );
 }
 
-/// If the earlier release has `cluster upgrade`, `unknown` is the first feature that it lacks.
-fn upgrade_and_secure(earlier: PathBuf, unknown: &str) {
+/// If the earlier release has `cluster upgrade`, `unknown` is the first feature whose latest level it lacks. It refuses that level
+/// with the words `refusal`.
+fn upgrade_and_secure(earlier: PathBuf, unknown: &str, refusal: &str) {
     let present = binary();
     let mut cluster = Cluster::start_release(3, &earlier);
     create_topic(&cluster);
@@ -256,11 +273,11 @@ fn upgrade_and_secure(earlier: PathBuf, unknown: &str) {
             &cluster.bootstrap(),
         ]);
         assert!(ok && said.contains(unknown), "{said}");
-        format!("the feature {unknown} at level 1, which this release does not know")
+        refusal
     } else {
         enable_new_groups(&cluster);
         enable_log_format_2(&cluster);
-        "is not among the levels".to_owned()
+        "is not among the levels"
     };
     clients.librdkafka.join("java", Protocol::Consumer);
     clients.go_on("with the new metadata format and both protocols");
@@ -270,7 +287,7 @@ fn upgrade_and_secure(earlier: PathBuf, unknown: &str) {
     cluster.install(2, &earlier);
     cluster.restart(2);
     // It does not exit, but waits without serving.
-    cluster.wait("the earlier release says why it does not serve", |cluster| cluster.log(2).contains(&refusal));
+    cluster.wait("the earlier release says why it does not serve", |cluster| cluster.log(2).contains(refusal));
     clients.go_on("without node 2");
     assert!(!cluster.is_ready(2));
     cluster.kill(2);

@@ -98,6 +98,7 @@ fn releases_of_earlier_charts_keep_their_values_without_drift() {
         ("8d91dee", "secrets.tls=tls,minReadySeconds=30".to_owned(), "--", own),
         ("ed27464", format!("{SECURE},{outside}"), "32", "nodes=3"),
         ("d2f03bd", format!("{SECURE},{outside}"), "32", "nodes=3"),
+        ("9887af2", format!("{SECURE},{outside}"), "32", "nodes=3"),
     ] {
         let values = format!("{CLUSTER},storage.size=7Gi,resources.limits.memory=3Gi,{values}");
         kubernetes.deploy(NAME, &Chart::released(commit), &values);
@@ -108,8 +109,8 @@ fn releases_of_earlier_charts_keep_their_values_without_drift() {
         assert_eq!(kubernetes.run("helm get values c"), stored);
         assert_eq!(upgraded.replicas(), replicas, "{commit}");
         assert_eq!(upgraded, preview(&kubernetes, &values), "{commit}");
-        // The pods of the last release's chart have the same template.
-        if commit == "d2f03bd" {
+        // The pods of the last two releases' charts have the same template.
+        if ["d2f03bd", "9887af2"].contains(&commit) {
             assert_eq!(kubernetes.pods(NAME), known);
         } else {
             for node in [3, 2, 1] {

@@ -1,6 +1,6 @@
 //! Release 0.3.0 knows only the data directory, and would take a log on another disk for lost. So it must never meet one.
 
-use super::release;
+use super::{UNKNOWN_TO_0_3, release};
 use crate::several_disks::{
     WAIT, await_state, check_numbered, disks_setting, log_folders, move_to, must, partitions_on, write_numbered,
 };
@@ -12,7 +12,6 @@ use chronik_e2e::workload::{PARTITIONS, TOPIC, check, create_topic};
 use std::time::Duration;
 
 const EARLIER: &str = "d2f03bd";
-const REFUSAL: &str = "the feature chronik.release at level 1, which this release does not know";
 
 /// Restarts a node with this release and its disk, or with the earlier release, which refuses the key.
 fn restart(cluster: &mut Cluster, id: usize, disk: Option<&MountPoint>) {
@@ -38,7 +37,7 @@ fn check_refusal(cluster: &mut Cluster, id: usize, disk: &MountPoint) {
     let files = disk.files();
     let logs = log_folders(&cluster.data(id));
     restart(cluster, id, None);
-    WAIT.until("the earlier release says why it does not serve", || cluster.log(id).contains(REFUSAL));
+    WAIT.until("the earlier release says why it does not serve", || cluster.log(id).contains(UNKNOWN_TO_0_3));
     assert!(!cluster.is_ready(id));
     assert_eq!(log_folders(&cluster.data(id)), logs, "it has created or deleted logs");
     assert_eq!(disk.files(), files);

@@ -32,12 +32,15 @@ const SIMULATED: &[&str] = &[
     "single-faults",
 ];
 const ACCIDENTS: &[&str] = &["repairs", "problems", "backup-accidents", "store-accidents"];
+const BACKUPS: &[&str] =
+    &["backup", "backup-accidents", "sequences", "random-sequences", "tiers", "tutorial", "upgrade"];
 const CLUSTERS: &[&str] = &["cluster", "chaos", "impaired-nodes", "random-impaired-seeds", "failover", "upgrade"];
 const CLIENTS: &[&str] = &["clients", "main-job", "kafka-tools", "fuzzing", "properties"];
 const COMMANDS: &[&str] = &["commands-on-kafka", "sequences", "terminal", "mistakes", "tutorial"];
 const DISKS: &[&str] = &["several-disks", "disk-limits", "log-dirs-tools", "upgrade"];
 const ENGINES: &[&str] = &["engines", "plugin-checks", "isolated-engines", "isolated-plugins"];
 const GROUPS: &[&str] = &["groups", "cluster-groups", "streams", "kafka-tools", "many-commits"];
+const IMAGES: &[&str] = &["packages", "image"];
 const KERBEROS: &[&str] = &["kerberos", "kerberos-sample"];
 const LINKS: &[&str] = &["cluster", "changing-transports", "transport-limits", "full-load", "upgrade", "fuzzing"];
 const LOG_KINDS: &[&str] = &["log-kinds", "log-kinds-sample"];
@@ -47,9 +50,13 @@ const MIRRORS: &[&str] =
     &["mirror-from-kafka", "mirror-traps", "mirror-rehearsal", "mirror-seeds", "random-mirror-seeds", "sequences"];
 const OPERATIONS: &[&str] = &["cluster-admin", "procedures", "mistakes", "sequences", "random-sequences"];
 const PLATFORMS: &[&str] = &["macos", "portable"];
+const PLUGIN_KIT: &[&str] = &["plugin-mutants", "plugin-in-go", "sqlite-template", "sqlite-seeds"];
+const RECORDS: &[&str] = &["clients", "main-job", "transactions", "compaction", "cluster", "full-load"];
 const SCRAPED: &[&str] = &["monitoring", "mistakes", "changing-transports", "disks"];
 const SCHEMAS: &[&str] = &["schema-clients", "schema-oracles", "validation", "backup-accidents", "fuzzing"];
 const SECURITY: &[&str] = &["logins", "tls", "kerberos", "kerberos-sample", "fuzzing"];
+const STARTS: &[&str] = &["cluster", "procedures", "mistakes", "sequences", "tutorial", "upgrade", "dependent"];
+const STATUS: &[&str] = &["browser", "monitoring", "repairs", "problems", "impaired-nodes", "tutorial", "upgrade"];
 const STORED: &[&str] =
     &["disks", "drives", "compaction", "repairs", "backup", "backup-accidents", "main-job", "fuzzing"];
 const TIERS: &[&str] = &["tiers", "store-accidents", "sequences", "via-store", "via-store-counters"];
@@ -67,33 +74,93 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-api/commands/src/produce", &[COMMANDS]),
     ("chronik-api/commands/src/schema", &[SCHEMAS]),
     ("chronik-api/packaging", &[SCRAPED]),
-    ("chronik-api/src/backup", &[&["backup", "backup-accidents", "sequences", "random-sequences", "tiers", "tutorial", "upgrade"], LOG_KINDS]),
+    ("chronik-api/src/admin", &[OPERATIONS, STATUS, SECURITY]),
+    ("chronik-api/src/assemble", &[STARTS, ACCIDENTS, STORED, DISKS, ENGINES, TIERS, PLATFORMS]),
+    ("chronik-api/src/assemble.rs", &[STARTS, ACCIDENTS, STORED, DISKS, ENGINES, TIERS, PLATFORMS]),
+    ("chronik-api/src/audit", &[SECURITY]),
+    ("chronik-api/src/backup", &[BACKUPS, LOG_KINDS]),
+    ("chronik-api/src/bundle", &[OPERATIONS, STATUS]),
+    ("chronik-api/src/certificates.rs", &[SECURITY, STATUS, QUIC]),
+    ("chronik-api/src/cli", &[STARTS, COMMANDS, OPERATIONS, ACCIDENTS, IMAGES, PLATFORMS, &["chart"]]),
+    ("chronik-api/src/cli/backup", &[BACKUPS]),
+    ("chronik-api/src/cli/backup.rs", &[BACKUPS]),
+    ("chronik-api/src/cli/plugin", &[ENGINES, PLUGIN_KIT]),
+    ("chronik-api/src/cli/remote", &[TIERS, BACKUPS]),
+    ("chronik-api/src/cli/remote.rs", &[TIERS, BACKUPS]),
+    ("chronik-api/src/cluster", &[CLUSTERS, LINKS, OPERATIONS, STATUS, GRPC, QUIC, &["via-store", "large"]]),
     ("chronik-api/src/faults", &[&["faults-on-demand", "browser"]]),
+    ("chronik-api/src/health.rs", &[OPERATIONS, STATUS, &["chart"]]),
+    ("chronik-api/src/http", &[STATUS, SCHEMAS, SECURITY]),
     ("chronik-api/src/isolation", &[ENGINES, PLATFORMS]),
+    ("chronik-api/src/jwks.rs", &[SECURITY]),
+    ("chronik-api/src/kafka", &[CLIENTS, RECORDS, SECURITY, PLATFORMS, &["impaired-nodes", "faults-on-demand"]]),
     ("chronik-api/src/metrics", &[SCRAPED, &["clients"]]),
+    ("chronik-api/src/observed.rs", &[SCRAPED, STATUS]),
     ("chronik-api/src/page", &[&["browser"]]),
     ("chronik-api/src/registry", &[SCHEMAS]),
-    ("chronik-api/src/status", &[OPERATIONS, &["browser", "monitoring", "repairs", "problems", "impaired-nodes", "tutorial", "upgrade"]]),
+    ("chronik-api/src/server", &[STARTS, ACCIDENTS, CLUSTERS, SECURITY, DISKS, IMAGES, PLATFORMS]),
+    ("chronik-api/src/server.rs", &[STARTS, ACCIDENTS, CLUSTERS, SECURITY, DISKS, IMAGES, PLATFORMS]),
+    ("chronik-api/src/status", &[OPERATIONS, STATUS]),
+    ("chronik-api/src/supervisor", &[STARTS, IMAGES, PLATFORMS]),
     ("chronik-api/src/tls", &[SECURITY]),
+    ("chronik-api/src/upgrade.rs", &[OPERATIONS, STATUS]),
 
     ("chronik-core", &[ALL]),
+    ("chronik-core/client", &[COMMANDS, OPERATIONS, ACCIDENTS, MIRRORS, SECURITY, SCHEMAS, &["backup", "upgrade"]]),
+    ("chronik-core/client/src/compression", &[RECORDS, CLIENTS, COMMANDS, LOG_KINDS, &["validation"]]),
+    ("chronik-core/client/src/operations", &[SIMULATED, OPERATIONS, ACCIDENTS, DISKS, &["engines", "tiers"]]),
+    ("chronik-core/client/src/schemas", &[SIMULATED, SCHEMAS]),
+    ("chronik-core/client/src/status.rs", &[OPERATIONS, STATUS]),
+    ("chronik-core/config", &[STARTS, SECURITY, DISKS, IMAGES, PLATFORMS, &["chart", "rendered-chart", "engines", "tiers"]]),
+    ("chronik-core/gssapi", &[KERBEROS, PLATFORMS, &["packages"]]),
+    ("chronik-core/host/src/broker", &[SIMULATED, CLUSTERS, STORED, DISKS, ENGINES, OPERATIONS]),
+    ("chronik-core/host/src/broker.rs", &[SIMULATED, CLUSTERS, STORED, DISKS, ENGINES, OPERATIONS]),
     ("chronik-core/host/src/cluster", &[SIMULATED, CLUSTERS, OPERATIONS, &["large"]]),
+    ("chronik-core/host/src/coordinators", &[SIMULATED, GROUPS, TRANSACTIONS, &["share-groups", "schema-clients", "backup-accidents"]]),
     ("chronik-core/host/src/engines", &[SIMULATED, STORED, DISKS, ENGINES, OPERATIONS, LOG_KINDS]),
     ("chronik-core/host/src/groups", &[SIMULATED, GROUPS]),
+    ("chronik-core/host/src/kafka", &[SIMULATED, CLIENTS, RECORDS, GROUPS, SECURITY, OPERATIONS, LOG_KINDS, &["share-groups", "faults-on-demand"]]),
+    ("chronik-core/host/src/kafka/authentication", &[SECURITY]),
+    ("chronik-core/host/src/kafka/handlers", &[SIMULATED, CLIENTS, GROUPS, TRANSACTIONS, OPERATIONS, &["share-groups", "logins", "log-dirs-tools"]]),
+    ("chronik-core/host/src/kafka/handlers/chronik_backup.rs", &[BACKUPS]),
+    ("chronik-core/host/src/kafka/handlers/chronik_mirror.rs", &[MIRRORS, BACKUPS]),
+    ("chronik-core/host/src/kafka/handlers/fetch", &[SIMULATED, RECORDS, TIERS, LOG_KINDS, &["applications"]]),
+    ("chronik-core/host/src/kafka/handlers/fetch.rs", &[SIMULATED, RECORDS, TIERS, LOG_KINDS, &["applications"]]),
+    ("chronik-core/host/src/kafka/handlers/produce", &[SIMULATED, RECORDS, TRANSACTIONS, &["chaos", "validation", "faults-on-demand"]]),
+    ("chronik-core/host/src/kafka/handlers/produce.rs", &[SIMULATED, RECORDS, TRANSACTIONS, &["chaos", "validation", "faults-on-demand"]]),
+    ("chronik-core/host/src/kafka/operations", &[SIMULATED, OPERATIONS, ACCIDENTS, DISKS, &["engines", "tiers"]]),
+    ("chronik-core/host/src/kafka/shares", &[SIMULATED, &["share-groups", "problems", "backup-accidents"]]),
+    ("chronik-core/host/src/kafka/undo", &[SIMULATED, OPERATIONS, BACKUPS, &["disks"]]),
+    ("chronik-core/host/src/kafka/validation", &[SCHEMAS]),
     ("chronik-core/host/src/metadata", &[SIMULATED, CLUSTERS, OPERATIONS, &["large"]]),
+    ("chronik-core/host/src/metrics", &[SCRAPED, &["clients"]]),
+    ("chronik-core/host/src/partitions", &[SIMULATED, CLUSTERS, RECORDS, STORED, TIERS, LOG_KINDS, &["engines", "several-disks", "large"]]),
+    ("chronik-core/host/src/partitions/compaction", &[SIMULATED, STORED, &["streams", "kafka-tools"], LOG_KINDS]),
+    ("chronik-core/host/src/partitions/disks", &[SIMULATED, DISKS, &["problems"]]),
+    ("chronik-core/host/src/partitions/second_logs", &[SIMULATED, DISKS, ENGINES, LOG_KINDS, &["sequences", "random-sequences"]]),
     ("chronik-core/host/src/remote", &[SIMULATED, TIERS, &["large"], LOG_KINDS]),
     ("chronik-core/host/src/repair", &[SIMULATED, STORED, ENGINES, TIERS, &["cluster", "random-impaired-seeds"], LOG_KINDS]),
+    ("chronik-core/host/src/restore.rs", &[SIMULATED, BACKUPS]),
     ("chronik-core/host/src/sasl", &[SECURITY]),
     ("chronik-core/host/src/schemas", &[SIMULATED, SCHEMAS]),
+    ("chronik-core/host/src/share_states.rs", &[SIMULATED, &["share-groups", "backup-accidents"]]),
+    ("chronik-core/host/src/start", &[SIMULATED, STARTS, CLUSTERS, ACCIDENTS, DISKS]),
+    ("chronik-core/host/src/start.rs", &[SIMULATED, STARTS, CLUSTERS, ACCIDENTS, DISKS]),
     ("chronik-core/host/src/transactions", &[SIMULATED, TRANSACTIONS]),
     ("chronik-core/src/compaction", &[SIMULATED, STORED, &["streams", "kafka-tools"], LOG_KINDS]),
+    ("chronik-core/src/coordinator", &[SIMULATED, GROUPS, TRANSACTIONS, &["share-groups", "schema-clients"]]),
+    ("chronik-core/src/disks", &[SIMULATED, DISKS, &["problems"]]),
+    ("chronik-core/src/driver", &[SIMULATED, CLUSTERS, RECORDS, STORED, &["via-store", "large"]]),
     ("chronik-core/src/group", &[SIMULATED, GROUPS]),
     ("chronik-core/src/metadata", &[SIMULATED, CLUSTERS, OPERATIONS, ACCIDENTS,
         &["clients", "logins", "backup", "tiers", "properties", "mirror-seeds", "large"]]),
     ("chronik-core/src/mirror", &[MIRRORS, LOG_KINDS]),
+    ("chronik-core/src/partition", &[SIMULATED, CLUSTERS, RECORDS, STORED, TRANSACTIONS, LOG_KINDS, &["tiers", "mirror-seeds"]]),
     ("chronik-core/src/problems", &[SIMULATED, OPERATIONS, SCRAPED, &["browser", "repairs", "problems", "impaired-nodes", "upgrade"]]),
+    ("chronik-core/src/raft_transport.rs", &[SIMULATED, CLUSTERS, LINKS]),
     ("chronik-core/src/remote", &[SIMULATED, TIERS, LOG_KINDS]),
     ("chronik-core/src/repair", &[SIMULATED, STORED, &["cluster"], LOG_KINDS]),
+    ("chronik-core/src/room.rs", &[SIMULATED, DISKS, &["disks", "problems"]]),
     ("chronik-core/src/schemas", &[SIMULATED, SCHEMAS]),
     ("chronik-core/src/security", &[SECURITY, &["clients", "kafka-tools"]]),
     ("chronik-core/src/share", &[SIMULATED, &["share-groups"]]),
@@ -101,7 +168,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-core/src/vitals", &[SIMULATED, CLUSTERS]),
     ("chronik-core/tls", &[SECURITY, LINKS, GRPC, QUIC]),
 
-    ("plugins", &[ENGINES, PLATFORMS, &["fuzzing", "plugin-mutants", "plugin-in-go", "sqlite-template", "sqlite-seeds"], LOG_KINDS]),
+    ("plugins", &[ENGINES, PLATFORMS, PLUGIN_KIT, &["fuzzing"], LOG_KINDS]),
     ("proto/cluster", &[SIMULATED, CLUSTERS, LINKS, &["grpc", "dependent"]]),
     ("proto/kafka", &[CLIENTS, GROUPS, TRANSACTIONS, KERBEROS, &["share-groups", "logins"], LOG_KINDS]),
     ("proto/raft", &[SIMULATED, CLUSTERS, &["fuzzing"]]),
@@ -119,6 +186,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("tests/bench", &[&["without-librdkafka", "bench-cluster", "changing-transports", "transport-limits", "full-load"]]),
     ("tests/conformance", &[ENGINES, &["plugin-mutants"]]),
     ("tests/e2e", &[ALL]),
+    ("tests/e2e/clients/prometheus", &[SCRAPED]),
     // Modules of tests that other modules use.
     ("tests/e2e/tests/e2e/changing_engines.rs", &[&["browser", "log-kinds"]]),
     ("tests/e2e/tests/e2e/changing_transports.rs", &[&["bench-cluster", "full-load", "transport-limits"]]),

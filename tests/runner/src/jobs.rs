@@ -49,6 +49,20 @@ impl Ended {
     }
 }
 
+/// The status and the processor time of a child that has ended. `flags` are those of `wait4`.
+pub fn wait(id: libc::pid_t, flags: libc::c_int) -> io::Result<Option<(ExitStatus, Duration)>> {
+    let mut status = 0;
+    // SAFETY: the structure has only integers, for which zero is valid.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: both pointers are valid for the call.
+    let ended = unsafe { libc::wait4(id, &mut status, flags, &mut usage) };
+    if ended < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    let span = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1_000);
+    Ok((ended > 0).then(|| (ExitStatus::from_raw(status), span(usage.ru_utime) + span(usage.ru_stime))))
+}
+
 /// The first process of a group. Dropping it ends the whole group.
 struct Group {
     id: libc::pid_t,
@@ -68,18 +82,9 @@ impl Group {
         if self.status.is_some() {
             return Ok(self.status);
         }
-        let mut status = 0;
-        // SAFETY: the structure has only integers, for which zero is valid.
-        let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-        // SAFETY: both pointers are valid for the call.
-        let ended = unsafe { libc::wait4(self.id, &mut status, libc::WNOHANG, &mut usage) };
-        if ended < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        if ended > 0 {
-            let span = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1_000);
-            self.status = Some(ExitStatus::from_raw(status));
-            self.processor_time = span(usage.ru_utime) + span(usage.ru_stime);
+        if let Some((status, processor_time)) = wait(self.id, libc::WNOHANG)? {
+            self.status = Some(status);
+            self.processor_time = processor_time;
         }
         Ok(self.status)
     }

@@ -6,9 +6,11 @@
 //! - [`jobs`]: runs processes at the same time, each with a time limit.
 //! - [`passed`]: remembers the tests that have passed with the present inputs.
 //! - [`summary`]: counts the results. [`options`]: what a run selects. [`tools`]: installs clients and tools.
+//! - [`budget`]: warns if the quick run or CI needs too much processor time.
 //! - [`run`]: puts it all together.
 
 pub mod affected;
+pub mod budget;
 pub mod inputs;
 pub mod jobs;
 pub mod options;

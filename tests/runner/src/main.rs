@@ -11,7 +11,7 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 Usage: ./tests/run [LEVEL] [OPTION…] [PART…]
 
-If parts are named, only these run.
+If parts are named, only these run. `mutants=PREFIX` runs the mutants whose names begin with PREFIX.
 
 Levels:
   --quick             needs only Rust, a C compiler and make, and installs nothing
@@ -49,6 +49,7 @@ fn options() -> Result<Option<Options>, String> {
     let mut options = Options {
         level: Level::Full,
         names: Vec::new(),
+        prefix: String::new(),
         changed: None,
         affected: None,
         again: false,
@@ -75,6 +76,10 @@ fn options() -> Result<Option<Options>, String> {
                 return Ok(None);
             }
             (name, None) if PARTS.iter().any(|part| part.name == name) => options.names.push(name.to_owned()),
+            (name, Some(prefix)) if PARTS.iter().any(|part| part.name == name && part.resumes) => {
+                options.names.push(name.to_owned());
+                prefix.clone_into(&mut options.prefix);
+            }
             _ => return Err(format!("{argument} is neither an option nor a part")),
         }
     }

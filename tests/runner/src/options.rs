@@ -13,6 +13,8 @@ pub struct Options {
     pub level: Level,
     /// Only these parts, if there are any.
     pub names: Vec<String>,
+    /// For a part that [resumes](Part::resumes): only its tests whose names begin with this.
+    pub prefix: String,
     /// Only the packages that have changed, with the commit to compare with.
     pub changed: Option<Option<String>>,
     /// Only the parts that test the changed folders, with the commit to compare with.
@@ -53,9 +55,9 @@ impl Options {
         }
     }
 
-    /// Whether tests run that have passed before.
-    pub fn repeats(&self) -> bool {
-        self.again || !self.names.is_empty()
+    /// Whether the tests of this part run although they have passed before.
+    pub fn repeats(&self, part: &Part) -> bool {
+        self.again || !self.names.is_empty() && !part.resumes
     }
 
     pub fn optimises(&self, part: &Part) -> bool {

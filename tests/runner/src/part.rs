@@ -8,7 +8,7 @@ pub enum Level {
     Quick,
     Ci,
     Full,
-    /// Measurements, which run only when they are named.
+    /// Measurements and very long parts, which run only when they are named.
     Named,
 }
 
@@ -20,7 +20,8 @@ pub enum Content {
     Rest(&'static [&'static str]),
     /// Tests of other parts, once more with other variables.
     Again(&'static [&'static str]),
-    /// A line for the shell, in the root of the repository. `$OPTIMISED` is the directory of the optimised programs.
+    /// A line for the shell, in the root of the repository. `$OPTIMISED` is the directory of the optimised programs, and
+    /// `$SEARCH` that of the optimised simulator with assertions.
     Command(&'static str),
 }
 
@@ -61,6 +62,9 @@ pub struct Part {
     pub reads: &'static [&'static str],
     /// A command that must succeed first. It runs in the background, beside other parts.
     pub build: Option<&'static str>,
+    /// A command with many tests of its own, which continues where it has stopped. It runs the tests whose names begin with
+    /// `$PREFIX`, skips those in the file `$PASSES`, and adds a line there for each that passes.
+    pub resumes: bool,
 }
 
 impl Part {

@@ -42,6 +42,10 @@ impl Passed {
         self.tests.contains(test)
     }
 
+    pub fn file(&self) -> Option<&Path> {
+        self.file.as_deref()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.tests.is_empty()
     }

@@ -1,6 +1,7 @@
 //! The table of all parts. Of the processes that fit, the first in this order starts, so long ones stand first. A test belongs to
 //! the first part that matches it. [`crate::affected`] has the table from folders to parts.
 
+use crate::budget::Budget;
 use crate::part::Content::{self, Again, Command, Rest, Tests};
 use crate::part::Level::{self, Ci, Full, Named, Quick};
 use crate::part::Load::{Alone, Background, PerProcessor};
@@ -11,8 +12,14 @@ use std::time::Duration;
 pub const TOOLS: &[&str] = &["chronik-bench", "chronik-e2e", "chronik-fuzz"];
 
 /// The packages of the optimised build. None adds a feature to a crate of the broker, so that is the one of `cargo install`.
-pub const OPTIMISED: &[&str] =
-    &["chronik", "chronik-fuzz", "chronik-plugin-fjall", "chronik-plugin-segment", "chronik-sim"];
+pub const OPTIMISED: &[&str] = &["chronik", "chronik-fuzz", "chronik-plugin-fjall", "chronik-plugin-segment"];
+
+/// The simulator's searches have a build of their own, which is optimised and checks the assertions.
+pub const SEARCH_BUILD: &str = "cargo build --profile search --locked --package chronik-sim";
+
+/// They are about a fifth above the measured times, with the third-party crates compiled before. Do not raise them for a new test.
+pub const BUDGETS: &[Budget] =
+    &[Budget { level: Quick, option: "--quick", builds: 1.0 }, Budget { level: Ci, option: "--ci", builds: 2.0 }];
 
 /// The programs that the tests of a package start, although cargo knows of no dependency.
 pub const PROGRAMS_OF_TESTS: &[(&str, &[&str])] =
@@ -70,6 +77,7 @@ const fn part(name: &'static str, level: Level, content: Content) -> Part {
         runs: &[],
         reads: &[],
         build: None,
+        resumes: false,
     }
 }
 
@@ -125,17 +133,17 @@ pub const PARTS: &[Part] = &[
     Part { reads: &["tests/macos"], ..check("macos", Full, "tests/macos") },
     // The broker includes the source of the plug-in in C.
     Part { runs: &["chronik", "chronik-plugin-plain-c"], reads: &["tests/dependent", SQLITE], ..command("dependent", Full, "tests/dependent") },
-    search("fixed-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas,disks"#),
-    search("random-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 400"#),
-    search("random-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 60 --twice"#),
-    search("random-disk-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 160 --twice --without one-disk-runs"#),
-    search("random-store-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 160 --twice --without link-only-runs"#),
-    search("random-mirror-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --twice --without unmirrored-runs"#),
-    search("random-impaired-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --without unimpaired-runs"#),
+    search("fixed-seeds-twice", Full, r#""$SEARCH/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas,disks"#),
+    search("random-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 400"#),
+    search("random-seeds-twice", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 60 --twice"#),
+    search("random-disk-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 160 --twice --without one-disk-runs"#),
+    search("random-store-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 160 --twice --without link-only-runs"#),
+    search("random-mirror-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 80 --twice --without unmirrored-runs"#),
+    search("random-impaired-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 80 --without unimpaired-runs"#),
     Part { needs: &["sqlite"], reads: &[SQLITE], ..search("sqlite-seeds", Full, r#"make -B -C plugins/examples/sqlite CFLAGS=-O2 &&
-        TMPDIR=/dev/shm "$OPTIMISED/chronik-sim" --engine plugins/examples/sqlite/sqlite.so --seeds 1000 --seconds 240"#) },
-    search("single-faults", Full, r#""$OPTIMISED/chronik-sim" --single-faults pairs"#),
-    search("all-single-faults", Named, r#""$OPTIMISED/chronik-sim" --single-faults all"#),
+        TMPDIR=/dev/shm "$SEARCH/chronik-sim" --engine plugins/examples/sqlite/sqlite.so --seeds 1000 --seconds 240"#) },
+    search("single-faults", Full, r#""$SEARCH/chronik-sim" --single-faults pairs"#),
+    search("all-single-faults", Named, r#""$SEARCH/chronik-sim" --single-faults all"#),
     Part { runs: &["chronik-fuzz"], ..search("fuzzing", Full, r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 240"#) },
 
     // The tests that read pages or other files outside their packages. They take seconds, so each file is an input.
@@ -332,6 +340,9 @@ pub const PARTS: &[Part] = &[
     // Beside other tests, healthy nodes could be fenced, and the work would not be steady.
     Part { load: Alone, limit: Duration::from_mins(30), needs: &["seaweedfs"], ..real("large", Full, 1, Tests(e2e!["large::"])) },
     Part { load: Alone, limit: Duration::from_mins(45), clients: &[], ..real("aging", Named, 1, Tests(e2e!["aging::"])) },
+    // It builds and searches a copy of the source, with all processors.
+    Part { load: Alone, limit: Duration::from_hours(24), resumes: true, ..check("mutants", Named,
+        r#""$UNOPTIMISED/chronik-sim" --mutants="$PREFIX" --passes "$PASSES" --starts 1 --seeds 3000"#) },
     // It has its own directory, so that its build runs beside other parts. Its tests take all processors.
     Part { load: Alone, build: Some(PORTABLE_BUILD), ..check("portable", Full,
         r#"CARGO_TARGET_DIR="$TARGET_DIRECTORY/portable" CARGO_INCREMENTAL=0 tests/run --quick --portable $AGAIN"#) },

@@ -1,19 +1,21 @@
 //! One run: builds and installs what the selected parts need, and runs the tests that have not passed yet.
 
 use crate::Result;
+use crate::budget::{self, Used};
 use crate::inputs::Snapshot;
 use crate::jobs::{self, Ended, Job};
 use crate::options::Options;
 use crate::part::{self, Content, Level, Load, Part};
 use crate::passed::{self, Passed};
-use crate::plan::{FIXED_SEEDS, OPTIMISED, PARTS, TOOLS};
+use crate::plan::{FIXED_SEEDS, OPTIMISED, PARTS, SEARCH_BUILD, TOOLS};
 use crate::summary::{Summary, excerpt, failed_among, omissions};
 use crate::tools::Tools;
 use crate::workspace::{Program, Workspace};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::fs::File;
 use std::io::Write;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -34,6 +36,8 @@ struct Run<'a> {
     /// The arguments of cargo that select packages and features.
     selection: Vec<String>,
     programs: Vec<Program>,
+    /// The processor time of the build, if it has compiled all the project's crates.
+    whole_build: Option<Duration>,
     tools: Tools,
 }
 
@@ -99,9 +103,16 @@ pub fn run(options: &Options, summary: &mut Summary) -> Result<()> {
     let is_special = options.changed.is_some() || env::var_os("CHRONIK_BIN").is_some();
     let snapshot = if is_special { None } else { Snapshot::take(&workspace) };
     let mut progress = read_passes(&parts, snapshot.as_ref(), options, &workspace)?;
-    let mut run = Run { options, workspace: &workspace, selection, programs: Vec::new(), tools };
+    let mut run = Run { options, workspace: &workspace, selection, programs: Vec::new(), whole_build: None, tools };
     jobs::end_on_signals();
     let result = run.build(&progress).and_then(|()| run.test(&mut progress, summary));
+    // Other runs have another build, or the optimised broker.
+    let has_budget = options.level <= Level::Ci && options.changed.is_none();
+    if let Some(build) = run.whole_build.filter(|_| has_budget) {
+        let used =
+            Vec::from_iter(progress.iter().map(|own| Used { part: own.part, processor_time: own.processor_time }));
+        summary.warnings = budget::warnings(options.level, &used, build);
+    }
     if let Some(snapshot) = &snapshot {
         forget_if_edited(&mut progress, snapshot, &workspace)?;
     }
@@ -121,7 +132,7 @@ fn read_passes(
     for part in parts {
         let state = snapshot.map(|snapshot| snapshot.state_of(part, workspace));
         let mut passes = state.map(|state| Passed::read(&directory, &options.key(part), state)).unwrap_or_default();
-        if options.repeats() {
+        if options.repeats(part) {
             passes.forget()?;
         }
         progress.push(Progress {
@@ -141,7 +152,7 @@ fn read_passes(
 fn forget_if_edited(progress: &mut [Progress], at_start: &Snapshot, workspace: &Workspace) -> Result<()> {
     let Some(snapshot) = Snapshot::take(workspace) else { return Ok(()) };
     let mut changed = Vec::new();
-    for own in progress.iter_mut().filter(|own| own.passed > 0) {
+    for own in progress.iter_mut().filter(|own| own.passed > 0 || own.part.resumes) {
         if snapshot.was_edited_since(at_start, own.part, workspace) {
             own.passes.forget()?;
             changed.push(own.part.name);
@@ -179,11 +190,15 @@ impl Run<'_> {
         println!("== building the tests");
         // A part without any pass needs its tools. For the others, only the built programs tell whether a test is left.
         let without_passes = progress.iter().filter(|own| own.passes.is_empty()).map(|own| own.part);
-        let (programs, prepared) = std::thread::scope(|scope| {
+        let is_first = !self.workspace.has_been_built();
+        let (built, prepared) = std::thread::scope(|scope| {
             let preparing = scope.spawn(|| self.tools.prepare(without_passes).map_err(|why| why.to_string()));
             (self.workspace.build_tests(&self.selection), preparing.join().expect("it does not panic"))
         });
-        self.programs = programs?;
+        let (programs, processor_time) = built?;
+        println!("-- built; {} s of processor time", processor_time.as_secs());
+        self.programs = programs;
+        self.whole_build = is_first.then_some(processor_time);
         prepared?;
         check_plan(PARTS, &self.programs)?;
         let unfinished: Vec<_> = progress.iter().filter(|own| !self.tests_left(own).0.is_empty()).collect();
@@ -227,10 +242,14 @@ impl Run<'_> {
     /// The tests that have not passed and their builds, in the order of their parts.
     fn jobs(&self, progress: &mut [Progress], summary: &mut Summary) -> Vec<Job<Task<'_>>> {
         let mut jobs = Vec::new();
-        let mut optimised_build = None;
-        if progress.iter().any(|own| self.options.optimises(own.part) && !self.tests_left(own).0.is_empty()) {
-            let line = format!("cargo build --release --locked --package {}", OPTIMISED.join(" --package "));
-            optimised_build = Some(self.add_build(&mut jobs, &line, OPTIMISED_BUILD_NICENESS));
+        // The index of each optimised build, by its line.
+        let mut optimised_builds = BTreeMap::new();
+        for own in progress.iter().filter(|own| self.options.optimises(own.part)) {
+            let line = optimised_build(own.part);
+            if !optimised_builds.contains_key(&line) && !self.tests_left(own).0.is_empty() {
+                let index = self.add_build(&mut jobs, &line, OPTIMISED_BUILD_NICENESS);
+                optimised_builds.insert(line, index);
+            }
         }
         for (index, own) in progress.iter_mut().enumerate() {
             let part = own.part;
@@ -255,7 +274,7 @@ impl Run<'_> {
             }
             let mut after = Vec::new();
             if self.options.optimises(part) {
-                after.extend(optimised_build);
+                after.push(optimised_builds[&optimised_build(part)]);
             }
             if let Some(line) = part.build {
                 after.push(self.add_build(&mut jobs, line, BACKGROUND_NICENESS));
@@ -263,7 +282,11 @@ impl Run<'_> {
             own.processes_left = left.len();
             let limit = if self.options.has_limits { part.limit } else { Duration::MAX };
             jobs.extend(left.into_iter().map(|tests| {
-                let command = self.command(part, &tests);
+                let mut command = self.command(part, &tests);
+                if part.resumes {
+                    command.env("PREFIX", &self.options.prefix);
+                    command.env("PASSES", own.passes.file().unwrap_or(Path::new("/dev/null")));
+                }
                 Job { command, load: part.load, limit, after: after.clone(), tag: Task::Test(index, tests) }
             }));
         }
@@ -315,9 +338,9 @@ impl Run<'_> {
         let mut command = Command::new("nice");
         command.args(["-n", &niceness.to_string(), "sh", "-c", line]);
         command.env("PACKAGES", self.selection.join(" "));
-        command.env("AGAIN", if self.options.repeats() { "--again" } else { "" });
         command.env("TARGET_DIRECTORY", &self.workspace.target);
         command.env("OPTIMISED", self.workspace.target.join("release"));
+        command.env("SEARCH", self.workspace.target.join("search"));
         command.env("UNOPTIMISED", self.workspace.target.join("debug"));
         command
     }
@@ -340,6 +363,7 @@ impl Run<'_> {
             None if part.load == Load::Background => self.shell(&tests.names[0], BACKGROUND_NICENESS),
             None => self.shell(&tests.names[0], 0),
         };
+        command.env("AGAIN", if self.options.repeats(part) { "--again" } else { "" });
         if part.optimised {
             let built = if self.options.optimises(part) { "release/chronik" } else { "debug/chronik" };
             let built = self.workspace.target.join(built);
@@ -352,6 +376,14 @@ impl Run<'_> {
         command.envs(part.variables.iter().copied());
         command
     }
+}
+
+/// The line that builds the optimised programs of a part.
+fn optimised_build(part: &Part) -> String {
+    if part.runs.contains(&"chronik-sim") {
+        return SEARCH_BUILD.to_owned();
+    }
+    format!("cargo build --release --locked --package {}", OPTIMISED.join(" --package "))
 }
 
 fn in_words(elapsed: Duration, processor_time: Duration) -> String {
@@ -373,8 +405,8 @@ impl Progress {
             println!("{}", ended.output);
         }
         let failed = failed_among(&tests.names, ended);
-        // A later run may be able to make the check that this one has left out.
-        if omissions(ended).next().is_none() {
+        // A later run may be able to make the check that this one has left out. A command that resumes stores its own passes.
+        if omissions(ended).next().is_none() && !self.part.resumes {
             for name in tests.names.iter().filter(|name| !failed.contains(name)) {
                 self.passes.add(tests.id(name))?;
             }

@@ -24,6 +24,8 @@ pub struct Summary {
     /// The checks that tests have left out on this machine, each with its part.
     #[doc(hidden)]
     pub omitted: BTreeSet<String>,
+    /// They do not fail the run.
+    pub warnings: Vec<String>,
 }
 
 fn shortened(line: &str) -> String {
@@ -84,6 +86,7 @@ impl fmt::Display for Summary {
                 writeln!(f, "{} parts {what}: {}", parts.len(), parts.join(" "))?;
             }
         }
+        self.warnings.iter().try_for_each(|what| writeln!(f, "WARNING: {what}"))?;
         self.not_run.iter().chain(&self.omitted).try_for_each(|what| writeln!(f, "NOT RUN: {what}"))?;
         self.failed.iter().try_for_each(|what| writeln!(f, "FAILED: {what}"))?;
         let skipped = self.unaffected.len() + self.left_out.len() + self.not_run.len();

@@ -1,10 +1,12 @@
 //! Asks cargo and git about the workspace in the current directory.
 
-use crate::Result;
+use crate::{Result, jobs};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// A change of these files concerns all packages.
 const SHARED_FILES: [&str; 3] = ["Cargo.toml", "Cargo.lock", ".cargo/config.toml"];
@@ -40,11 +42,20 @@ pub struct Program {
 
 /// Runs a command to its end, shows its messages and returns its output.
 pub fn output(command: &mut Command) -> Result<String> {
-    let ran = command.stderr(Stdio::inherit()).output().map_err(|why| format!("{command:?} cannot start: {why}"))?;
-    if !ran.status.success() {
-        return Err(format!("{} failed ({})", format!("{command:?}").replace('"', ""), ran.status).into());
+    Ok(timed_output(command)?.0)
+}
+
+/// The same, with the processor time of the command.
+fn timed_output(command: &mut Command) -> Result<(String, Duration)> {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
+    let mut child = command.spawn().map_err(|why| format!("{command:?} cannot start: {why}"))?;
+    let mut printed = Vec::new();
+    child.stdout.take().expect("it is piped").read_to_end(&mut printed)?;
+    let (status, processor_time) = jobs::wait(child.id().cast_signed(), 0)?.expect("this call blocks");
+    if !status.success() {
+        return Err(format!("{} failed ({status})", format!("{command:?}").replace('"', "")).into());
     }
-    Ok(String::from_utf8_lossy(&ran.stdout).into_owned())
+    Ok((String::from_utf8_lossy(&printed).into_owned(), processor_time))
 }
 
 fn text(value: &Value) -> &str {
@@ -83,12 +94,19 @@ impl Workspace {
         })
     }
 
-    /// Builds the tests that these arguments of cargo select, and lists them.
-    pub fn build_tests(&self, selection: &[String]) -> Result<Vec<Program>> {
+    /// Whether the unoptimised build has compiled crates of the broker before. All of them need `chronik-base`.
+    pub fn has_been_built(&self) -> bool {
+        let mut files = std::fs::read_dir(self.target.join("debug/deps")).into_iter().flatten().flatten();
+        files.any(|file| file.file_name().to_string_lossy().starts_with("libchronik_base-"))
+    }
+
+    /// Builds the tests that these arguments of cargo select. Returns them, and the processor time of the build.
+    pub fn build_tests(&self, selection: &[String]) -> Result<(Vec<Program>, Duration)> {
         // Without the examples, which the lints check.
         let build = ["test", "--locked", "--tests", "--no-run", "--message-format=json-render-diagnostics"];
         let mut programs = Vec::new();
-        for line in output(Command::new("cargo").args(build).args(selection))?.lines() {
+        let (messages, processor_time) = timed_output(Command::new("cargo").args(build).args(selection))?;
+        for line in messages.lines() {
             let built: Value = serde_json::from_str(line)?;
             let Some(path) = built["executable"].as_str().filter(|_| built["profile"]["test"] == true) else {
                 continue;
@@ -104,7 +122,7 @@ impl Workspace {
             programs.push(Program { package: package.to_owned(), source, path: path.into(), tests, ignored });
         }
         programs.sort_by(|one, other| one.path.cmp(&other.path));
-        Ok(programs)
+        Ok((programs, processor_time))
     }
 
     /// The innermost package around a file.

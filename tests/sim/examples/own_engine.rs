@@ -1,5 +1,5 @@
 //! Tests a storage engine from a Rust crate in simulated clusters. All options of `chronik-sim` work:
-//! `cargo run --release -p chronik-sim --example own_engine -- --seeds 100`
+//! `cargo run --profile search -p chronik-sim --example own_engine -- --seeds 100`
 
 use chronik_sim::own_engine::OwnEngine;
 use chronik_storage_memory::MemoryEngine;

@@ -17,6 +17,7 @@ use clap::Parser;
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -81,10 +82,13 @@ struct Arguments {
     /// Stop after this number of violations, and print only the number of runs until each; used by --mutants.
     #[arg(long)]
     terse: Option<usize>,
-    /// Check that removed guards of the production code are detected, in a copy of the source. With a text, only guards
-    /// whose names contain it. --seeds and --seconds limit each search.
-    #[arg(long, num_args = 0..=1, default_missing_value = "")]
+    /// Check that removed guards of the production code are detected, in a copy of the source. With prefixes, separated by
+    /// commas, only guards whose names begin with one of them. --seeds and --seconds limit each search.
+    #[arg(long, value_name = "PREFIXES", num_args = 0..=1, default_missing_value = "")]
     mutants: Option<String>,
+    /// Add the name of each found mutant to this file. Skip the mutants that it lists, and those that need not be found.
+    #[arg(long, value_name = "FILE", requires = "mutants")]
+    passes: Option<PathBuf>,
     /// Number of searches for each removed guard, an odd number; with --mutants.
     #[arg(long, default_value_t = 5)]
     starts: u64,
@@ -145,9 +149,10 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
         eprintln!("unmirrored-runs and unimpaired-runs use the built-in storage engine: leave out them or --engine");
         return ExitCode::FAILURE;
     }
-    if let Some(only) = &arguments.mutants {
+    if let Some(prefixes) = &arguments.mutants {
         let Arguments { seeds: runs, seconds, jobs, starts, .. } = arguments;
-        return mutants::prove(only, mutants::Most { starts: starts | 1, runs, seconds, jobs });
+        let most = mutants::Most { starts: starts | 1, runs, seconds, jobs };
+        return mutants::prove(prefixes, arguments.passes.as_deref(), most);
     }
     if let Some(level) = arguments.logs {
         crate::logs::print(level);

@@ -8,9 +8,13 @@
 //!
 //! Each mutant is searched several times with independent seeds. The result is the median number of runs until a rule
 //! is broken, because this number varies widely. A mutant with a `beside` line is redundant: other guards prevent the
-//! same fault. It need not be detected. A line `without` gives the option of that name to its searches. A line
-//! `cases` names [single faults](crate::single_faults), which are run once instead of the searches. A line `test` names a
-//! test that must fail instead. Only the searches need an optimised build.
+//! same fault. It need not be detected, and neither does one whose line `rare` names what random runs seldom do.
+//!
+//! A line `without` gives the option of that name to the searches. A line `cases` names
+//! [single faults](crate::single_faults), which are run once instead of the searches. A line `test` names a test that must
+//! fail instead. Only the searches need an optimised build.
+
+mod selection;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -70,6 +74,8 @@ struct Mutant {
     guard: String,
     /// Other guards against the same fault.
     beside: Option<String>,
+    /// What the guard needs, if random runs seldom do that.
+    rare: Option<String>,
     runs: Runs,
     file: PathBuf,
     from: String,
@@ -77,6 +83,14 @@ struct Mutant {
 }
 
 impl Mutant {
+    /// Why it need not be found.
+    fn excuse(&self) -> Option<String> {
+        if let Some(beside) = &self.beside {
+            return Some(format!("redundant: {beside}"));
+        }
+        self.rare.as_ref().map(|rare| format!("rare: {rare}"))
+    }
+
     /// The replacement, with an expression for `MUTANT` that compiles in every crate.
     fn replacement(&self) -> String {
         let is_chosen = format!("std::env::var({CHOSEN:?}).is_ok_and(|name| name == {:?})", self.name);
@@ -85,8 +99,8 @@ impl Mutant {
     }
 }
 
-/// Parses `guard: …`, `why: …`, `file: …` and optionally `beside: …`, `without: …`, `cases: …` or `test: …`, and then the texts
-/// after the lines `--- has` and `+++ has`.
+/// Parses `guard: …`, `why: …`, `file: …` and optionally `beside: …`, `rare: …`, `without: …`, `cases: …` or `test: …`, and then
+/// the texts after the lines `--- has` and `+++ has`.
 fn parse(name: &str, text: &str) -> Option<Mutant> {
     let (head, changes) = text.split_once("--- has\n")?;
     let (from, to) = changes.split_once("+++ has\n")?;
@@ -102,6 +116,7 @@ fn parse(name: &str, text: &str) -> Option<Mutant> {
         name: name.to_owned(),
         guard,
         beside: field("beside:"),
+        rare: field("rare:"),
         runs,
         file: file.into(),
         from: from.trim_end().into(),
@@ -202,7 +217,7 @@ impl Scratch {
     fn cargo(&self, among: &Runs) -> Command {
         let mut cargo = Command::new("cargo");
         match among {
-            Runs::Seeds { .. } => cargo.args(["build", "--release", "-p", "chronik-sim"]),
+            Runs::Seeds { .. } => cargo.args(["build", "--profile", "search", "-p", "chronik-sim"]),
             // With the features of the tests, so that both use the same libraries.
             Runs::Cases(_) => {
                 cargo.args(["build", "-p", "chronik-sim", "-p", "chronik-features", "--features", "tests"])
@@ -225,7 +240,7 @@ impl Scratch {
     /// Searches for a violation with the mutant of this name: from this seed on, within the limits. Returns the number of runs
     /// and the broken rule.
     fn search(&self, which: &str, among: &Runs, from: u64, most: Most) -> io::Result<Option<(u64, String)>> {
-        let profile = if matches!(among, Runs::Seeds { .. }) { "release" } else { "debug" };
+        let profile = if matches!(among, Runs::Seeds { .. }) { "search" } else { "debug" };
         let mut runs = Command::new(self.target.join(profile).join("chronik-sim"));
         runs.args(["--terse", "1"]).env(CHOSEN, which);
         match among {
@@ -324,13 +339,15 @@ fn median(searches: &[Option<u64>], starts: u64) -> Option<u64> {
     sorted.get(usize::try_from(starts / 2).unwrap_or(0)).copied().filter(|median| *median != u64::MAX)
 }
 
-/// Tests all mutants, or those whose names contain `only`, and prints a table.
-pub fn prove(only: &str, most: Most) -> ExitCode {
+/// Tests the mutants whose names begin with one of `prefixes`, and prints a table. `passes` is a file with the names of those that
+/// were found.
+pub fn prove(prefixes: &str, passes: Option<&Path>, most: Most) -> ExitCode {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
     let target = if target.is_absolute() { target } else { root().join(target) };
     let scratch = target.join("mutants");
     let scratch = Scratch { source: scratch.join("source"), target: scratch.join("target") };
-    match all().and_then(|mutants| prove_all(&scratch, &mutants, only, most)) {
+    let selected = all().and_then(|mutants| selection::select(mutants, prefixes, passes));
+    match selected.and_then(|mutants| prove_all(&scratch, &mutants, passes, most)) {
         Ok(0) => ExitCode::SUCCESS,
         Ok(missed) => {
             println!("{missed} not found, without a redundant guard");
@@ -343,25 +360,27 @@ pub fn prove(only: &str, most: Most) -> ExitCode {
     }
 }
 
-fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> io::Result<usize> {
+fn prove_all(scratch: &Scratch, mutants: &[Mutant], passes: Option<&Path>, most: Most) -> io::Result<usize> {
     println!("| guard | runs until its removal is detected (median of {}) | broken rule |\n|---|---|---|", most.starts);
-    let wanted = |mutant: &&Mutant| only.split(',').any(|only| mutant.name.contains(only));
-    let mut left: Vec<&Mutant> = mutants.iter().filter(wanted).collect();
+    let mut left: Vec<&Mutant> = mutants.iter().collect();
     let mut missed = 0;
-    let mut say = |mutant: &Mutant, found: Found| {
+    let mut say = |mutant: &Mutant, found: Found| -> io::Result<()> {
         let (runs, rules) = match found {
             Found::After { searches, rules } => match median(&searches, mutant.runs.starts(most)) {
                 Some(median) => {
+                    if let Some(passes) = passes {
+                        selection::add_pass(passes, mutant)?;
+                    }
                     let all: Vec<String> =
                         searches.iter().map(|after| after.map_or("–".into(), |after| after.to_string())).collect();
                     (format!("{median} ({})", all.join(", ")), rules.join("; "))
                 }
                 None => {
                     let found = searches.iter().flatten().count();
-                    let beside = mutant.beside.as_ref().map(|beside| format!("redundant: {beside}"));
-                    missed += usize::from(beside.is_none());
+                    let excuse = mutant.excuse();
+                    missed += usize::from(excuse.is_none());
                     let some = if found > 0 { format!("{found} times: {}", rules.join("; ")) } else { String::new() };
-                    (most.in_words(&mutant.runs), beside.unwrap_or(some))
+                    (most.in_words(&mutant.runs), excuse.unwrap_or(some))
                 }
             },
             Found::Not(why) => {
@@ -370,12 +389,13 @@ fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> i
             }
         };
         println!("| {} (`{}`) | {runs} | {rules} |", mutant.guard, mutant.name);
+        Ok(())
     };
     while !left.is_empty() {
         let (mut applied, waiting) = scratch.apply(left)?;
         if applied.is_empty() {
             for mutant in waiting {
-                say(mutant, Found::Not(format!("its text must occur exactly once in {}", mutant.file.display())));
+                say(mutant, Found::Not(format!("its text must occur exactly once in {}", mutant.file.display())))?;
             }
             break;
         }
@@ -384,12 +404,12 @@ fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> i
             let among = &group[0].runs;
             scratch.build(among)?;
             if let Err(why) = scratch.check_without_mutant(among, most) {
-                group.iter().for_each(|mutant| say(mutant, Found::Not(why.to_string())));
+                group.iter().try_for_each(|mutant| say(mutant, Found::Not(why.to_string())))?;
                 continue;
             }
             for mutant in group {
                 let found = scratch.look_for(&mutant.name, among, most);
-                say(mutant, found.unwrap_or_else(|why| Found::Not(why.to_string())));
+                say(mutant, found.unwrap_or_else(|why| Found::Not(why.to_string())))?;
             }
         }
         left = waiting;

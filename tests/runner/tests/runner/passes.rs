@@ -1,8 +1,11 @@
 //! Which passes count.
 
 use chronik_runner::inputs::Snapshot;
+use chronik_runner::options::Options;
+use chronik_runner::part::Level;
 use chronik_runner::passed::Passed;
 use chronik_runner::plan::PARTS;
+use chronik_runner::summary::Summary;
 use chronik_runner::workspace::{Workspace, output};
 use std::fs;
 use std::process::Command;
@@ -18,6 +21,28 @@ fn a_pass_counts_for_its_part_and_inputs_until_it_is_forgotten() {
     assert!(read("cluster", 14).is_empty() && read("cluster-optimised", 12).is_empty());
     read("cluster", 12).forget().expect("removed");
     assert!(read("cluster", 12).is_empty() && read("cluster", 13).contains("two"));
+}
+
+#[test]
+fn the_mutants_run_only_when_they_are_named_and_keep_their_passes() {
+    let workspace = Workspace::read().expect("cargo reads it");
+    let options = |names: &[&str], again| Options {
+        level: Level::Full,
+        names: names.iter().map(ToString::to_string).collect(),
+        prefix: String::new(),
+        changed: None,
+        affected: None,
+        again,
+        portable: false,
+        has_limits: true,
+    };
+    let repeated = |options: Options| {
+        let parts = options.select(&workspace, &mut Summary::default()).expect("no commit is compared");
+        Vec::from_iter(parts.into_iter().map(|part| (part.name, options.repeats(part))))
+    };
+    assert!(repeated(options(&[], false)).iter().all(|(name, repeats)| *name != "mutants" && !repeats));
+    assert_eq!(repeated(options(&["lints", "mutants"], false)), [("lints", true), ("mutants", false)]);
+    assert_eq!(repeated(options(&["mutants"], true)), [("mutants", true)]);
 }
 
 #[test]

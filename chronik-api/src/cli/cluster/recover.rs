@@ -130,8 +130,9 @@ async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(
     Ok(match confirm {
         Some(_) => writeln!(
             out,
-            "Node {node} is now a cluster of one. Before you start it, empty the data directories and further disks of the other \
-             nodes.\nDo not empty them later: the first two nodes that join get a vote, also those that already wait with new disks.\n\
+            "Node {node} is now a cluster of one. Before you start it, move the contents of the other nodes' data directories and \
+             further disks away.\nKeep them: they may have the only copy of records that this node lacks.\n\
+             Do not move them later: the first two nodes that join get a vote, also those that already wait with new disks.\n\
              Then run `chronik topic replicas --all 3`, and restart producers."
         ),
         None if !running.is_empty() => writeln!(out, "Nothing was changed. {still_run}"),

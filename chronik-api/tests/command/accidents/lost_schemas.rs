@@ -140,7 +140,9 @@ fn a_recovered_node_skips_the_ids_that_it_has_not_seen() {
     let said = site.run("cluster recover --config 3.toml");
     assert!(said.contains("Schema ids jump by a number from 1000000 to 5000000"), "{said}");
     let directory = said.split_whitespace().next_back().expect("the id of the directory");
-    let count = skipped(&site.run(&format!("cluster recover --config 3.toml --confirm {directory}")));
+    let said = site.run(&format!("cluster recover --config 3.toml --confirm {directory}"));
+    assert!(said.contains("further disks away.\nKeep them: they may have the only copy"), "{said}");
+    let count = skipped(&said);
     site.start(&[3], &[]);
     assert_eq!([1, 2].map(|id| site.schema("a", id)), [Some(text("kept")), None]);
     assert_eq!(["a", ":.new:a"].map(|it| site.register(it, "new") - count), [2, 1]);

@@ -38,6 +38,7 @@ impl Epochs {
             self.starts.pop();
             self.note(epoch, base);
         }
+        self.assert_increase(self.starts.len().saturating_sub(2));
     }
 
     /// The epoch of the record at `offset`.
@@ -97,6 +98,14 @@ impl Epochs {
         if after > 0 {
             self.starts.drain(..after - 1);
             self.starts[0].1 = start;
+            self.assert_increase(0);
+        }
+    }
+
+    /// Compares the entry at this index with the next one.
+    fn assert_increase(&self, at: usize) {
+        if let Some([first, next]) = self.starts.get(at..at + 2) {
+            debug_assert!(first.0 < next.0 && first.1 < next.1, "epoch start {next:?} follows {first:?}");
         }
     }
 }

@@ -29,6 +29,7 @@
 //!   [`Follower::into_recovered`].
 
 pub mod files;
+mod invariants;
 mod truncation;
 
 use super::checkpoint::Checkpoint;
@@ -349,6 +350,7 @@ impl Follower {
     }
 
     pub fn poll_effect(&mut self) -> Option<Effect> {
+        self.assert_invariants();
         self.effects.pop_front()
     }
 

@@ -10,6 +10,7 @@
 //! requires to be synced count as written when they are durable. It never decreases. [`Replicas`] determines which
 //! replicas count. On a single node the leader is the only one.
 
+mod invariants;
 mod read_only;
 
 use super::checkpoint::Checkpoint;
@@ -352,6 +353,7 @@ impl<K> Leader<K> {
             self.verifications.appended(&header);
         }
         self.epochs.note(header.leader_epoch, header.base_offset);
+        self.assert_ordered(&header);
     }
 
     /// Acknowledges `key` when everything below `next_offset` is stored as `acks` requires, possibly immediately.
@@ -638,6 +640,7 @@ impl<K> Leader<K> {
     }
 
     pub fn poll_effect(&mut self) -> Option<Effect<K>> {
+        self.assert_invariants();
         self.effects.pop_front()
     }
 
@@ -656,6 +659,7 @@ impl<K> Leader<K> {
         if let Some(committed) = self.replicas.committed(self.replicas.required(self.durability), own)
             && committed > self.high_watermark
         {
+            self.assert_committed(committed);
             self.high_watermark = committed;
             self.effects.push_back(Effect::WatermarkAdvanced { to: committed });
         }

@@ -25,6 +25,8 @@
 //!
 //! **`min.insync.replicas`.** The high watermark does not advance while the applied in-sync set is smaller.
 
+mod invariants;
+
 use super::checkpoint::Checkpoint;
 use super::epochs::Epochs;
 use super::in_sync::{InSyncCause, InSyncMove};
@@ -498,11 +500,13 @@ impl Replicas {
         }
         let mut wanted: BTreeSet<NodeId> = followers.collect();
         wanted.insert(self.me);
+        self.assert_wanted(&wanted, log.high_watermark, durability);
         Some(wanted)
     }
 
     /// Creates the request for a new in-sync set. From now on the high watermark waits for both sets.
     pub fn ask(&mut self, wanted: BTreeSet<NodeId>, hindered: &BTreeSet<NodeId>) -> InSyncRequest {
+        debug_assert_eq!(self.asked, None, "the request for {wanted:?} replaces an open one");
         (self.asked, self.asked_as_synced) = (Some(wanted.clone()), false);
         let joins = wanted.difference(&self.in_sync).map(|node| (*node, true, InSyncCause::CaughtUp));
         let leaves = self.in_sync.difference(&wanted).map(|node| {

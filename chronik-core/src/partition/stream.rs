@@ -87,6 +87,13 @@ impl Stream {
         is_possible
     }
 
+    /// A follower counts only for records that it had when it attached, or that were sent since.
+    pub(super) fn assert_was_sent(&self, written_end: Offset) {
+        let Self { next, answered, .. } = *self;
+        debug_assert!(answered <= next, "a follower has answered for {answered}, but only {next} was sent");
+        debug_assert!(written_end <= next, "a follower counts with {written_end}, but only {next} was sent");
+    }
+
     /// Adapts the overdraft after a progress report.
     pub(super) fn measure(&mut self, now: Monotonic) {
         self.overdraft.credited(now, self.credit_bytes);

@@ -52,6 +52,7 @@ impl AbortedTransactions {
     }
 
     fn last(&self) -> Option<&AbortedTransaction> {
+        debug_assert!(self.chunks.back().is_none_or(|chunk| !chunk.is_empty()), "the last chunk is empty");
         self.chunks.back()?.last()
     }
 

@@ -76,6 +76,8 @@ impl Follower {
         let Some(receiving) = &mut self.receiving else { return };
         receiving.written_bytes += bytes;
         self.unwritten_bytes -= bytes;
+        let (written, received) = (receiving.written_bytes, receiving.received_bytes);
+        debug_assert!(written <= received, "{written} bytes of a file are written, but {received} were received");
         for (header, marker) in batches {
             if !continues(header, self.log_start..receiving.end, &receiving.epochs, self.epoch) {
                 return self.wait(now);

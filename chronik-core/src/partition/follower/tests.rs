@@ -172,6 +172,17 @@ fn a_refused_append_does_not_decrease_the_high_watermark() {
 }
 
 #[test]
+fn a_follower_stays_offline_if_its_failed_log_refuses_an_append() {
+    let mut follower = follower(false);
+    follower.attached(now(0), Attached::Stream { epoch: EPOCH, high_watermark: Offset(10) });
+    follower.records(now(0), records(EPOCH, 12, vec![batch(10, 4), batch(11, 4)]));
+    // The first append fails at once. The log refuses the second one for another reason than that failure.
+    follower.fail();
+    follower.refused(now(0), Offset(11));
+    assert_eq!(follower.phase(), Phase::Offline(Offline::LogFailed));
+}
+
+#[test]
 fn records_written_during_a_truncation_are_synced_afterwards() {
     let mut follower = follower(false);
     follower.attached(now(0), Attached::Stream { epoch: EPOCH, high_watermark: Offset(10) });

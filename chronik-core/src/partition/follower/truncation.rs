@@ -49,9 +49,9 @@ impl Follower {
     }
 
     /// The log, which ends at `end`, has refused an append. The state is recovered from the log, and the follower
-    /// attaches again after a pause.
+    /// attaches again after a pause. An offline follower stays offline.
     pub fn refused(&mut self, now: Now, end: Offset) {
-        if !self.is_cutting() {
+        if !matches!(self.phase, Phase::Cutting | Phase::Offline(_)) {
             self.discard_file();
             self.phase = Phase::Cutting;
             self.pause_until = Some(now.monotonic + APPEND_RETRY_DELAY);
@@ -107,6 +107,7 @@ impl Follower {
         self.cut_at = Some(if matches!(effect, Effect::Reset { .. }) { self.log_start } else { from });
         // The local high watermark lags, so records above it may have been acknowledged, too.
         self.keep_from = self.leader_may_lack_committed().then_some(from);
+        self.assert_cut(from, &effect);
         self.effects.push_back(effect);
     }
 }

@@ -86,6 +86,7 @@ impl<K> PartitionDriver<K> {
 
     /// **Copies** the header (61 bytes); the records are shared with the frame that they were received in.
     fn append_sent(&mut self, at: Offset, batch: &Batch, now: Now) {
+        self.assert_continues(at, &batch.header);
         let run = Run {
             base: at,
             next_offset: batch.header.next_offset(),

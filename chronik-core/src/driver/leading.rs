@@ -142,6 +142,7 @@ impl<K> PartitionDriver<K> {
                 Placed { base_offset: Offset(-1), next_offset: before, found: Found::Forgotten }
             }
             Admitted::Append(stamped) => {
+                debug_assert!(!self.failed, "a batch is appended to a failed log at {}", leader.log_end());
                 let run = stamped.run();
                 let (base_offset, next_offset) = (run.base, run.next_offset);
                 let done = Done::new(self.inboxes.written.clone(), self.cuts);
@@ -242,6 +243,7 @@ impl<K> PartitionDriver<K> {
                     }
                 }
             }
+            debug_assert!(due.from < leader.log_end(), "a read for node {to} begins at the end, at {}", due.from);
             self.next_token += 1;
             let token = self.next_token;
             self.reads.insert(to, Reading { token, from: due.from, given, permit });

@@ -16,6 +16,7 @@ mod failed_log_tests;
 mod files;
 mod following;
 mod in_sync;
+mod invariants;
 mod leading;
 pub mod reopening;
 mod repair;
@@ -384,6 +385,7 @@ impl<K> PartitionDriver<K> {
     }
 
     fn change_role(&mut self, next: RoleChange, now: Now) {
+        self.assert_may_become(&next);
         match &mut self.role {
             Role::Leader(leader) => leader.resign(),
             Role::Follower(follower, _) => follower.discard_file(),
@@ -680,6 +682,7 @@ impl<K> PartitionDriver<K> {
                 }
             };
             if !busy {
+                self.assert_invariants();
                 return;
             }
         }

@@ -24,6 +24,7 @@ mod elect_leaders;
 mod election;
 mod first_user;
 mod given_up_logs;
+mod invariants;
 mod lacking_leaders;
 mod leader_return;
 mod level;

@@ -33,6 +33,7 @@
 //!   It also increases when a replica is no longer awaited, because a follower gets its leader only with a new epoch.
 
 use super::election::{Elected, Election};
+use super::invariants::{assert_elected, assert_epochs, assert_sets};
 use crate::ids::{LeaderEpoch, LogId, NodeId};
 use crate::metadata::image::{Image, Partition};
 use crate::metadata::log_comparison::LogEnd;
@@ -188,6 +189,7 @@ pub(super) fn next_state(
             first: &first,
         };
         elected = election.decide();
+        assert_elected(&elected, &eligible, lead);
         leader = elected.leader;
         is.isr.extend(leader);
     }
@@ -230,6 +232,9 @@ pub(super) fn next_state(
     is.adding_since.retain(|node, _| is.adding.contains(node));
     let added = is.adding.iter().filter(|node| !was.replicas.contains(node) && image.has_marks());
     is.adding_since.extend(added.map(|node| (*node, was.partition_epoch.saturating_add(1))));
+    debug_assert!(is.isr.iter().all(serves), "one of {:?} is in sync, but cannot serve {log}", is.isr);
+    assert_sets(was, &is, config, loss, unclean);
+    assert_epochs(was, &is, unclean);
     if is == *was {
         return None;
     }

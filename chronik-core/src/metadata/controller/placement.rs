@@ -7,6 +7,7 @@
 //!
 //! If the topic prefers racks for its leaders, these are distributed over the brokers there, unless none of them can take records.
 
+use super::invariants::assert_placed;
 use super::moves::can_receive;
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::image::{Broker, Image, Partition};
@@ -119,6 +120,7 @@ pub(super) fn place(
                 .expect("there are as many brokers as replicas, as checked above");
             chosen.push(candidates.remove(next));
         }
+        assert_placed(image, &chosen);
         chosen.into_iter().map(|broker| broker.id).collect()
     };
     Ok((from..from + count).map(on).collect())

@@ -273,8 +273,10 @@ impl<C: Change, F> Journal<C, F> {
     pub fn complete(&mut self, ticket: u64) -> Option<Completed<C::Key, F>> {
         let completed = self.take(ticket)?;
         for (key, _) in &completed.changed {
-            self.remove_undo(key, |writes| writes.iter().position(|(written, _)| *written == ticket));
+            let removed = self.remove_undo(key, |writes| writes.iter().position(|(written, _)| *written == ticket));
+            debug_assert!(removed.is_some(), "a change of write {ticket} could not have been undone");
         }
+        self.assert_invariants();
         Some(completed)
     }
 
@@ -286,7 +288,15 @@ impl<C: Change, F> Journal<C, F> {
                 self.apply(undo, &mut apply);
             }
         }
+        self.assert_invariants();
         Some(completed)
+    }
+
+    /// Only pending writes make an owner busy, or hide the value of a record.
+    fn assert_invariants(&self) {
+        let (writes, owners, records) = (self.in_flight.len(), self.busy.len(), self.undo.len());
+        debug_assert!(owners <= writes, "{owners} owners are busy with {writes} pending writes");
+        debug_assert!(writes > 0 || records == 0, "{records} records can be undone without a pending write");
     }
 
     /// Removes the undo information of a failed write. Returns the change that undoes it, unless the record was written

@@ -87,6 +87,7 @@ impl<C: Change, F> Journal<C, F> {
         unstable: &BTreeSet<C::Key>,
         follow_up: F,
     ) -> Effect<K, R, A> {
+        debug_assert!(self.snapshot.is_none(), "a snapshot begins during another one");
         self.snapshot = Some(Snapshot {
             phase: Phase::Waiting,
             begins: None,
@@ -105,6 +106,7 @@ impl<C: Change, F> Journal<C, F> {
         follow_up: F,
     ) -> Option<Effect<K, R, A>> {
         let snapshot = self.snapshot.as_mut()?;
+        debug_assert!(matches!(snapshot.phase, Phase::Copying { .. }), "no part was pending at {at}");
         let begins = *snapshot.begins.get_or_insert(at);
         match std::mem::replace(&mut snapshot.phase, Phase::Trimming) {
             Phase::Copying { upto: Some(key) } => Some(self.copy_part(Some(key), live, unstable, follow_up)),

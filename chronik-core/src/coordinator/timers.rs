@@ -14,6 +14,7 @@ pub struct Timers {
 impl Timers {
     /// When the first timer expires.
     pub fn deadline(&self) -> Option<Monotonic> {
+        debug_assert_eq!(self.by_time.len(), self.by_owner.len(), "the numbers of timers and of owners differ");
         self.by_time.first().map(|(at, _)| *at)
     }
 

@@ -289,6 +289,7 @@ impl<K> Coordinator<K> {
 
     /// Ends the join phase: members that have not joined are removed, and a new generation begins.
     pub(super) fn complete_join(&mut self, now: Now, id: &str, group: &mut Group<K>) {
+        debug_assert_eq!(group.state, State::PreparingRebalance, "group {id:?} is not in its join phase");
         // Static members are kept until their session expires, because they may return without a rebalance.
         let is_out = |member: &Member<K>| !member.is_joining() && member.instance_id.is_none();
         let out: Vec<String> =
@@ -319,6 +320,7 @@ impl<K> Coordinator<K> {
             }
             return;
         }
+        debug_assert!(group.leader.as_ref().is_some_and(|it| group.members.contains(it)), "{id:?} has no leader");
         group.protocol = group.members.elect_protocol();
         group.enter(State::CompletingRebalance, now.wall);
         let ends = after(now, group.rebalance_timeout_ms());
@@ -335,6 +337,7 @@ impl<K> Coordinator<K> {
                 member.session_ends = after(now, member.session_timeout_ms);
             }
         }
+        debug_assert_eq!(group.members.joining(), 0, "joins of group {id:?} are not answered");
         self.arm_for(id, group);
     }
 

@@ -187,7 +187,15 @@ impl<K> Members<K> {
         {
             self.instances.remove(instance);
         }
+        self.assert_counters();
         Some(member)
+    }
+
+    fn assert_counters(&self) {
+        let (members, joining, instances) = (self.by_id.len(), self.joining, self.instances.len());
+        debug_assert!(joining <= members, "{joining} of {members} members are joining");
+        debug_assert!(instances <= members, "{instances} of {members} members are static");
+        debug_assert!(members > 0 || self.support.is_empty(), "no member is left for the protocols {:?}", self.support);
     }
 
     /// Replaces a member's protocols.

@@ -277,6 +277,7 @@ impl SharePartition {
             }
             self.extend(offsets.end);
             self.change(offsets, |span, counts| {
+                debug_assert_eq!(span.state, AVAILABLE, "offsets {:?} are acquired", span.offsets);
                 span.state = State::Acquired { member: member.clone(), until: now + limits.lock };
                 span.deliveries = span.deliveries.saturating_add(1);
                 counts.delivered += span.records();
@@ -471,6 +472,7 @@ impl SharePartition {
         let mut spans = Vec::from(std::mem::take(&mut self.spans));
         let joins_complete = self.waits.backs_off();
         spans.dedup_by(|next, span| {
+            debug_assert_eq!(span.offsets.end, next.offsets.start, "the window has a gap or an overlap");
             if joins_complete && span.is_complete() && next.is_complete() {
                 // The higher values replace both ranges at the coordinator, see `ShareState::merged`.
                 (span.offsets.end, span.deliveries) = (next.offsets.end, span.deliveries.max(next.deliveries));
@@ -498,5 +500,9 @@ impl SharePartition {
         // The capacity stays proportional to the window.
         spans.shrink_to((2 * spans.len()).max(16));
         self.spans = spans.into();
+        if let Some(first) = self.spans.front() {
+            debug_assert_eq!(first.offsets.start, self.start, "the window does not begin at the start offset");
+            debug_assert!(!first.is_complete(), "the window begins with the complete offsets {:?}", first.offsets);
+        }
     }
 }

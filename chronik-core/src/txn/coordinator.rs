@@ -10,6 +10,7 @@
 //! **Time-outs** are measured with the monotonic clock. Only the age of transactions that were begun before a restart is
 //! determined from the wall clock.
 
+mod invariants;
 mod requests;
 
 pub use self::requests::EndRequest;
@@ -289,6 +290,7 @@ impl<K> Coordinator<K> {
     }
 
     fn write(&mut self, id: &str, next: Option<Transaction>, on_commit: OnCommit<K>) {
+        self.assert_may_write(id, next.as_ref());
         let change = Change { id: id.to_owned(), next };
         let written = self.journal.write(id, vec![change], on_commit, |change| apply(&mut self.entries, change));
         self.effects.push_back(written);

@@ -44,6 +44,7 @@ impl<R> Held<R> {
 
     /// The first request of an id.
     pub fn first(&self, id: &str) -> Option<&R> {
+        debug_assert_eq!(self.queues.contains_key(id), self.timers.is_set(id), "{id:?} lacks a queue or its timer");
         self.queues.get(id)?.front().map(|(_, request)| request)
     }
 

@@ -85,6 +85,7 @@ fn range(members: &[Subscriber<'_>], topics: &BTreeMap<TopicId, i32>) -> Vec<Par
                 assigned[*at].insert(topic, (next..end).collect());
                 next = end;
             }
+            debug_assert_eq!(next, count.max(0), "the ranges do not cover the partitions of topic {topic}");
         }
     }
     assigned

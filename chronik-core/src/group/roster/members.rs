@@ -105,6 +105,7 @@ pub(in crate::group) fn adopt<P: Protocol, K>(
     let target = group.targets().get(id).map_or(&none, |target| &target.partitions);
     let is_taken = |unit: &P::Unit, partition| P::is_taken(group, id, unit, partition);
     let next = reconciliation::next(is_taken, current, &Goal { epoch, target, units: &units, owned });
+    reconciliation::assert_step(is_taken, current, &next, target);
     let (is_changed, has_other_partitions) = (next != *current, next.assigned != current.assigned);
     let deadline = after(now, P::rebalance_timeout_ms(member));
     let is_classic = P::classic_session_timeout_ms(member).is_some();

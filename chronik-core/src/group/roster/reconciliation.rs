@@ -7,6 +7,7 @@
 
 use super::records::{Assigned, Current, Partitions, Progress, partitions};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 /// What a member is to adopt.
 pub struct Goal<'a, U> {
@@ -68,6 +69,27 @@ pub fn next<U: Clone + Ord>(
         progress: if waits { Progress::Waiting } else { Progress::Stable },
         assigned,
         revoking: BTreeMap::new(),
+    }
+}
+
+/// Checks the result of [`next`] in debug builds. It visits only the partitions of this member, as that function does.
+pub(super) fn assert_step<U: Debug + Ord>(
+    is_taken: impl Fn(&U, i32) -> bool,
+    current: &Current<U>,
+    next: &Current<U>,
+    target: &Partitions<U>,
+) {
+    if !cfg!(debug_assertions) {
+        return;
+    }
+    let is_revoking = next.progress == Progress::Revoking;
+    debug_assert!(!is_revoking || next.epoch == current.epoch, "a member gets epoch {} while it revokes", next.epoch);
+    for (unit, partition) in partitions(&next.assigned) {
+        if current.assigned.get(unit).is_none_or(|had| !had.contains_key(&partition)) {
+            debug_assert!(!is_revoking, "a member gets partition {partition} of {unit:?} while it revokes");
+            debug_assert!(contains(target, unit, partition), "partition {partition} of {unit:?} is not in the target");
+            debug_assert!(!is_taken(unit, partition), "partition {partition} of {unit:?} belongs to another member");
+        }
     }
 }
 

@@ -41,6 +41,7 @@ pub fn assign(members: &[Subscriber<'_>], topics: &Partitions) -> Vec<Partitions
                     owners.push(next);
                 }
             }
+            debug_assert_eq!(owners.len(), sharing, "partition {partition} of {topic} has another number of members");
             for at in owners {
                 assigned[at].entry(*topic).or_default().insert(*partition);
             }

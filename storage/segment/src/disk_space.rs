@@ -72,7 +72,8 @@ impl SpaceBudget {
 
     /// Releases the memory of a frame that was written or will never be written.
     pub fn give_back(&self, frame_bytes: u64) {
-        self.unwritten_bytes.fetch_sub(frame_bytes, Ordering::Relaxed);
+        let held = self.unwritten_bytes.fetch_sub(frame_bytes, Ordering::Relaxed);
+        debug_assert!(frame_bytes <= held, "{frame_bytes} bytes are released, but only {held} were reserved");
     }
 
     pub fn set_full(&self, is_full: bool) {

@@ -156,6 +156,7 @@ impl Open {
                 None => break,
             }
         }
+        debug_assert!(self.by_number.len() <= files_max, "{} files stay open, of {files_max}", self.by_number.len());
         closed
     }
 

@@ -7,10 +7,10 @@
 //!
 //! **Invariants.**
 //! - No system call is made and no other log is locked while the lock is held.
-//! - A log has at most one writer. It has none only if the queue is empty or waits for a missing resource, such as
+//! - A log has at most one writer. A writer ends only if the queue is empty or waits for a missing resource, such as
 //!   space on the device or a file descriptor. An append that is queued while there is a writer will therefore be
 //!   written.
-//! - Only a write or sync with an unknown outcome marks the log as failed.
+//! - Only a write or sync with an unknown outcome marks the log as failed, or an append while a received file is added.
 //! - Runs that are not in the tail are written.
 //! - `start ≤ durable_end ≤ written_end ≤ end` in every reported state.
 
@@ -20,6 +20,7 @@ mod draft;
 mod free;
 mod in_files;
 mod inspect;
+mod invariants;
 mod loans;
 mod lookup;
 mod order;
@@ -138,7 +139,7 @@ struct Inner {
 /// The extent of a log, and the leader epochs at its ends.
 struct Offsets {
     start: Offset,
-    /// The start offset that survives a power failure.
+    /// The start offset that survives a power failure, or the start of a queued reset if that is lower.
     durable_start: Offset,
     end: Offset,
     written_end: Offset,
@@ -418,7 +419,7 @@ impl Inner {
         };
         let durable_end = self.offsets.durable_end.max(start);
         let Totals { bytes, max_timestamp } = self.totals();
-        LogState {
+        let state = LogState {
             start,
             end: self.offsets.end,
             written_end: self.offsets.written_end.max(durable_end),
@@ -426,7 +427,9 @@ impl Inner {
             bytes,
             last_epoch: self.offsets.last_epoch,
             max_timestamp,
-        }
+        };
+        self.assert_reported(&state);
+        state
     }
 
     fn segment_of(&self, number: u64) -> Option<&Segment> {

@@ -94,6 +94,10 @@ impl Tail {
         self.runs.front()
     }
 
+    pub fn unwritten_runs(&self) -> usize {
+        self.runs.len() - self.written
+    }
+
     pub fn push(&mut self, run: TailRun) {
         self.runs.push_back(run);
     }

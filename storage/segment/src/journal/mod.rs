@@ -352,6 +352,7 @@ impl Journal {
             }
             Err(_) => outcomes.left.extend(outcomes.durable.drain(..).chain(outcomes.next_batch.drain(..))),
         }
+        debug_assert!(outcomes.next_batch.is_empty() || !outcomes.durable.is_empty(), "a full batch has no round");
         outcomes
     }
 
@@ -390,6 +391,8 @@ impl Journal {
     ) -> Result<(), NotWritten> {
         let (slot, bytes) = (&mut state.slots[state.active], draft.file_bytes(0));
         let Some(file) = slot.file.clone() else { return Err(NotWritten::Full) };
+        debug_assert!(!state.failed, "a batch is written to a journal whose contents are unknown");
+        debug_assert!(slot.position + bytes <= state.file_bytes, "{bytes} bytes do not fit at {}", slot.position);
         let batch = draft.finish(slot.generation, slot.sequence);
         let written = write_all(&*file, &batch, slot.position);
         match written.and_then(|()| file.sync_data()) {

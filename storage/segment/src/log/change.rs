@@ -149,6 +149,7 @@ impl SegmentLog {
         inner.reads.bookmarks.clear();
         inner.reads.verified.clear();
         inner.offsets.start = start;
+        inner.offsets.durable_start = inner.offsets.durable_start.min(start);
         inner.offsets.end = start;
         inner.offsets.written_end = start;
         inner.offsets.durable_end = start;
@@ -200,6 +201,8 @@ impl SegmentLog {
                     Change::Cut { end, era, .. } if *era == inner.era => {
                         inner.offsets.written_end = inner.offsets.written_end.max(*end)
                     }
+                    // After a later reset, this start no longer describes the log.
+                    _ if inner.writer.queue.iter().any(|op| matches!(op, Op::Change(Change::Reset { .. }))) => {}
                     Change::Advance { start, .. } | Change::Reset { start, .. } => inner.offsets.durable_start = *start,
                     Change::Cut { .. } | Change::Close => {}
                 }
@@ -371,10 +374,11 @@ impl SegmentLog {
         }
         let mut outcomes = Outcomes::default();
         let mut inner = self.inner();
+        let super::Offsets { durable_end, end, .. } = inner.offsets;
+        debug_assert!(inner.failed.is_some() || durable_end == end, "{durable_end} of {end} is durable at the close");
         inner.closing.released = true;
         let answer = inner.failed.clone().map_or(Ok(()), |cause| Err(WalError::Failed(cause)));
         inner.closing.waiters.drain(..).for_each(|done| outcomes.other(done, answer.clone()));
-        let end = inner.offsets.end;
         let freed = inner.tail.clear(end);
         let dirty = std::mem::take(&mut inner.syncs.dirty);
         let segments: Vec<_> = inner.segments.iter().map(|segment| segment.file.number).collect();

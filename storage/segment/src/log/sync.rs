@@ -126,6 +126,7 @@ impl SegmentLog {
 
     fn add_to_syncer(&self, mut inner: MutexGuard<'_, Inner>) {
         if let Some(log) = self.arc() {
+            debug_assert!(!inner.syncs.is_scheduled, "log {} gets two sync rounds at once", self.id);
             inner.syncs.is_scheduled = true;
             let awaits_rewrite = inner.syncs.awaits_rewrite;
             drop(inner);
@@ -152,6 +153,7 @@ impl SegmentLog {
         self.write_on_this_thread();
         let began = self.shared.threads.now();
         let mut inner = self.inner();
+        debug_assert!(!inner.syncs.awaits_rewrite || inner.failed.is_some(), "a round begins before the rewrite");
         inner.seal_pending = false;
         inner.syncs.pacing.begin_round();
         let dirty_bytes = std::mem::take(&mut inner.syncs.dirty_bytes);
@@ -188,6 +190,7 @@ impl SegmentLog {
         let took = round.began.zip(self.shared.threads.now()).map(|(began, now)| now.saturating_sub(began));
         let wait_max = took.unwrap_or_default().min(self.shared.options.sync.gather_wait);
         let mut inner = self.inner();
+        debug_assert!(inner.syncs.is_scheduled, "log {} reports a round that is not scheduled", self.id);
         let wait = inner.syncs.pacing.end_round(wait_max);
         if round.is_in_journal {
             inner.writer.preallocation.note_journal();
@@ -222,6 +225,7 @@ impl SegmentLog {
     pub fn end_round(&self, round: Round) {
         self.write_due_indexes();
         let mut inner = self.inner();
+        inner.assert_invariants();
         inner.syncs.is_scheduled = false;
         self.sync_if_due(inner);
         self.close_if_durable();

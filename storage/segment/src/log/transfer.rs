@@ -15,6 +15,7 @@ use crate::segment::{RunInfo, Segment, SegmentFile};
 use chronik_base::ids::{LeaderEpoch, Offset};
 use chronik_base::pending::{Done, Started};
 use chronik_base::wal::{Cause, Chunk, FileInfo, IncomingFile, SealedFile, WalError};
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -81,6 +82,11 @@ impl SegmentLog {
         }
         let segment = draft.take_renamed();
         let mut inner = self.inner();
+        // Appends do not wait for the lock `changing`.
+        if inner.offsets.end != segment.file.base {
+            drop(inner);
+            return Err(self.fail_for(io::Error::other("records were appended at the offsets of a received file")));
+        }
         inner.reads.verified.add(segment.file.number, 0..segment.boundary.data);
         (inner.offsets.end, inner.offsets.written_end) = (segment.end, segment.end);
         inner.offsets.last_epoch = segment.last_epoch;

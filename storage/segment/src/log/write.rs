@@ -152,6 +152,7 @@ impl SegmentLog {
             }
         }
         inner.writer.is_writing = false;
+        inner.assert_invariants();
         self.sync_if_due(inner);
     }
 
@@ -361,6 +362,7 @@ impl Inner {
     }
 
     fn next(&mut self, context: WriterContext, batches: usize) -> Next {
+        debug_assert!(self.writer.is_writing, "a thread takes operations without the writer's role");
         let handing_over = context == WriterContext::Caller && batches >= CALLER_BATCHES_MAX;
         match self.writer.queue.front() {
             None => return Next::Nothing,

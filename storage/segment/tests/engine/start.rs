@@ -2,6 +2,7 @@
 
 use crate::bench::{Bench, bytes_of, path};
 use chronik_base::ids::Offset;
+use chronik_base::pending::Pending;
 use chronik_base::wal::{Run, SegmentInfo, WalError};
 use chronik_conformance::wal::run_of;
 use chronik_kit::disk::{Kind, SimDisk};
@@ -85,4 +86,26 @@ fn a_repeated_call_stores_the_start_and_deletes_the_segments_below_it() {
     bench.truncate_prefix(runs[0].base.0).expect("the disk works");
     assert!(!has_first());
     check_survives(&bench, &runs);
+}
+
+#[test]
+fn the_stored_start_does_not_count_while_a_reset_below_it_is_queued() {
+    let bench = Bench::open(&SimDisk::with_holes(), 1).expect("an empty disk is usable");
+    let start = bench.fill(60)[50].base;
+    bench.truncate_prefix(start.0).expect("the disk works");
+    // No thread runs until the calls are driven.
+    let earlier = Pending::start(|done| bench.log.wal.truncate_prefix(start + 1, done));
+    let reset = Pending::start(|done| bench.log.wal.reset(Offset(1), done));
+    let append = bench.log.order(run_of(1, 2, 0, 0, 100)).expect("the log ends at 1");
+    let advance = Pending::start(|done| bench.log.wal.truncate_prefix(Offset(3), done));
+    let offsets = || {
+        let state = bench.log.wal.state();
+        [state.start, state.durable_end, state.written_end, state.end].map(|offset| offset.0)
+    };
+    assert_eq!(offsets(), [1, 1, 1, 3]);
+    bench.threads.drive(earlier).expect("the disk works");
+    bench.threads.drive(reset).expect("the disk works");
+    bench.threads.drive(append).expect("the disk works");
+    bench.threads.drive(advance).expect("the disk works");
+    assert_eq!(offsets(), [3; 4]);
 }

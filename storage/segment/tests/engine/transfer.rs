@@ -5,8 +5,8 @@ use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
 use chronik_base::rng::Rng;
 use chronik_base::wal::{FileInfo, Run, Segmented, WalError};
-use chronik_conformance::wal::run_of;
-use chronik_kit::disk::SimDisk;
+use chronik_conformance::wal::{Log, run_of};
+use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::SegmentOptions;
 
 fn open(disk: &SimDisk, format: i16) -> Option<Bench> {
@@ -160,4 +160,16 @@ fn only_segments_of_small_runs_are_offered_as_files() {
         let offered = |from| segmented(&bench).sealed_file(Offset(from)).map(|file| file.info().base);
         assert_eq!([0, 4].map(offered), [Some(Offset(2)), None], "format {format}");
     }
+}
+
+#[test]
+fn an_append_during_the_commit_of_a_file_fails_the_log() {
+    let (_, runs, info, bytes) = sender(1);
+    let bench = open(&SimDisk::with_holes(), 1).expect("an empty disk is usable");
+    prepare(&bench, &runs, info).expect("the disk works");
+    let log = Log { wal: bench.log.wal.clone() };
+    let run = run_of(info.base.0, info.end.0 - info.base.0 + 1, 0, 0, 100);
+    bench.disk.meanwhile(Kind::Rename, move || drop(log.order(run).expect("the log ends at the file's base")));
+    let outcome = receive(&bench, info, &bytes);
+    assert!(matches!(outcome, Err(WalError::Failed(_))), "both have the same offsets: {:?}", outcome.err());
 }

@@ -23,8 +23,8 @@ pub fn warnings(level: Level, used: &[Used], build: Duration) -> Vec<String> {
         let limit = build.mul_f64(budget.builds);
         if sum > limit {
             warnings.push(format!(
-                "the tests of {} took {} s of processor time. Their budget is {} s, which is {} times the build. Move slow tests \
-                 to a later level in tests/runner/src/plan.rs; target/tests-times has their times",
+                "the tests of {} took {} s of processor time. Their budget is {} s, which is {} times the build. Add slow tests \
+                 to tests/runner/src/slow.rs; target/tests-times has their times",
                 budget.option,
                 sum.as_secs(),
                 limit.as_secs(),

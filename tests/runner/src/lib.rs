@@ -6,7 +6,7 @@
 //! - [`jobs`]: runs processes at the same time, each with a time limit.
 //! - [`passed`]: remembers the tests that have passed with the present inputs.
 //! - [`summary`]: counts the results. [`options`]: what a run selects. [`tools`]: installs clients and tools.
-//! - [`budget`]: warns if the quick run or CI needs too much processor time.
+//! - [`slow`]: the tests that only the full run has. [`budget`]: warns if the quick run or CI needs too much processor time.
 //! - [`run`]: puts it all together.
 
 pub mod affected;
@@ -18,6 +18,7 @@ pub mod part;
 pub mod passed;
 pub mod plan;
 pub mod run;
+pub mod slow;
 pub mod summary;
 pub mod tools;
 pub mod workspace;

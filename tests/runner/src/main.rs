@@ -46,16 +46,7 @@ fn list(options: &Options) -> chronik_runner::Result<()> {
 
 /// `None` if nothing is to run.
 fn options() -> Result<Option<Options>, String> {
-    let mut options = Options {
-        level: Level::Full,
-        names: Vec::new(),
-        prefix: String::new(),
-        changed: None,
-        affected: None,
-        again: false,
-        portable: false,
-        has_limits: true,
-    };
+    let mut options = Options::default();
     let mut levels = Vec::new();
     let mut only_lists = false;
     for argument in std::env::args().skip(1) {

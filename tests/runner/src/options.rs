@@ -24,6 +24,22 @@ pub struct Options {
     pub has_limits: bool,
 }
 
+/// The full run.
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            level: Level::Full,
+            names: Vec::new(),
+            prefix: String::new(),
+            changed: None,
+            affected: None,
+            again: false,
+            portable: false,
+            has_limits: true,
+        }
+    }
+}
+
 impl Options {
     /// Returns the selected parts. The summary gets the others.
     pub fn select(&self, workspace: &Workspace, summary: &mut Summary) -> Result<Vec<&'static Part>> {
@@ -58,6 +74,11 @@ impl Options {
     /// Whether the tests of this part run although they have passed before.
     pub fn repeats(&self, part: &Part) -> bool {
         self.again || !self.names.is_empty() && !part.resumes
+    }
+
+    /// Whether the [slow](crate::slow) tests of this part run. The portable build is a part of the full run.
+    pub fn has_slow_tests(&self, part: &Part) -> bool {
+        self.portable || self.level.max(part.level) >= Level::Full
     }
 
     pub fn optimises(&self, part: &Part) -> bool {

@@ -8,6 +8,7 @@ use crate::options::Options;
 use crate::part::{self, Content, Level, Load, Part};
 use crate::passed::{self, Passed};
 use crate::plan::{FIXED_SEEDS, OPTIMISED, PARTS, SEARCH_BUILD, TOOLS};
+use crate::slow;
 use crate::summary::{Summary, excerpt, failed_among, omissions};
 use crate::tools::Tools;
 use crate::workspace::{Program, Workspace};
@@ -171,8 +172,8 @@ pub fn check_plan(parts: &[Part], programs: &[Program]) -> Result<()> {
         let free = tests.iter().filter(|test| part::owner(parts, package, test, ignored.contains(*test)).is_none());
         wrong.extend(free.map(|test| format!("the test {test} of {package} belongs to no part")));
     }
-    for pattern in parts.iter().flat_map(Part::patterns) {
-        let (package, beginning) = part::split(pattern);
+    for pattern in parts.iter().flat_map(Part::patterns).map(ToString::to_string).chain(slow::patterns()) {
+        let (package, beginning) = part::split(&pattern);
         let built: Vec<_> = programs.iter().filter(|it| it.package == package).flat_map(|it| &it.tests).collect();
         if !built.is_empty() && !built.iter().any(|test| test.starts_with(beginning)) {
             wrong.push(format!("the pattern {pattern:?} matches no test"));
@@ -180,7 +181,7 @@ pub fn check_plan(parts: &[Part], programs: &[Program]) -> Result<()> {
     }
     match wrong.is_empty() {
         true => Ok(()),
-        false => Err(format!("{}. Correct tests/runner/src/plan.rs", wrong.join("; ")).into()),
+        false => Err(format!("{}. Correct plan.rs or slow.rs in tests/runner/src", wrong.join("; ")).into()),
     }
 }
 
@@ -217,7 +218,11 @@ impl Run<'_> {
                 Content::Again(_) => true,
                 _ => part::owner(PARTS, package, test, ignored.contains(*test)).is_some_and(|it| it.name == part.name),
             };
-            let names = tests.iter().filter(|test| part.matches(package, test)).filter(belongs).cloned().collect();
+            let mut names =
+                Vec::from_iter(tests.iter().filter(|test| part.matches(package, test)).filter(belongs).cloned());
+            if !self.options.has_slow_tests(part) {
+                names.retain(|test| !slow::is_slow(package, test));
+            }
             all.push(Tests { program: Some(program), names });
         }
         let mut left = Vec::new();
@@ -295,6 +300,7 @@ impl Run<'_> {
 
     fn test(&self, progress: &mut [Progress], summary: &mut Summary) -> Result<()> {
         let jobs = self.jobs(progress, summary);
+        summary.lacks_slow_tests = progress.iter().any(|own| !self.options.has_slow_tests(own.part));
         let count = |job: &Job<Task<'_>>| if let Task::Test(_, tests) = &job.tag { tests.names.len() } else { 0 };
         println!("== running {} tests; {} have passed before", jobs.iter().map(count).sum::<usize>(), summary.passed);
         if jobs.is_empty() {

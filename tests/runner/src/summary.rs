@@ -24,6 +24,7 @@ pub struct Summary {
     /// The checks that tests have left out on this machine, each with its part.
     #[doc(hidden)]
     pub omitted: BTreeSet<String>,
+    pub lacks_slow_tests: bool,
     /// They do not fail the run.
     pub warnings: Vec<String>,
 }
@@ -85,6 +86,9 @@ impl fmt::Display for Summary {
             if !parts.is_empty() {
                 writeln!(f, "{} parts {what}: {}", parts.len(), parts.join(" "))?;
             }
+        }
+        if self.lacks_slow_tests {
+            writeln!(f, "the tests in tests/runner/src/slow.rs were skipped (./tests/run PART runs those of a part)")?;
         }
         self.warnings.iter().try_for_each(|what| writeln!(f, "WARNING: {what}"))?;
         self.not_run.iter().chain(&self.omitted).try_for_each(|what| writeln!(f, "NOT RUN: {what}"))?;

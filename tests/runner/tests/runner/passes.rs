@@ -2,7 +2,6 @@
 
 use chronik_runner::inputs::Snapshot;
 use chronik_runner::options::Options;
-use chronik_runner::part::Level;
 use chronik_runner::passed::Passed;
 use chronik_runner::plan::PARTS;
 use chronik_runner::summary::Summary;
@@ -27,14 +26,9 @@ fn a_pass_counts_for_its_part_and_inputs_until_it_is_forgotten() {
 fn the_mutants_run_only_when_they_are_named_and_keep_their_passes() {
     let workspace = Workspace::read().expect("cargo reads it");
     let options = |names: &[&str], again| Options {
-        level: Level::Full,
         names: names.iter().map(ToString::to_string).collect(),
-        prefix: String::new(),
-        changed: None,
-        affected: None,
         again,
-        portable: false,
-        has_limits: true,
+        ..Options::default()
     };
     let repeated = |options: Options| {
         let parts = options.select(&workspace, &mut Summary::default()).expect("no commit is compared");

@@ -1,8 +1,10 @@
 //! Which tests and packages a run takes.
 
+use chronik_runner::options::Options;
 use chronik_runner::part::{Level, Part, owner, split};
 use chronik_runner::plan::PARTS;
 use chronik_runner::run::check_plan;
+use chronik_runner::slow::{self, is_slow};
 use chronik_runner::workspace::{Program, Workspace};
 use std::collections::BTreeSet;
 
@@ -28,13 +30,26 @@ fn a_test_without_a_part_and_a_pattern_without_a_test_are_errors() {
     let why = check_plan(PARTS, &[program]).expect_err("both are wrong").to_string();
     assert!(why.contains("the test new of chronik-e2e belongs to no part"), "{why}");
     assert!(why.contains("the pattern \"chronik-e2e chaos::\" matches no test"), "{why}");
+    assert!(why.contains("the pattern \"chronik-e2e cluster::all_nodes_measure\" matches no test"), "{why}");
+}
+
+#[test]
+fn a_slow_test_keeps_its_part_and_runs_in_the_full_run() {
+    assert!(is_slow("chronik", "repairs::any") && !is_slow("chronik-e2e", "repairs::any"));
+    assert!(!is_slow("chronik", "repairs::small_files::any") && !is_slow("chronik", "records::any"));
+    let part = owner(PARTS, "chronik", "repairs::any", false).expect("a part");
+    assert_eq!((part.name, part.level), ("repairs", Level::Ci));
+    let runs_at = |level| Options { level, ..Options::default() }.has_slow_tests(part);
+    assert_eq!([Level::Quick, Level::Ci, Level::Full].map(runs_at), [false, false, true]);
+    assert!(Options { level: Level::Quick, portable: true, ..Options::default() }.has_slow_tests(part));
 }
 
 /// A run checks only the patterns of the packages that it has built.
 #[test]
 fn each_pattern_names_a_package() {
     let workspace = Workspace::read().expect("cargo reads it");
-    for (package, _) in PARTS.iter().flat_map(Part::patterns).map(|pattern| split(pattern)) {
+    for pattern in PARTS.iter().flat_map(Part::patterns).map(ToString::to_string).chain(slow::patterns()) {
+        let (package, _) = split(&pattern);
         assert!(package == "*" || workspace.packages.contains_key(package), "{package} is no package");
     }
 }

@@ -10,7 +10,7 @@
 //! - A log has at most one writer. A writer ends only if the queue is empty or waits for a missing resource, such as
 //!   space on the device or a file descriptor. An append that is queued while there is a writer will therefore be
 //!   written.
-//! - Only a write or sync with an unknown outcome marks the log as failed, or an append while a received file is added.
+//! - Only a write or sync with an unknown outcome marks the log as failed.
 //! - Runs that are not in the tail are written.
 //! - `start ≤ durable_end ≤ written_end ≤ end` in every reported state.
 
@@ -161,6 +161,8 @@ struct Writer {
     stalls: u32,
     /// Truncations and resets that are ordered but not done.
     cuts_pending: usize,
+    /// A received file is being renamed. An append would get its offsets.
+    is_adding_file: bool,
     preallocation: Preallocation,
     writeback: Writeback,
 }

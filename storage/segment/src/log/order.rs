@@ -37,6 +37,8 @@ impl SegmentLog {
             Some(Refused::Closed)
         } else if inner.failed.is_some() {
             Some(Refused::Failed)
+        } else if inner.writer.is_adding_file {
+            Some(Refused::Busy)
         } else if run.base < inner.offsets.end || run.next_offset <= run.base {
             Some(Refused::OutOfOrder { expected: inner.offsets.end })
         } else if run.epoch < inner.offsets.last_epoch {

@@ -15,7 +15,6 @@ use crate::segment::{RunInfo, Segment, SegmentFile};
 use chronik_base::ids::{LeaderEpoch, Offset};
 use chronik_base::pending::{Done, Started};
 use chronik_base::wal::{Cause, Chunk, FileInfo, IncomingFile, SealedFile, WalError};
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -73,20 +72,20 @@ impl SegmentLog {
             self.inner().values.tables = Tables::Yes;
         }
         let _changing = self.changing();
-        self.inner().check_continues(incoming)?;
+        let mut inner = self.inner();
+        inner.check_continues(incoming)?;
+        // Appends do not wait for the lock `changing`.
+        inner.writer.is_adding_file = true;
+        drop(inner);
         let draft = &mut incoming.draft;
-        match self.shared.disk.rename(&draft.path, &draft.segment.file.path()) {
-            Ok(()) => {}
-            Err(error) if Shortage::of(&error).is_some() => return Err(unchanged(error)),
-            Err(error) => return Err(self.fail_for(error)),
+        if let Err(error) = self.shared.disk.rename(&draft.path, &draft.segment.file.path()) {
+            let why = if Shortage::of(&error).is_some() { unchanged(error) } else { self.fail_for(error) };
+            self.inner().writer.is_adding_file = false;
+            return Err(why);
         }
         let segment = draft.take_renamed();
         let mut inner = self.inner();
-        // Appends do not wait for the lock `changing`.
-        if inner.offsets.end != segment.file.base {
-            drop(inner);
-            return Err(self.fail_for(io::Error::other("records were appended at the offsets of a received file")));
-        }
+        inner.writer.is_adding_file = false;
         inner.reads.verified.add(segment.file.number, 0..segment.boundary.data);
         (inner.offsets.end, inner.offsets.written_end) = (segment.end, segment.end);
         inner.offsets.last_epoch = segment.last_epoch;

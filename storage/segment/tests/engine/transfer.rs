@@ -4,7 +4,7 @@ use crate::bench::{Bench, bytes_of, options, path};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
 use chronik_base::rng::Rng;
-use chronik_base::wal::{FileInfo, Run, Segmented, WalError};
+use chronik_base::wal::{FileInfo, Refused, Run, Segmented, WalError};
 use chronik_conformance::wal::{Log, run_of};
 use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::SegmentOptions;
@@ -163,13 +163,18 @@ fn only_segments_of_small_runs_are_offered_as_files() {
 }
 
 #[test]
-fn an_append_during_the_commit_of_a_file_fails_the_log() {
+fn an_append_during_the_commit_of_a_file_is_refused() {
     let (_, runs, info, bytes) = sender(1);
     let bench = open(&SimDisk::with_holes(), 1).expect("an empty disk is usable");
     prepare(&bench, &runs, info).expect("the disk works");
     let log = Log { wal: bench.log.wal.clone() };
     let run = run_of(info.base.0, info.end.0 - info.base.0 + 1, 0, 0, 100);
-    bench.disk.meanwhile(Kind::Rename, move || drop(log.order(run).expect("the log ends at the file's base")));
-    let outcome = receive(&bench, info, &bytes);
-    assert!(matches!(outcome, Err(WalError::Failed(_))), "both have the same offsets: {:?}", outcome.err());
+    let (refusal, refusals) = std::sync::mpsc::channel();
+    bench.disk.meanwhile(Kind::Rename, move || refusal.send(log.order(run).err()).expect("the test waits"));
+    receive(&bench, info, &bytes).expect("the file follows the log");
+    assert!(matches!(refusals.try_recv(), Ok(Some(Refused::Busy))), "both have the same offsets");
+    assert_eq!(bench.log.wal.state().end, info.end);
+    let last_epoch = runs.last().expect("the sender has runs").epoch;
+    let next = Run { epoch: last_epoch, ..run_of(info.end.0, 1, 0, 0, 100) };
+    bench.threads.drive(bench.log.order(next).expect("appends continue")).expect("the disk works");
 }

@@ -69,7 +69,7 @@ fn options() -> Result<Option<Options>, String> {
             (name, None) if PARTS.iter().any(|part| part.name == name) => options.names.push(name.to_owned()),
             (name, Some(prefix)) if PARTS.iter().any(|part| part.name == name && part.resumes) => {
                 options.names.push(name.to_owned());
-                prefix.clone_into(&mut options.prefix);
+                options.prefixes.push(prefix.to_owned());
             }
             _ => return Err(format!("{argument} is neither an option nor a part")),
         }

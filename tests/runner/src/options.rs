@@ -13,8 +13,8 @@ pub struct Options {
     pub level: Level,
     /// Only these parts, if there are any.
     pub names: Vec<String>,
-    /// For a part that [resumes](Part::resumes): only its tests whose names begin with this.
-    pub prefix: String,
+    /// For a part that [resumes](Part::resumes): only its tests whose names begin with one of these, if there are any.
+    pub prefixes: Vec<String>,
     /// Only the packages that have changed, with the commit to compare with.
     pub changed: Option<Option<String>>,
     /// Only the parts that test the changed folders, with the commit to compare with.
@@ -30,7 +30,7 @@ impl Default for Options {
         Self {
             level: Level::Full,
             names: Vec::new(),
-            prefix: String::new(),
+            prefixes: Vec::new(),
             changed: None,
             affected: None,
             again: false,

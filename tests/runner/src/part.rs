@@ -62,8 +62,8 @@ pub struct Part {
     pub reads: &'static [&'static str],
     /// A command that must succeed first. It runs in the background, beside other parts.
     pub build: Option<&'static str>,
-    /// A command with many tests of its own, which continues where it has stopped. It runs the tests whose names begin with
-    /// `$PREFIX`, skips those in the file `$PASSES`, and adds a line there for each that passes.
+    /// A command with many tests of its own, which continues where it has stopped. It runs the tests whose names begin with one of
+    /// `$PREFIXES`, skips those in the file `$PASSES`, and adds a line there for each that passes.
     pub resumes: bool,
 }
 

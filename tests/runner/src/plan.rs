@@ -342,7 +342,7 @@ pub const PARTS: &[Part] = &[
     Part { load: Alone, limit: Duration::from_mins(45), clients: &[], ..real("aging", Named, 1, Tests(e2e!["aging::"])) },
     // It builds and searches a copy of the source, with all processors.
     Part { load: Alone, limit: Duration::from_hours(24), resumes: true, ..check("mutants", Named,
-        r#""$UNOPTIMISED/chronik-sim" --mutants="$PREFIX" --passes "$PASSES" --starts 1 --seeds 3000"#) },
+        r#""$UNOPTIMISED/chronik-sim" --mutants="$PREFIXES" --passes "$PASSES" --starts 1 --seeds 3000"#) },
     // It has its own directory, so that its build runs beside other parts. Its tests take all processors.
     Part { load: Alone, build: Some(PORTABLE_BUILD), ..check("portable", Full,
         r#"CARGO_TARGET_DIR="$TARGET_DIRECTORY/portable" CARGO_INCREMENTAL=0 tests/run --quick --portable $AGAIN"#) },

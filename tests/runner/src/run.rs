@@ -289,7 +289,7 @@ impl Run<'_> {
             jobs.extend(left.into_iter().map(|tests| {
                 let mut command = self.command(part, &tests);
                 if part.resumes {
-                    command.env("PREFIX", &self.options.prefix);
+                    command.env("PREFIXES", self.options.prefixes.join(","));
                     command.env("PASSES", own.passes.file().unwrap_or(Path::new("/dev/null")));
                 }
                 Job { command, load: part.load, limit, after: after.clone(), tag: Task::Test(index, tests) }
@@ -371,7 +371,10 @@ impl Run<'_> {
         };
         command.env("AGAIN", if self.options.repeats(part) { "--again" } else { "" });
         if part.optimised {
-            let built = if self.options.optimises(part) { "release/chronik" } else { "debug/chronik" };
+            // CI does not run its slow tests, so only this run can try them with the broker's assertions.
+            let is_slow = tests.program.is_some_and(|program| slow::is_slow(&program.package, &tests.names[0]));
+            let is_optimised = self.options.optimises(part) && !(is_slow && part.level <= Level::Ci);
+            let built = if is_optimised { "release/chronik" } else { "debug/chronik" };
             let built = self.workspace.target.join(built);
             command.env("CHRONIK_BIN", env::var_os("CHRONIK_BIN").map_or(built, |own| self.workspace.root.join(own)));
         }

@@ -26,7 +26,7 @@ fn a_file_selects_the_parts_that_test_its_folder() {
         ("chronik-api/packaging/helm/values.yaml", "pages chart rendered-chart monitoring", "broker lints mistakes"),
         ("storage/segment/src/lib.rs", "libraries broker fixed-seeds disks portable", "browser chart transports"),
         ("chronik-core/src/metadata/controller/mod.rs", "libraries long-tests random-seeds cluster", "browser image"),
-        ("chronik-core/host/src/kafka/dispatch.rs", "broker clients groups logins random-seeds", "chart tiers macos"),
+        ("chronik-core/host/src/kafka/dispatch.rs", "broker clients groups logins random-seeds", "chart browser macos"),
         ("chronik-core/host/src/kafka/handlers/produce.rs", "broker transactions chaos", "groups logins chart"),
         ("chronik-core/host/src/partitions/table.rs", "libraries cluster compaction random-seeds", "browser logins"),
         ("chronik-core/src/new/mod.rs", "libraries cluster browser image", "workflows"),

@@ -1,6 +1,6 @@
 //! Which mutants a run tests, and the file that lets it continue after an interruption.
 
-use super::Mutant;
+use super::{Mutant, Runs};
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
@@ -20,7 +20,9 @@ pub(super) fn select(mut mutants: Vec<Mutant>, prefixes: &str, passes: Option<&P
         Err(why) if why.kind() == io::ErrorKind::NotFound => String::new(),
         other => other?,
     };
-    let excused = mutants.extract_if(.., |mutant| mutant.excuse().is_some()).count();
+    // A search in vain takes an hour.
+    let is_searched = |mutant: &Mutant| matches!(mutant.runs, Runs::Seeds { .. });
+    let excused = mutants.extract_if(.., |mutant| is_searched(mutant) && mutant.excuse().is_some()).count();
     let found_before = mutants.extract_if(.., |mutant| text.lines().any(|line| line == mutant.name)).count();
     println!("mutants: {} to test, {found_before} found before, {excused} that need not be found", mutants.len());
     Ok(mutants)

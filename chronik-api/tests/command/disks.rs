@@ -216,6 +216,8 @@ fn followers_replace_a_leader_that_lacks_committed_records() {
     [1, 3, 2].into_iter().for_each(|node| cluster.stop(node));
     let logs = |name| cluster.path(name, 2).join("logs");
     fs::remove_dir_all(logs("data")).and_then(|()| fs::rename(logs("snapshot"), logs("data"))).expect("they exist");
+    // With this file, the node would know of its loss.
+    fs::remove_file(cluster.path("data", 2).join("watermarks.json")).expect("the stop has written it");
     (1..=2).for_each(|node| cluster.launch(node, &[]));
     cluster.wait("node 2 leads", |cluster| cluster.log(1).contains("the leader lacks records from offset"));
     // Node 3 is eligible, and node 1 is not.

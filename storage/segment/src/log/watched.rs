@@ -21,14 +21,43 @@ pub(crate) struct Watched<'a> {
     log: &'a SegmentLog,
     segment: u64,
     file: &'a dyn DiskFile,
-    /// The last value of [`DiskFile::blocks_read_by_thread`]. It is atomic only because a [`DiskFile`] is `Sync`.
+    /// The last value of [`DiskFile::blocks_read_by_thread`]. It is atomic only because a [`DiskFile`] is `Sync`. `None` if
+    /// nothing is sent from the file.
     blocks: Option<AtomicU64>,
 }
 
 impl SegmentLog {
     pub(crate) fn watched<'a>(&'a self, segment: &SegmentFile, file: &'a dyn DiskFile) -> Watched<'a> {
-        Watched { log: self, segment: segment.number, file, blocks: file.blocks_read_by_thread().map(AtomicU64::new) }
+        let blocks = if self.shared.options.send_from_files { file.blocks_read_by_thread() } else { None };
+        Watched { log: self, segment: segment.number, file, blocks: blocks.map(AtomicU64::new) }
     }
+}
+
+/// Reads like [`DiskFile::read_at`]. Calls `forget_from` with the position from which the device may fill the page cache.
+fn read_watched(
+    file: &dyn DiskFile,
+    blocks: &AtomicU64,
+    buffer: &mut [u8],
+    position: u64,
+    wait: Wait,
+    forget_from: impl FnOnce(u64),
+) -> io::Result<usize> {
+    // The first attempt never waits, so that the bytes are unverified before the device returns them.
+    let cached = file.read_at(buffer, position, Wait::No);
+    match cached {
+        Err(_) => forget_from(position - position % PAGE_BYTES),
+        // This is the end of the file, whose last page stays verified. But Linux 5.9 and 5.10 may also report a miss in this way.
+        Ok(0) => forget_from(position),
+        Ok(_) => {
+            // A read that finds its bytes can still start read-ahead. A fast device can also answer before the call returns.
+            let blocks_now = file.blocks_read_by_thread().unwrap_or(0);
+            if blocks.swap(blocks_now, Ordering::Relaxed) != blocks_now {
+                forget_from(position);
+            }
+            return cached;
+        }
+    }
+    if wait == Wait::Yes { file.read_at(buffer, position, wait) } else { cached }
 }
 
 impl DiskFile for Watched<'_> {
@@ -36,18 +65,7 @@ impl DiskFile for Watched<'_> {
         let Some(blocks) = &self.blocks else { return self.file.read_at(buffer, position, wait) };
         let reach = position.saturating_add(buffer.len() as u64 + READ_AHEAD_BYTES_MAX);
         let forget_from = |from: u64| self.log.inner().reads.verified.remove(self.segment, from..reach);
-        // The first attempt never waits, so that the bytes are unverified before the device returns them.
-        let cached = self.file.read_at(buffer, position, Wait::No);
-        if cached.is_err() {
-            forget_from(position - position % PAGE_BYTES);
-            return if wait == Wait::Yes { self.file.read_at(buffer, position, wait) } else { cached };
-        }
-        // A read that finds its bytes can still start read-ahead. A fast device can also answer before the call returns.
-        let blocks_now = self.file.blocks_read_by_thread().unwrap_or(0);
-        if blocks.swap(blocks_now, Ordering::Relaxed) != blocks_now {
-            forget_from(position);
-        }
-        cached
+        read_watched(self.file, blocks, buffer, position, wait, forget_from)
     }
 
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
@@ -60,5 +78,41 @@ impl DiskFile for Watched<'_> {
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.file.set_len(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file outside the page cache, on a kernel that reports a miss as the end of the file.
+    struct Evicted;
+
+    impl DiskFile for Evicted {
+        fn read_at(&self, buffer: &mut [u8], _: u64, wait: Wait) -> io::Result<usize> {
+            Ok(if wait == Wait::Yes { buffer.len() } else { 0 })
+        }
+
+        fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<usize> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn sync_data(&self) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
+
+    #[test]
+    fn only_a_read_that_waits_decides_where_the_file_ends() {
+        for (wait, expected) in [(Wait::Yes, 10), (Wait::No, 0)] {
+            let mut forgotten = None;
+            let forget_from = |from| forgotten = Some(from);
+            let read = read_watched(&Evicted, &AtomicU64::new(0), &mut [0; 10], PAGE_BYTES, wait, forget_from);
+            assert_eq!((read.expect("read"), forgotten), (expected, Some(PAGE_BYTES)));
+        }
     }
 }

@@ -29,6 +29,8 @@ pub(super) struct Election<'a> {
     pub eligible: &'a [NodeId],
     /// The eligible replicas that are not [`Comparison::unverified`].
     pub verified: &'a [NodeId],
+    /// Whether [`Comparison::committed`] is set, also by the event that causes this election.
+    pub expects_records: bool,
     /// See [`Comparison::lacking`].
     pub lacking: &'a BTreeSet<NodeId>,
     /// The other eligible replicas, if their brokers are registered.
@@ -58,7 +60,7 @@ impl Election<'_> {
     pub fn decide(&self) -> Elected {
         let mut elected = self.without_comparison();
         let Some(preferred) = elected.leader else { return Elected::default() };
-        let expects_records = self.was.comparison.committed.is_some();
+        let expects_records = self.expects_records;
         let checks_only_candidate = expects_records && !elected.is_unclean && elected.candidates.len() == 1;
         if !checks_only_candidate && (!self.compares_logs || elected.candidates.len() < 2) {
             elected.candidates.clear();

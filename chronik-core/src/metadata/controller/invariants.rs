@@ -7,25 +7,26 @@ use super::partition_state::{Lead, Loss};
 use crate::ids::NodeId;
 use crate::metadata::image::{Broker, Image, Partition};
 use crate::metadata::topic_config::TopicConfig;
+use std::collections::BTreeSet;
 
-/// Checks the result of an election among these eligible replicas.
-pub(super) fn assert_elected(elected: &Elected, eligible: &[NodeId], lead: Lead<'_>) {
+/// Checks the result of an election among these eligible replicas, of which some may be `lacking` committed records.
+pub(super) fn assert_elected(elected: &Elected, eligible: &[NodeId], lacking: &BTreeSet<NodeId>, lead: Lead<'_>) {
     let Some(leader) = elected.leader else {
         debug_assert!(!elected.is_unclean, "an election without a leader is unclean");
         return;
     };
     let ends = lead.log_ends();
-    if elected.candidates.is_empty() {
-        debug_assert!(
-            elected.is_unclean || eligible.contains(&leader),
-            "node {leader} wins a clean election, but only {eligible:?} are eligible"
-        );
-    } else {
-        debug_assert!(
-            ends.get(&leader).is_some_and(|elected| ends.values().all(|end| end <= elected)),
-            "node {leader} is elected without the best log of {ends:?}"
-        );
-    }
+    // Other replicas may have answered while the election could still become unclean.
+    let may_lead = |node: &NodeId| elected.is_unclean || eligible.contains(node) && !lacking.contains(node);
+    debug_assert!(
+        may_lead(&leader),
+        "node {leader} wins a clean election, but {eligible:?} are eligible, and {lacking:?} lack records"
+    );
+    let is_best = |best| ends.iter().all(|(node, end)| end <= best || !may_lead(node));
+    debug_assert!(
+        elected.candidates.is_empty() || ends.get(&leader).is_some_and(is_best),
+        "node {leader} is elected without the best log of {ends:?}"
+    );
 }
 
 /// Checks the in-sync set and the eligible leader replicas that follow the state `was`.
@@ -52,6 +53,10 @@ pub(super) fn assert_sets(was: &Partition, is: &Partition, config: &TopicConfig,
     debug_assert!(
         comparison.awaited.iter().chain(&comparison.unverified).all(|node| elr.contains(node)),
         "{comparison:?} names a replica that is not eligible: {elr:?}"
+    );
+    debug_assert!(
+        comparison.lacking.is_subset(&comparison.unverified),
+        "{comparison:?} names a verified replica that lacks records"
     );
     debug_assert!(
         isr.iter().all(|node| !uncompared.contains_key(node)),

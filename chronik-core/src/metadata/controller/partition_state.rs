@@ -181,6 +181,7 @@ pub(super) fn next_state(
             replicas: &is.replicas,
             eligible: &eligible,
             verified: &verified,
+            expects_records: is.comparison.committed.is_some(),
             lacking: &is.comparison.lacking,
             may_be_complete: &image.may_be_complete(&eligible, &is.comparison.lacking),
             last_leader,
@@ -189,7 +190,7 @@ pub(super) fn next_state(
             first: &first,
         };
         elected = election.decide();
-        assert_elected(&elected, &eligible, lead);
+        assert_elected(&elected, &eligible, &is.comparison.lacking, lead);
         leader = elected.leader;
         is.isr.extend(leader);
     }

@@ -148,6 +148,18 @@ fn the_only_eligible_replica_must_report_its_log() {
 }
 
 #[test]
+fn the_value_of_a_damaged_log_counts_in_the_election_that_its_registration_causes() {
+    let (mut cluster, log) = finalized(MIN_2);
+    cluster.fence(&[3]);
+    cluster.fence(&[1, 2]);
+    [2, 3].into_iter().for_each(|id| cluster.up(id, CRASHED));
+    let lost = Lost { damaged: vec![log], short: vec![(log, STORED)], ..Lost::NOTHING };
+    cluster.up(1, Start { lost, ..CRASHED });
+    let mut story = Story { cluster, log, comparisons: Comparisons::new(TIMEOUT), now: START };
+    assert_eq!(story.answer(&[(1, 0, 0), (2, 0, 50), (3, 0, 90)], 1), Some(3));
+}
+
+#[test]
 fn each_remedy_ends_the_wait_with_the_best_running_log() {
     let remedies: [fn(&mut Cluster); 4] = [
         |cluster| assert_eq!(cluster.elect(ElectionKind::Unclean, "t0"), Ok(())),

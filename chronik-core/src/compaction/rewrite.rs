@@ -87,7 +87,7 @@ impl Rewriter {
     /// move their position only with a record or a marker, and would never reach that offset. Kafka keeps its last record because
     /// it never compacts the newest segment.
     ///
-    /// An aborted record is never the last one, because its marker follows it.
+    /// An aborted record is removed in any case, because consumers of committed records skip it.
     #[doc(hidden)]
     #[must_use]
     pub fn keeping_last_before(self, end: Offset) -> Self {

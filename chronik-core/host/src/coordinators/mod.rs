@@ -6,6 +6,7 @@
 //! - [`loading`]: reads the records from the log. `topic`: creates the internal topic.
 //! - [`lookup`]: finds the coordinator of a group or transactional id in the cluster. [`peers`]: requests to other brokers.
 
+pub(crate) mod leadership;
 pub mod loading;
 pub mod lookup;
 pub use crate::cluster::forward as peers;

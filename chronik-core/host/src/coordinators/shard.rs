@@ -136,6 +136,10 @@ impl<K: Kind> Shard<K> {
         &self.partition
     }
 
+    pub(crate) fn kind(&self) -> &K {
+        &self.kind
+    }
+
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }

@@ -1,5 +1,6 @@
 //! Looks up the topics, partitions and replicas that clients name.
 
+use crate::coordinators::leadership::Leadership;
 use crate::kafka::broker::Broker;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::Call;
@@ -7,7 +8,6 @@ use crate::partitions::Partition as Replica;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::{Image, Partition, Topic};
 use chronik_core::security::{Operation, Resource};
-use chronik_core::vitals::confirmation::Followers;
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,14 +97,9 @@ pub fn leader(broker: &Broker, topic: &Topic, index: i32) -> Result<Arc<Replica>
 /// now: see [`chronik_core::vitals::confirmation`].
 pub(super) fn is_confirmed_leader(broker: &Broker, partition: &Replica) -> bool {
     let Some(cluster) = &broker.cluster else { return true };
-    let image = broker.metadata.image();
-    let Some(topic) = image.topic_by_id(partition.id().topic) else { return false };
-    let Some(state) = topic.partition(partition.index()) else { return false };
-    let is_electable = |node| state.elr.contains(node) || topic.config.unclean_leader_election_enable;
-    let has_successor_out_of_sync = state.replicas.iter().any(|node| *node != broker.node && is_electable(node));
-    let followers = partition.with_leader(|leader| Followers::of(leader.replicas(), has_successor_out_of_sync));
     let session = broker.config.cluster.session_timeout_ms.duration();
-    followers.is_some_and(|followers| cluster.controller_client.confirms_leader(followers, session))
+    let controller_client = &cluster.controller_client;
+    Leadership { node: broker.node, metadata: &broker.metadata, controller_client, session }.is_confirmed(partition)
 }
 
 /// The error code for a request whose replica was dropped in the meantime: its topic was deleted, or the replica was

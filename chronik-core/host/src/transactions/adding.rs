@@ -10,7 +10,7 @@
 //! 4849).
 
 use super::outbox::Outbox;
-use super::{Peers, TransactionKind, ask, find_loaded};
+use super::{Peers, TransactionKind, ask, find_loaded, may_be_replaced};
 use crate::coordinators::{Coordinators, partitions_of};
 use crate::error_codes::code_of;
 use crate::metadata::MetadataLog;
@@ -186,10 +186,11 @@ impl Adder {
         let topic_results = if verify_only {
             match find_loaded(&self.coordinators, &transactional_id) {
                 Err(code) => results(&topics, |_, _| code),
-                Ok(shard) => shard.read(|coordinator| {
-                    results(&topics, |topic, partition| {
-                        code_of(&coordinator.verify(&transactional_id, producer, topic, partition))
-                    })
+                Ok(shard) => results(&topics, |topic, partition| {
+                    match shard.read(|coordinator| coordinator.verify(&transactional_id, producer, topic, partition)) {
+                        Err(_) if may_be_replaced(&shard) => ErrorCode::NOT_COORDINATOR,
+                        verified => code_of(&verified),
+                    }
                 }),
             }
         } else {

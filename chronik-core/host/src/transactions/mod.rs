@@ -15,6 +15,7 @@ mod stuck;
 use self::adding::Adder;
 use self::markers::{MarkerSender, MarkerWriter};
 use crate::cluster::forward::Peers;
+use crate::coordinators::leadership::Leadership;
 use crate::coordinators::lookup::{self, CoordinatorLookup, LookupContext};
 use crate::coordinators::shard::Shard;
 use crate::coordinators::{Coordinators, Kind};
@@ -40,6 +41,7 @@ use chronik_proto_kafka::{ErrorCode, decode_response};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 /// How often transactional ids are checked for their expiry. Kafka's default.
 const EXPIRY_CHECK_EVERY: Duration = Duration::from_secs(3_600);
@@ -52,6 +54,10 @@ type Reply = Result<Identity, TransactionError>;
 pub struct TransactionKind {
     settings: Settings,
     sender: Arc<MarkerSender>,
+    peers: Peers,
+    metadata: MetadataLog,
+    /// `cluster.session_timeout_ms`
+    session: Duration,
 }
 
 impl Kind for TransactionKind {
@@ -135,7 +141,13 @@ impl Transactions {
         let peers = Peers { own: context.node, controller_client: context.controller_client.clone() };
         let writer = Arc::new(MarkerWriter::new(metadata.clone(), partitions.clone(), groups));
         let sender = MarkerSender::new(runtime.clone(), metadata.clone(), peers.clone(), writer.clone());
-        let kind = TransactionKind { settings, sender: sender.clone() };
+        let kind = TransactionKind {
+            settings,
+            sender: sender.clone(),
+            peers: peers.clone(),
+            metadata: metadata.clone(),
+            session: config.cluster.session_timeout_ms.duration(),
+        };
         let coordinators = Coordinators::start(kind, context.node, metadata.clone(), partitions);
         let coordinators = Arc::new(coordinators);
         let adder = Adder::new(runtime.clone(), metadata.clone(), peers, coordinators.clone());
@@ -247,13 +259,28 @@ fn find_loaded(coordinators: &Coordinators<TransactionKind>, id: &str) -> Result
     if shard.is_loaded() { Ok(shard) } else { Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) }
 }
 
+/// Whether another broker may coordinate the shard's transactions by now. The state here may then be outdated, and an answer that
+/// depends only on it may end a producer, or confirm a commit that was not stored.
+fn may_be_replaced(shard: &TransactionShard) -> bool {
+    let TransactionKind { peers, metadata, session, .. } = shard.kind();
+    let Some(controller_client) = &peers.controller_client else { return false };
+    !Leadership { node: peers.own, metadata, controller_client, session: *session }.is_confirmed(shard.partition())
+}
+
 /// Sends a request to a coordinator, and waits for its answer. If the coordinator stops, the answer fails only after the last
 /// reference to its shard was dropped. So this function takes the caller's reference, and drops it before it waits.
 pub async fn ask(
     shard: Arc<TransactionShard>,
     command: impl FnOnce(&mut Coordinator<oneshot::Sender<Reply>>, Now, oneshot::Sender<Reply>),
 ) -> Result<Identity, ErrorCode> {
-    let answer = shard.request(command);
+    let mut answer = shard.request(command);
+    // A later answer follows a committed write, which shows that this broker has led the partition.
+    match answer.try_recv() {
+        Ok(_) if may_be_replaced(&shard) => return Err(ErrorCode::NOT_COORDINATOR),
+        Ok(reply) => return reply.map_err(|error| error.code()),
+        Err(TryRecvError::Closed) => return Err(ErrorCode::NOT_COORDINATOR),
+        Err(TryRecvError::Empty) => {}
+    }
     drop(shard);
     match answer.await {
         Ok(reply) => reply.map_err(|error| error.code()),

@@ -69,33 +69,55 @@ async fn set_in_sync_min(simulation: &Simulation, value: usize) {
     simulation.sim.sleep(SIMULATION, MOMENT).await;
 }
 
-/// Pauses the leader of partition 0, and cuts it off. Returns it when another node leads.
-async fn replace_leader(simulation: &Simulation) -> NodeId {
-    let former = leader(simulation, 0);
+/// Pauses the leader of a partition, and cuts it off. Returns it when another node leads.
+async fn replace_leader(simulation: &Simulation, index: i32) -> NodeId {
+    let former = leader(simulation, index);
     simulation.sim.pause(simulation.node(former).expect("it runs").context.process);
     for other in simulation.ids().into_iter().filter(|id| *id != former) {
         simulation.net.cut(former, other);
         simulation.net.cut(other, former);
     }
-    until(simulation, || partition(simulation, 0).leader.is_some_and(|leader| leader != former)).await;
+    until(simulation, || partition(simulation, index).leader.is_some_and(|leader| leader != former)).await;
     former
 }
 
-/// That node gets a batch when it continues, and reaches the other nodes a little later.
+/// The node continues, and reaches the other nodes a little later.
+fn resume(simulation: &Rc<Simulation>, node: NodeId) {
+    simulation.sim.resume(simulation.node(node).expect("it runs").context.process);
+    simulation.later(MOMENT, |simulation| simulation.net.mend_all());
+}
+
+/// That node gets a batch when it continues.
 async fn write_to_former_leader(
-    simulation: &Simulation,
+    simulation: &Rc<Simulation>,
     producer: &mut Producer,
+    index: i32,
     former: NodeId,
 ) -> Result<(), Failure> {
-    producer.produce(0, 1);
-    producer.set_leader(0, former);
-    while producer.partition(0).in_flight.is_empty() {
+    producer.produce(index, 1);
+    producer.set_leader(index, former);
+    while producer.partition(index).in_flight.is_empty() {
         producer.poll(MOMENT).await?;
     }
-    simulation.sim.resume(simulation.node(former).expect("it runs").context.process);
-    simulation.sim.sleep(SIMULATION, MOMENT).await;
-    simulation.net.mend_all();
+    resume(simulation, former);
     Ok(())
+}
+
+/// Ends a transaction, replaces its coordinator, and begins the next one. Returns that node, and the partition that it has led.
+async fn replace_coordinator(
+    simulation: &Simulation,
+    producer: &mut Producer,
+    commits: bool,
+) -> Result<(NodeId, i32), Failure> {
+    let former = producer.coordinators[&TRANSACTION];
+    let index = (0..PARTITIONS).find(|index| leader(simulation, *index) == former).expect("each node leads one");
+    producer.begin();
+    store(producer, index).await?;
+    if commits { producer.commit().await } else { producer.abort(true).await }?;
+    producer.poll(MOMENT).await?;
+    replace_leader(simulation, index).await;
+    producer.begin();
+    Ok((former, index))
 }
 
 /// Leaves a transaction whose last batch is stored, and has no answer.
@@ -137,11 +159,11 @@ fn a_batch_with_the_numbers_of_an_aborted_one_is_refused() {
 fn a_former_leader_does_not_take_a_batch_for_an_aborted_one() {
     run(TRANSACTIONAL, async |simulation, producer| {
         lose_an_answer(simulation, producer).await?;
-        let former = replace_leader(simulation).await;
+        let former = replace_leader(simulation, 0).await;
         producer.abort(true).await?;
 
         producer.begin();
-        write_to_former_leader(simulation, producer, former).await?;
+        write_to_former_leader(simulation, producer, 0, former).await?;
         commit_the_next(producer).await
     });
 }
@@ -217,11 +239,33 @@ fn a_batch_behind_a_refused_one_causes_no_duplicate_in_another_partition() {
 fn a_former_leader_does_not_end_a_producer() {
     run(IDEMPOTENT, async |simulation, producer| {
         store(producer, 0).await?;
-        let former = replace_leader(simulation).await;
+        let former = replace_leader(simulation, 0).await;
         producer.set_leader(0, leader(simulation, 0));
         store(producer, 0).await?;
 
-        write_to_former_leader(simulation, producer, former).await?;
+        write_to_former_leader(simulation, producer, 0, former).await?;
         producer.flush().await
+    });
+}
+
+#[test]
+fn a_former_coordinator_neither_refuses_nor_confirms_a_commit() {
+    for has_committed in [false, true] {
+        run(TRANSACTIONAL, async move |simulation, producer| {
+            let (former, index) = replace_coordinator(simulation, producer, has_committed).await?;
+            store(producer, index).await?;
+            producer.coordinators.insert(TRANSACTION, former);
+            resume(simulation, former);
+            producer.commit().await
+        });
+    }
+}
+
+#[test]
+fn a_former_coordinator_does_not_deny_a_partition_of_the_transaction() {
+    run(TRANSACTIONAL, async |simulation, producer| {
+        let (former, index) = replace_coordinator(simulation, producer, true).await?;
+        write_to_former_leader(simulation, producer, index, former).await?;
+        producer.commit().await
     });
 }

@@ -1,0 +1,30 @@
+//! Whether this node still leads a partition. [`chronik_core::vitals::confirmation`] has the rule.
+
+use crate::cluster::controller_client::ControllerClient;
+use crate::metadata::MetadataLog;
+use crate::partitions::Partition;
+use chronik_core::ids::NodeId;
+use chronik_core::vitals::confirmation::Followers;
+use std::time::Duration;
+
+/// What a node of a cluster needs to answer that.
+pub(crate) struct Leadership<'a> {
+    pub node: NodeId,
+    pub metadata: &'a MetadataLog,
+    pub controller_client: &'a ControllerClient,
+    /// `cluster.session_timeout_ms`
+    pub session: Duration,
+}
+
+impl Leadership<'_> {
+    /// False if another broker may lead the partition by now.
+    pub fn is_confirmed(&self, partition: &Partition) -> bool {
+        let image = self.metadata.image();
+        let Some(topic) = image.topic_by_id(partition.id().topic) else { return false };
+        let Some(state) = topic.partition(partition.index()) else { return false };
+        let is_electable = |node| state.elr.contains(node) || topic.config.unclean_leader_election_enable;
+        let has_successor_out_of_sync = state.replicas.iter().any(|node| *node != self.node && is_electable(node));
+        let followers = partition.with_leader(|leader| Followers::of(leader.replicas(), has_successor_out_of_sync));
+        followers.is_some_and(|followers| self.controller_client.confirms_leader(followers, self.session))
+    }
+}

@@ -1,6 +1,7 @@
 //! The requests of a client that disconnects while its connection is paused still take effect.
 
 use super::*;
+use chronik_host::kafka::context::{ConnectionContext, ListenerContext};
 use tokio::time::{sleep, timeout};
 
 /// Longer than a paused connection needs to notice that its client has gone.
@@ -79,6 +80,35 @@ async fn an_exclusive_request_is_completed_before_the_following_ones() {
     assert!(exclusive.is_awaited() && harness.seen.is_empty());
     exclusive.give();
     assert_eq!(remaining(harness.ended, harness.seen).await, ["0a"]);
+}
+
+/// Like [`Echo`], with the context that handlers get.
+struct WithContext(Echo, Arc<ConnectionContext>);
+
+impl Dispatch for WithContext {
+    fn dispatch(&mut self, frame: Bytes) -> Result<Answer, Close> {
+        self.0.dispatch(frame)
+    }
+
+    fn connection(&self) -> Option<&Arc<ConnectionContext>> {
+        Some(&self.1)
+    }
+}
+
+/// A transactional batch that waits for its engine or its schema must not enter its producer's next transaction.
+#[tokio::test]
+async fn an_exclusive_request_learns_that_its_client_has_disconnected() {
+    let listener = ListenerContext { config: Default::default(), advertised_host: String::new(), advertised_port: 0 };
+    let context = Arc::new(ConnectionContext::new(Arc::new(listener), ([127, 0, 0, 1], 1).into(), 0));
+    let (echo, seen) = mpsc::unbounded_channel();
+    let (client, ended, _) = connect(WithContext(Echo(echo), context.clone()), |_| {}).await;
+    let mut harness = Harness { client, seen, ended };
+    harness.send(&[b"l0", b"y1"]).await;
+    let (waiting, exclusive) = (harness.seen().await, harness.seen().await);
+    assert!(!context.is_closed());
+    drop(harness.client);
+    until("the waiting request is dropped", async || !waiting.is_awaited()).await;
+    assert!(exclusive.is_awaited() && context.is_closed());
 }
 
 #[tokio::test]

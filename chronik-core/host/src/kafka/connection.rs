@@ -153,6 +153,12 @@ async fn run(
     // When the first bytes of the next frame arrived, and the last bytes read so far.
     let (mut first_read, mut last_read) = (last_byte, last_byte);
     loop {
+        if gone.is_some()
+            && let Some(connection) = &connection
+        {
+            // An exclusive request may still be waiting.
+            connection.set_closed();
+        }
         // Dispatch all complete frames, within the limits.
         let mut cut = false;
         while !shutting_down

@@ -1,5 +1,7 @@
 //! The errors of a leader that may have been replaced, and of one that is confirmed.
 
+mod coordinator;
+
 use crate::clients::PATIENCE;
 use crate::clients::connection::Client;
 use crate::rt::SIMULATION;
@@ -64,15 +66,19 @@ impl Cluster {
         if is_paused { self.simulation.sim.pause(process) } else { self.simulation.sim.resume(process) }
     }
 
-    async fn produce(&self, node: NodeId, sequence: i32) -> ErrorCode {
-        let mut builder = Builder::new(Timestamp(1)).idempotent(ProducerId(1 << 40), 0, sequence);
+    /// A request with one record.
+    fn request(&self, mut builder: Builder) -> ProduceRequest {
         builder.push(&RecordOut { key: Some(b"key"), ..RecordOut::default() });
         let batch = builder.build();
         let records: Bytes = [&batch.header.to_bytes()[..], &batch.records].concat().into();
         let records = Some(std::iter::once(records).collect());
         let partition_data = vec![PartitionProduceData { index: self.partition, records }];
         let topic_data = vec![TopicProduceData { topic_id: Uuid(TOPIC_ID.0), partition_data, ..Default::default() }];
-        let request = ProduceRequest { acks: -1, timeout_ms: 2_000, topic_data, ..Default::default() };
+        ProduceRequest { acks: -1, timeout_ms: 2_000, topic_data, ..Default::default() }
+    }
+
+    async fn produce(&self, node: NodeId, sequence: i32) -> ErrorCode {
+        let request = self.request(Builder::new(Timestamp(1)).idempotent(ProducerId(1 << 40), 0, sequence));
         let response = Client::new(self.simulation.clone()).call(node, 13, &request, PATIENCE).await;
         ErrorCode(response.expect("it answers").responses[0].partition_responses[0].error_code)
     }

@@ -25,3 +25,22 @@ fn commands_do_not_take_a_node_without_a_controller_for_the_controller() {
         assert!(refusal(words), "{words}");
     }
 }
+
+#[test]
+fn commands_use_another_node_if_the_controller_lacks_their_listener() {
+    let mut nodes = Nodes::new(3);
+    nodes.configure("kafka.name = 'own'", None);
+    for node in nodes.ids() {
+        let path = nodes.path(node, "chronik.toml");
+        let text = std::fs::read_to_string(&path).expect("it was written");
+        std::fs::write(path, text.replace("'own'", &format!("'own{node}'"))).expect("written");
+    }
+    nodes.start_all();
+    // Each node lists only itself, and two of them are not the controller.
+    for node in nodes.ids() {
+        let mut command = std::process::Command::new(PROGRAM);
+        command.args(["cluster", "rebalance", "--bootstrap", &nodes.address(node, 0).to_string()]);
+        let output = command.output().expect("it runs");
+        assert!(output.status.success(), "node {node}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}

@@ -62,7 +62,8 @@ operations! {
     RestartShadow { topic: String, kills: bool } => (), Controller, [Topic(AlterConfigs, topic)];
     /// Describes this node's part of a topic's shadow or move.
     DescribeSecondLogs { topic: String } => SecondLogs, Node, [Topic(DescribeConfigs, topic)];
-    /// Says whether this node is the controller. Metadata cannot: a node without a controller names itself there.
+    /// Says whether this node is the controller, or follows one that the client cannot connect to. Metadata cannot say that: a node
+    /// without a controller names itself there.
     #[doc(hidden)]
     IsController {} => bool, Node, [];
     /// Lists what can be restored of the topics that the client may describe.

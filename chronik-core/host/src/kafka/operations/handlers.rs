@@ -7,7 +7,7 @@ use crate::error_codes::{KafkaError, with_message};
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
 use crate::kafka::handlers::alter_configs;
-use crate::kafka::{move_report, registry, undo};
+use crate::kafka::{move_report, nodes, registry, undo};
 use crate::metrics::{ShareSample, shares};
 use crate::repair;
 use async_trait::async_trait;
@@ -33,7 +33,7 @@ impl Default for Operations {
         all.serve(super::compaction::describe);
         all.serve(restart_shadow);
         all.serve(second_logs);
-        all.serve(|call, IsController {}| async move { Ok(call.broker.is_controller()) });
+        all.serve(|call, IsController {}| async move { Ok(answers_for_controller(&call)) });
         all.serve(undo::list_kept);
         all.serve(undo::run);
         all.serve(move_report::moves);
@@ -71,6 +71,14 @@ impl Default for Operations {
         all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
         all
     }
+}
+
+/// Whether this node is the controller, or follows one that the caller cannot connect to. That one may still be starting, or lack
+/// the caller's listener.
+fn answers_for_controller(call: &Call) -> bool {
+    let controller = call.broker.cluster.as_ref().and_then(|cluster| cluster.controller_client.controller());
+    let is_hidden = |node| node != call.broker.node && !nodes::is_alive(call, &call.broker.metadata.image(), node);
+    call.broker.is_controller() || controller.is_some_and(is_hidden)
 }
 
 /// Reads from the topic with this name.

@@ -18,6 +18,7 @@
 //! 2. The controller marks the eligible replicas whose answers are below that value as [`Comparison::lacking`].
 //! 3. These are not elected while another eligible replica is [`Partition::unreported`]. This wait has no time limit.
 //! 4. If none is left, or an unclean election is allowed, all replicas become candidates, and the election is unclean.
+//! 5. An empty log would make the others remove all records. So it waits for the [`Partition::stopped_candidates`], too.
 
 use super::features::{RELEASE, RELEASE_0_4, RELEASE_0_5};
 use super::image::{Image, Partition};
@@ -100,11 +101,25 @@ impl Partition {
     /// The eligible replicas that may have the records which the [`Comparison::lacking`] ones lack, while the election waits for
     /// them without a time limit.
     pub(crate) fn unreported(&self, image: &Image, config: &TopicConfig) -> Vec<NodeId> {
-        let Comparison { lacking, is_among_running, .. } = &self.comparison;
-        if lacking.is_empty() || *is_among_running || config.unclean_leader_election_enable {
+        if !self.may_wait_for_records(config) {
             return Vec::new();
         }
-        image.may_be_complete(&self.elr, lacking)
+        image.may_be_complete(&self.elr, &self.comparison.lacking)
+    }
+
+    /// The other candidates whose brokers are fenced, while the election may wait for them without a time limit.
+    pub(crate) fn stopped_candidates(&self, image: &Image, config: &TopicConfig) -> Vec<NodeId> {
+        if !self.may_wait_for_records(config) {
+            return Vec::new();
+        }
+        let others = self.comparison.candidates.difference(&self.comparison.lacking).copied();
+        others.filter(|node| image.broker(*node).is_some_and(|broker| broker.fenced)).collect()
+    }
+
+    /// Whether replicas lack committed records, and neither the topic nor an operator allows an unclean election.
+    fn may_wait_for_records(&self, config: &TopicConfig) -> bool {
+        let Comparison { lacking, is_among_running, .. } = &self.comparison;
+        !lacking.is_empty() && !is_among_running && !config.unclean_leader_election_enable
     }
 
     /// The [`Comparison::retained`] replicas for which a reassignment waits.

@@ -56,7 +56,10 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
                 retaining.push(name());
                 holders.extend(partition.retained_removals());
             }
-            let unreported = partition.unreported(facts.image, &topic.config);
+            let mut unreported = partition.unreported(facts.image, &topic.config);
+            if unreported.is_empty() {
+                unreported = partition.stopped_candidates(facts.image, &topic.config);
+            }
             if !unreported.is_empty() {
                 waiting.add(name(), &topic.name, &partition.comparison.lacking, unreported);
             } else if partition.comparison.is_pending() {

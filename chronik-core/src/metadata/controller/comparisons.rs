@@ -70,8 +70,15 @@ fn with_lacking(state: &Partition, ends: &BTreeMap<NodeId, LogEnd>) -> Option<Pa
 
 /// Whether only logs that lack committed records have answered, and the election waits for another one without a time limit.
 fn waits_for_records(image: &Image, log: LogId, state: &Partition, ends: &BTreeMap<NodeId, LogEnd>) -> bool {
-    ends.keys().all(|node| state.comparison.lacking.contains(node))
-        && image.topic_by_id(log.topic).is_some_and(|topic| !state.unreported(image, &topic.config).is_empty())
+    let Some(topic) = image.topic_by_id(log.topic) else { return false };
+    let all_lack = ends.keys().all(|node| state.comparison.lacking.contains(node));
+    if all_lack && !state.unreported(image, &topic.config).is_empty() {
+        return true;
+    }
+    let Some(committed) = state.comparison.committed else { return false };
+    let is_empty = |end: &LogEnd| end.last_epoch.is_none() || end.offset == Offset::ZERO;
+    let all_are_empty = ends.values().all(|end| is_empty(end) && end.lacks(committed));
+    all_are_empty && !state.stopped_candidates(image, &topic.config).is_empty()
 }
 
 /// The elections of one round, for the controller's log.

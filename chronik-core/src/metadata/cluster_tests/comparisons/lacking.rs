@@ -147,6 +147,37 @@ fn the_only_eligible_replica_must_report_its_log() {
     }
 }
 
+/// Only node 1 was in sync, and the others are still down.
+fn alone_with(end: i64) -> (Story, Option<i32>) {
+    let (mut cluster, log) = finalized(&[("min.insync.replicas", "1")]);
+    cluster.fence(&[2, 3]);
+    cluster.fence(&[1]);
+    cluster.up(1, short(log));
+    let mut story = Story { cluster, log, comparisons: Comparisons::new(TIMEOUT), now: START };
+    let leader = story.answer(&[(1, 0, end)], 60);
+    (story, leader)
+}
+
+#[test]
+fn an_empty_log_waits_for_stopped_replicas_that_are_not_eligible() {
+    assert_eq!(alone_with(50).1, Some(1));
+
+    let (mut story, leader) = alone_with(0);
+    assert_eq!(leader, None);
+    story.cluster.up(3, CLEAN);
+    assert_eq!(story.answer(&[(1, 0, 0), (3, 0, 90)], 10), Some(3));
+
+    let remedies: [fn(&mut Cluster); 2] = [
+        |cluster| assert_eq!(cluster.elect(ElectionKind::Unclean, "t0"), Ok(())),
+        |cluster| cluster.configure("t0", UNCLEAN, "true"),
+    ];
+    for (number, remedy) in remedies.into_iter().enumerate() {
+        let (mut story, _) = alone_with(0);
+        remedy(&mut story.cluster);
+        assert_eq!(story.answer(&[(1, 0, 0)], 10), Some(1), "remedy {number}");
+    }
+}
+
 #[test]
 fn the_value_of_a_damaged_log_counts_in_the_election_that_its_registration_causes() {
     let (mut cluster, log) = finalized(MIN_2);

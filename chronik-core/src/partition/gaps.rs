@@ -39,7 +39,7 @@ pub struct Gaps {
 
 /// Sequence numbers wrap around.
 fn is_after(sequence: i32, other: i32) -> bool {
-    (1..i32::MAX / 2).contains(&(sequence.wrapping_sub(other) & i32::MAX))
+    (1..i32::MAX as u64 / 2).contains(&super::producers::steps(other, sequence))
 }
 
 impl Gaps {

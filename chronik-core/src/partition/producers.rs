@@ -197,6 +197,7 @@ pub enum Refused {
         "sequence {sent} was used in a transaction that has ended, so the batch is not stored: abort the transaction, and \
          continue with a new producer epoch or a new producer"
     )]
+    #[doc(hidden)]
     SequenceReused { sent: i32 },
 }
 
@@ -204,7 +205,7 @@ pub enum Refused {
 const SEQUENCES_APART_MAX: u64 = 1 << 30;
 
 /// The number of steps from one sequence number to a later one.
-fn steps(from: i32, to: i32) -> u64 {
+pub(super) fn steps(from: i32, to: i32) -> u64 {
     u64::from(to.wrapping_sub(from).cast_unsigned() & i32::MAX.cast_unsigned())
 }
 

@@ -1,7 +1,7 @@
 //! Asks the schema registry in the name of a client: for the HTTP routes, the page, and the operation `Schemas`.
 
 use super::broker::Broker;
-use super::context::{ConnectionContext, ListenerContext, RequestContext};
+use super::context::{ConnectionContext, ListenerContext, NO_CONNECTION, RequestContext};
 use super::handler::Call;
 use super::operations::Outcome;
 use crate::error_codes::with_message;
@@ -32,7 +32,7 @@ impl Rights for Call {
 
 fn access(broker: &Arc<Broker>, caller: Caller) -> Access {
     let context = RequestContext {
-        connection: Arc::new(ConnectionContext::new(NO_LISTENER.clone(), caller.peer, u64::MAX)),
+        connection: Arc::new(ConnectionContext::new(NO_LISTENER.clone(), caller.peer, NO_CONNECTION)),
         identity: caller.identity.clone(),
         client_id: None,
         api: Schemas::NAME,

@@ -27,6 +27,7 @@ const SIMULATED: &[&str] = &[
     "disk-seeds",
     "random-disk-seeds",
     "random-store-seeds",
+    "random-librdkafka-seeds",
     "long-simulations",
     "single-faults-sample",
     "single-faults",

@@ -139,6 +139,7 @@ pub const PARTS: &[Part] = &[
     search("random-disk-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 160 --twice --without one-disk-runs"#),
     search("random-store-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 160 --twice --without link-only-runs"#),
     search("random-mirror-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 80 --twice --without unmirrored-runs"#),
+    search("random-librdkafka-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 120 --without java-only-runs"#),
     search("random-impaired-seeds", Full, r#""$SEARCH/chronik-sim" --seeds 1000000 --seconds 80 --without unimpaired-runs"#),
     Part { needs: &["sqlite"], reads: &[SQLITE], ..search("sqlite-seeds", Full, r#"make -B -C plugins/examples/sqlite CFLAGS=-O2 &&
         TMPDIR=/dev/shm "$SEARCH/chronik-sim" --engine plugins/examples/sqlite/sqlite.so --seeds 1000 --seconds 240"#) },

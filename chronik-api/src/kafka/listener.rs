@@ -18,7 +18,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -29,6 +29,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const HELD_MAX: usize = 1_000;
 /// Why a node that turns clients away has closed or reset a connection.
 const CUT_OFF: &str = "the node was cut off from its cluster, and sent its clients to other nodes";
+
+/// The number of the next connection, on any listener. A connection gets it when it is accepted, since handshakes end in any order.
+/// The broker recognises late requests of transactions by these numbers.
+static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 
 /// The state that all connections of a listener share.
 #[derive(Clone)]
@@ -64,15 +68,15 @@ pub async fn run<D: Dispatch>(
     shared: Shared,
     dispatcher: impl Fn(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
 ) {
-    accept(&listener, shared, dispatcher).await;
+    accept(&listener, shared, move |peer, identity, _| dispatcher(peer, identity)).await;
 }
 
-/// Like [`run`], and begins again after a panic.
+/// Like [`run`], and begins again after a panic. `dispatcher` also gets the connection's number.
 pub(crate) async fn keep_running<D: Dispatch>(
     tasks: Tasks,
     listener: Listener,
     shared: Shared,
-    dispatcher: impl Fn(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
+    dispatcher: impl Fn(SocketAddr, Arc<Identity>, u64) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
 ) {
     let task = tasks.named("client listener").pausing_at_most(ACCEPT_PAUSE);
     let listener = &listener;
@@ -82,7 +86,7 @@ pub(crate) async fn keep_running<D: Dispatch>(
 async fn accept<D: Dispatch>(
     listener: &Listener,
     shared: Shared,
-    dispatcher: impl Fn(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
+    dispatcher: impl Fn(SocketAddr, Arc<Identity>, u64) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
 ) {
     let Listener { name, socket, tls, admission, http } = listener;
     let name: Arc<str> = name.as_str().into();
@@ -116,7 +120,8 @@ async fn accept<D: Dispatch>(
                             () = tokio::time::sleep(wait) => {}
                         }
                     }
-                    let client = Client { peer, listener: name.clone(), place, http: http.clone() };
+                    let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+                    let client = Client { number, peer, listener: name.clone(), place, http: http.clone() };
                     tokio::spawn(serve(stream, client, tls.clone(), dispatcher.clone(), shared.clone()));
                 }
                 Err(reason) => {
@@ -156,6 +161,7 @@ pub(crate) async fn stopped(shutdown: &mut watch::Receiver<bool>) {
 
 /// An admitted client.
 struct Client {
+    number: u64,
     peer: SocketAddr,
     listener: Arc<str>,
     place: Place,
@@ -166,10 +172,10 @@ fn serve<D: Dispatch>(
     mut socket: TcpStream,
     client: Client,
     tls: Option<Acceptor>,
-    dispatcher: impl FnOnce(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Send,
+    dispatcher: impl FnOnce(SocketAddr, Arc<Identity>, u64) -> Result<D, TooManyOfUser> + Send,
     shared: Shared,
 ) -> impl Future<Output = ()> + Send {
-    let Client { peer, listener, place, http } = client;
+    let Client { number, peer, listener, place, http } = client;
     async move {
         if let Err(failure) = socket.set_nodelay(true) {
             tracing::debug!(%peer, error = &failure as &dyn std::error::Error, "the connection broke at once");
@@ -196,7 +202,7 @@ fn serve<D: Dispatch>(
             return;
         };
         let identity = Arc::new(identity);
-        let dispatch = match dispatcher(peer, identity.clone()) {
+        let dispatch = match dispatcher(peer, identity.clone(), number) {
             Ok(dispatch) => dispatch,
             Err(why) => {
                 shared.metrics.connections.add(-1);
@@ -339,7 +345,7 @@ mod tests {
     use chronik_host::kafka::context::{ConnectionContext, ListenerContext};
     use chronik_host::sasl::user_connections::UserConnections;
     use std::io;
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -359,18 +365,25 @@ mod tests {
     struct Running {
         address: SocketAddr,
         shared: Shared,
+        /// Those of the connections that have got their dispatchers.
+        numbers: tokio::sync::mpsc::UnboundedReceiver<u64>,
         _stop: watch::Sender<bool>,
     }
 
     impl Running {
         /// With these limits on connections.
-        async fn start([in_all, on_listener, per_address_max, per_user]: [usize; 4]) -> io::Result<Self> {
+        async fn start(limits: [usize; 4]) -> io::Result<Self> {
+            Self::start_with(limits, None).await
+        }
+
+        async fn start_with(limits: [usize; 4], http: Option<Http>) -> io::Result<Self> {
+            let [in_all, on_listener, per_address_max, per_user] = limits;
             let at_most = |connections_max| admission::Limits { connections_max, per_second: usize::MAX };
             let admission = Admission::new(BrokerLimits { all: at_most(in_all), per_address_max });
             let socket = TcpListener::bind("127.0.0.1:0").await?;
             let address = socket.local_addr()?;
             let of_listener = ListenerAdmission::new(admission.clone(), at_most(on_listener));
-            let listener = Listener { name: "test".into(), socket, tls: None, admission: of_listener, http: None };
+            let listener = Listener { name: "test".into(), socket, tls: None, admission: of_listener, http };
             let (stop, shutdown) = watch::channel(false);
             let limits = Limits {
                 request_bytes_max: 1_000,
@@ -393,13 +406,17 @@ mod tests {
             let users = UserConnections::new(per_user);
             let config = chronik_config::Listener::default();
             let context = Arc::new(ListenerContext { config, advertised_host: String::new(), advertised_port: 0 });
-            let dispatcher = move |peer: SocketAddr, identity: Arc<Identity>| -> Result<Silent, TooManyOfUser> {
-                let connection = ConnectionContext::new(context.clone(), peer, peer.port().into());
-                connection.count_user(&users, &identity.principal)?;
-                Ok(Silent(Arc::new(connection)))
-            };
-            tokio::spawn(run(listener, shared.clone(), dispatcher));
-            Ok(Self { address, shared, _stop: stop })
+            let (numbered, numbers) = tokio::sync::mpsc::unbounded_channel();
+            let dispatcher =
+                move |peer: SocketAddr, identity: Arc<Identity>, number| -> Result<Silent, TooManyOfUser> {
+                    let _ = numbered.send(number);
+                    let connection = ConnectionContext::new(context.clone(), peer, number);
+                    connection.count_user(&users, &identity.principal)?;
+                    Ok(Silent(Arc::new(connection)))
+                };
+            let of_task = shared.clone();
+            tokio::spawn(async move { accept(&listener, of_task, dispatcher).await });
+            Ok(Self { address, shared, numbers, _stop: stop })
         }
 
         /// Waits until the list of the closed or the open connections has this client.
@@ -424,6 +441,20 @@ mod tests {
             client.set_nonblocking(true)?;
             Ok((TcpStream::from_std(client)?, address))
         }
+    }
+
+    #[tokio::test]
+    async fn connections_are_numbered_in_the_order_of_their_acceptance() -> io::Result<()> {
+        // Such a listener waits for the first byte, as another one waits for a handshake.
+        let mut node = Running::start_with([9; 4], Some(Arc::new(|_, _| Box::pin(async {})))).await?;
+        let (mut older, _) = node.connect()?;
+        let (mut newer, _) = node.connect()?;
+        newer.write_u8(0).await?;
+        let of_newer = node.numbers.recv().await.expect("the listener runs");
+        older.write_u8(0).await?;
+        let of_older = node.numbers.recv().await.expect("the listener runs");
+        assert!(of_older < of_newer, "{of_older} and {of_newer}");
+        Ok(())
     }
 
     #[tokio::test]

@@ -24,7 +24,6 @@ use chronik_host::runtime::tasks::Tasks;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -128,7 +127,6 @@ pub fn accept(
     broker: &Arc<Broker>,
     control: Option<&Arc<Control>>,
 ) -> Vec<JoinHandle<()>> {
-    let connections = Arc::new(AtomicU64::new(0));
     let elements_max = elements_max(&broker.config);
     let handshakes = Arc::new(Handshakes::new(UNFINISHED_MAX));
     let accept = |listener: BoundListener| {
@@ -136,9 +134,8 @@ pub fn accept(
         let with_http = control.filter(|_| listener.config.is_plain());
         let http = with_http.map(|control| routes::of_listener(control.clone(), context.clone()));
         let tasks = broker.runtime.tasks().clone();
-        let (broker, connections) = (broker.clone(), connections.clone());
-        let dispatcher = move |peer: SocketAddr, identity: Arc<Identity>| {
-            let number = connections.fetch_add(1, Ordering::Relaxed);
+        let broker = broker.clone();
+        let dispatcher = move |peer: SocketAddr, identity: Arc<Identity>, number: u64| {
             let connection = Arc::new(ConnectionContext::new(context.clone(), peer, number));
             let session = Session::begin(&broker, &connection).map(Box::new);
             // With SASL, the client's user is not known yet.
@@ -163,7 +160,8 @@ pub fn accept(
         let Some(control) = control.cloned() else {
             return tokio::spawn(listener::keep_running(tasks, listener, shared.clone(), dispatcher));
         };
-        let with_faults = move |peer, identity| Ok(WithFaults::new(dispatcher(peer, identity)?, control.clone()));
+        let with_faults =
+            move |peer, identity, number| Ok(WithFaults::new(dispatcher(peer, identity, number)?, control.clone()));
         tokio::spawn(listener::keep_running(tasks, listener, shared.clone(), with_faults))
     };
     listeners.into_iter().map(accept).collect()

@@ -64,6 +64,7 @@ async fn contradictions_and_internal_topics_are_refused() {
     client.create_topic("t", 1, &[(VALUES, "full"), (switch, "true")]).await;
     let refused = refusal_of_change(&mut client, "t", switch, "false").await;
     assert!(refused.contains(&format!("chronik topic configure t --reset {switch}")), "{refused}");
+    assert!(refused.contains(&format!("chronik topic configure t {switch}=false --reset {VALUES}")), "{refused}");
     while crate::producer::coordinator(&mut client, 0, "group").await.is_error() {}
     assert!(refusal_of_change(&mut client, "__consumer_offsets", VALUES, "id").await.contains("internal topic"));
     broker.stop().await;

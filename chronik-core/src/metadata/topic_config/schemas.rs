@@ -120,8 +120,9 @@ pub fn check_schemas(image: &Image, name: &str, own: &BTreeMap<String, String>) 
             && (ours == "none") == theirs.eq_ignore_ascii_case("true")
         {
             return conflict(format!(
-                "{level}={ours} contradicts {switch}={theirs}. Change both, or remove one: `chronik topic configure {name} \
-                 --reset {switch}`."
+                "{level}={ours} contradicts {switch}={theirs}. Change both, or remove one. To keep the first, run `chronik topic \
+                 configure {name} --reset {switch}`. To keep the second, run `chronik topic configure {name} {switch}={theirs} \
+                 --reset {level}`."
             ));
         }
     }

@@ -68,6 +68,9 @@ struct Used {
     merged: BTreeSet<u64>,
     /// The manifest of a state cannot be read. Any file with a lower number may belong to it.
     all_below: u64,
+    /// The files that the newest earlier state names, even if they were merged since. In a directory, its manifest replaces a
+    /// damaged latest one, and only the latest one says where merged files are.
+    of_fallback: BTreeSet<Name>,
 }
 
 /// What keeps the files.
@@ -298,7 +301,13 @@ impl Store {
         used.add(manifest, &manifest.merged);
         for earlier in &manifest.earlier {
             match self.state(&earlier.file) {
-                Ok(state) => used.add(&state, &manifest.merged),
+                Ok(state) => {
+                    used.add(&state, &manifest.merged);
+                    if manifest.earlier.last() == Some(earlier) {
+                        used.of_fallback =
+                            files(&state).map(|(folder, file)| Name { folder, number: file.number }).collect();
+                    }
+                }
                 Err(_) => used.all_below = manifest.next_file,
             }
         }

@@ -239,7 +239,8 @@ impl Medium for Directory {
         } else {
             remove_if_there(&self.root.join(UNFINISHED))?;
         }
-        let paths: BTreeSet<PathBuf> = used.files.keys().map(|name| self.path(*name)).collect();
+        let paths: BTreeSet<PathBuf> =
+            used.files.keys().chain(&used.of_fallback).map(|name| self.path(*name)).collect();
         let records = self.root.join(RECORDS);
         let logs = names(&records)?.into_iter().map(|name| records.join(name)).filter(|path| path.is_dir());
         let is_numbered = |name: &String| {

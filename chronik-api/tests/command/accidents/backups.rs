@@ -155,6 +155,33 @@ fn a_run_after_a_mistake_keeps_the_previous_state() {
 }
 
 #[test]
+fn the_previous_state_replaces_a_damaged_manifest_after_files_were_joined() {
+    let mut site = Site::started();
+    site.admin("topic create t");
+    let run = |value: u64| {
+        write(&site, T, value..value + 1);
+        site.admin("backup create backup");
+        files(&site.path("backup/records")).len()
+    };
+    assert_eq!([0, 1, 2, 3].map(run), [1, 2, 3, 4], "the joined file lies beside the three of the previous state");
+    // A run without changes adds no state.
+    site.admin("backup create backup");
+    assert!(
+        Command::new("cp").arg("-R").args(["backup", "copy"].map(|it| site.path(it))).status().expect("cp").success()
+    );
+    assert_eq!(run(4), 2, "the next state needs only the joined file");
+
+    fs::write(site.path("copy/manifest"), &manifest(&site)[..100]).expect("damaged");
+    site.refused("backup verify copy", "of `states` that has the highest number");
+    let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
+    let highest = files(&site.path("copy/states")).into_iter().max_by_key(number).expect("a state");
+    fs::copy(highest, site.path("copy/manifest")).expect("copied");
+    site.run("backup verify copy");
+    site.restore_backup("copy");
+    assert_eq!(values(&site, T), [0, 1, 2]);
+}
+
+#[test]
 fn transactions_whose_markers_are_lost_keep_their_outcomes() {
     back_up_across_lost_markers(&mut Site::started(), |site, line| drop(site.admin(line)));
 }

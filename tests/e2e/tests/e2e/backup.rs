@@ -80,6 +80,16 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, u64> {
     found
 }
 
+/// The lengths of the files of records that a manifest names, by number.
+fn record_files(manifest: &Path) -> BTreeMap<u64, u64> {
+    let text = fs::read_to_string(manifest).expect("a manifest");
+    let manifest: Value = serde_json::from_str(text.split_once('\n').expect("a first line").1).expect("JSON");
+    let parts =
+        manifest["logs"].as_array().expect("logs").iter().flat_map(|log| log["parts"].as_array().expect("parts"));
+    let field = |part: &Value, name: &str| part["file"][name].as_u64().expect("a number");
+    parts.map(|part| (field(part, "number"), field(part, "bytes"))).collect()
+}
+
 fn password_file(cluster: &Cluster) -> String {
     let path = cluster.home().join("password");
     fs::write(&path, "secret\n").expect("written");
@@ -350,7 +360,13 @@ fn a_busy_cluster_is_backed_up_and_restored_and_grows_again() {
     let all = writer.finish();
     eprintln!("transactions: {paid:?}");
     let stored: u64 = files(&backup.join("records")).values().sum();
-    assert_eq!(json(&cluster, &format!("backup verify {}", backup.display()))["bytes"], stored, "no file is left over");
+    let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
+    let previous = files(&backup.join("states")).into_keys().max_by_key(number).expect("an earlier state");
+    let latest = record_files(&backup.join("manifest"));
+    let mut only_previous = record_files(&previous);
+    only_previous.retain(|number, _| !latest.contains_key(number));
+    let bytes = stored - only_previous.values().sum::<u64>();
+    assert_eq!(json(&cluster, &format!("backup verify {}", backup.display()))["bytes"], bytes, "no file is left over");
 
     let mut broker = blank(SETTINGS);
     let mut acknowledged = Default::default();

@@ -197,7 +197,10 @@ fn a_damaged_small_file_is_named_and_stops_no_run() {
     let name = damaged.strip_prefix(site.path("")).expect("below it").display();
     site.refused("backup create backup --timeout 60", &format!("{name} is damaged"));
     assert_eq!(states(&site).len(), 4);
-    assert_eq!(files_with(&site, "backup/records", &format!("{id}-1")).len(), 1, "the other partition is joined");
+    let others = files_with(&site, "backup/records", &format!("{id}-1"));
+    let mut sizes: Vec<_> = others.iter().map(|path| fs::metadata(path).expect("a file").len()).collect();
+    sizes.sort();
+    assert_eq!(sizes, [1, 1, 1, 4].map(|records| records * sizes[0]), "the other partition is joined");
     fs::remove_file(&damaged).expect("removed");
     create(&site, "backup");
     site.restore_backup("backup");

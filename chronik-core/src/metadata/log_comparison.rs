@@ -107,13 +107,14 @@ impl Partition {
         image.may_be_complete(&self.elr, &self.comparison.lacking)
     }
 
-    /// The other candidates whose brokers are fenced, while the election may wait for them without a time limit.
+    /// The candidates whose brokers are fenced, while the election may wait for them without a time limit.
     pub(crate) fn stopped_candidates(&self, image: &Image, config: &TopicConfig) -> Vec<NodeId> {
         if !self.may_wait_for_records(config) {
             return Vec::new();
         }
-        let others = self.comparison.candidates.difference(&self.comparison.lacking).copied();
-        others.filter(|node| image.broker(*node).is_some_and(|broker| broker.fenced)).collect()
+        // One that lacks some records may have the others.
+        let candidates = self.comparison.candidates.iter().copied();
+        candidates.filter(|node| image.broker(*node).is_some_and(|broker| broker.fenced)).collect()
     }
 
     /// Whether replicas lack committed records, and neither the topic nor an operator allows an unclean election.

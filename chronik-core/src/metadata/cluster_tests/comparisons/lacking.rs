@@ -179,6 +179,18 @@ fn an_empty_log_waits_for_stopped_replicas_that_are_not_eligible() {
 }
 
 #[test]
+fn an_empty_log_waits_for_a_stopped_replica_that_lacks_only_some_records() {
+    let mut story = Story::waiting();
+    story.cluster.up(2, CRASHED);
+    assert_eq!(story.answer(&[(1, 0, 0), (2, 0, 90)], 1), None);
+    assert_eq!(story.state().comparison.lacking, [NodeId(1), NodeId(2)].into());
+    story.cluster.fence(&[2]);
+    assert_eq!(story.answer(&[(1, 0, 0), (3, 0, 0)], 60), None);
+    story.cluster.up(2, CLEAN);
+    assert_eq!(story.answer(&[(1, 0, 0), (2, 0, 90), (3, 0, 0)], 10), Some(2));
+}
+
+#[test]
 fn the_value_of_a_damaged_log_counts_in_the_election_that_its_registration_causes() {
     let (mut cluster, log) = finalized(MIN_2);
     cluster.fence(&[3]);

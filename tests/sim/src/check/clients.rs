@@ -127,7 +127,8 @@ fn in_order(log: &LogId, batch: &Placed, last: &mut BTreeMap<(i64, i16), i32>, l
 /// A consumer gets exactly the committed records, skips none and never goes back.
 #[derive(Default)]
 pub struct Reads {
-    positions: BTreeMap<(u64, LogId), Offset>,
+    /// For each consumer, the log that it has read last.
+    positions: BTreeMap<u64, (LogId, Offset)>,
 }
 
 impl Rule for Reads {
@@ -135,7 +136,12 @@ impl Rule for Reads {
         let Fact::Read { consumer, node, epoch, log, from, batches } = fact else { return Ok(()) };
         let Some(history) = cluster.histories.get(log) else { return Ok(()) };
         let mut position = *from;
-        let known = self.positions.entry((*consumer, *log)).or_insert(Offset::ZERO);
+        let (known_log, known) = self.positions.entry(*consumer).or_insert((*log, Offset::ZERO));
+        // A consumer follows its topic's name, and begins again. A restore can lead it back to a log that it has read before.
+        if known_log != log {
+            *known_log = *log;
+            *known = Offset::ZERO;
+        }
         let unsettled = cluster.replicas.get(&(*node, *log)).is_none_or(|known| known.agreed != history.unclean);
         if history.unclean.is_some() && (history.is_void(*epoch) || unsettled) {
             // The records may be lost later. Its position then shows where it continues.

@@ -207,7 +207,7 @@ fn each_remedy_ends_the_wait_with_the_best_running_log() {
     let remedies: [fn(&mut Cluster); 4] = [
         |cluster| assert_eq!(cluster.elect(ElectionKind::Unclean, "t0"), Ok(())),
         |cluster| cluster.configure("t0", UNCLEAN, "true"),
-        |cluster| _ = cluster.carry_out(unregister_broker(&cluster.image, NodeId(2)).expect("registered")),
+        |cluster| cluster.carry_out(unregister_broker(&cluster.image, NodeId(2)).expect("registered")),
         |cluster| cluster.up(2, Start { directory: 77, ..CLEAN }),
     ];
     for (number, remedy) in remedies.into_iter().enumerate() {

@@ -157,7 +157,11 @@ fn a_compacted_log_takes_other_batches_only_instead_of_giving_them_up() {
     });
     assert!(nodes.try_run("cluster scrub t", "").is_err_and(|why| why.contains("--give-up")));
     assert!(nodes.try_run("topic replicas t 2 --reduce", "").is_err_and(|why| why.contains("no replica was removed")));
-    nodes.run("cluster scrub t --give-up", "");
+    // Once node 1 is intact, both others can be filled from it. If they begin together, one must wait for the other.
+    if let Err(why) = nodes.try_run("cluster scrub t --give-up", "") {
+        assert!(why.contains("too few replicas would be in sync meanwhile. Wait until all are in sync"), "{why}");
+        nodes.wait("the other replica is filled", || nodes.try_run("cluster scrub t", "").is_ok());
+    }
     assert_repaired(&nodes);
 }
 

@@ -17,9 +17,9 @@ pub const OPTIMISED: &[&str] = &["chronik", "chronik-fuzz", "chronik-plugin-fjal
 /// The simulator's searches have a build of their own, which is optimised and checks the assertions.
 pub const SEARCH_BUILD: &str = "cargo build --profile search --locked --package chronik-sim";
 
-/// They are about a fifth above the measured times, with the third-party crates compiled before. Do not raise them for a new test.
+/// They are about a quarter above the measured times, with the third-party crates compiled before. Do not raise them for a new test.
 pub const BUDGETS: &[Budget] =
-    &[Budget { level: Quick, option: "--quick", builds: 1.0 }, Budget { level: Ci, option: "--ci", builds: 2.0 }];
+    &[Budget { level: Quick, option: "--quick", builds: 0.7 }, Budget { level: Ci, option: "--ci", builds: 1.4 }];
 
 /// The programs that the tests of a package start, although cargo knows of no dependency.
 pub const PROGRAMS_OF_TESTS: &[(&str, &[&str])] =

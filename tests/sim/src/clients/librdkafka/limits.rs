@@ -5,6 +5,7 @@
 //! | A request arrives after its transaction has ended. The process has no later request of that kind and epoch: of batches, none that it has accepted. For batches and offsets, the FIN has not arrived either | The request never arrives |
 //! | An idempotent producer takes a new epoch after its own time-out | The batches that it had sent may be stored twice |
 //! | An InitProducerId arrives after a later one. It has no identity, or the process has no later one with that identity | The producer may be fenced |
+//! | An InitProducerId with an identity is repeated after a lost answer. A coordinator that has loaded its state since cannot recognise it | The producer may be fenced |
 //! | A transaction reaches its time limit, also by a wrong clock | The producer may be fenced |
 
 use super::coordinators::{HasCode, Kind};
@@ -47,6 +48,8 @@ struct History {
     /// The latest InitProducerId that has arrived anywhere.
     last_initialise: u64,
     has_late_initialise: bool,
+    /// How many InitProducerId requests with the present identity have arrived.
+    initialises_arrived: u64,
     /// No open transaction is older. A late request may begin the next one as soon as the previous one has ended.
     open_since: Duration,
     ending_since: Duration,
@@ -90,6 +93,7 @@ impl Limits {
             known: BTreeMap::new(),
             last_initialise: 0,
             has_late_initialise: false,
+            initialises_arrived: 0,
             open_since: now,
             ending_since: now,
         };
@@ -103,6 +107,7 @@ impl Limits {
     pub fn initialised(&self, identity: Identity) {
         let mut history = self.history.borrow_mut();
         history.identity = identity;
+        history.initialises_arrived = 0;
         history.open_since = self.sim().elapsed();
     }
 
@@ -149,6 +154,9 @@ impl Limits {
         }
         if sent.kind == Kind::Initialise {
             history.note_initialise(sent);
+            if sent.identity != Identity::NONE && sent.identity == history.identity {
+                history.initialises_arrived += 1;
+            }
             return true;
         }
         let last_late = if sent.kind == Kind::End { history.ended } else { history.ending };
@@ -184,6 +192,9 @@ impl Limits {
         let mut history = self.history.borrow_mut();
         if std::mem::take(&mut history.has_late_initialise) {
             return Some("librdkafka: fenced by a late InitProducerId");
+        }
+        if history.initialises_arrived > 1 {
+            return Some("librdkafka: fenced by its repeated InitProducerId");
         }
         let is_old = self.sim().elapsed() + CLOCKS_APART_MAX >= history.open_since + TRANSACTION_TIMEOUT;
         let clocks_jump = self.simulation.scenario.faults.contains(&Fault::JumpClock);

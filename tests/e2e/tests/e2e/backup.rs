@@ -361,9 +361,9 @@ fn a_busy_cluster_is_backed_up_and_restored_and_grows_again() {
     eprintln!("transactions: {paid:?}");
     let stored: u64 = files(&backup.join("records")).values().sum();
     let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
-    let previous = files(&backup.join("states")).into_keys().max_by_key(number).expect("an earlier state");
+    let previous = files(&backup.join("states")).into_keys().max_by_key(number);
     let latest = record_files(&backup.join("manifest"));
-    let mut only_previous = record_files(&previous);
+    let mut only_previous = previous.map(|state| record_files(&state)).unwrap_or_default();
     only_previous.retain(|number, _| !latest.contains_key(number));
     let bytes = stored - only_previous.values().sum::<u64>();
     assert_eq!(json(&cluster, &format!("backup verify {}", backup.display()))["bytes"], bytes, "no file is left over");

@@ -87,11 +87,23 @@ impl MetadataRaft {
     /// Like [`Self::successor`], among the nodes that are fit.
     #[doc(hidden)]
     pub fn successor_among(&self, is_fit: &dyn Fn(NodeId) -> bool) -> Option<NodeId> {
-        let (membership, mut others) = (self.membership(), self.progress());
-        others.retain(|progress| progress.is_voter && progress.is_active && progress.id != self.own().id());
+        let membership = self.membership();
+        let mut others = self.other_active_voters();
         let is_majority = others.len() > membership.configuration.voters.len() / 2;
         others.retain(|progress| membership.members.get(progress.id).is_some_and(|member| is_fit(member.node())));
         most_complete(&membership.members, &others).filter(|_| is_majority)
+    }
+
+    /// Like [`Self::successor`], also if this node reaches no majority of other voters. The successor may reach more.
+    #[doc(hidden)]
+    pub fn successor_without_majority(&self) -> Option<NodeId> {
+        most_complete(&self.membership().members, &self.other_active_voters())
+    }
+
+    fn other_active_voters(&self) -> Vec<Progress> {
+        let mut others = self.progress();
+        others.retain(|progress| progress.is_voter && progress.is_active && progress.id != self.own().id());
+        others
     }
 }
 

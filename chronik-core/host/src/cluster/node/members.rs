@@ -2,6 +2,7 @@
 
 use super::{Node, place};
 use crate::cluster::network::RaftNetwork;
+use crate::metadata::outage::Unwritable;
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
@@ -188,7 +189,11 @@ impl Node {
         if before.is_none() {
             tracing::warn!("the metadata log still cannot be written: other nodes take over from this one if they can");
         }
-        if let Some(to) = self.raft.successor() {
+        // A failing controller that reaches no majority of other voters commits nothing, and its heartbeats keep those that it
+        // reaches from electing another one. One with a full disk stays, since all disks may be full.
+        let is_failing = unwritable == Some(Unwritable::Failing);
+        let successor = if is_failing { self.raft.successor_without_majority() } else { self.raft.successor() };
+        if let Some(to) = successor {
             self.raft.handle(self.now(), Input::TransferLeader { to });
         }
     }

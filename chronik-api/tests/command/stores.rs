@@ -290,6 +290,28 @@ fn a_former_owner_keeps_its_local_copies_of_uploaded_records() {
 }
 
 #[test]
+fn the_status_names_a_trim_that_waits_and_the_operator_can_end_it() {
+    let home = Home::new();
+    let site = with_records(&home);
+    site.run("topic configure t local.retention.bytes=-2 segment.ms=1000");
+    site.write("t", 100..200);
+    WAIT.until("the records are uploaded", || site.offset("t", "remote_end") == Some(200));
+    let object = home.objects("/records/").pop().expect("objects");
+    // Each read of it fails.
+    fs::remove_file(&object).expect("removed");
+    std::os::unix::fs::symlink(&object, &object).expect("a link to itself");
+    site.run("topic configure t local.retention.bytes=0");
+    site.until_reports("The local records stay on the disk");
+    site.fails("remote status", "node 1, trim, for ");
+    assert!(site.offset("t", "local_start").is_some_and(|start| start < 200));
+    site.serves("t", 0..200);
+    fs::remove_file(&object).expect("removed");
+    site.run("topic delete-records t --before-offset 200");
+    site.until_trimmed("t", 200);
+    WAIT.until("the status has no failure", || site.try_with("remote status", "").is_ok());
+}
+
+#[test]
 fn nodes_with_separate_stores_report_it_and_keep_their_records() {
     let home = Home::new();
     let address = || format!("127.0.0.1:{}", free_port().expect("a port"));

@@ -37,7 +37,7 @@ fn value(offset: i64) -> String {
     format!("{offset:0VALUE_BYTES$}")
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
+pub fn files(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut all: Vec<_> = paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect();
     all.sort();
@@ -218,6 +218,61 @@ async fn damage_is_not_served_and_a_lost_manifest_can_be_given_up() {
     test.delete_records(8).await;
     test.until_offset(EARLIEST_LOCAL, 12).await;
     test.check(8..12).await;
+    test.broker.stop().await;
+}
+
+/// The number of reads that the broker has sent to its store.
+async fn reads(test: &Test) -> u64 {
+    let metrics = test.broker.metrics().await;
+    let count =
+        metrics.lines().find_map(|line| line.strip_prefix("chronik_remote_requests_total{operation=\"read\"} "));
+    count.and_then(|count| count.parse().ok()).expect("a counter")
+}
+
+/// Twelve records are in three objects, and still on the disk.
+async fn with_both_copies() -> Test {
+    let mut test = Test::new().await;
+    test.client.alter_topic("t", "local.retention.bytes", "-2").await;
+    test.write(0..13).await;
+    test.until_offset(LATEST_TIERED, 11).await;
+    test
+}
+
+#[tokio::test]
+async fn local_records_stay_until_the_store_returns_a_range_of_their_object() {
+    let mut test = with_both_copies().await;
+    let (object, kept) = (test.objects("/records/").remove(1), test.home.path().join("kept"));
+    // The store lists it, and each read fails.
+    fs::rename(&object, &kept).expect("moved");
+    std::os::unix::fs::symlink(&object, &object).expect("a link to itself");
+    test.client.alter_topic("t", "local.retention.bytes", "0").await;
+    test.until_offset(EARLIEST_LOCAL, 4).await;
+    tokio::time::sleep(SETTLED).await;
+    assert_eq!(test.offset(EARLIEST_LOCAL).await, 4);
+    assert!(!test.broker.metrics().await.contains("chronik_remote_failing_seconds 0\n"));
+    test.check(4..13).await;
+    fs::rename(kept, object).expect("moved");
+    test.until_offset(EARLIEST_LOCAL, 13).await;
+    until("the failure has ended", async || test.broker.metrics().await.contains("chronik_remote_failing_seconds 0\n"))
+        .await;
+    test.check(0..13).await;
+    test.broker.stop().await;
+}
+
+#[tokio::test]
+async fn retention_reads_each_object_once_and_only_for_its_trim() {
+    let test = with_both_copies().await;
+    let mut test = test.restart(|_| ()).await;
+    // The first sweep reads the manifest, too.
+    tokio::time::sleep(SETTLED).await;
+    let before = reads(&test).await;
+    for local_start in [4, 8] {
+        let bytes = (13 - local_start) * VALUE_BYTES as i64;
+        test.client.alter_topic("t", "local.retention.bytes", &bytes.to_string()).await;
+        test.until_offset(EARLIEST_LOCAL, local_start).await;
+    }
+    tokio::time::sleep(SETTLED).await;
+    assert_eq!(reads(&test).await - before, 4, "the manifest is read with each of two objects");
     test.broker.stop().await;
 }
 

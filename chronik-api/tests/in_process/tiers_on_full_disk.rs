@@ -100,6 +100,22 @@ async fn a_deleted_topic_keeps_its_local_records_while_the_store_is_another_one(
 }
 
 #[tokio::test]
+async fn a_deleted_topic_keeps_the_local_records_of_a_lost_object() {
+    let store = tempfile::tempdir().expect("a directory");
+    let (broker, mut client, tiered) = with_deleted_topic(store.path()).await;
+    let objects = crate::tiers::files(store.path());
+    let second = objects.iter().filter(|path| path.to_string_lossy().contains("/records/")).nth(1);
+    std::fs::remove_file(second.expect("four objects")).expect("removed");
+    make_room(&mut client, 30).await;
+    restore(&mut client, "tiered", tiered).await;
+    until("only the records of the first object are deleted", async || {
+        client.offset_at(11, "tiered", EARLIEST_LOCAL).await.offset == 2
+    })
+    .await;
+    broker.stop().await;
+}
+
+#[tokio::test]
 async fn a_topic_with_uploaded_records_is_not_erased_because_its_undo_does_not_fit() {
     let store = tempfile::tempdir().expect("a directory");
     let broker = start_with_store(store.path()).await;

@@ -13,6 +13,7 @@
 //!
 //! - **Only the current leader commits**, and each version follows the previous one ([`crate::metadata::remote`]).
 //! - **A local log is trimmed only below [`Pointer::floor`]** of applied metadata. Each later leader knows that pointer.
+//! - **Local records are deleted only after their objects were read back** (`cover`), or below the log start.
 //! - **Below the floor the remote tier counts.** A replica whose log does not continue it is reset before it leads ([`Floor`]).
 //! - **An object is deleted only if no current or future manifest can name it** ([`garbage`]).
 //! - **Only the owner of the store writes to it, deletes in it, and trims its local logs** ([`owner`]).
@@ -20,6 +21,8 @@
 //! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`schemas`], `shares`, [`earlier`]: what is stored.
 //! [`plan`]: when records are uploaded, and when they expire. `stream`: replication through the same store.
 
+#[doc(hidden)]
+pub mod cover;
 pub mod earlier;
 pub mod garbage;
 pub mod keys;

@@ -19,6 +19,7 @@ pub(crate) use visit::Failures;
 
 use super::table::kept::Kept;
 use super::{Partition, PartitionTable};
+use crate::runtime::lock;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::Image;
@@ -28,10 +29,12 @@ use chronik_core::partition::retention::{AppendTimes, Retention, Rolling, drop_o
 use chronik_core::partition::saving::{self, Unsaved};
 use chronik_core::pending::Pending;
 use chronik_core::remote::Pointer;
+use chronik_core::remote::cover::Term;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{SegmentInfo, SegmentTimes, Segmented, Survives, WalError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use visit::Visit;
 
@@ -235,7 +238,8 @@ pub(crate) fn log_removal(partition: &Partition, start: Offset) {
     tracing::info!(topic, partition, log_start = start.0, "retention removed old records");
 }
 
-/// On the leader, deletes the local records below the log start, and the uploaded ones that exceed the local limits.
+/// On the leader, deletes the local records below the log start, and the uploaded ones that exceed the local limits. Those
+/// wait until [`crate::remote`] has read their objects back, which causes another visit.
 async fn trim_uploaded(
     partition: &Arc<Partition>,
     status: &ReplicaStatus,
@@ -249,12 +253,26 @@ async fn trim_uploaded(
     }
     let local = rules.tiering.map(|tiering| tiering.local).unwrap_or_default();
     let expired = expired_below(partition, status, &local, known, now).await?;
-    let start = expired.clamp(pointer.start, pointer.floor()).min(status.high_watermark);
+    let wanted = expired.clamp(pointer.start, pointer.floor()).min(status.high_watermark);
+    let trims = partition.trims();
+    let term = Term { epoch: status.epoch, generation: trims.generation.load(Ordering::Relaxed) };
+    // A visit never waits for the store.
+    let cover = trims.cover.try_lock();
+    let allowed = match &cover {
+        Ok(cover) => cover.allows(pointer.start, term, partition.runtime().monotonic()),
+        Err(_) => pointer.start,
+    };
+    let start = wanted.min(allowed);
+    let waits = wanted > start.max(status.log_start);
+    *lock(&trims.waiting) = waits.then_some(wanted);
+    if waits {
+        trims.asked.notify_one();
+    }
     if start > status.log_start {
         partition.trim(start).await?;
     }
     // The high watermark of a new leader may still be below the floor.
-    known.tier = Some(pointer).filter(|pointer| status.high_watermark >= pointer.floor());
+    known.tier = Some(pointer).filter(|pointer| !waits && status.high_watermark >= pointer.floor());
     Ok(())
 }
 

@@ -137,6 +137,7 @@ pub struct Partition {
     tier: Mutex<Option<Pointer>>,
     is_tiered: AtomicBool,
     uploaded_gap: Mutex<Option<tier::UploadedGap>>,
+    trims: OnceLock<Arc<tier::Trims>>,
     mirrored: Mutex<Option<MirroredLog>>,
     /// The log has refused records because there is no room.
     has_refused: AtomicBool,
@@ -209,6 +210,7 @@ impl Partition {
             tier: Mutex::default(),
             is_tiered: AtomicBool::new(false),
             uploaded_gap: Mutex::default(),
+            trims: OnceLock::new(),
             mirrored: Mutex::default(),
             has_refused: AtomicBool::new(false),
             has_trim_failed: AtomicBool::new(false),

@@ -26,6 +26,10 @@ pub(super) enum Activity {
     Upload,
     Read,
     Retention,
+    /// The reads before local copies are deleted.
+    Trim,
+    /// The same for a deleted topic on a full disk.
+    TrimDeleted,
     Delete,
     State,
     Schemas,
@@ -39,9 +43,34 @@ impl Activity {
             Self::Upload => "upload",
             Self::Read => "read",
             Self::Retention => "retention",
+            Self::Trim => "trim",
+            Self::TrimDeleted => "trim-deleted",
             Self::Delete => "delete",
             Self::State => "state",
             Self::Schemas => "schemas",
+        }
+    }
+
+    /// Whether a failure may never be followed by another attempt.
+    fn is_on_demand(self) -> bool {
+        matches!(self, Self::Read | Self::TrimDeleted)
+    }
+
+    /// What follows the reason of a failure.
+    fn advice(self, why: &RemoteError) -> &'static str {
+        match self {
+            Self::Trim if why.is_loss() => {
+                ". The local records stay on the disk. Put the object back, or give these offsets up with `chronik topic \
+                 delete-records`"
+            }
+            Self::Trim => {
+                ". The local records stay on the disk until the store returns ranges of their objects. Repair the store, or give \
+                 records up with `chronik topic delete-records`"
+            }
+            Self::TrimDeleted => {
+                ". The local records of this deleted topic stay on the disk. Repair the store, or restore or erase the topic"
+            }
+            _ => "",
         }
     }
 }
@@ -80,7 +109,7 @@ impl Health {
             (Err(RemoteError::NotOwner(_)), _) if activity != Activity::Owner => {
                 return drop(known.failures.remove(&key));
             }
-            (Err(why), Some((log, topic))) => format!("{topic}-{}: {why}", log.partition),
+            (Err(why), Some((log, topic))) => format!("{topic}-{}: {why}{}", log.partition, activity.advice(why)),
             (Err(why), None) => why.to_string(),
             (Ok(_), _) => {
                 let was_last =
@@ -112,15 +141,18 @@ impl Health {
     pub fn keep(&self, led: &BTreeMap<LogId, LeaderEpoch>) {
         let (now, mut known) = (self.runtime.monotonic(), lock(&self.known));
         known.due.retain(|log, _| led.contains_key(log));
-        known.failures.retain(|(activity, log), failure| match activity {
-            Activity::Read => counts(*activity, failure, now),
-            _ => log.is_none_or(|log| led.contains_key(&log)),
+        known.failures.retain(|(activity, log), failure| {
+            if activity.is_on_demand() {
+                counts(*activity, failure, now)
+            } else {
+                log.is_none_or(|log| led.contains_key(&log))
+            }
         });
     }
 }
 
 fn counts(activity: Activity, failure: &Failure, now: Monotonic) -> bool {
-    activity != Activity::Read || now < failure.last + READ_COUNTS_FOR
+    !activity.is_on_demand() || now < failure.last + READ_COUNTS_FOR
 }
 
 impl Remote {

@@ -47,7 +47,8 @@ impl Leading {
 
     pub async fn run(self) {
         // Each has its own loop, so that retention frees the disk while uploads hang.
-        futures_util::future::join3(self.run_uploads(), self.run_retention(), self.run_sweeps()).await;
+        futures_util::future::join4(self.run_uploads(), self.run_retention(), self.run_sweeps(), self.run_cover())
+            .await;
     }
 
     pub fn note<T>(&self, activity: Activity, outcome: &Result<T, RemoteError>) {
@@ -56,7 +57,7 @@ impl Leading {
         }
     }
 
-    fn replica(&self) -> Result<Arc<Partition>, RemoteError> {
+    pub fn replica(&self) -> Result<Arc<Partition>, RemoteError> {
         self.remote.partitions.get(self.log.topic, self.log.partition).ok_or(RemoteError::Outdated)
     }
 
@@ -66,7 +67,7 @@ impl Leading {
         if leads == Some(true) { Ok(()) } else { Err(RemoteError::Outdated) }
     }
 
-    fn rules(&self) -> Result<Rules, RemoteError> {
+    pub fn rules(&self) -> Result<Rules, RemoteError> {
         Rules::of(&self.remote.metadata.image(), self.log).ok_or(RemoteError::Outdated)
     }
 

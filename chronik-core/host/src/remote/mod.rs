@@ -3,6 +3,7 @@
 //! - [`objects`]: requests to the store, with deadlines, at a [`pace`]. [`index`]: finds the chunk with an offset or a time.
 //! - [`reads`]: downloads chunks for clients. [`chunks`]: which of them are in memory.
 //! - [`leader`]: what the leader of a partition does. [`upload`] writes what [`log_reader`] reads, and [`sweep`] deletes.
+//! - `cover`: reads objects back before their local copies are deleted.
 //! - [`commits`]: sends the changes of all partitions to the controller.
 //! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics. [`earlier`] keeps copies of the state.
 //!   [`schemas`] uploads that of the schema registry.
@@ -12,6 +13,7 @@
 
 mod chunks;
 mod commits;
+mod cover;
 mod earlier;
 mod health;
 mod index;
@@ -118,6 +120,8 @@ pub struct Remote {
     commits: Commits,
     /// One permit for each sweep that runs.
     sweeps: Semaphore,
+    /// One permit for each partition whose objects are read back.
+    read_backs: Semaphore,
     health: Arc<Health>,
     owner: Owner,
     index: Arc<Index>,
@@ -154,6 +158,7 @@ impl Remote {
             reads: Reads::new(index.clone(), health.clone(), half),
             commits: Commits::default(),
             sweeps: Semaphore::new(sweep::SWEEPS_MAX),
+            read_backs: Semaphore::new(cover::READ_BACKS_MAX),
             owner: Owner::default(),
             stream: OnceLock::new(),
             runtime,

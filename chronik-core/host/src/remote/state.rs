@@ -12,7 +12,7 @@ use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::metadata::names::SHARE_GROUP_STATE;
 use chronik_core::metadata::remote::purged;
 use chronik_core::remote::owner::Verdict;
-use chronik_core::remote::{keys, offsets, seal, shares};
+use chronik_core::remote::{Damage, keys, offsets, seal, shares};
 use chronik_core::share::state::NOT_STARTED;
 use chronik_core::time::Monotonic;
 use futures_util::future::join_all;
@@ -39,8 +39,13 @@ pub(super) async fn check(remote: &Remote) {
             if image.uses_store() {
                 remote.check_owns().await?;
             }
-            objects.put(&key, seal(&key)).await?;
+            let content = seal(&key);
+            objects.put(&key, content.clone()).await?;
             objects.sealed::<String>(&key, None).await?;
+            // Records are read in ranges, which some stores answer wrongly.
+            if objects.get(&key, Some(1..content.len() as u64)).await? != content[1..] {
+                return Err(objects.damaged(&key, Damage::Mismatch));
+            }
             objects.list(keys::CHECK, None).await?;
             objects.delete(std::slice::from_ref(&key)).await
         };

@@ -172,8 +172,17 @@ async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) 
             // The eligible replicas are those that a restore puts in sync.
             if let Some(pointer) = image.pointer(log).filter(|pointer| pointer.has_records())
                 && broker.remote.may_trim(image, &state.elr)
+                && let Some(local_start) = broker.partitions.start_of_kept(log).await
             {
-                has_trimmed |= broker.partitions.trim_kept(log, pointer.floor()).await;
+                let (covered, outcome) = broker.remote.cover_deleted(log, &topic.name, &pointer, local_start).await;
+                has_trimmed |= match outcome {
+                    Ok(()) => broker.partitions.trim_kept(log, covered).await,
+                    Err(_) => broker.partitions.trim_kept_in_part(log, covered).await,
+                };
+                // Each further partition could wait as long for the store, while the disk needs room.
+                if outcome.is_err_and(|why| !why.is_loss()) {
+                    return has_trimmed;
+                }
             }
         }
     }

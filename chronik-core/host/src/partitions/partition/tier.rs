@@ -5,10 +5,12 @@ use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::remote::cover::Cover;
 use chronik_core::remote::{Head, Pointer};
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
 
 /// Where a record is read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +30,25 @@ pub(super) struct UploadedGap {
     offsets: Range<Offset>,
 }
 
+/// Connects the maintenance, which trims the local log, with the leader's task that reads objects back before.
+#[derive(Default)]
+pub(crate) struct Trims {
+    /// Locked during a trim, and while objects are read.
+    pub cover: tokio::sync::Mutex<Cover>,
+    /// The generation of the store when the maintenance last got its rules.
+    pub generation: AtomicU32,
+    /// The end of a trim that waits for its cover.
+    pub waiting: Mutex<Option<Offset>>,
+    /// Notified when `waiting` is set.
+    pub asked: Notify,
+}
+
 impl Partition {
+    /// Only partitions with a remote tier allocate it.
+    pub(crate) fn trims(&self) -> &Arc<Trims> {
+        self.trims.get_or_init(Arc::default)
+    }
+
     pub fn set_tier(&self, tier: Option<Pointer>) {
         let before = std::mem::replace(&mut *lock(&self.tier), tier);
         self.is_tiered.store(tier.is_some(), Ordering::Release);

@@ -24,31 +24,62 @@ impl Trimming {
     }
 }
 
+/// When a log is opened for its next trim.
+#[derive(Clone, Copy)]
+enum Next {
+    Never,
+    AtOnce,
+    AfterPause,
+}
+
 impl PartitionTable {
     /// Deletes the local records of a deleted topic below the end of its uploads. Returns whether that has freed room.
     pub async fn trim_kept(&self, id: LogId, uploaded: Offset) -> bool {
+        self.open_and_trim(id, uploaded, Next::Never).await.is_some_and(|(_, has_freed)| has_freed)
+    }
+
+    /// Like [`PartitionTable::trim_kept`], if the store has not returned all uploaded records. The rest is due after a pause.
+    pub(crate) async fn trim_kept_in_part(&self, id: LogId, covered: Offset) -> bool {
+        self.open_and_trim(id, covered, Next::AfterPause).await.is_some_and(|(_, has_freed)| has_freed)
+    }
+
+    /// The start of the log of a deleted topic, if its trim is due.
+    pub(crate) async fn start_of_kept(&self, id: LogId) -> Option<Offset> {
+        self.open_and_trim(id, Offset::ZERO, Next::AtOnce).await?.0
+    }
+
+    /// Returns the start of the log unless that has failed, and whether room was freed. `None` if no trim is due.
+    async fn open_and_trim(&self, id: LogId, upto: Offset, next: Next) -> Option<(Option<Offset>, bool)> {
         let _guard = self.assigning.lock().await;
         let (runtime, is_restored) = (self.runtime(), lock(&self.wanted).contains_key(&id));
-        let Some(kept) = self.kept.get(id).filter(|_| !is_restored) else { return false };
+        let kept = self.kept.get(id).filter(|_| !is_restored)?;
         let due = lock(&kept.trimming.0).take_if(|(_, from)| from.is_none_or(|from| from <= runtime.monotonic()));
-        let Some((wanted, _)) = due else { return false };
+        let (wanted, _) = due?;
         kept.settle(&self.engines, id, runtime.wall()).await;
         let before = lock(&kept.known).bytes;
         let outcome = match open_existing(&self.engines, Assignment::clone(&wanted), runtime.wall()).await {
             Ok(opened) => {
-                let trimmed = trim(&self.engines, &opened, uploaded).await;
-                lock(&kept.known).bytes = opened.log.state().bytes;
-                trimmed.and(Pending::start(|done| opened.log.close(done)).await).map_err(|why| why.to_string())
+                let trimmed = trim(&self.engines, &opened, upto).await;
+                let state = opened.log.state();
+                lock(&kept.known).bytes = state.bytes;
+                let closed = Pending::start(|done| opened.log.close(done)).await;
+                trimmed.and(closed).map(|()| state.start).map_err(|why| why.to_string())
             }
             Err(why) => Err(why.to_string()),
         };
         self.engines.release(id);
-        if let Err(why) = outcome {
+        if let Err(why) = &outcome {
             let (topic, partition) = (&wanted.topic, id.partition);
             tracing::warn!(topic, partition, why, "the uploaded records of a deleted topic stay on the disk; retrying");
-            *lock(&kept.trimming.0) = Some((wanted, Some(runtime.monotonic() + RETRY_PAUSE)));
         }
-        lock(&kept.known).bytes < before
+        let next = if outcome.is_ok() { next } else { Next::AfterPause };
+        *lock(&kept.trimming.0) = match next {
+            Next::Never => None,
+            Next::AtOnce => Some((wanted, None)),
+            Next::AfterPause => Some((wanted, Some(runtime.monotonic() + RETRY_PAUSE))),
+        };
+        let has_freed = lock(&kept.known).bytes < before;
+        Some((outcome.ok(), has_freed))
     }
 }
 

@@ -1,0 +1,158 @@
+//! Reads objects back before their local copies are deleted ([`chronik_core::remote::cover`]).
+//!
+//! These reads use no cache, and `remote.upload_bytes_per_second` does not limit them: a disk may be waiting for the room.
+
+use super::health::Activity;
+use super::leader::Leading;
+use super::{PAUSE, Remote, RemoteError};
+use crate::partitions::Partition;
+use crate::runtime::lock;
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::remote::cover::{Cover, Term, with_offsets};
+use chronik_core::remote::manifest::Entry;
+use chronik_core::remote::{Head, Pointer};
+use chronik_core::time::Backoff;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Partitions of a node whose objects are read at the same time, each with one request. Most turns for reads stay with clients.
+pub(super) const READ_BACKS_MAX: usize = 8;
+/// Objects in one turn. Then other partitions get theirs, and the trim can begin.
+const OBJECTS_PER_TURN: usize = 256;
+/// The pause after a failure doubles up to this. An attempt reads the manifest and what has failed, but no covered object.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// An idle task looks for its replica this often, since that may have been opened again.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// Adds the offsets to a loss.
+fn lost_at(offsets: Range<Offset>) -> impl FnOnce(RemoteError) -> RemoteError {
+    |why| if why.is_loss() { why.at(offsets) } else { why }
+}
+
+impl Remote {
+    /// Reads the manifest, and the footers of the first objects with `unread` offsets. Advances `unread` past each of them.
+    /// [`RemoteError::Lost`] has the offsets of the manifest, page or object that is missing or damaged.
+    pub(super) async fn read_back(
+        &self,
+        log: LogId,
+        head: &Head,
+        unread: &mut Range<Offset>,
+    ) -> Result<(), RemoteError> {
+        let name = head.manifest().ok_or(RemoteError::Outdated)?;
+        let _turn = self.read_backs.acquire().await;
+        let manifest = self.objects.manifest(log, name).await.map_err(lost_at(head.start..head.end))?;
+        let mut count = 0;
+        for page in with_offsets(&manifest.pages, unread.clone()) {
+            let objects = self.objects.page(log, page).await.map_err(lost_at(page.base..page.end))?;
+            count += self.read_footers(log, &objects, unread).await?;
+            if count >= OBJECTS_PER_TURN {
+                return Ok(());
+            }
+        }
+        count += self.read_footers(log, &manifest.objects, unread).await?;
+        if count > 0 { Ok(()) } else { Err(RemoteError::Outdated) }
+    }
+
+    /// Returns the number of objects that it has read.
+    async fn read_footers(
+        &self,
+        log: LogId,
+        objects: &[Entry],
+        unread: &mut Range<Offset>,
+    ) -> Result<usize, RemoteError> {
+        let needed = with_offsets(objects, unread.clone());
+        for object in needed {
+            // The footer is at the end, so this also finds an object that is too short.
+            self.objects.footer(log, object).await.map_err(lost_at(object.base..object.end))?;
+            unread.start = object.end;
+        }
+        Ok(needed.len())
+    }
+
+    /// For a deleted topic: the offset below which the store returns the records of a log that begins at `local_start`, and
+    /// why that is not the floor.
+    pub(crate) async fn cover_deleted(
+        &self,
+        log: LogId,
+        topic: &str,
+        pointer: &Pointer,
+        local_start: Offset,
+    ) -> (Offset, Result<(), RemoteError>) {
+        let mut unread = local_start.max(pointer.start)..pointer.floor();
+        let mut outcome = Ok(());
+        while outcome.is_ok() && !unread.is_empty() {
+            outcome = self.read_back(log, &pointer.head, &mut unread).await;
+        }
+        self.health.note(Activity::TrimDeleted, Some((log, topic)), &outcome);
+        (unread.start.min(unread.end), outcome)
+    }
+}
+
+impl Leading {
+    /// Covers the trims that wait.
+    pub(super) async fn run_cover(&self) {
+        let runtime = &self.remote.runtime;
+        let pointer = || self.remote.metadata.image().pointer(self.log);
+        let mut backoff = Backoff::new(PAUSE, RETRY_PAUSE_MAX);
+        loop {
+            let Ok(partition) = self.replica() else {
+                runtime.sleep(PAUSE).await;
+                continue;
+            };
+            let trims = partition.trims().clone();
+            let waiting = *lock(&trims.waiting);
+            let before = pointer();
+            let mut outcome = Ok(());
+            if let Some(wanted) = waiting {
+                outcome = Box::pin(self.cover(&partition, wanted)).await;
+                partition.wake_maintenance();
+            }
+            drop(partition);
+            self.note(Activity::Trim, &outcome);
+            if outcome.is_ok() {
+                backoff.reset();
+                let _asked_or_not = runtime.timeout(IDLE_MAX, trims.asked.notified()).await;
+                continue;
+            }
+            let retry_at = runtime.monotonic() + backoff.pause();
+            while runtime.monotonic() < retry_at {
+                runtime.sleep(PAUSE).await;
+                // Another manifest or a later start may end the failure.
+                if lock(&trims.waiting).is_none() || pointer() != before {
+                    backoff.reset();
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Extends the cover towards `wanted`.
+    async fn cover(&self, partition: &Partition, wanted: Offset) -> Result<(), RemoteError> {
+        let mut cover = partition.trims().cover.lock().await;
+        self.check_leads(partition)?;
+        let term = Term { epoch: self.epoch, generation: self.remote.metadata.image().ownership().generation() };
+        let Some(pointer) = self.rules()?.tier else {
+            *lock(&partition.trims().waiting) = None;
+            return Ok(());
+        };
+        let read_at = self.remote.runtime.monotonic();
+        let from = cover.allows(pointer.start, term, read_at).max(partition.log_state().start);
+        let mut unread = from..wanted.min(pointer.floor());
+        if unread.is_empty() {
+            return Ok(());
+        }
+        let outcome = self.remote.read_back(self.log, &pointer.head, &mut unread).await;
+        if unread.start > from {
+            *cover = Cover { term, end: unread.start, read_at };
+        }
+        drop(cover);
+        if outcome.as_ref().is_err_and(RemoteError::is_loss) {
+            // Another store lacks all objects, and a sweep deletes those that the pointer no longer names.
+            self.remote.check_owns().await?;
+            if self.rules()?.tier != Some(pointer) {
+                return Err(RemoteError::Outdated);
+            }
+        }
+        outcome
+    }
+}

@@ -276,6 +276,45 @@ fn another_store_and_an_older_copy_are_refused_and_a_whole_copy_is_used() {
 }
 
 #[test]
+fn records_on_the_disk_are_uploaded_again_after_the_store_is_lost() {
+    let home = Home::new();
+    let site = with_records(&home);
+    site.run("topic configure t local.retention.bytes=-2 segment.ms=1000");
+    site.write("t", 100..200);
+    WAIT.until("the records are uploaded", || site.offset("t", "remote_end") == Some(200));
+    site.stop();
+    let site = home.site("data", "new").start();
+    site.until_reports("is not the one");
+    assert!(site.run("remote adopt --allow-loss").contains("only the lost ones below LOCAL START"));
+    site.run("topic configure t local.retention.bytes=0");
+    site.until_reports("delete-records t --partition 0 --before-offset 100`. That deletes offsets 0 to 99 for good");
+    assert_eq!(["start", "local_start"].map(|field| site.offset("t", field)), [Some(0), Some(100)]);
+    site.run("topic delete-records t --before-offset 100");
+    site.upload("t", 200..250);
+    WAIT.until("the status has no failure", || site.try_with("remote status", "").is_ok());
+    site.stop().start().serves("t", 100..250);
+}
+
+#[test]
+fn an_adopted_copy_gets_the_objects_that_it_lacks_from_the_disk_at_once() {
+    let home = Home::new();
+    let site = with_records(&home);
+    site.run("topic configure t local.retention.bytes=-2 segment.ms=1000");
+    site.write("t", 100..200);
+    WAIT.until("the records are uploaded", || site.offset("t", "remote_end") == Some(200));
+    let site = site.stop();
+    let lost = [home.objects("/owners/"), Vec::from_iter(home.objects("/records/").pop())].concat();
+    lost.iter().for_each(|object| fs::remove_file(object).expect("removed"));
+    let site = site.start();
+    site.until_reports("is not the one");
+    assert!(site.run("remote adopt --allow-loss").contains(" to 199: cannot read"));
+    WAIT.until("the store has all records", || site.try_with("remote verify", "").is_ok());
+    site.run("topic configure t local.retention.bytes=0");
+    site.until_trimmed("t", 200);
+    site.serves("t", 0..200);
+}
+
+#[test]
 fn a_former_owner_keeps_its_local_copies_of_uploaded_records() {
     let home = Home::new();
     let old = with_records(&home);

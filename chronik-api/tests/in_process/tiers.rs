@@ -260,6 +260,107 @@ async fn local_records_stay_until_the_store_returns_a_range_of_their_object() {
 }
 
 #[tokio::test]
+async fn a_lost_or_short_object_is_uploaded_again_before_its_local_records_are_deleted() {
+    for is_short in [false, true] {
+        let mut test = with_both_copies().await;
+        let objects = test.objects("/records/");
+        if is_short { fs::write(&objects[1], "short") } else { fs::remove_file(&objects[1]) }.expect("lost");
+        test.client.alter_topic("t", "local.retention.bytes", "0").await;
+        test.until_offset(EARLIEST_LOCAL, 13).await;
+        until("the replaced object is deleted", async || !objects[1].exists()).await;
+        assert!(objects[0].exists() && objects[2].exists());
+        let mut test = test.restart(|_| ()).await;
+        test.check(0..13).await;
+        test.broker.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_replacement_needs_only_the_local_records_of_the_lost_object() {
+    let test = with_both_copies().await;
+    let objects = test.objects("/records/");
+    fs::remove_file(&objects[0]).expect("removed");
+    damage_record(&test, b"00000006");
+    // The newest records are also in memory.
+    let mut test = test.restart(|_| ()).await;
+    test.client.alter_topic("t", "local.retention.bytes", "0").await;
+    test.until_offset(EARLIEST_LOCAL, 13).await;
+    test.check(0..13).await;
+    assert!(objects[1].exists());
+    test.broker.stop().await;
+}
+
+#[tokio::test]
+async fn intact_objects_stay_readable_if_the_log_is_lost_during_a_replacement() {
+    let test = with_both_copies().await;
+    let objects = test.objects("/records/");
+    fs::remove_file(&objects[0]).expect("removed");
+    // The replacement cannot end.
+    damage_third_record(&test);
+    let mut test = test.restart(|_| ()).await;
+    test.client.alter_topic("t", "local.retention.bytes", "0").await;
+    until("the failure lasts", async || !test.broker.metrics().await.contains("chronik_remote_failing_seconds 0\n"))
+        .await;
+    assert_eq!(test.offset(EARLIEST_LOCAL).await, 0);
+    test.broker.stop().await;
+    let log = LogId { topic: TopicId(test.id.0), partition: 0 };
+    fs::remove_dir_all(test.home.path().join(format!("data/logs/{log}"))).expect("removed");
+    let mut options = StartOptions::default();
+    options.orders.serve_copies.push("t".into());
+    let mut test = Test::open_with(test.home, test.id, options).await;
+    test.until_offset(EARLIEST_LOCAL, 12).await;
+    test.check(4..12).await;
+    test.broker.stop().await;
+}
+
+#[tokio::test]
+async fn lost_pages_their_objects_and_manifests_are_replaced() {
+    for (folder, nth) in [("/pages/", 0), ("/records/", 0), ("/records/", 2), ("/manifests/", 0)] {
+        let mut test = Test::new().await;
+        test.client.alter_topic("t", "local.retention.bytes", "-2").await;
+        test.write(0..25).await;
+        test.until_offset(LATEST_TIERED, 23).await;
+        until("one manifest is left", async || test.objects("/manifests/").len() == 1).await;
+        let lost = test.objects(folder).remove(nth);
+        let mut test = test.restart(|_| fs::remove_file(lost).expect("removed")).await;
+        if folder != "/manifests/" {
+            test.delete_records(1).await;
+        }
+        test.client.alter_topic("t", "local.retention.bytes", "0").await;
+        test.until_offset(EARLIEST_LOCAL, 25).await;
+        let mut test = test.restart(|_| ()).await;
+        test.check(1..25).await;
+        test.broker.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_log_behind_the_uploads_keeps_the_records_of_lost_objects_aside() {
+    let copy = |from: &Path, to: &Path| {
+        assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().expect("cp").success());
+    };
+    let test = with_both_copies().await;
+    let (lost, older) = (test.objects("/records/").remove(1), test.home.path().join("older"));
+    let log = test.home.path().join(format!("data/logs/{}", LogId { topic: TopicId(test.id.0), partition: 0 }));
+    let mut test = test.restart(|_| copy(&log, &older)).await;
+    test.client.alter_topic("t", "local.retention.bytes", "0").await;
+    test.upload(13..20).await;
+    test.broker.stop().await;
+    fs::remove_file(lost).expect("removed");
+    fs::remove_dir_all(&log).expect("removed");
+    copy(&older, &log);
+    let mut options = StartOptions::default();
+    options.orders.serve_copies.push("t".into());
+    let mut test = Test::open_with(test.home, test.id, options).await;
+    test.until_offset(EARLIEST_LOCAL, 20).await;
+    let kept = files(&test.home.path().join("data/removed-records"));
+    assert!(matches!(&kept[..], [file] if file.to_string_lossy().ends_with("_4_7.kept")), "{kept:?}");
+    let content = String::from_utf8_lossy(&fs::read(&kept[0]).expect("a file")).into_owned();
+    assert!((4..8).all(|offset| content.contains(&value(offset))));
+    test.broker.stop().await;
+}
+
+#[tokio::test]
 async fn retention_reads_each_object_once_and_only_for_its_trim() {
     let test = with_both_copies().await;
     let mut test = test.restart(|_| ()).await;
@@ -277,8 +378,13 @@ async fn retention_reads_each_object_once_and_only_for_its_trim() {
 }
 
 fn damage_third_record(test: &Test) {
+    damage_record(test, b"00000002");
+}
+
+/// Damages the local record whose value ends like this.
+fn damage_record(test: &Test, end: &[u8; 8]) {
     let with_record = |path: PathBuf| {
-        let at = fs::read(&path).ok()?.windows(8).position(|bytes| bytes == b"00000002")?;
+        let at = fs::read(&path).ok()?.windows(8).position(|bytes| bytes == end)?;
         Some((fs::File::options().write(true).open(path).ok()?, at as u64))
     };
     let (file, at) = files(&test.home.path().join("data/logs")).into_iter().find_map(with_record).expect("a segment");

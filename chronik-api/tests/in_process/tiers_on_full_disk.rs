@@ -116,6 +116,46 @@ async fn a_deleted_topic_keeps_the_local_records_of_a_lost_object() {
 }
 
 #[tokio::test]
+async fn an_object_whose_read_fails_or_hangs_costs_no_other_deleted_topic() {
+    for hangs in [false, true] {
+        let store = tempfile::tempdir().expect("a directory");
+        let broker = start_with_store(store.path()).await;
+        let mut client = Client::to(&broker).await;
+        let mut topics = Vec::new();
+        for name in ["one", "two"] {
+            topics.push((client.create_topic(name, 1, &[("remote.storage.enable", "true")]).await.0, name));
+        }
+        // Deleted topics are trimmed in the order of their ids.
+        topics.sort();
+        for ((_, name), records) in topics.iter().zip([3, 11]) {
+            write(&mut client, name, records).await;
+            until("it is uploaded", async || client.offset_at(11, name, LATEST_TIERED).await.offset == records - 2)
+                .await;
+            delete(&mut client, name).await;
+        }
+        let objects = crate::tiers::files(store.path());
+        let first = objects.iter().find(|path| path.to_string_lossy().contains("/records/")).expect("an object");
+        std::fs::remove_file(first).expect("removed");
+        if hangs {
+            assert!(std::process::Command::new("mkfifo").arg(first).status().expect("mkfifo").success());
+        } else {
+            std::os::unix::fs::symlink(first, first).expect("a link to itself");
+        }
+        for topic in ["local", "growing"] {
+            client.create_topic(topic, 1, &[]).await;
+        }
+        write(&mut client, "local", 2).await;
+        delete(&mut client, "local").await;
+        // These fit only after the second topic is trimmed.
+        write(&mut client, "growing", 26).await;
+        // Ends the read that waits.
+        let _writer = std::fs::File::options().read(true).write(true).open(first);
+        assert!(listed(&mut client).await.contains(&"local".into()), "hangs: {hangs}");
+        broker.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_topic_with_uploaded_records_is_not_erased_because_its_undo_does_not_fit() {
     let store = tempfile::tempdir().expect("a directory");
     let broker = start_with_store(store.path()).await;

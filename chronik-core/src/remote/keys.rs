@@ -12,6 +12,8 @@
 //! state/shares/PARTITION
 //! ```
 
+use super::earlier::Earlier;
+use super::owner::Claim;
 use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
 use crate::record_fields::structure;
 
@@ -43,6 +45,29 @@ pub fn shares(partition: i32) -> String {
 
 pub fn topic_folder(topic: TopicId) -> String {
     format!("{TOPICS}/{topic}")
+}
+
+/// Whether the tier writes such keys. Other objects in its folders, such as a backup, are never deleted.
+#[doc(hidden)]
+pub fn is_own(key: &str) -> bool {
+    let is_numbered = |prefix: &str| {
+        let number = key.strip_prefix(prefix).and_then(|number| number.parse::<i32>().ok());
+        number.is_some_and(|number| key == format!("{prefix}{number}"))
+    };
+    let is_of_partition = |log| Kind::ALL.into_iter().any(|kind| Name::parse(log, kind, key).is_some());
+    [METADATA, SCHEMAS].contains(&key)
+        || [CHECK, OFFSETS, SHARES].iter().any(|folder| is_numbered(&format!("{folder}/")))
+        || is_numbered(&format!("{OWNERS}/node-"))
+        || Claim::parse(key).is_some()
+        || Earlier::parse(key).is_some()
+        || log_of(key).is_some_and(is_of_partition)
+}
+
+/// The partition that the folders of a key name.
+fn log_of(key: &str) -> Option<LogId> {
+    let mut parts = key.split('/').skip(1);
+    let topic = TopicId(u128::from_str_radix(parts.next()?, 16).ok()?.to_be_bytes());
+    Some(LogId { topic, partition: parts.next()?.parse().ok()? })
 }
 
 /// One attempt of a leader to commit a version of the manifest. All objects of the attempt have it in their names.
@@ -95,9 +120,7 @@ impl Name {
 
     /// The partition and the name of the manifest with this key.
     pub fn of_manifest(key: &str) -> Option<(LogId, Self)> {
-        let mut parts = key.split('/').skip(1);
-        let topic = TopicId(u128::from_str_radix(parts.next()?, 16).ok()?.to_be_bytes());
-        let log = LogId { topic, partition: parts.next()?.parse().ok()? };
+        let log = log_of(key)?;
         Some((log, Self::parse(log, Kind::Manifest, key)?))
     }
 

@@ -36,7 +36,7 @@ impl Entry {
     }
 
     /// The sum of successive entries.
-    fn sum(stamp: Stamp, entries: impl Iterator<Item = Entry>) -> Option<Entry> {
+    pub(super) fn sum(stamp: Stamp, entries: impl Iterator<Item = Entry>) -> Option<Entry> {
         let sum = entries.reduce(|sum, next| Entry {
             end: next.end,
             max_timestamp: sum.max_timestamp.max(next.max_timestamp),

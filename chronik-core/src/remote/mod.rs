@@ -14,6 +14,7 @@
 //! - **Only the current leader commits**, and each version follows the previous one ([`crate::metadata::remote`]).
 //! - **A local log is trimmed only below [`Pointer::floor`]** of applied metadata. Each later leader knows that pointer.
 //! - **Local records are deleted only after their objects were read back** (`cover`), or below the log start.
+//! - **A manifest drops a lost object only for new ones with its records** that were read back (`replace`).
 //! - **Below the floor the remote tier counts.** A replica whose log does not continue it is reset before it leads ([`Floor`]).
 //! - **An object is deleted only if no current or future manifest can name it** ([`garbage`]).
 //! - **Only the owner of the store writes to it, deletes in it, and trims its local logs** ([`owner`]).
@@ -31,6 +32,8 @@ pub mod object;
 pub mod offsets;
 pub mod owner;
 pub mod plan;
+#[doc(hidden)]
+pub mod replace;
 pub mod schemas;
 #[doc(hidden)]
 pub mod shares;
@@ -65,7 +68,7 @@ pub struct Pointer {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     pub stamp: Stamp,
-    /// The last version without objects. All versions since then have the same record at each offset.
+    /// The last version without objects, or of a replacement. All versions since then have the same record at each offset.
     pub generation: i64,
     pub start: Offset,
     pub end: Offset,

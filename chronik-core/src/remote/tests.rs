@@ -224,3 +224,37 @@ fn a_trim_needs_each_object_of_which_it_deletes_a_record() {
         assert_eq!(cover::with_offsets(&all, Offset(from)..Offset(upto)), entries(expected), "{from}..{upto}");
     }
 }
+
+#[test]
+fn a_replacement_keeps_all_other_objects_and_the_end() {
+    let mut before = Manifest::empty(stamp(0, 1), Offset::ZERO);
+    before.append(entries(0..10), &epochs(&[(0, 0), (2, 40), (3, 85)]));
+    let pages: Vec<_> = std::iter::from_fn(|| before.take_page(4)).collect();
+    before.trim(Offset(15), &pages[0].1);
+    // Single objects, and a whole page.
+    for (lost, page) in [(1..2, Some(0)), (3..4, Some(0)), (4..5, Some(1)), (4..8, None), (8..9, None), (9..10, None)] {
+        let new: Vec<_> = entries(lost.clone()).into_iter().map(|it| Entry { stamp: stamp(4, 7), ..it }).collect();
+        let (mut after, mut stored) = (before.clone(), pages.clone());
+        stored.extend(replace::replace(&mut after, stamp(4, 7), &new, page.map_or(&[], |page: usize| &pages[page].1)));
+        let content = |page: &Entry| &stored.iter().find(|it| it.0 == page.name(Kind::Page)).expect("stored").1;
+        let named = after.pages.iter().flat_map(content).chain(&after.objects).filter(|it| it.end > after.start);
+        let expected = [entries(1..lost.start), new, entries(lost.end..10)].concat();
+        assert_eq!(named.copied().collect::<Vec<_>>(), expected, "{lost:?}");
+        assert_eq!(after.head(), Head { stamp: stamp(4, 7), generation: 7, ..before.head() }, "{lost:?}");
+    }
+}
+
+#[test]
+fn only_the_keys_that_a_tier_writes_are_its_own() {
+    let log = crate::ids::LogId { topic: crate::ids::TopicId([7; 16]), partition: 3 };
+    let of_partition = Kind::ALL.map(|kind| entries(0..1)[0].name(kind).key(log));
+    let others =
+        "state/metadata state/schemas state/offsets/0 state/shares/49 state/check/1 earlier/0-17 owners/node-2";
+    for key in others.split(' ').chain(of_partition.iter().map(String::as_str)) {
+        assert!(keys::is_own(key), "{key}");
+        let (folder, name) = key.rsplit_once('/').expect("a folder");
+        for foreign in [format!("{key}.copy"), format!("{key}/1"), format!("{folder}/backup/{name}")] {
+            assert!(!keys::is_own(&foreign), "{foreign}");
+        }
+    }
+}

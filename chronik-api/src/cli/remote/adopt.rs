@@ -80,7 +80,9 @@ pub(super) fn run(
         writeln!(out, "Warning: not readable: {}.", some_of(&lacks, "; "))?;
         writeln!(
             out,
-            "Give these records up with `chronik topic delete-records`. Without its manifest, a partition uploads nothing."
+            "Records that are still on the disks are uploaded again. Give up only the lost ones below LOCAL START of `chronik remote \
+             status TOPIC`. `chronik topic delete-records` also deletes all earlier records of the partition, even intact ones. Until \
+             then, a partition without its manifest keeps all records on its disks."
         )?;
     }
     Ok(())

@@ -7,6 +7,7 @@
 
 mod backups;
 mod earlier_commands;
+mod lost_objects;
 mod lost_schemas;
 mod mirrors;
 mod model;

@@ -2,9 +2,9 @@
 
 use super::mirrors::Source;
 use super::model::{KINDS, Kind, Model, Partition, TIERED, Topic, table};
-use super::requests::{EARLIEST, LATEST, LATEST_TIERED, Place, Producer};
+use super::requests::{EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, Place, Producer};
 use super::schemas::Author;
-use super::site::{PLUGIN, Site, ensure, until};
+use super::site::{PLUGIN, Site, ensure, files, until};
 use chronik_base::rng::Rng;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::mirror::State;
@@ -19,7 +19,7 @@ pub type Step = fn(&mut Sequence) -> Option<String>;
 type Pair = (u8, Option<u64>);
 
 /// Each with its weight.
-pub const STEPS: [(usize, Step); 17] = [
+pub const STEPS: [(usize, Step); 19] = [
     (4, Sequence::write),
     (7, Sequence::transact),
     (1, Sequence::commit_offset),
@@ -37,6 +37,8 @@ pub const STEPS: [(usize, Step); 17] = [
     (1, Sequence::restart),
     (2, Sequence::restore),
     (1, Sequence::grow),
+    (1, Sequence::lose_store),
+    (1, Sequence::damage_manifest),
 ];
 const TRANSACTIONAL_IDS: [&str; 2] = ["a", "b"];
 const KEYS: u64 = 4;
@@ -364,6 +366,64 @@ impl Sequence {
         nodes.iter().for_each(|node| self.site.kill(*node));
         self.site.start(&nodes, &[]);
         Some("kill and start all nodes".into())
+    }
+
+    /// The store is emptied, and adopted. The records on the disks must stay.
+    fn lose_store(&mut self) -> Option<String> {
+        let places = self.model.places(|kind, _| kind.is_tiered());
+        let has_deleted = self.deleted.iter().any(|deleted| deleted.topic.kind.is_tiered());
+        if has_deleted || !places.iter().all(|place| self.may_lose_uploads(*place)) {
+            return None;
+        }
+        places.iter().for_each(|place| self.site.until_uploaded(*place));
+        // A cluster without objects takes any store.
+        places.iter().find(|place| self.site.offset(**place, LATEST_TIERED) >= 0)?;
+        let nodes = self.site.nodes();
+        nodes.iter().for_each(|node| self.site.kill(*node));
+        self.site.store.push('+');
+        self.site.start(&nodes, &[]);
+        until(|| {
+            let (code, _, why) = self.site.try_run(&format!("remote adopt --allow-loss --config {}.toml", nodes[0]));
+            ensure(code == Some(0), || why)
+        });
+        Some(format!("lose the store: {:?}", self.give_up_uploads(places)))
+    }
+
+    /// The manifests of a partition are damaged. The records on the disks must stay.
+    fn damage_manifest(&mut self) -> Option<String> {
+        let place = self.place(|kind, _| kind.is_tiered()).filter(|place| self.may_lose_uploads(*place))?;
+        self.site.until_uploaded(place);
+        let folder = format!("/{}/{}/manifests/", TopicId(self.site.topics()[place.0].topic_id.0), place.1);
+        let nodes = self.site.nodes();
+        nodes.iter().for_each(|node| self.site.kill(*node));
+        let mut manifests = files(&self.site.path(&self.site.store));
+        manifests.retain(|path| path.to_string_lossy().contains(&folder));
+        manifests.iter().for_each(|path| fs::write(path, "damaged").expect("written"));
+        self.site.start(&nodes, &[]);
+        Some(format!("damage the manifest: {:?}", self.give_up_uploads(vec![place])))
+    }
+
+    /// Whether `delete-records` is possible, and cuts no open transaction.
+    fn may_lose_uploads(&mut self, place: Place<'static>) -> bool {
+        let partition = self.model.at(place);
+        partition.mirror.is_none_or(State::is_final) && !partition.has_open()
+    }
+
+    /// Follows the remedy: deletes the records below the local start. Waits until the store has the others again.
+    fn give_up_uploads(&mut self, places: Vec<Place<'static>>) -> Vec<(Place<'static>, i64)> {
+        let mut starts = Vec::new();
+        for place @ (topic, partition) in places {
+            let start = self.site.offset(place, EARLIEST_LOCAL).max(self.model.at(place).start);
+            self.site.admin(&format!("topic delete-records {topic} --partition {partition} --before-offset {start}"));
+            self.model.at(place).start = start;
+            starts.push((place, start));
+        }
+        until(|| {
+            let (code, printed, why) =
+                self.site.try_run(&format!("remote verify --config {}.toml", self.site.nodes()[0]));
+            ensure(code == Some(0), || printed + &why)
+        });
+        starts
     }
 
     fn restore(&mut self) -> Option<String> {

@@ -42,6 +42,7 @@ pub(crate) mod watch;
 pub(crate) mod watermarks;
 
 pub use partition::Partition;
+pub(crate) use partition::Uploaded;
 pub use table::PartitionTable;
 
 /// The replication channel of a single broker.

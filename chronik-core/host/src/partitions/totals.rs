@@ -46,6 +46,8 @@ pub struct Totals {
     pub(crate) has_lost_controller: AtomicBool,
     /// For the checkpoint logs. Set by the table of the replicas.
     pub(super) engines: OnceLock<Weak<Engines>>,
+    /// Set by [`crate::remote`].
+    pub(crate) uploads: OnceLock<Weak<dyn super::Uploaded>>,
 }
 
 impl Totals {
@@ -68,6 +70,7 @@ impl Totals {
             longest_wait: Mutex::default(),
             clock_behind_until: Mutex::new(Timestamp(0)),
             has_lost_controller: AtomicBool::new(false),
+            uploads: OnceLock::new(),
             engines: OnceLock::new(),
         }
     }

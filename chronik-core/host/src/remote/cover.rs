@@ -5,14 +5,18 @@
 use super::health::Activity;
 use super::leader::Leading;
 use super::{PAUSE, Remote, RemoteError};
-use crate::partitions::Partition;
+use crate::partitions::{Partition, Uploaded};
 use crate::runtime::lock;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::remote::cover::{Cover, Term, with_offsets};
 use chronik_core::remote::manifest::Entry;
-use chronik_core::remote::{Head, Pointer};
+use chronik_core::remote::replace::Deletion;
+use chronik_core::remote::store::StoreError;
+use chronik_core::remote::{Head, Pointer, keys};
+use chronik_core::repair::joined;
 use chronik_core::time::Backoff;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Partitions of a node whose objects are read at the same time, each with one request. Most turns for reads stay with clients.
@@ -23,6 +27,12 @@ const OBJECTS_PER_TURN: usize = 256;
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// An idle task looks for its replica this often, since that may have been opened again.
 const IDLE_MAX: Duration = Duration::from_secs(10);
+/// How long the objects of one partition of a deleted topic are read at a time. A disk waits for the room.
+const DELETED_READS_MAX: Duration = Duration::from_secs(3);
+/// Failed reads of such a partition, after which it keeps its records for now.
+const DELETED_ATTEMPTS: usize = 3;
+/// A log that must be emptied waits this long for a store that returns nothing. Then its records are kept aside.
+const RESET_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Adds the offsets to a loss.
 fn lost_at(offsets: Range<Offset>) -> impl FnOnce(RemoteError) -> RemoteError {
@@ -32,14 +42,8 @@ fn lost_at(offsets: Range<Offset>) -> impl FnOnce(RemoteError) -> RemoteError {
 impl Remote {
     /// Reads the manifest, and the footers of the first objects with `unread` offsets. Advances `unread` past each of them.
     /// [`RemoteError::Lost`] has the offsets of the manifest, page or object that is missing or damaged.
-    pub(super) async fn read_back(
-        &self,
-        log: LogId,
-        head: &Head,
-        unread: &mut Range<Offset>,
-    ) -> Result<(), RemoteError> {
+    async fn read_back(&self, log: LogId, head: &Head, unread: &mut Range<Offset>) -> Result<(), RemoteError> {
         let name = head.manifest().ok_or(RemoteError::Outdated)?;
-        let _turn = self.read_backs.acquire().await;
         let manifest = self.objects.manifest(log, name).await.map_err(lost_at(head.start..head.end))?;
         let mut count = 0;
         for page in with_offsets(&manifest.pages, unread.clone()) {
@@ -51,6 +55,17 @@ impl Remote {
         }
         count += self.read_footers(log, &manifest.objects, unread).await?;
         if count > 0 { Ok(()) } else { Err(RemoteError::Outdated) }
+    }
+
+    /// [`Remote::read_back`], as one of [`READ_BACKS_MAX`].
+    pub(super) async fn read_back_in_turn(
+        &self,
+        log: LogId,
+        head: &Head,
+        unread: &mut Range<Offset>,
+    ) -> Result<(), RemoteError> {
+        let _turn = self.read_backs.acquire().await;
+        self.read_back(log, head, unread).await
     }
 
     /// Returns the number of objects that it has read.
@@ -65,12 +80,13 @@ impl Remote {
             // The footer is at the end, so this also finds an object that is too short.
             self.objects.footer(log, object).await.map_err(lost_at(object.base..object.end))?;
             unread.start = object.end;
+            self.read_back_count.one();
         }
         Ok(needed.len())
     }
 
-    /// For a deleted topic: the offset below which the store returns the records of a log that begins at `local_start`, and
-    /// why that is not the floor.
+    /// For a deleted topic: the offset below which the store returns the records of a log that begins at `local_start`. Without an
+    /// error, an offset below the floor means that the time has run out. One task calls this, so it waits for no turn.
     pub(crate) async fn cover_deleted(
         &self,
         log: LogId,
@@ -79,12 +95,64 @@ impl Remote {
         local_start: Offset,
     ) -> (Offset, Result<(), RemoteError>) {
         let mut unread = local_start.max(pointer.start)..pointer.floor();
-        let mut outcome = Ok(());
-        while outcome.is_ok() && !unread.is_empty() {
-            outcome = self.read_back(log, &pointer.head, &mut unread).await;
-        }
+        let (first, mut failures) = (unread.start, 0);
+        let reads = async {
+            while !unread.is_empty() {
+                if let Err(why) = self.read_back(log, &pointer.head, &mut unread).await {
+                    failures += 1;
+                    if why.is_loss() || failures == DELETED_ATTEMPTS {
+                        return Err(why);
+                    }
+                }
+            }
+            Ok(())
+        };
+        let outcome = self.runtime.timeout(DELETED_READS_MAX, reads).await;
+        let outcome = outcome.unwrap_or_else(|_| {
+            let why = StoreError::Failed(format!("the store has not answered in {} s", DELETED_READS_MAX.as_secs()));
+            let late = RemoteError::Store { verb: "read", key: keys::topic_folder(log.topic), why };
+            if unread.start > first { Ok(()) } else { Err(late) }
+        });
         self.health.note(Activity::TrimDeleted, Some((log, topic)), &outcome);
         (unread.start.min(unread.end), outcome)
+    }
+}
+
+#[async_trait::async_trait]
+impl Uploaded for Remote {
+    async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Vec<Range<Offset>> {
+        let (mut lost, mut from, mut waited) = (Vec::new(), offsets.start, Duration::ZERO);
+        while let Some(pointer) = self.metadata.image().pointer(log) {
+            let mut unread = from.max(pointer.start)..offsets.end.min(pointer.floor());
+            if unread.is_empty() {
+                break;
+            }
+            if waited >= RESET_WAIT_MAX || !self.objects.has_store() {
+                lost.push(unread);
+                break;
+            }
+            let count = self.read_back_count.get();
+            let reads = self.read_back_in_turn(log, &pointer.head, &mut unread);
+            let outcome = self.runtime.timeout(RESET_WAIT_MAX, reads).await;
+            from = unread.start;
+            match outcome {
+                Ok(Ok(())) => {}
+                // A sweep deletes what the pointer no longer names.
+                Ok(Err(_)) if self.metadata.image().pointer(log) != Some(pointer) => {}
+                Ok(Err(RemoteError::Lost { offsets, .. })) => {
+                    from = offsets.end.min(unread.end);
+                    lost.push(unread.start..from);
+                }
+                Ok(Err(_)) => {
+                    self.runtime.sleep(PAUSE).await;
+                    waited += PAUSE;
+                }
+                // The store works, and other partitions had the turns.
+                Err(_) if self.read_back_count.get() > count => waited += PAUSE,
+                Err(_) => waited += RESET_WAIT_MAX,
+            }
+        }
+        joined(lost)
     }
 }
 
@@ -107,8 +175,13 @@ impl Leading {
                 outcome = Box::pin(self.cover(&partition, wanted)).await;
                 partition.wake_maintenance();
             }
+            let local_start = partition.log_state().start;
+            let deletion = match (&outcome, before) {
+                (Err(RemoteError::Lost { offsets, .. }), Some(it)) => Deletion::of(offsets, it.start, local_start),
+                _ => None,
+            };
+            self.remote.health.note_with(Activity::Trim, Some((self.log, partition.topic())), &outcome, deletion);
             drop(partition);
-            self.note(Activity::Trim, &outcome);
             if outcome.is_ok() {
                 backoff.reset();
                 let _asked_or_not = runtime.timeout(IDLE_MAX, trims.asked.notified()).await;
@@ -141,7 +214,7 @@ impl Leading {
         if unread.is_empty() {
             return Ok(());
         }
-        let outcome = self.remote.read_back(self.log, &pointer.head, &mut unread).await;
+        let outcome = self.remote.read_back_in_turn(self.log, &pointer.head, &mut unread).await;
         if unread.start > from {
             *cover = Cover { term, end: unread.start, read_at };
         }
@@ -152,6 +225,7 @@ impl Leading {
             if self.rules()?.tier != Some(pointer) {
                 return Err(RemoteError::Outdated);
             }
+            self.has_met_loss.store(true, Ordering::Relaxed);
         }
         outcome
     }

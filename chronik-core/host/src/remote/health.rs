@@ -7,6 +7,7 @@ use crate::runtime::{Runtime, lock};
 use chronik_client::operations::reports::{self, RemoteNode};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::remote::owner::{Claim, Verdict};
+use chronik_core::remote::replace::Deletion;
 use chronik_core::remote::{Pointer, plan};
 use chronik_core::time::Monotonic;
 use std::collections::BTreeMap;
@@ -56,16 +57,12 @@ impl Activity {
         matches!(self, Self::Read | Self::TrimDeleted)
     }
 
-    /// What follows the reason of a failure.
+    /// What follows the reason of a failure, if no deletion is needed to end it.
     fn advice(self, why: &RemoteError) -> &'static str {
         match self {
-            Self::Trim if why.is_loss() => {
-                ". The local records stay on the disk. Put the object back, or give these offsets up with `chronik topic \
-                 delete-records`"
-            }
+            Self::Trim if why.is_loss() => ". The local records stay on the disk until they are uploaded again",
             Self::Trim => {
-                ". The local records stay on the disk until the store returns ranges of their objects. Repair the store, or give \
-                 records up with `chronik topic delete-records`"
+                ". The local records stay on the disk until the store returns ranges of their objects. Repair or replace the store"
             }
             Self::TrimDeleted => {
                 ". The local records of this deleted topic stay on the disk. Repair the store, or restore or erase the topic"
@@ -102,6 +99,17 @@ impl Health {
 
     /// Records the outcome of an activity. `of` is its partition with the name of the topic.
     pub fn note<T>(&self, activity: Activity, of: Option<(LogId, &str)>, outcome: &Result<T, RemoteError>) {
+        self.note_with(activity, of, outcome, None);
+    }
+
+    /// Like [`Health::note`], with the deletion of records that would end the failure.
+    pub fn note_with<T>(
+        &self,
+        activity: Activity,
+        of: Option<(LogId, &str)>,
+        outcome: &Result<T, RemoteError>,
+        deletion: Option<Deletion>,
+    ) {
         let (key, now, mut known) = ((activity, of.map(|(log, _)| log)), self.runtime.monotonic(), lock(&self.known));
         let why = match (outcome, of) {
             (Err(RemoteError::Outdated), _) => return,
@@ -109,7 +117,15 @@ impl Health {
             (Err(RemoteError::NotOwner(_)), _) if activity != Activity::Owner => {
                 return drop(known.failures.remove(&key));
             }
-            (Err(why), Some((log, topic))) => format!("{topic}-{}: {why}{}", log.partition, activity.advice(why)),
+            (Err(why), Some((log, topic))) => match deletion {
+                None => format!("{topic}-{}: {why}{}", log.partition, activity.advice(why)),
+                Some(deletion) => format!(
+                    "{topic}-{partition}: {why}. The local records stay on the disk, but it lacks the earlier ones. Put the object \
+                     back, or run `chronik topic delete-records {topic} --partition {partition} --before-offset {before}`. {deletion}",
+                    partition = log.partition,
+                    before = deletion.before
+                ),
+            },
             (Err(why), None) => why.to_string(),
             (Ok(_), _) => {
                 let was_last =

@@ -14,6 +14,7 @@ use chronik_core::partition::retention::Retention;
 use chronik_core::remote::keys::Stamp;
 use chronik_core::remote::manifest::{Manifest, from_offset};
 use chronik_core::remote::owner::NotOwner;
+use chronik_core::remote::replace::Search;
 use chronik_core::remote::{Head, Pointer, plan};
 use chronik_core::time::{Backoff, Monotonic, Timestamp};
 use chronik_core::wal::SegmentInfo;
@@ -31,6 +32,8 @@ pub(super) struct Leading {
     pub epoch: LeaderEpoch,
     /// There may be objects that no manifest names, and that are not below its start.
     pub may_have_orphans: AtomicBool,
+    /// A trim, a sweep or an upload has met a missing or damaged object.
+    pub has_met_loss: AtomicBool,
 }
 
 /// When retention runs next.
@@ -42,7 +45,7 @@ struct Expiry {
 
 impl Leading {
     pub fn new(remote: Arc<Remote>, log: LogId, epoch: LeaderEpoch) -> Self {
-        Self { remote, log, epoch, may_have_orphans: AtomicBool::new(true) }
+        Self { remote, log, epoch, may_have_orphans: AtomicBool::new(true), has_met_loss: AtomicBool::new(false) }
     }
 
     pub async fn run(self) {
@@ -77,9 +80,11 @@ impl Leading {
 
     async fn run_uploads(&self) {
         let (mut backoff, mut inherited) = (Backoff::new(PAUSE, RETRY_PAUSE_MAX), None);
+        let mut search = Search::default();
         loop {
             // Most partitions have nothing to upload most of the time, and need not hold the memory of a step.
-            let outcome = Box::pin(self.step(&mut inherited)).await;
+            let outcome = Box::pin(self.step(&mut inherited, &mut search)).await;
+            self.has_met_loss.fetch_or(outcome.as_ref().is_err_and(RemoteError::is_loss), Ordering::Relaxed);
             self.note(Activity::Upload, &outcome);
             if outcome != Ok(true) {
                 self.remote.runtime.sleep(if outcome.is_ok() { PAUSE } else { backoff.pause() }).await;
@@ -91,7 +96,7 @@ impl Leading {
     }
 
     /// Returns whether it has changed the pointer. `inherited` is the version for which nothing is left to inherit.
-    async fn step(&self, inherited: &mut Option<i64>) -> Result<bool, RemoteError> {
+    async fn step(&self, inherited: &mut Option<i64>, search: &mut Search) -> Result<bool, RemoteError> {
         let partition = self.replica()?;
         if partition.awaits_repair() == Some(self.epoch) {
             return self.repair(&partition).await.map(|()| false);
@@ -105,12 +110,21 @@ impl Leading {
         let is_read_only = image.ownership().is_read_only;
         drop(image);
         let stamp = || Stamp { epoch: self.epoch, version, nonce: self.remote.runtime.seed() };
+        let mut inheritance = Ok(());
         if tiering.is_some() && may_lack_versions && *inherited != Some(version) {
-            if self.inherit(&partition, &pointer, stamp()).await? {
-                return Ok(true);
+            match self.inherit(&partition, &pointer, stamp()).await {
+                Ok(true) => return Ok(true),
+                Ok(false) => *inherited = Some(version),
+                // The damaged manifest may be replaced.
+                Err(why) if why.is_loss() => inheritance = Err(why),
+                Err(why) => return Err(why),
             }
-            *inherited = Some(version);
         }
+        let uploads = !is_read_only && tiering.is_some_and(|tiering| tiering.uploads);
+        if uploads && self.replace_lost(&partition, &pointer, version, search).await? {
+            return Ok(true);
+        }
+        inheritance?;
         let start = pointer.start.max(local_start);
         let begins_again = pointer.head.stamp.version == 0 || !pointer.has_records() && start > pointer.head.start;
         let Some(tiering) = tiering.filter(|_| !begins_again) else {

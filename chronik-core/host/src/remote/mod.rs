@@ -3,7 +3,7 @@
 //! - [`objects`]: requests to the store, with deadlines, at a [`pace`]. [`index`]: finds the chunk with an offset or a time.
 //! - [`reads`]: downloads chunks for clients. [`chunks`]: which of them are in memory.
 //! - [`leader`]: what the leader of a partition does. [`upload`] writes what [`log_reader`] reads, and [`sweep`] deletes.
-//! - `cover`: reads objects back before their local copies are deleted.
+//! - `cover`: reads objects back before their local copies are deleted. `replace`: uploads lost ones again.
 //! - [`commits`]: sends the changes of all partitions to the controller.
 //! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics. [`earlier`] keeps copies of the state.
 //!   [`schemas`] uploads that of the schema registry.
@@ -25,6 +25,7 @@ pub mod objects;
 mod owner;
 mod pace;
 pub mod reads;
+mod replace;
 mod schemas;
 mod state;
 pub(crate) mod stream;
@@ -35,6 +36,7 @@ mod upload;
 use crate::cluster::controller_client::ControllerClient;
 use crate::groups::Groups;
 use crate::metadata::MetadataLog;
+use crate::metrics::Count;
 use crate::partitions::PartitionTable;
 use crate::runtime::{Runtime, TaskHandle};
 use crate::share_states::ShareStates;
@@ -122,6 +124,8 @@ pub struct Remote {
     sweeps: Semaphore,
     /// One permit for each partition whose objects are read back.
     read_backs: Semaphore,
+    /// The objects that were read back since the start.
+    read_back_count: Count,
     health: Arc<Health>,
     owner: Owner,
     index: Arc<Index>,
@@ -151,7 +155,7 @@ impl Remote {
         let objects = Arc::new(Objects::new(store, metadata.image().cluster_id(), remote, runtime.clone()));
         let (index, health) = (Arc::new(Index::new(objects.clone())), Arc::new(Health::new(objects.clone())));
         let half = remote.memory_bytes.as_usize() / 2;
-        Arc::new(Self {
+        let remote = Arc::new(Self {
             config: remote.clone(),
             retention_every: config.topics.retention_check_interval_ms.duration(),
             uploads: Uploads::new(half, u64::try_from(remote.upload_bytes_per_second.0).ok()),
@@ -159,6 +163,7 @@ impl Remote {
             commits: Commits::default(),
             sweeps: Semaphore::new(sweep::SWEEPS_MAX),
             read_backs: Semaphore::new(cover::READ_BACKS_MAX),
+            read_back_count: Count::default(),
             owner: Owner::default(),
             stream: OnceLock::new(),
             runtime,
@@ -168,7 +173,9 @@ impl Remote {
             objects,
             health,
             index,
-        })
+        });
+        let _is_set_once = remote.partitions.totals().uploads.set(Arc::<Self>::downgrade(&remote));
+        remote
     }
 
     /// Runs forever. A node without a store runs the tasks of its partitions, too, so that they report it.

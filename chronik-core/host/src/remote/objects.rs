@@ -7,7 +7,7 @@ use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::ids::LogId;
 use chronik_core::record_fields::Field;
-use chronik_core::remote::keys::{Kind, Name};
+use chronik_core::remote::keys::{self, Kind, Name};
 use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
 use chronik_core::remote::object::{Batches, ChunkInfo, Footer};
 use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
@@ -171,17 +171,32 @@ impl Objects {
         Ok(())
     }
 
-    /// Deletes all objects that are listed below a folder. Returns whether there were any.
+    /// Deletes the objects of the tier that are listed below a folder. Returns whether there were any.
     pub(super) async fn delete_folder(&self, folder: &str) -> Result<bool, RemoteError> {
-        let mut last = None;
+        let (mut last, mut has_deleted) = (None, false);
         loop {
             // A listing may still have deleted keys, so the next one begins after them.
             let Listing { mut keys, has_more } = self.list(folder, last.as_deref()).await?;
-            self.delete(&keys).await?;
+            let own: Vec<_> = keys.iter().filter(|key| keys::is_own(key)).cloned().collect();
+            self.delete(&own).await?;
+            has_deleted |= !own.is_empty();
             if !has_more || keys.is_empty() {
-                return Ok(last.is_some() || !keys.is_empty());
+                return Ok(has_deleted);
             }
             last = keys.pop();
+        }
+    }
+
+    /// Whether a folder has an object of the tier.
+    pub(super) async fn has_own(&self, folder: &str) -> Result<bool, RemoteError> {
+        let mut last = None;
+        loop {
+            let Listing { mut keys, has_more } = self.list(folder, last.as_deref()).await?;
+            let has_own = keys.iter().any(|key| keys::is_own(key));
+            last = keys.pop();
+            if has_own || !has_more || last.is_none() {
+                return Ok(has_own);
+            }
         }
     }
 
@@ -327,14 +342,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_call_deletes_all_listings_of_a_folder() {
+    async fn one_call_deletes_all_own_objects_of_a_folder_and_no_others() {
         for count in 0..6 {
-            let listed = (0..count).map(|nth| format!("cluster/folder/{nth}")).collect();
+            let own: Vec<_> = (0..count).map(|nth| format!("cluster/state/offsets/{nth}")).collect();
+            let listed = (0..3).map(|nth| format!("cluster/state/backup/{nth}")).chain(own.clone()).collect();
             let store = Arc::new(Lagging { listed, deleted: Mutex::default() });
             let runtime = Runtime::tokio_without_writes(Clock::start());
             let objects = Objects::new(Some(store.clone()), "cluster", &Default::default(), runtime);
-            assert_eq!(objects.delete_folder("folder").await, Ok(count > 0));
-            assert_eq!(*lock(&store.deleted), store.listed);
+            assert_eq!(objects.delete_folder(keys::STATE).await, Ok(count > 0));
+            assert_eq!(*lock(&store.deleted), own);
         }
     }
 }

@@ -309,7 +309,8 @@ impl Remote {
         if was.written.is_some() {
             self.change(was, Ownership { written: None, ..was }).await?;
         }
-        let keys = self.objects.keys(keys::OWNERS).await?;
+        let mut keys = self.objects.keys(keys::OWNERS).await?;
+        keys.retain(|key| keys::is_own(key));
         if claims(&keys).into_iter().max() <= was.planned {
             self.objects.delete(&keys).await?;
         }

@@ -241,6 +241,6 @@ async fn delete_all(remote: &Remote, topic: TopicId) -> Result<bool, RemoteError
     remote.check_owns().await?;
     let had_state = objects.delete_folder(keys::STATE).await?;
     // Topics of a former owner can only be restored with its state.
-    let has_others = !objects.list(keys::TOPICS, None).await?.keys.is_empty();
+    let has_others = objects.has_own(keys::TOPICS).await?;
     Ok(!has_others && objects.delete_folder(keys::EARLIER).await? || had_state)
 }

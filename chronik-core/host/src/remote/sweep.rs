@@ -37,6 +37,7 @@ impl Leading {
             if is_full || swept != Some(head) {
                 let _turn = self.remote.sweeps.acquire().await;
                 let outcome = Box::pin(self.sweep(head, is_full)).await;
+                self.has_met_loss.fetch_or(outcome.as_ref().is_err_and(RemoteError::is_loss), Ordering::Relaxed);
                 self.note(Activity::Delete, &outcome);
                 swept = outcome.ok().map(|()| head);
             }

@@ -105,7 +105,8 @@ impl Leading {
     ) -> Result<(), RemoteError> {
         let mut manifest = Manifest { stamp, ..self.committed_manifest(pointer).await? };
         let epochs = partition.with_leader(|leader| leader.epochs().clone()).ok_or(RemoteError::Outdated)?;
-        let objects = self.put_records(partition, stamp, manifest.end(), due).await?;
+        let ends: Vec<_> = due.iter().map(|segment| segment.end).collect();
+        let objects = self.put_records(partition, stamp, manifest.end(), &ends).await?;
         manifest.append(objects, &epochs);
         self.publish(manifest).await
     }
@@ -138,15 +139,15 @@ impl Leading {
         }
     }
 
-    /// Writes objects while it reads the next ones. None spans two segments, so retention is as exact as on the disk.
-    async fn put_records(
+    /// Writes objects while it reads the next ones. None spans one of the `ends` of segments, so retention is as exact as on the disk.
+    pub(super) async fn put_records(
         &self,
         partition: &Arc<Partition>,
         stamp: Stamp,
         from: Offset,
-        due: &[SegmentInfo],
+        ends: &[Offset],
     ) -> Result<Vec<Entry>, RemoteError> {
-        let next_end = |from, count| due.iter().map(|it| it.end).find(|end| *end > from && count < VERSION_OBJECTS_MAX);
+        let next_end = |from, count| ends.iter().copied().find(|end| *end > from && count < VERSION_OBJECTS_MAX);
         let writes = stream::try_unfold((from, 0), |(from, count)| async move {
             let Some(upto) = next_end(from, count) else { return Ok(None) };
             let memory = self.remote.uploads.memory.acquire().await;
@@ -209,7 +210,7 @@ impl Leading {
         }
     }
 
-    async fn put(&self, name: Name, content: Bytes) -> Result<(), RemoteError> {
+    pub(super) async fn put(&self, name: Name, content: Bytes) -> Result<(), RemoteError> {
         let mut attempts_left = ATTEMPTS;
         loop {
             // Changes nothing. A node with outdated metadata would otherwise write to a topic whose objects were all deleted.

@@ -26,6 +26,8 @@ const FILL_BYTES_PER_SECOND: f64 = (1 << 30) as f64;
 /// Partitions whose records one request hides. A longer command would not fit into a string of the protocol.
 const HIDDEN_PER_REQUEST_MAX: usize = 500;
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
+/// One check waits this long for reads of the object store that fail, and trims for this long once it has freed room.
+const TRIMS_MAX: Duration = Duration::from_secs(5);
 
 /// Runs forever, on every node.
 pub async fn run(broker: Arc<Broker>) {
@@ -165,7 +167,7 @@ async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<String>) -
 
 /// Removes the uploaded records from the logs of deleted topics. Returns whether that has freed room.
 async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) -> bool {
-    let mut has_trimmed = false;
+    let (began, mut in_vain, mut has_trimmed) = (broker.runtime.monotonic(), Duration::ZERO, false);
     for topic in kept.iter().filter(|kept| kept.is_topic()).map(|kept| kept.topic) {
         for (partition, state) in (0..).zip(&topic.partitions) {
             let log = LogId { topic: topic.id, partition };
@@ -174,13 +176,18 @@ async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) 
                 && broker.remote.may_trim(image, &state.elr)
                 && let Some(local_start) = broker.partitions.start_of_kept(log).await
             {
+                let asked_at = broker.runtime.monotonic();
                 let (covered, outcome) = broker.remote.cover_deleted(log, &topic.name, &pointer, local_start).await;
-                has_trimmed |= match outcome {
-                    Ok(()) => broker.partitions.trim_kept(log, covered).await,
-                    Err(_) => broker.partitions.trim_kept_in_part(log, covered).await,
+                let now = broker.runtime.monotonic();
+                if outcome.is_err() {
+                    in_vain += now.0.saturating_sub(asked_at.0);
+                }
+                has_trimmed |= if covered < pointer.floor() {
+                    broker.partitions.trim_kept_in_part(log, covered, outcome.is_err()).await
+                } else {
+                    broker.partitions.trim_kept(log, covered).await
                 };
-                // Each further partition could wait as long for the store, while the disk needs room.
-                if outcome.is_err_and(|why| !why.is_loss()) {
+                if in_vain >= TRIMS_MAX || has_trimmed && now >= began + TRIMS_MAX {
                     return has_trimmed;
                 }
             }

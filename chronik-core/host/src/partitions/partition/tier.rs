@@ -4,12 +4,12 @@ use super::Partition;
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
-use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::remote::cover::Cover;
 use chronik_core::remote::{Head, Pointer};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::Notify;
 
 /// Where a record is read from.
@@ -43,7 +43,21 @@ pub(crate) struct Trims {
     pub asked: Notify,
 }
 
+/// The uploaded records of all partitions.
+#[async_trait::async_trait]
+pub(crate) trait Uploaded: Send + Sync {
+    /// Those of these offsets that count as uploaded, and whose objects the store does not return.
+    async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Vec<Range<Offset>>;
+}
+
 impl Partition {
+    /// The local records below `upto` that count as uploaded, but may have no other copy.
+    pub(super) async fn uncovered_below(&self, upto: Offset) -> Vec<Range<Offset>> {
+        let Some(uploads) = self.context.totals.uploads.get().and_then(Weak::upgrade) else { return Vec::new() };
+        let state = self.log.state();
+        uploads.unreadable(self.id, state.start..state.end.min(upto)).await
+    }
+
     /// Only partitions with a remote tier allocate it.
     pub(crate) fn trims(&self) -> &Arc<Trims> {
         self.trims.get_or_init(Arc::default)

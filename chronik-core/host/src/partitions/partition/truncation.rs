@@ -17,6 +17,7 @@ use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
 use chronik_core::pending::Pending;
 use chronik_core::repair::in_words;
 use chronik_core::wal::{Cause, ReadRange, WalError};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 impl Partition {
     /// Truncates a follower's log and recovers it.
     pub(in crate::partitions) async fn cut(self: &Arc<Self>, cut: Cut) {
-        if let Err(cause) = self.keep_aside().await {
+        if let Err(cause) = self.keep_aside(&cut).await {
             return self.fail_cut(cause);
         }
         let outcome = loop {
@@ -67,8 +68,8 @@ impl Partition {
         self.change(|driver, now| driver.log_failed(cause, now));
     }
 
-    /// Copies the records of the next truncation if they may have been acknowledged.
-    async fn keep_aside(&self) -> Result<(), WalError> {
+    /// Copies the records of the next truncation if they may have been acknowledged, or if the object store has lost them.
+    async fn keep_aside(&self, cut: &Cut) -> Result<(), WalError> {
         let offsets = {
             let driver = lock(&self.driver);
             // A failed replica may have another role by now, which does not know these records.
@@ -77,7 +78,21 @@ impl Partition {
             }
             driver.follower().and_then(|follower| follower.to_keep_aside())
         };
+        if let Cut::All { start, .. } = cut {
+            let upto = offsets.as_ref().map_or(*start, |kept| kept.start);
+            for uncovered in self.uncovered_below(upto).await {
+                self.copy_aside(uncovered, "the leader lacks them, and the object store does not return them").await?;
+            }
+        }
         let Some(offsets) = offsets else { return Ok(()) };
+        self.copy_aside(offsets.clone(), "the leader lacks them").await?;
+        if let Some(observer) = &self.observer {
+            observer.kept_aside(offsets);
+        }
+        Ok(())
+    }
+
+    async fn copy_aside(&self, offsets: Range<Offset>, reason: &str) -> Result<(), WalError> {
         let epoch = self.log.state().last_epoch;
         let range = RemovedRange {
             log: self.id,
@@ -97,14 +112,11 @@ impl Partition {
             topic = self.topic,
             partition = self.id.partition,
             log = %self.id,
-            "{} may have been acknowledged, and are removed because the leader lacks them: {copy}",
+            "{} may have been acknowledged, and are removed because {reason}: {copy}",
             in_words(&[range.offsets()])
         );
         if let Some(keeper) = keeper {
             keeper.keep(&*self.log, range).await?;
-        }
-        if let Some(observer) = &self.observer {
-            observer.kept_aside(offsets);
         }
         Ok(())
     }

@@ -38,9 +38,10 @@ impl PartitionTable {
         self.open_and_trim(id, uploaded, Next::Never).await.is_some_and(|(_, has_freed)| has_freed)
     }
 
-    /// Like [`PartitionTable::trim_kept`], if the store has not returned all uploaded records. The rest is due after a pause.
-    pub(crate) async fn trim_kept_in_part(&self, id: LogId, covered: Offset) -> bool {
-        self.open_and_trim(id, covered, Next::AfterPause).await.is_some_and(|(_, has_freed)| has_freed)
+    /// Like [`PartitionTable::trim_kept`], if not all uploaded records were read back. After a failure, the rest is due after a pause.
+    pub(crate) async fn trim_kept_in_part(&self, id: LogId, covered: Offset, has_failed: bool) -> bool {
+        let next = if has_failed { Next::AfterPause } else { Next::AtOnce };
+        self.open_and_trim(id, covered, next).await.is_some_and(|(_, has_freed)| has_freed)
     }
 
     /// The start of the log of a deleted topic, if its trim is due.

@@ -1,0 +1,33 @@
+//! A cluster whose store has lost objects.
+
+use super::model::TIERED;
+use super::requests::{EARLIEST_LOCAL, LATEST, Producer};
+use super::site::{Site, ensure, files, until};
+use std::fs;
+
+#[test]
+fn a_follower_that_is_behind_keeps_the_records_of_a_lost_object_aside() {
+    let (mut site, place) = (Site::started(), ("t", 0));
+    site.grow();
+    site.admin(&format!("topic create t --partitions 1 --replication-factor 3 --config {TIERED}"));
+    let write = |site: &Site| {
+        let mut producer = Producer::new(site, None);
+        // Each batch fills a segment.
+        (0..3).for_each(|value| drop(producer.write(site, place, &[(0, Some(value))], 900)));
+    };
+    write(&site);
+    site.kill(3);
+    write(&site);
+    site.admin("topic configure t local.retention.bytes=0");
+    until(|| ensure(site.offset(place, EARLIEST_LOCAL) == site.offset(place, LATEST), || "not trimmed".into()));
+    let second =
+        files(&site.path("store")).into_iter().filter(|path| path.to_string_lossy().contains("/records/")).nth(1);
+    fs::remove_file(second.expect("six objects")).expect("removed");
+    site.start(&[3], &[]);
+    until(|| {
+        let kept = files(&site.path("data-3/removed-records"));
+        let is_second = matches!(&kept[..], [file] if file.to_string_lossy().ends_with("_1_1.kept"));
+        ensure(is_second, || format!("{kept:?}"))
+    });
+    until(|| ensure(site.topics()["t"].partitions[0].isr_nodes.len() == 3, || "node 3 is not in sync".into()));
+}

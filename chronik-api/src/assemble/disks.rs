@@ -33,14 +33,6 @@ fn file_system(path: &Path) -> Option<u64> {
     fs::metadata(path).ok().map(|metadata| metadata.dev())
 }
 
-/// The engine's advice is for the data directory. An empty one would not repair a further disk.
-fn advised(why: String) -> String {
-    if !why.contains("an empty data directory") {
-        return why;
-    }
-    format!("{why}. For this further disk, keep the data directory: empty the disk, and run `chronik disk replace`")
-}
-
 impl Directory for HostDirectory {
     fn path(&self) -> &str {
         &self.path
@@ -102,7 +94,7 @@ impl Directory for HostDirectory {
         // A write that hangs must not stop a task that also serves other disks.
         let threads = |all: ThreadPools| all.one_of(self.engines).sparing_callers();
         let engine = segment_engine_with(threads, self.logs.clone(), self.options.clone(), Purpose::Serve);
-        Ok(Arc::new(engine.map_err(|why| advised(with_causes(&why)))?))
+        Ok(Arc::new(engine.map_err(|why| with_causes(&why))?))
     }
 }
 

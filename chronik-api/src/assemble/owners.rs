@@ -34,7 +34,7 @@ impl Owner {
         let unreadable = |why: String| {
             PluginStartError::Owner(format!(
                 "{} cannot be read: {why}. If the configured plug-in has written the directory beside it for this cluster, \
-                 delete the file and restart",
+                 move the file away, and restart",
                 path.display()
             ))
         };

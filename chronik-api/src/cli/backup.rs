@@ -30,7 +30,7 @@ pub(super) const PRINT_EVERY: Duration = Duration::from_secs(2);
 /// Longer lists are complete only with --json.
 const NAMED_MAX: usize = 10;
 pub(super) const LEFT_OUT: &str = "Left out, because they are about other nodes or storage engines";
-const REPAIR: &str = "While the cluster runs, delete each such file and run `chronik backup create` again.";
+const REPAIR: &str = "While the cluster runs, move each such file away, and run `chronik backup create` again.";
 const REPAIR_BUCKET: &str = "An object also has files of other topics and states, which are lost with it. So first restore what you \
                              need. Then, while the cluster runs, delete each such object and run `chronik backup create` again.";
 const OTHER_TOPICS: &str = "`chronik backup restore-topic` can restore the topics whose files are intact.";

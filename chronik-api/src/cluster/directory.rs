@@ -11,6 +11,7 @@ use crate::config::{Config, Engine};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
+use chronik_core::problems::Refused;
 use chronik_core::wal::{EngineError, WalEngine};
 use chronik_host::cluster::disk::{Disk, DiskError, NoReserve, Stored};
 use chronik_host::cluster::growth::{Growth, GrowthError, MetadataPlace};
@@ -72,7 +73,7 @@ impl DirectoryError {
         if let Self::Disk(why) = &self
             && let Some(remedy) = why.remedy()
         {
-            return Self::Damaged(format!("{}. {remedy}", with_causes(&self)));
+            return Self::Damaged(Refused::new(with_causes(&self), remedy).to_string());
         }
         self
     }

@@ -35,6 +35,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::metadata::raft::{Member, Role};
+use chronik_core::problems::Refused;
 use chronik_host::cluster::controller_client::ControllerClient;
 use chronik_host::cluster::disk::{Disk, DiskError};
 use chronik_host::cluster::growth::{Growth, GrowthError};
@@ -140,7 +141,7 @@ impl ClusterError {
             _ => None,
         };
         match remedy {
-            Some(remedy) => Self::Damaged(format!("{}. {remedy}", with_causes(&self))),
+            Some(remedy) => Self::Damaged(Refused::new(with_causes(&self), remedy).to_string()),
             None => self,
         }
     }

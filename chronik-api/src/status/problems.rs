@@ -20,8 +20,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) fn report(Problem { kind, urgent, what, todo, command }: Problem) -> status::Problem {
-    status::Problem { problem: kind.name().into(), alert: kind.alert().map(Into::into), urgent, what, todo, command }
+pub(super) fn report(Problem { kind, urgent, what, todo, command, remedies }: Problem) -> status::Problem {
+    let remedies = remedies.iter().filter_map(|remedy| serde_json::to_value(remedy).ok()).collect();
+    status::Problem {
+        problem: kind.name().into(),
+        alert: kind.alert().map(Into::into),
+        urgent,
+        what,
+        todo,
+        command,
+        remedies,
+    }
 }
 
 impl Sampler {
@@ -204,6 +213,20 @@ mod tests {
     fn problem(name: &str, urgent: bool, what: &str, command: &str) -> status::Problem {
         let command = Some(command.into());
         status::Problem { problem: name.into(), urgent, what: what.into(), command, ..Default::default() }
+    }
+
+    #[test]
+    fn remedies_of_other_releases_are_passed_on() {
+        let mount = chronik_core::problems::Remedy::Mount { node: NodeId(3), path: "/a".into() };
+        let sent = report(Problem::with_remedies(Kind::DiskOffline, true, String::new(), [mount.clone()]));
+        let known = serde_json::json!({ "remedy": "mount", "node": 3, "path": "/a" });
+        assert_eq!(sent.remedies, std::slice::from_ref(&known));
+        let later = serde_json::json!([{ "remedy": "of_a_later_release" }, known]);
+        let read = |json| serde_json::from_value::<status::Problem>(json).expect("it can be read");
+        let received = read(serde_json::json!({ "todo": "Mount it.", "remedies": later }));
+        assert_eq!(received.known_remedies(), [mount]);
+        assert_eq!(serde_json::json!(received)["remedies"], later);
+        assert_eq!(read(serde_json::json!({ "todo": "Mount it." })).known_remedies(), []);
     }
 
     #[test]

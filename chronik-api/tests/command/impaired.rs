@@ -42,7 +42,7 @@ async fn a_leader_whose_reads_fail_hands_over() {
     fs::write(nodes.path(leader, "unreadable"), "").expect("written");
     assert_eq!(nodes.records("p"), "before\n");
     wait_for_problem(&nodes, leader, "returns errors for reads");
-    nodes.shows(leader % 3 + 1, Kind::ReadErrors, "replace it, and start the node with an empty data directory");
+    nodes.shows(leader % 3 + 1, Kind::ReadErrors, "exchange the disk, and keep the old one");
     nodes.stop(leader);
     fs::remove_file(nodes.path(leader, "unreadable")).expect("removed");
     fs::remove_dir_all(nodes.path(leader, "data")).expect("removed");

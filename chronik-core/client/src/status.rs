@@ -3,7 +3,7 @@
 use crate::reports;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::mirror::State;
-use chronik_core::problems::MirrorFacts;
+use chronik_core::problems::{MirrorFacts, Remedy};
 use chronik_core::time::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -107,6 +107,10 @@ reports! {
         pub what: String,
         pub todo: String,
         pub command: Option<String>,
+        /// Each is a [`Remedy`] of the node that has found the problem, which may run a later release.
+        #[doc(hidden)]
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub remedies: Vec<Value>,
     }
 
     #[doc(hidden)]
@@ -224,6 +228,14 @@ reports! {
         pub round_trip_us: Option<u64>,
         pub mtu_bytes: Option<u32>,
         pub failure: Option<String>,
+    }
+}
+
+impl Problem {
+    /// The remedies that this release knows, in their order.
+    #[doc(hidden)]
+    pub fn known_remedies(&self) -> Vec<Remedy> {
+        self.remedies.iter().filter_map(|remedy| serde::Deserialize::deserialize(remedy).ok()).collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Nodes that are down, silent or not connected.
 
-use super::{Facts, Kind, Problem, Unconnected};
+use super::remedy::{Defect, Needed};
+use super::{Facts, Kind, Problem, Remedy, Unconnected};
 use crate::ids::NodeId;
 
 /// A transport appends this question to an error whose cause it does not know.
@@ -15,7 +16,13 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
             found.push(Problem::new(Kind::NodeDown, false, what, MEND_TLS));
         } else if broker.fenced {
             let what = format!("Node {id}{address} is down, or the controller does not receive its heartbeats.");
-            found.push(Problem::of(Kind::NodeDown, false, what));
+            let remedies = [
+                Remedy::Start { nodes: [*id].into(), needed: Needed::AsReplica },
+                Remedy::inspect("If it runs, its log contains the reason."),
+                Remedy::ExchangeDisk { node: Some(*id), defect: Defect::Lost },
+                Remedy::Drain { node: *id },
+            ];
+            found.push(Problem::with_remedies(Kind::NodeDown, false, what, remedies));
         } else if let Some(why) = known.and_then(|node| node.silent.as_ref()) {
             let what = format!("Node {id}{address} does not answer: {why}.");
             found.push(Problem::of(Kind::NodeSilent, false, what));

@@ -1,7 +1,6 @@
 //! The problems of single disks, on a node that has several.
 
-use super::words::quoted;
-use super::{FREE_SHARE_MIN, Kind, Problem};
+use super::{FREE_SHARE_MIN, Kind, Problem, Remedy};
 use crate::disks::DiskState;
 use crate::ids::NodeId;
 
@@ -16,6 +15,8 @@ pub struct DiskFacts {
     /// Why it is not online.
     pub why: Option<String>,
     pub replicas: usize,
+    /// It is offline, and has the only complete copy of a partition.
+    pub has_only_copies: bool,
     pub is_full: bool,
     /// The total and the free bytes.
     pub device: Option<(u64, u64)>,
@@ -31,41 +32,37 @@ impl DiskFacts {
 
     pub(super) fn problems(&self, node: NodeId) -> Vec<Problem> {
         let disk = format!("disk {} of node {node}", self.path);
+        let make_room = || [Remedy::MakeRoom { node, advice: MAKE_ROOM.to_owned() }];
         let mut found = Vec::new();
         if self.is_offline() {
             let why = self.why.as_deref().unwrap_or(self.state.word()).trim_end_matches('.');
             let what = format!("The {disk} is offline: {why}. Replicas on it: {}.", self.replicas);
-            found.push(Problem::new(Kind::DiskOffline, self.replicas > 0, what, self.remedy(node)));
+            found.push(Problem::with_remedies(Kind::DiskOffline, self.replicas > 0, what, self.remedies(node)));
         } else if self.is_full {
             let what = format!("The {disk} is full: its replicas accept no records.");
-            found.push(Problem::new(Kind::DiskFull, true, what, MAKE_ROOM));
+            found.push(Problem::with_remedies(Kind::DiskFull, true, what, make_room()));
         } else if self.device.is_some_and(|(total, free)| (free as f64) < total as f64 * FREE_SHARE_MIN) {
             let what = format!("Less than a tenth of the {disk} is free.");
-            found.push(Problem::new(Kind::DiskNearlyFull, false, what, MAKE_ROOM));
+            found.push(Problem::with_remedies(Kind::DiskNearlyFull, false, what, make_room()));
         }
         if let Some(why) = &self.drain_waits {
             let what = format!("The drain of the {disk} waits: {}.", why.trim_end_matches('.'));
-            found.push(Problem::of(Kind::DiskDrainWaits, false, what));
+            let remedy = Remedy::inspect(Kind::DiskDrainWaits.remedy());
+            found.push(Problem::with_remedies(Kind::DiskDrainWaits, false, what, [remedy]));
         }
         found.into_iter().map(|problem| problem.with_command(format!("chronik disk list {node}"))).collect()
     }
 
-    fn remedy(&self, node: NodeId) -> String {
-        let disk = format!("{node} {}", quoted(&self.path));
+    fn remedies(&self, node: NodeId) -> Vec<Remedy> {
+        let (path, gives_up) = (|| self.path.clone(), self.has_only_copies);
+        let mount = Remedy::Mount { node, path: path() };
+        let replace = |keeps_logs| Remedy::ReplaceDisk { node, path: path(), gives_up, keeps_logs };
+        let forget = Remedy::ForgetDisk { node, path: path(), gives_up };
         match self.state {
-            DiskState::NotFinalized => "Upgrade all nodes, and run `chronik cluster upgrade --finalize`.".to_owned(),
-            DiskState::Unlisted => format!(
-                "Add it to storage.disks again, and restart the node. To continue without it, run `chronik disk forget {disk}`."
-            ),
-            DiskState::OlderCopy => format!(
-                "Mount the latest state of the disk there. If that is lost, `chronik disk replace {disk}` continues with this \
-                 copy."
-            ),
-            _ => format!(
-                "Mount or repair the node's own disk there: it returns without a restart. If it is lost, mount an empty one and \
-                 run `chronik disk replace {disk}`, or run `chronik disk forget {disk}` and remove it from \
-                 storage.disks."
-            ),
+            DiskState::NotFinalized => vec![Remedy::Finalize],
+            DiskState::Unlisted => vec![Remedy::ListDisk { node, path: path() }, forget],
+            DiskState::OlderCopy | DiskState::Unidentified => vec![mount, replace(true)],
+            _ => vec![mount, replace(false), forget],
         }
     }
 }
@@ -80,10 +77,19 @@ mod tests {
             state: DiskState::Online,
             why: None,
             replicas: 2,
+            has_only_copies: false,
             is_full: false,
             device: Some((100, 10)),
             drain_waits: None,
         }
+    }
+
+    #[test]
+    fn an_only_copy_is_given_up_last_and_with_a_warning() {
+        let disk = DiskFacts { state: DiskState::Absent, has_only_copies: true, ..online() };
+        let Problem { remedies, todo, .. } = disk.problems(NodeId(3)).remove(0);
+        assert_eq!(Vec::from_iter(remedies.iter().map(Remedy::accepts_loss)), [false, true, true]);
+        assert!(todo.contains("replace 3 '/mnt/a b' --give-up`. That gives up records"), "{todo}");
     }
 
     #[test]

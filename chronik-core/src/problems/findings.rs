@@ -3,9 +3,10 @@
 use super::coordinators::{HangingTransaction, MissingTopic};
 use super::disks::DiskFacts;
 use super::queues::{DeletedJobs, MissingState};
+use super::remedy::{self, Defect, Needed};
 use super::tasks::FailingTask;
 use super::words::shell_quoted;
-use super::{Kind, Problem};
+use super::{Kind, Problem, Remedy};
 use crate::ids::{LogId, NodeId, Offset};
 use crate::repair::in_words;
 use crate::share::waits::WaitingPartition;
@@ -37,56 +38,74 @@ pub enum Unrepaired {
     InProgress,
     #[error("The log is being filled again from an intact replica.")]
     Refilling,
-    #[error(
-        "Node {0} may have a copy, and does not send it. Start or repair that node, or unregister it if it is gone for good."
-    )]
+    #[error("Node {0} may have a copy, and does not send it.")]
     NodeAway(NodeId),
-    #[error(
-        "Node {0} may have a copy, and is not in sync yet. Wait until the partition has a leader and that replica has caught up. If \
-         that does not happen, solve the other problems in the status first."
-    )]
+    #[error("Node {0} may have a copy, and is not in sync yet.")]
     NotInSyncYet(NodeId),
-    #[error(
-        "Node {0} may have a copy, and can lead only after an unclean election. Run `chronik topic configure TOPIC \
-         unclean.leader.election.enable=true`, and undo that when the partition has a leader. Records that only this replica has \
-         are then lost."
-    )]
+    #[error("Node {0} may have a copy, and can lead only after an unclean election.")]
     NeedsElection(NodeId),
-    #[error(
-        "The log must be filled again from node {0}, and too few replicas would be in sync meanwhile. Wait until all are in \
-         sync. If they are, lower min.insync.replicas for the repair."
-    )]
+    #[error("The log must be filled again from node {0}, and too few replicas would be in sync meanwhile.")]
     TooFewInSync(NodeId),
-    #[error(
-        "No replica has a usable copy. Put a missing file back while the node is stopped, or give the records up with `chronik \
-         cluster scrub TOPIC --give-up`."
-    )]
+    #[error("No replica has a usable copy.")]
     NoCopy,
-    #[error(
-        "The storage plug-in cannot serve this log, and no in-sync replica is wholly intact. Repair the other replicas first. If \
-         none is online, put intact files back on one, or restore a backup."
-    )]
+    #[error("The storage plug-in cannot serve this log, and no in-sync replica is wholly intact.")]
     NoIntactLog,
     #[error(
-        "No replica has a usable copy, and the replica is offline without these records. `chronik serve --serve-copy TOPIC` \
-         skips them, unless they may have the marker of an open transaction. In that case, restore a backup."
+        "No replica has a usable copy, and the replica is offline without these records. They cannot be skipped if they may \
+         have the marker of an open transaction."
     )]
     Offline,
-    #[error("No replica has a usable copy, and records of this topic cannot be given up safely. Restore a backup.")]
+    #[error("No replica has a usable copy, and records of this topic cannot be given up safely.")]
     Indispensable,
-    #[error(
-        "Records can be given up only when they are committed, and the transactions before them have ended. Try again later."
-    )]
+    #[error("Records can be given up only when they are committed, and the transactions before them have ended.")]
     NotStable,
-    #[error("The storage keeps returning errors for reads, so other replicas lead. Repair or replace it.")]
+    #[error("The storage keeps returning errors for reads, so other replicas lead.")]
     ReadErrors,
-    #[error(
-        "The storage returns errors for reads, and no other replica has a copy. Repair the storage. If sectors stay unreadable, stop \
-         the node, and replace the file with a copy by `ddrescue`."
-    )]
+    #[error("The storage returns errors for reads, and no other replica has a copy.")]
     Unreadable,
     #[error("The repair has failed, and is repeated: {0}.")]
     Failed(String),
+}
+
+impl Unrepaired {
+    /// What to do about the damaged replica of `topic` on `node`.
+    pub fn remedies(&self, node: NodeId, topic: &str) -> Vec<Remedy> {
+        let put_back = Remedy::PutFilesBack { node };
+        let topics = [topic.to_owned()].into();
+        match *self {
+            Self::InProgress | Self::Refilling | Self::Failed(_) => vec![Remedy::wait("Wait for its end.")],
+            Self::NodeAway(other) => vec![
+                Remedy::Start { nodes: [other].into(), needed: Needed::AsReplica },
+                Remedy::inspect("If it runs, solve its other problems."),
+                Remedy::Unregister { node: other },
+            ],
+            Self::NotInSyncYet(other) => vec![
+                Remedy::wait("Wait until the partition has a leader and that replica has caught up."),
+                Remedy::inspect(format!("If that does not happen, solve the other problems of node {other} first.")),
+            ],
+            Self::NeedsElection(_) => vec![put_back, Remedy::ElectUnclean { topics }],
+            Self::TooFewInSync(_) => {
+                vec![Remedy::wait("Wait until all are in sync."), Remedy::LowerMinInSync { topic: topic.to_owned() }]
+            }
+            Self::NoCopy => vec![put_back, Remedy::GiveUp { topic: topic.to_owned() }],
+            Self::NoIntactLog => {
+                vec![Remedy::inspect("Repair the other replicas first."), put_back, Remedy::RestoreBackup]
+            }
+            Self::Offline => vec![put_back, Remedy::ServeCopy { node, topics }, Remedy::RestoreBackup],
+            Self::Indispensable => vec![put_back, Remedy::RestoreBackup],
+            Self::NotStable => vec![Remedy::wait("Try again later.")],
+            Self::ReadErrors => vec![
+                Remedy::inspect("Repair the storage."),
+                Remedy::ExchangeDisk { node: Some(node), defect: Defect::Unreadable },
+            ],
+            Self::Unreadable => vec![Remedy::inspect("Repair the storage."), Remedy::RescueFiles { node: Some(node) }],
+        }
+    }
+
+    /// The reason with its remedies.
+    pub fn todo(&self, node: NodeId, topic: &str) -> String {
+        format!("{self} {}", remedy::in_words(&self.remedies(node, topic)))
+    }
 }
 
 /// A replica with records that cannot be read.
@@ -96,12 +115,6 @@ pub struct DamagedLog {
     pub partition: i32,
     pub ranges: Vec<Range<Offset>>,
     pub state: Unrepaired,
-}
-
-impl DamagedLog {
-    pub fn todo(&self) -> String {
-        self.state.to_string().replace("TOPIC", &self.topic)
-    }
 }
 
 /// A small file of the data directory that was damaged at the start.
@@ -115,13 +128,16 @@ pub struct DamagedFile {
 impl DamagedFile {
     fn problem(self, node: NodeId) -> Problem {
         let what = format!("Node {node} has found the file {} in its data directory damaged or missing.", self.name);
-        let todo = if self.is_replaced {
-            "The node has written it again. Check the disk, and then all records with this command, which ends the report."
+        let first_step = if self.is_replaced {
+            Remedy::inspect("The node has written it again. Check the disk.")
         } else {
-            "The node writes it again when its disk accepts writes and its logs are open. Its log names the remedy for each \
-             offline one. Then check all records with this command, which ends the report."
+            Remedy::wait(
+                "The node writes it again when its disk accepts writes and its logs are open. Its log names the remedy for each \
+                 offline one.",
+            )
         };
-        Problem::new(Kind::FileDamaged, false, what, todo).with_command("chronik cluster scrub".to_owned())
+        Problem::with_remedies(Kind::FileDamaged, false, what, [first_step, Remedy::Scrub])
+            .with_command("chronik cluster scrub")
     }
 }
 
@@ -161,15 +177,13 @@ impl RemovedRecords {
                            producer commit again in this partition. ";
         }
         let files = format!("--log {log} {}", shell_quoted(directory));
-        if kept.is_empty() {
-            let todo = format!("Produce again what is needed. Then run `chronik log discard {files}` on that node.");
-            return Problem::new(Kind::RecordsRemoved, false, what, todo);
+        let mut advice = "Produce again what is needed.".to_owned();
+        if !kept.is_empty() {
+            advice =
+                format!("On that node, read them with `chronik log dump --records {files}`. {for_markers}{advice}");
         }
-        let todo = format!(
-            "On that node, read them with `chronik log dump --records {files}`. {for_markers}Produce again what is needed. \
-             Then run `chronik log discard {files}` there."
-        );
-        Problem::new(Kind::RecordsRemoved, false, what, todo)
+        let discard = Remedy::Discard { node, log: log.to_string(), directory: directory.clone() };
+        Problem::with_remedies(Kind::RecordsRemoved, false, what, [Remedy::inspect(advice), discard])
     }
 }
 
@@ -191,18 +205,17 @@ impl DivergedReplica {
             log.partition,
             in_words(std::slice::from_ref(offsets))
         );
-        let first_step = match awaited {
-            Some(other) => format!(
-                "Start node {other}: it may have all records, and the election is then repeated. Only if its disk is lost, stop \
-                 node {node}"
-            ),
-            None => "Stop that node".to_owned(),
-        };
-        let todo = format!(
-            "{first_step}, move the log {log} out of its storage, and start the node. It then copies the leader's log. Read \
-             the moved one with `chronik log dump --records`, and produce again what is needed."
-        );
-        Problem::new(Kind::NotInSync, false, what, todo)
+        let start = |other| Remedy::Start { nodes: [other].into(), needed: Needed::MayHaveRecords };
+        let mut remedies = Vec::from_iter(awaited.map(start));
+        if awaited.is_some() {
+            remedies.push(Remedy::wait("The election is then repeated. Go on only if its disk is lost."));
+        }
+        remedies.push(Remedy::MoveLogAway { node, log: log.to_string() });
+        remedies.push(Remedy::inspect(
+            "It then copies the leader's log. Read the moved one with `chronik log dump --records`, and produce again what is \
+             needed.",
+        ));
+        Problem::with_remedies(Kind::NotInSync, false, what, remedies)
     }
 }
 
@@ -273,11 +286,12 @@ impl Findings {
             });
         }
         for log in self.damaged.iter().take(NAMED_MAX) {
-            let DamagedLog { topic, partition, ranges, .. } = log;
+            let DamagedLog { topic, partition, ranges, state } = log;
             let what =
                 format!("Records of {topic}-{partition} are damaged or missing on node {node}: {}.", in_words(ranges));
             let command = format!("chronik cluster scrub {}", shell_quoted(topic));
-            found.push(Problem::new(Kind::RecordsDamaged, true, what, log.todo()).with_command(command));
+            let problem = Problem::with_remedies(Kind::RecordsDamaged, true, what, state.remedies(node, topic));
+            found.push(Problem { todo: state.todo(node, topic), ..problem }.with_command(command));
         }
         found.extend(self.files.iter().map(|file| file.problem(node)));
         found.extend(self.diverged.iter().take(NAMED_MAX).map(|replica| replica.problem(node)));

@@ -55,7 +55,7 @@ kinds! {
         "Wait if the broker is starting or stopping. Otherwise its log says more.";
     NoLeader: "no_leader", Some("ChronikPartitionsWithoutLeader"),
         "Partitions have no leader.",
-        "Start the node that has the newest records. If it runs, look at its disk and its log.";
+        "Start the node that the status names. If it runs, look at its disk and its log.";
     TooFewInSync: "too_few_in_sync", Some("ChronikPartitionsUnwritable"),
         "Partitions have fewer in-sync replicas than `min.insync.replicas`, and refuse `acks=all`.",
         "Start the nodes of the missing replicas, or solve their other problems.";
@@ -65,7 +65,7 @@ kinds! {
          their node says why.";
     NodeDown: "node_down", Some("ChronikBrokerFenced"),
         "The controller receives no heartbeats of a node.",
-        "Start it. If it runs, its log contains the reason. If its disk is lost, start it with an empty data directory. If it \
+        "Start it. If it runs, its log contains the reason. If its disk is lost, start it with a new one. If it \
          will not return, `chronik cluster drain` replaces its replicas.";
     NodeSilent: "node_silent", None,
         "A node that counts as running does not answer the node that was asked.",
@@ -86,8 +86,8 @@ kinds! {
         "The node's log has the reason for each partition. See the manual's page on recovery.";
     StrayLogs: "stray_logs", Some("ChronikStrayLogs"),
         "A node keeps logs that the metadata does not name.",
-        "The node's log lists them. Check that the node has the right data directory. To delete a log that you do not need, \
-         start the node with --delete-log ID.";
+        "The node's log lists them. Check that the node has the right data directory. Move a log that does not belong \
+         there away. Only if its records are not needed, start the node with --delete-log ID.";
     DiskFull: "disk_full", Some("ChronikDiskFull"),
         "A node refuses writes for lack of space.",
         "Make room: lower retention.bytes of large topics, run `chronik topic delete-records`, delete topics, or enlarge the disk.";
@@ -182,8 +182,8 @@ kinds! {
     #[doc(hidden)]
     ReadErrors: "read_errors", Some("ChronikReadErrors"),
         "The storage of a node keeps returning errors for reads.",
-        "Check the kernel's log. If the disk is failing, replace it, and start the node with an empty data directory. \
-         For a further disk, mount an empty one in its place, and run `chronik disk replace`.";
+        "Check the kernel's log. If the disk is failing, exchange it, and keep the old one. Then start the node, or run \
+         `chronik disk replace` for a further disk.";
     #[doc(hidden)]
     RecordsDamaged: "records_damaged", Some("ChronikRecordsDamaged"),
         "Records of a replica are damaged or missing, and not repaired yet.",

@@ -1,10 +1,11 @@
 //! The logs that nodes do not serve or cannot maintain.
 
+use super::remedy::{Defect, TOPICS_MAX};
 use super::words::have;
-use super::{Facts, Kind, Problem};
-use crate::ids::NodeId;
+use super::{Facts, Kind, Problem, Remedy};
+use crate::ids::{LogId, NodeId};
 use crate::metadata::engines::BUILT_IN;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A replica whose maintenance has failed for this time is reported.
@@ -24,6 +25,73 @@ pub struct LogFacts {
     /// `limits.producers_memory_bytes` is used up.
     #[doc(hidden)]
     pub refuses_producers: bool,
+    /// What decides the remedies of `refused`, in the same order.
+    #[doc(hidden)]
+    pub refusals: Vec<RefusedLog>,
+}
+
+/// Why no retry can open a log.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unusable {
+    Missing,
+    /// Its records may be in an engine that the node lacks.
+    LacksEngine,
+    /// It is not the log of this replica.
+    Stray,
+    Damaged,
+    Other,
+}
+
+/// A replica whose log stays closed until an operator acts.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusedLog {
+    pub log: LogId,
+    pub topic: String,
+    pub why: Unusable,
+    /// `--serve-copy` truncates a damaged end of this log.
+    pub can_give_up_end: bool,
+}
+
+/// The remedies for the first log. They also name the topics of other logs with the same remedies.
+fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
+    let node = facts.node;
+    let case = |it: &RefusedLog| {
+        let state = facts.image.partition(it.log.topic, it.log.partition);
+        let has_log = |other: &NodeId| *other != node && !facts.is_offline(*other, it.log);
+        let needs_election = state.is_some_and(|state| state.leader.is_none() && state.replicas.iter().any(has_log));
+        let has_leader = state.and_then(|state| state.leader).is_some_and(|leader| leader != node);
+        (it.why, it.can_give_up_end, needs_election, has_leader)
+    };
+    let Some(first) = all.first() else { return vec![Remedy::inspect(Kind::LogsFailed.remedy())] };
+    let (why, can_give_up_end, needs_election, has_leader) = case(first);
+    let mut topics = BTreeSet::new();
+    for alike in all.iter().filter(|it| case(it) == case(first)) {
+        if topics.len() < TOPICS_MAX {
+            topics.insert(alike.topic.clone());
+        }
+    }
+    let mut remedies = vec![match why {
+        Unusable::LacksEngine => Remedy::ConfigurePlugin { node },
+        Unusable::Other => return vec![Remedy::inspect(Kind::LogsFailed.remedy())],
+        _ => Remedy::PutFilesBack { node },
+    }];
+    if has_leader {
+        remedies.push(Remedy::wait("Otherwise the node fills the log again from an intact leader."));
+    } else if needs_election {
+        remedies.push(Remedy::ElectUnclean { topics: topics.clone() });
+    }
+    match why {
+        Unusable::Stray => remedies.push(Remedy::MoveLogAway { node, log: first.log.to_string() }),
+        _ if has_leader => {}
+        Unusable::Damaged if can_give_up_end => {
+            remedies.extend([Remedy::ServeCopy { node, topics }, Remedy::RestoreBackup]);
+        }
+        Unusable::Damaged => remedies.push(Remedy::RestoreBackup),
+        _ => remedies.push(Remedy::ServeCopy { node, topics }),
+    }
+    remedies
 }
 
 /// A storage plug-in that replicas of this node need.
@@ -48,26 +116,32 @@ pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Prob
         *counts.entry(engine.filter(|engine| ![BUILT_IN, "memory"].contains(engine))).or_default() += 1;
     }
     for (plugin, count) in counts {
-        let (what, todo) = match plugin {
+        let (what, remedies) = match plugin {
             None => (
                 format!("{count} logs have failed on node {node}."),
-                "Look at its disks with `chronik disk list`. The log of the node names the partitions and the reason. They are \
-                 reopened automatically when the disk accepts writes. For a missing or damaged log, it names the remedy. If reads \
-                 keep failing and other nodes lead all its partitions, replace the disk. For a further disk, then run `chronik disk \
-                 replace`. Only for the disk of the data directory, start the node with an empty data directory.",
+                vec![
+                    Remedy::inspect(
+                        "Look at its disks with `chronik disk list`. The log of the node names the partitions and the reason. \
+                         They are reopened automatically when the disk accepts writes.",
+                    ),
+                    Remedy::ExchangeDisk { node: Some(node), defect: Defect::Unreadable },
+                ],
             ),
             Some(name) if node == facts.node && facts.logs.plugins.iter().any(|plugin| plugin.name == name) => continue,
             Some(name) => (
                 format!("{count} logs in the storage plug-in {name} are offline on node {node}."),
-                "The plug-in may be missing there, or it has failed. The status and the log of that node give the reason.",
+                vec![Remedy::inspect(
+                    "The plug-in may be missing there, or it has failed. The status and the log of that node give the reason.",
+                )],
             ),
         };
-        found.push(Problem::new(Kind::LogsFailed, true, what, todo));
+        found.push(Problem::with_remedies(Kind::LogsFailed, true, what, remedies));
     }
 }
 
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
-    let (node, LogFacts { refused, strays, plugins, unmaintained, refuses_producers }) = (facts.node, &facts.logs);
+    let (node, LogFacts { refused, strays, plugins, unmaintained, refuses_producers, refusals }) =
+        (facts.node, &facts.logs);
     if let Some((_, why)) = unmaintained.first() {
         let names: Vec<String> = unmaintained.iter().map(|(name, _)| name.clone()).collect();
         let what =
@@ -81,28 +155,32 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         found.push(Problem::of(Kind::TooManyProducers, true, what));
     }
     for MissingPlugin { name, why, is_restarting, partitions } in plugins {
-        let (state, todo) = match is_restarting {
-            true => ("does not run", "The node starts it again. The node's log has the messages of the plug-in."),
-            false => (
-                "is missing",
-                "Configure the plug-in in [[storage.plugins]], and restart the node. With isolation = \"process\", a reload is \
-                 enough. If the plug-in will not return, see the manual's page on recovery.",
+        let (state, remedy) = match is_restarting {
+            true => (
+                "does not run",
+                Remedy::wait("The node starts it again. The node's log has the messages of the plug-in."),
             ),
+            false => ("is missing", Remedy::ConfigurePlugin { node }),
         };
         let what =
             format!("The storage plug-in {name} {state} on node {node}. {} no log there: {why}.", have(partitions));
-        found.push(Problem::new(Kind::LogsFailed, true, what, todo));
+        found.push(Problem::with_remedies(Kind::LogsFailed, true, what, [remedy]));
     }
     if let Some((_, why)) = refused.first() {
         let names: Vec<String> = refused.iter().map(|(name, _)| name.clone()).collect();
         let what = format!("{} no usable log on node {node}: {why}.", have(&names));
-        found.push(Problem::of(Kind::LogsFailed, true, what));
+        found.push(Problem::with_remedies(Kind::LogsFailed, true, what, remedies_for_refused(facts, refusals)));
     }
     if let Some((id, why)) = strays.first() {
         let what = match strays.len() {
             1 => format!("Node {node} keeps the log {id}, which the metadata does not name: {why}."),
             count => format!("Node {node} keeps {count} logs that the metadata does not name. One is {id}: {why}."),
         };
-        found.push(Problem::of(Kind::StrayLogs, false, what));
+        let remedies = [
+            Remedy::inspect("The node's log lists them. Check that the node has the right data directory."),
+            Remedy::MoveLogAway { node, log: id.clone() },
+            Remedy::DeleteLog { node, log: id.clone() },
+        ];
+        found.push(Problem::with_remedies(Kind::StrayLogs, false, what, remedies));
     }
 }

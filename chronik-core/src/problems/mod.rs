@@ -10,6 +10,8 @@
 //!
 //! Another problem needs a row in the table of [`Kind`], and a field in [`findings::Findings`] or a function that one of the two
 //! functions calls. Tests then ask for its alert rule, its row in the manual, and a test that follows its remedy.
+//!
+//! Problems of disks, damage, missing logs, leaders and stores have typed remedies: create them with `Problem::with_remedies`.
 
 mod brokers;
 #[doc(hidden)]
@@ -28,6 +30,8 @@ mod partitions;
 #[doc(hidden)]
 pub mod queues;
 mod racks;
+#[doc(hidden)]
+pub mod remedy;
 mod remote;
 pub(crate) mod retained;
 #[doc(hidden)]
@@ -39,16 +43,18 @@ mod upgrade;
 pub(crate) mod words;
 
 pub use kind::Kind;
-#[doc(hidden)]
-pub use logs::MAINTENANCE_FAILING_MAX;
 pub use logs::{LogFacts, MissingPlugin};
+#[doc(hidden)]
+pub use logs::{MAINTENANCE_FAILING_MAX, RefusedLog, Unusable};
 pub use mirrors::{COPIER_SILENT_MAX, MIRROR_BEHIND_MAX, MirrorFacts, WRITES_PAUSED_MAX, of_mirrors};
 pub use obstacles::{remedy, remedy_in};
+#[doc(hidden)]
+pub use remedy::{Refused, Remedy};
 pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
 pub use transports::OtherTransport;
 pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};
 
-use crate::ids::NodeId;
+use crate::ids::{LogId, NodeId};
 use crate::metadata::Image;
 use crate::metadata::obstacles::Obstacles;
 use crate::time::Timestamp;
@@ -56,7 +62,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use words::nodes;
 
 /// Less free space than this share of the device is reported.
 pub const FREE_SHARE_MIN: f64 = 0.1;
@@ -78,11 +83,21 @@ pub struct Problem {
     pub todo: String,
     /// A command that shows more.
     pub command: Option<String>,
+    /// The alternatives that `todo` describes, the safest one first. Empty if the problem has only a text.
+    #[doc(hidden)]
+    pub remedies: Vec<Remedy>,
 }
 
 impl Problem {
     fn new(kind: Kind, urgent: bool, what: String, todo: impl Into<String>) -> Self {
-        Self { kind, urgent, what, todo: todo.into(), command: None }
+        Self { kind, urgent, what, todo: todo.into(), command: None, remedies: Vec::new() }
+    }
+
+    /// A problem whose `todo` describes these remedies.
+    #[doc(hidden)]
+    pub fn with_remedies(kind: Kind, urgent: bool, what: String, remedies: impl Into<Vec<Remedy>>) -> Self {
+        let remedies = remedies.into();
+        Self { kind, urgent, what, todo: remedy::in_words(&remedies), command: None, remedies }
     }
 
     /// A problem with the remedy of its kind.
@@ -91,7 +106,8 @@ impl Problem {
         Self::new(kind, urgent, what, kind.remedy())
     }
 
-    fn with_command(self, command: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn with_command(self, command: impl Into<String>) -> Self {
         Self { command: Some(command.into()), ..self }
     }
 }
@@ -107,6 +123,9 @@ pub struct Quorum {
     pub without_controller: Duration,
     /// Nodes with a new data directory that has no vote yet. That of the former one still counts for the majority.
     pub without_new_vote: BTreeSet<NodeId>,
+    /// This node, if it may not join because its former data directory has the only copy of records.
+    #[doc(hidden)]
+    pub kept_out: Option<NodeId>,
 }
 
 impl Quorum {
@@ -236,6 +255,11 @@ impl Facts<'_> {
     fn is_down(&self, node: NodeId) -> bool {
         self.image.broker(node).is_some_and(|broker| broker.fenced)
     }
+
+    /// Whether the node has reported that it cannot use this log.
+    fn is_offline(&self, node: NodeId, log: LogId) -> bool {
+        self.image.broker(node).is_some_and(|broker| broker.offline.binary_search(&log).is_ok())
+    }
 }
 
 /// The problem that this node does not serve. Before the broker has started, no other problem can be found.
@@ -245,25 +269,23 @@ pub fn not_ready(why: &str, quorum: Option<&Quorum>, status_command: &str) -> Pr
         Some(quorum) if quorum.controller.is_none() => Kind::NoController,
         _ => Kind::NotReady,
     };
-    let todo = match quorum {
-        Some(quorum) if quorum.is_lost() => format!(
-            "Waiting does not help. Start {} with the former data directories. If these are lost, stop the nodes, and run \
-             `chronik cluster recover` on the one that has kept the newest data.",
-            nodes(&quorum.without_new_vote)
-        ),
-        Some(quorum) if lacks > 0 => {
-            let missing = quorum.missing();
-            let missing: Vec<String> = missing.difference(&quorum.without_new_vote).map(NodeId::to_string).collect();
-            format!(
-                "Start at least {lacks} of the voters that are not reachable (node {}), or repair the network to them. The \
-                 nodes continue automatically as soon as a majority is connected. If their disks are lost, see `chronik cluster \
-                 recover --help`.",
-                missing.join(", ")
-            )
+    let remedies = match quorum {
+        Some(&Quorum { kept_out: Some(node), .. }) => {
+            vec![Remedy::StartWithFormerDirectory { nodes: [node].into() }, Remedy::ReplaceNode { node }]
         }
-        _ => Kind::NotReady.remedy().to_owned(),
+        Some(quorum) if quorum.is_lost() => {
+            vec![Remedy::StartWithFormerDirectory { nodes: quorum.without_new_vote.clone() }, Remedy::Recover]
+        }
+        Some(quorum) if lacks > 0 => {
+            vec![
+                Remedy::StartVoters { nodes: &quorum.missing() - &quorum.without_new_vote, count: lacks },
+                Remedy::Recover,
+            ]
+        }
+        _ => vec![Remedy::wait(Kind::NotReady.remedy())],
     };
-    Problem::new(kind, true, format!("This broker does not serve: {why}"), todo).with_command(status_command)
+    Problem::with_remedies(kind, true, format!("This broker does not serve: {why}"), remedies)
+        .with_command(status_command)
 }
 
 /// The problems that one node finds without asking the others for theirs, urgent ones first.

@@ -1,7 +1,8 @@
 //! Nodes that run but should not lead, and disks that fill.
 
+use super::remedy::Defect;
 use super::words::nodes;
-use super::{FREE_SHARE_MIN, Facts, Kind, Problem};
+use super::{FREE_SHARE_MIN, Facts, Kind, Problem, Remedy};
 use crate::ids::NodeId;
 use crate::metadata::Image;
 use crate::metadata::obstacles::Obstacle;
@@ -40,8 +41,15 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     const EFFECT: &str = "In-sync replicas on other nodes lead its partitions.";
     for (node, obstacles) in &facts.obstacles.brokers {
         for (obstacle, text) in obstacles {
-            let todo = remedy_in(facts.image, *obstacle);
-            found.push(Problem::new(kind_of(*obstacle), true, format!("Node {node}: {text}. {EFFECT}"), todo));
+            let (kind, what) = (kind_of(*obstacle), format!("Node {node}: {text}. {EFFECT}"));
+            found.push(match obstacle {
+                Obstacle::NoRoom => Problem::with_remedies(kind, true, what, [make_room(facts, *node)]),
+                Obstacle::ReadErrors => {
+                    let exchange = Remedy::ExchangeDisk { node: Some(*node), defect: Defect::Unreadable };
+                    Problem::with_remedies(kind, true, what, [Remedy::inspect("Check the kernel's log."), exchange])
+                }
+                _ => Problem::of(kind, true, what),
+            });
         }
     }
     let transport = facts.replication_transport;
@@ -86,18 +94,21 @@ const MAKE_ROOM_WITH_TIERS: &str = "Make room: enlarge the disk, or lower local.
     loses nothing, and frees what is uploaded: see `chronik remote status`. For other topics, lower retention.bytes, run `chronik \
     topic delete-records`, or delete them. With a remote tier, these also delete the records in the object store.";
 
+fn make_room(facts: &Facts<'_>, node: NodeId) -> Remedy {
+    Remedy::MakeRoom { node, advice: remedy_in(facts.image, Obstacle::NoRoom).to_owned() }
+}
+
 pub(super) fn find_lack_of_room(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Problem>) {
     let Some((total, free)) = facts.nodes.get(&node).and_then(|known| known.device) else { return };
     if facts.has_controller() && facts.obstacles.has(node, |obstacle| obstacle == Obstacle::NoRoom) {
         // The obstacle says more.
         return;
     }
-    let todo = || remedy_in(facts.image, Obstacle::NoRoom);
     if free < facts.free_bytes_min {
         let what = format!("The disk of node {node} is full: writes are refused.");
-        found.push(Problem::new(Kind::DiskFull, true, what, todo()));
+        found.push(Problem::with_remedies(Kind::DiskFull, true, what, [make_room(facts, node)]));
     } else if (free as f64) < total as f64 * FREE_SHARE_MIN {
         let what = format!("Less than a tenth of the disk of node {node} is free.");
-        found.push(Problem::new(Kind::DiskNearlyFull, false, what, todo()));
+        found.push(Problem::with_remedies(Kind::DiskNearlyFull, false, what, [make_room(facts, node)]));
     }
 }

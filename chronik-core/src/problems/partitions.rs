@@ -2,9 +2,10 @@
 
 use super::brokers::fault_of_tls;
 use super::lacking::Waiting;
+use super::remedy::Needed;
 use super::words::{have, nodes};
-use super::{Facts, Kind, Problem, retained};
-use crate::ids::NodeId;
+use super::{Facts, Kind, Problem, Remedy, retained};
+use crate::ids::{LogId, NodeId};
 use crate::metadata::obstacles::Obstacle;
 use std::collections::BTreeSet;
 
@@ -17,28 +18,28 @@ fn hindered(facts: &Facts<'_>) -> BTreeSet<NodeId> {
 }
 
 /// What to do about those of these nodes that cannot have replicas in sync. `None` if all of them can.
-fn remedy_for_absent(facts: &Facts<'_>, among: &BTreeSet<NodeId>, reason: &str) -> Option<String> {
+fn remedies_for_absent(facts: &Facts<'_>, among: &BTreeSet<NodeId>, needed: Needed) -> Option<Vec<Remedy>> {
     let those = |is_so: &dyn Fn(NodeId) -> bool| -> Option<BTreeSet<NodeId>> {
         Some(BTreeSet::from_iter(among.iter().copied().filter(|node| is_so(*node)))).filter(|it| !it.is_empty())
     };
     if let Some(stopped) = those(&|node| facts.is_down(node) && fault_of_tls(facts, node).is_none()) {
-        return Some(format!("Start {}{reason}.", nodes(&stopped)));
+        return Some(vec![Remedy::Start { nodes: stopped, needed }]);
     }
     if let Some(refused) = those(&|node| facts.is_down(node)) {
-        return Some(format!("Solve the problem with TLS of {}{reason}.", nodes(&refused)));
+        return Some(vec![Remedy::inspect(format!("Solve the problem with TLS of {}.", nodes(&refused)))]);
     }
     let removed = those(&|node| facts.image.broker(node).is_none())?;
-    let first = removed.first()?;
-    Some(format!(
-        "Replicas are still assigned to {}, which was removed from the cluster. Start it to let it join again, or replace its \
-         replicas with `chronik cluster drain {first}`.",
-        nodes(&removed)
-    ))
+    let drain = Remedy::Drain { node: *removed.first()? };
+    let cause = format!("Replicas are still assigned to {}, which was removed from the cluster.", nodes(&removed));
+    Some(vec![Remedy::inspect(cause), Remedy::Start { nodes: removed, needed }, drain])
 }
 
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     let (mut leaderless, mut unwritable, mut behind) = (Vec::new(), Vec::new(), Vec::new());
     let (mut could_lead, mut lacking) = (BTreeSet::new(), BTreeSet::new());
+    let mut needed = Needed::HasRecords;
+    // The nodes whose missing replicas are offline.
+    let mut offline = BTreeSet::new();
     let mut comparing = Vec::new();
     let mut candidates: BTreeSet<NodeId> = BTreeSet::new();
     let mut waiting = Waiting::default();
@@ -51,6 +52,8 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         for (number, partition) in topic.partitions.iter().enumerate() {
             let missing = |node: &&NodeId| !partition.isr.contains(node) && !partition.adding.contains(node);
             let out = partition.replicas.iter().filter(missing);
+            let log = LogId { topic: topic.id, partition: number as i32 };
+            offline.extend(out.clone().filter(|node| partition.leader.is_some() && facts.is_offline(**node, log)));
             let name = || format!("{}-{number}", topic.name);
             if partition.retained_removals().next().is_some() {
                 retaining.push(name());
@@ -67,8 +70,16 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
                 candidates.extend(&partition.comparison.candidates);
             } else if partition.leader.is_none() {
                 leaderless.push(name());
-                could_lead
-                    .extend(partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_leader).copied());
+                let eligible = BTreeSet::from_iter(partition.isr.iter().chain(&partition.elr).copied());
+                if partition.is_unsynced(&topic.config) && partition.replicas.len() > 1 {
+                    needed = needed.max(Needed::LeadsNext);
+                } else if eligible.is_empty() {
+                    needed = needed.max(Needed::MayHaveRecords);
+                }
+                if eligible.is_empty() {
+                    could_lead.extend(partition.last_known_leader);
+                }
+                could_lead.extend(eligible);
             } else if partition.isr.len() < partition.in_sync_min(&topic.config) {
                 unwritable.push(name());
                 lacking.extend(out.copied());
@@ -82,38 +93,39 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     if !leaderless.is_empty() {
         let them = if leaderless.len() == 1 { "it" } else { "them" };
         let what = format!("{} no leader: nobody can write to or read from {them}.", have(&leaderless));
-        let reason = ", which has the newest records";
-        let todo = remedy_for_absent(facts, &could_lead, reason)
-            .unwrap_or_else(|| format!("Look at the disks and logs of {}{reason}.", nodes(&could_lead)));
-        found.push(Problem::new(Kind::NoLeader, true, what, todo).with_command(status));
+        let remedies = remedies_for_absent(facts, &could_lead, needed)
+            .unwrap_or_else(|| vec![Remedy::SolveOther { nodes: could_lead }]);
+        found.push(Problem::with_remedies(Kind::NoLeader, true, what, remedies).with_command(status));
     }
     found.extend(waiting.problem(facts));
     if !comparing.is_empty() {
         let what = format!("{} no leader until the logs of {} are compared.", have(&comparing), nodes(&candidates));
-        let todo = "Start those of these nodes that are down. After cluster.log_comparison_timeout_ms, the best of the other \
-                    logs is elected.";
-        found.push(Problem::new(Kind::NoLeader, true, what, todo).with_command(status));
+        let mut remedies = remedies_for_absent(facts, &candidates, Needed::MayHaveRecords).unwrap_or_default();
+        remedies
+            .push(Remedy::wait("After cluster.log_comparison_timeout_ms, the best log that has answered is elected."));
+        found.push(Problem::with_remedies(Kind::NoLeader, true, what, remedies).with_command(status));
     }
     if !retaining.is_empty() {
         let what = retained::what(&retaining, &holders);
-        found.push(Problem::new(Kind::NotInSync, false, what, retained::REMEDY).with_command(status));
+        let mut remedies = vec![
+            Remedy::Start { nodes: holders.clone(), needed: Needed::AsReplica },
+            Remedy::wait("Then wait until its replicas are in sync."),
+        ];
+        remedies.extend(holders.into_iter().map(|node| Remedy::Unregister { node }));
+        found.push(Problem::with_remedies(Kind::NotInSync, false, what, remedies).with_command(status));
     }
     let hindered = hindered(facts);
-    let wait_for: BTreeSet<NodeId> = lacking.intersection(&hindered).copied().collect();
-    let (todo, command) = match remedy_for_absent(facts, &lacking, "") {
-        Some(todo) => (todo, status.to_owned()),
-        None if !wait_for.is_empty() => {
-            let todo =
-                format!("Solve the other problem of {}: its replicas cannot follow until then.", nodes(&wait_for));
-            (todo, status.to_owned())
-        }
+    let wait_for = &(&lacking & &hindered) | &offline;
+    let (remedies, command) = match remedies_for_absent(facts, &lacking, Needed::AsReplica) {
+        Some(remedies) => (remedies, status.to_owned()),
+        None if !wait_for.is_empty() => (vec![Remedy::SolveOther { nodes: wait_for }], status.to_owned()),
         None => {
-            let todo = format!(
+            let advice = format!(
                 "Wait: the replicas are catching up. If the number does not fall, ask {}: `not_following` in its output of this \
                  command says why.",
                 nodes(&lacking)
             );
-            (todo, format!("{status} --json"))
+            (vec![Remedy::wait(advice)], format!("{status} --json"))
         }
     };
     if !unwritable.is_empty() {
@@ -121,11 +133,11 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
             "{} fewer in-sync replicas than min.insync.replicas: writes with acks=all are refused.",
             have(&unwritable)
         );
-        found.push(Problem::new(Kind::TooFewInSync, true, what, &*todo).with_command(&*command));
+        found.push(Problem::with_remedies(Kind::TooFewInSync, true, what, &*remedies).with_command(&*command));
     }
     // Nodes that are down, or whose replicas cannot follow, are reported separately.
     if !behind.is_empty() && !lacking.iter().all(|node| facts.is_down(*node) || hindered.contains(node)) {
         let what = format!("{} replicas that are not in sync.", have(&behind));
-        found.push(Problem::new(Kind::NotInSync, false, what, todo).with_command(command));
+        found.push(Problem::with_remedies(Kind::NotInSync, false, what, remedies).with_command(command));
     }
 }

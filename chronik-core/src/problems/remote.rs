@@ -1,6 +1,6 @@
 //! The problems of this node with the object store.
 
-use super::{Facts, Kind, Problem};
+use super::{Facts, Kind, Problem, Remedy};
 use std::time::Duration;
 
 /// Shorter failures of an object store are usual, and are not reported.
@@ -28,14 +28,19 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let what = format!(
             "Node {node} replicates over the links instead of through the object store, which costs money: {why}"
         );
-        found.push(Problem::of(Kind::ReplicationStoreFails, false, what).with_command(STATUS));
+        let remedy = Remedy::inspect(Kind::ReplicationStoreFails.remedy());
+        found.push(Problem::with_remedies(Kind::ReplicationStoreFails, false, what, [remedy]).with_command(STATUS));
     }
     if let Some((lasts, why)) = failure.as_ref().filter(|(lasts, _)| *lasts > REMOTE_FAILING_MAX) {
         let what = format!("Tiered storage has failed on node {node} for {} s: {why}", lasts.as_secs());
-        found.push(Problem::of(Kind::RemoteFails, true, what).with_command(STATUS));
+        found.push(
+            Problem::with_remedies(Kind::RemoteFails, true, what, [Remedy::RepairStore, Remedy::AdoptStore])
+                .with_command(STATUS),
+        );
     } else if *upload_lag > UPLOAD_LAG_MAX {
         let what =
             format!("Segments on node {node} have waited {} minutes for their upload.", upload_lag.as_secs() / 60);
-        found.push(Problem::of(Kind::UploadsLate, false, what).with_command(STATUS));
+        let remedy = Remedy::inspect(Kind::UploadsLate.remedy());
+        found.push(Problem::with_remedies(Kind::UploadsLate, false, what, [remedy]).with_command(STATUS));
     }
 }

@@ -292,7 +292,9 @@ fn the_advice_for_a_full_disk_knows_the_remote_tier() {
 #[test]
 fn an_awaited_replica_is_started_before_a_diverged_one_is_emptied() {
     let log = crate::ids::LogId { topic: crate::ids::TopicId([1; 16]), partition: 0 };
-    for (awaited, first_step) in [(Some(NodeId(2)), "Start node 2"), (None, "Stop that node")] {
+    for (awaited, first_step) in
+        [(Some(NodeId(2)), "Start node 2"), (None, "To continue without it, stop node 3, move the log")]
+    {
         let replica = findings::DivergedReplica { log, topic: "t".into(), offsets: Offset(0)..Offset(5), awaited };
         let found = findings::Findings { diverged: vec![replica], ..Default::default() }.problems(NodeId(3));
         assert!(found[0].todo.starts_with(first_step), "{}", found[0].todo);
@@ -328,4 +330,49 @@ fn a_node_that_reports_itself_is_not_judged_from_outside() {
     let from_outside = of_cluster(&facts, &[NodeId(1)].into());
     assert_eq!(from_outside.len(), 1);
     assert_eq!(of_node(&Facts { node: NodeId(2), ..facts }), from_outside);
+}
+
+fn with_config(mut image: Image, name: &str, value: &str) -> Image {
+    let (name, value) = (name.into(), Some(value.into()));
+    let set = Record::Config(ConfigRecord { resource_type: 2, resource_name: "t".into(), name, value });
+    image.apply_entry(Offset(1), LeaderEpoch(1), &[set], &mut Delta::default()).expect("it can be applied");
+    image
+}
+
+#[test]
+fn a_node_that_may_have_lost_unsynced_records_is_not_said_to_have_the_newest() {
+    let image = with_config(image(&[("t", -1, &[3])], &[3]), "chronik.durability", "replicated");
+    let problem = find(&healthy(&image)).remove(0);
+    assert_eq!(problem.remedies, [Remedy::Start { nodes: [NodeId(3)].into(), needed: remedy::Needed::LeadsNext }]);
+    assert!(problem.todo.contains("it may lack records") && !problem.todo.contains("newest"), "{}", problem.todo);
+}
+
+#[test]
+fn a_missing_log_is_given_up_only_after_the_election_of_another_copy() {
+    let log = LogId { topic: crate::ids::TopicId([1; 16]), partition: 0 };
+    let remedies = |leader, isr: &[i32]| {
+        let image = image(&[("t", leader, isr)], &[]);
+        let refusals = vec![RefusedLog { log, topic: "t".into(), why: Unusable::Missing, can_give_up_end: false }];
+        let logs = LogFacts { refused: vec![("t-0".into(), String::new())], refusals, ..LogFacts::default() };
+        of_node(&Facts { logs, ..healthy(&image) }).remove(0).remedies
+    };
+    let (node, topics) = (NodeId(1), || ["t".to_owned()].into());
+    assert_eq!(
+        remedies(-1, &[1]),
+        [
+            Remedy::PutFilesBack { node },
+            Remedy::ElectUnclean { topics: topics() },
+            Remedy::ServeCopy { node, topics: topics() }
+        ]
+    );
+    assert!(!remedies(2, &[2]).iter().any(Remedy::accepts_loss), "its leader fills it");
+}
+
+#[test]
+fn a_refusal_keeps_its_remedies_inside_other_errors() {
+    let refused = Refused::new("it is damaged", [Remedy::Restart]);
+    assert_eq!(refused.to_string(), "it is damaged. Remove the cause, and start the node again");
+    let source = crate::wal::Cause::new(std::io::Error::other(refused));
+    let error = crate::wal::EngineError::Io { doing: "reading".into(), source };
+    assert_eq!(remedy::remedies_of(&error), [Remedy::Restart]);
 }

@@ -248,7 +248,7 @@ impl Recovery<'_> {
             // It would be taken for a torn tail, and deleted with all later segments.
             if let Some(last) = segments.back().filter(|last| base < last.end && last.covered_bytes > 0 && bytes > 0) {
                 let what =
-                    format!("segment {base} overlaps segment {}: remove the file that was put back", last.file.base);
+                    format!("segment {base} overlaps segment {}: move the file that was put back away", last.file.base);
                 return Err(self.corrupt(last.file.base, what).into());
             }
             let number = self.shared.next_segment_number();

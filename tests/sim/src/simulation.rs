@@ -238,6 +238,7 @@ impl Simulation {
             process,
             reporter: Reporter { facts: self.facts.clone(), node: id, life: process.0, is_former: Arc::default() },
             gave_up: Rc::default(),
+            remedies: Rc::default(),
             machine: slot.machine,
         };
         self.sim.log(|| format!("n{id} starts (life {})", process.0));

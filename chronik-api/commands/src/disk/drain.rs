@@ -93,7 +93,7 @@ fn order(client: &mut Client, disk: &Disk, drains: bool) -> Result<(), Failure> 
 
 fn set_aside(disk: &Disk) -> String {
     format!(
-        "its folder `logs` has logs that no replica uses, and that may have the last copy of records: {}. Move or delete them, \
+        "its folder `logs` has logs that no replica uses, and that may have the last copy of records: {}. Move them away, \
          or run `chronik disk forget {} {} --give-up`",
         disk.set_aside.join(", "),
         disk.node,

@@ -25,7 +25,7 @@ fn a_node_that_is_down_is_named_with_all_its_effects() {
     nodes.run("topic create strict --partitions 1 --config min.insync.replicas=3", "");
     nodes.run("cluster health --wait 60s", "");
     nodes.stop(3);
-    nodes.shows(1, Kind::NodeDown, "Start it.");
+    nodes.shows(1, Kind::NodeDown, "Start node 3. If it runs");
     nodes.shows(1, Kind::NoLeader, "Start node 3, which has the newest records.");
     nodes.shows(1, Kind::TooFewInSync, "Start node 3.");
     nodes.shows(1, Kind::NoVoterToSpare, "before node 3 is back");

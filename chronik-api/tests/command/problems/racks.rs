@@ -22,7 +22,7 @@ fn a_misspelt_rack_is_named_until_it_is_corrected() {
         nodes.try_run("topic create t --replication-factor 2 --config chronik.leader.racks=r2", "").is_ok()
     });
     nodes.stop(OTHER);
-    nodes.shows(1, Kind::NodeDown, "Start it");
+    nodes.shows(1, Kind::NodeDown, "Start node");
     assert!(nodes.find_problem(1, Kind::LeaderRacksEmpty, "").is_err(), "a restart is reported");
     nodes.edit(OTHER, "rack = 'r2'", "rack = 'r-2'");
     nodes.join(OTHER);

@@ -56,7 +56,10 @@ async fn the_status_names_a_replica_that_lacks_records_and_its_remedy_elects_the
     nodes.wait_for_log(1, "logs lack records that were committed before the start");
     let remedy = "topic configure t unclean.leader.election.enable=true";
     let status = nodes.status(1);
-    assert!(status.contains(&format!("Start node 2. Only if those logs are lost, run `chronik {remedy}`")), "{status}");
+    assert!(
+        status.contains(&format!("Start node 2. Only if the missing logs are lost, run `chronik {remedy}`")),
+        "{status}"
+    );
     nodes.run(remedy, "");
     nodes.wait("there is a leader", || {
         let status = nodes.status(1);
@@ -82,7 +85,7 @@ async fn a_damaged_last_leader_without_syncs_advises_the_election_of_an_intact_r
     nodes.start(follower);
     nodes.wait("it is ready again", || nodes.log(follower).matches(" is ready\n").count() == 2);
     nodes.start(leader);
-    nodes.wait_for_log(leader, "`chronik topic configure TOPIC unclean.leader.election.enable=true`");
+    nodes.wait_for_log(leader, "`chronik topic configure t unclean.leader.election.enable=true`");
     nodes.run("topic configure t unclean.leader.election.enable=true", "");
     nodes.wait_for_log(leader, "lower min.insync.replicas for the repair");
     nodes.run("topic configure t min.insync.replicas=1", "");

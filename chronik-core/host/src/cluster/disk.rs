@@ -17,6 +17,7 @@ use chronik_core::metadata::raft::{FIRST_TERM, Found, Member, PREPARED, Persist,
 use chronik_core::metadata::starts::Starts;
 use chronik_core::payload::Payload;
 use chronik_core::pending::{Pending, Started};
+use chronik_core::problems::remedy::{Defect, Remedy};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, Wal, WalEngine, WalError};
 use futures_util::future::BoxFuture;
@@ -66,20 +67,18 @@ pub enum DiskError {
     OtherNode { owner: NodeId, configured: NodeId },
 }
 
-pub(super) const DAMAGE_REMEDY: &str = "If the other voters run with a majority, move the folder `metadata` out of the data \
-    directory of this node only, and start it: it joins again and keeps its logs. Otherwise, see the manual's page on recovery";
-const IO_REMEDY: &str = "Remove the cause, and start the node again. If reads keep failing because the disk is defective, and other \
-    nodes lead all its partitions, replace the disk, and start the node with an empty data directory";
+pub(super) const AFTER_DAMAGE: &[Remedy] = &[Remedy::MoveMetadataAway, Remedy::Recover, Remedy::RestoreBackup];
+const AFTER_IO_ERROR: &[Remedy] = &[Remedy::Restart, Remedy::ExchangeDisk { node: None, defect: Defect::Unreadable }];
 
 impl DiskError {
     /// What an operator does if this error ends a start.
     #[doc(hidden)]
-    pub fn remedy(&self) -> Option<&'static str> {
+    pub fn remedy(&self) -> Option<&'static [Remedy]> {
         match self {
             Self::Damaged(_) | Self::Open(EngineError::Corrupt { .. }) | Self::Log(WalError::Corrupt { .. }) => {
-                Some(DAMAGE_REMEDY)
+                Some(AFTER_DAMAGE)
             }
-            Self::Open(EngineError::Io { .. }) | Self::Log(WalError::Io(_)) => Some(IO_REMEDY),
+            Self::Open(EngineError::Io { .. }) | Self::Log(WalError::Io(_)) => Some(AFTER_IO_ERROR),
             _ => None,
         }
     }

@@ -86,7 +86,7 @@ pub enum NodeError {
     Contradiction { index: u64, source: ApplyError },
     #[error(
         "this data directory was replaced; node {node} now uses directory {directory} (node {reported_by} says so): start this node \
-         with that directory, or with an empty one if that is lost"
+         with that directory, or move this one away if that is lost"
     )]
     Replaced { node: NodeId, directory: Uuid, reported_by: NodeId },
     /// The directory has another id now. The node must be started again.
@@ -109,6 +109,9 @@ pub struct QuorumStatus {
     pub silent_since: Option<Monotonic>,
     /// Why the leader refuses to let this node join.
     pub refusal: Option<String>,
+    /// The reason is that its former data directory has the only copy of records.
+    #[doc(hidden)]
+    pub lacks_only_copy: bool,
     /// The data directory is an older copy, and has not joined with its new id yet.
     pub is_older_copy: bool,
     /// The position up to which all active brokers have applied the metadata. Only the controller knows it.
@@ -234,6 +237,8 @@ pub struct Node {
     replaces: bool,
     join_at: Monotonic,
     refusal: Option<String>,
+    /// See [`QuorumStatus::lacks_only_copy`].
+    lacks_only_copy: bool,
     address_probes: AddressProbes,
     replace_after: Duration,
     metrics: Arc<Metrics>,
@@ -303,6 +308,7 @@ impl Node {
             replaces: parts.replaces,
             join_at: now,
             refusal: None,
+            lacks_only_copy: false,
             address_probes: AddressProbes::default(),
             replace_after: parts.replace_after,
             metrics: parts.metrics,
@@ -560,6 +566,7 @@ impl Node {
             committed: self.raft.committed(),
             silent_since: self.silent_since,
             refusal: self.refusal.clone(),
+            lacks_only_copy: self.refusal.is_some() && self.lacks_only_copy,
             is_older_copy: self.is_older_copy,
             applied_by_all: self.applied_by_all(),
             lost: self.lost.clone(),

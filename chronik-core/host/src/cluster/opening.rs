@@ -2,7 +2,7 @@
 
 use super::bootstrap::{self, BootstrapError, BootstrapOptions, Outcome};
 use super::controller_client::ControllerClient;
-use super::disk::{DAMAGE_REMEDY, Disk, DiskError, Start};
+use super::disk::{AFTER_DAMAGE, Disk, DiskError, Start};
 use super::network::RaftNetwork;
 use super::node::{Forwarded, Node, NodeError, Parts, QuorumStatus};
 use super::publisher::{self, PublisherTask};
@@ -17,6 +17,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::metadata::raft::{Found, Member, OpenError, Recovered, Role, Settings};
 use chronik_core::metadata::{ClusterDefaults, Image};
+use chronik_core::problems::Remedy;
 use chronik_core::raft_transport::{Event, Peer};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -44,10 +45,10 @@ pub enum OpeningError {
 impl OpeningError {
     /// See [`DiskError::remedy`].
     #[doc(hidden)]
-    pub fn remedy(&self) -> Option<&'static str> {
+    pub fn remedy(&self) -> Option<&'static [Remedy]> {
         match self {
             Self::Disk(why) => why.remedy(),
-            Self::Node(NodeError::Open(OpenError::Damaged(_))) => Some(DAMAGE_REMEDY),
+            Self::Node(NodeError::Open(OpenError::Damaged(_))) => Some(AFTER_DAMAGE),
             _ => None,
         }
     }

@@ -7,6 +7,7 @@ use super::Engines;
 use crate::runtime::lock;
 use chronik_core::crc32c::crc32c;
 use chronik_core::problems::findings::DamagedFile;
+use chronik_core::problems::{Refused, Remedy};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -97,7 +98,7 @@ pub(super) fn content<T: DeserializeOwned>(name: &str, read: io::Result<Vec<u8>>
         Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Content::Missing),
         Err(why) => Err(io::Error::new(
             why.kind(),
-            format!("{name}: {why}. If it stays unreadable, replace it with an empty file, which counts as damaged"),
+            Refused::new(format!("{name}: {why}"), [Remedy::MoveFileAway { name: name.to_owned() }]),
         )),
     }
 }

@@ -35,6 +35,7 @@ use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
 use chronik_core::metadata::undo::Marks;
 use chronik_core::partition::mirrored::MirroredLog;
+use chronik_core::problems::Unusable;
 use chronik_core::remote::Pointer;
 use chronik_core::replication::Event;
 use chronik_core::wal::{EngineError, Survives, WalError};
@@ -123,7 +124,7 @@ pub struct PartitionTable {
     /// Assigned logs that are missing and were not to be created.
     missing: Mutex<BTreeSet<LogId>>,
     /// Assigned logs that could not be opened, with the reason if a retry is pointless.
-    unopened: Mutex<BTreeMap<LogId, Option<String>>>,
+    unopened: Mutex<BTreeMap<LogId, Option<(Unusable, String)>>>,
     /// The last assignment of each replica.
     wanted: Mutex<BTreeMap<LogId, Assignment>>,
     /// Logs that the controller has recorded as offline on this broker.

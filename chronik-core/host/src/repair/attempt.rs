@@ -60,8 +60,9 @@ pub(super) async fn run(repairs: &Repairs, id: LogId, known: Entry) {
             tracing::warn!(
                 topic,
                 partition = id.partition,
-                "the {} are not repaired yet. {state}",
-                in_words(&entry.ranges)
+                "the {} are not repaired yet. {}",
+                in_words(&entry.ranges),
+                state.todo(repairs.node, &topic)
             );
         }
         let pause = (PAUSE_FIRST * (1 << known.attempts.min(16))).min(PAUSE_MAX).max(4 * now.0.saturating_sub(began.0));

@@ -117,7 +117,8 @@ impl Repairs {
                 (entry.retry_at, entry.attempts) = (None, 0);
             }
             let is_pending = entry.is_running || entry.retry_at.is_none() || attempt::is_early(entry);
-            all.push(Damaged { is_pending, todo: log.todo(), ..Damaged::new(&log.topic, log.partition, &log.ranges) });
+            let todo = log.state.todo(self.node, &log.topic);
+            all.push(Damaged { is_pending, todo, ..Damaged::new(&log.topic, log.partition, &log.ranges) });
         });
         all
     }

@@ -7,6 +7,7 @@ use super::segments::WHOLE_FILE;
 use super::{FILES, batch_bytes_max};
 use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, write_all};
 use crate::segment::SegmentFile;
+use chronik_base::causes::JournalError;
 use chronik_base::crc32c::crc32c;
 use chronik_base::ids::{LogId, Offset};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,21 +89,11 @@ fn unreadable(error: io::Error) -> io::Error {
     if crate::disk::Shortage::of(&error).is_some() {
         return error;
     }
-    let what = format!(
-        "the journal cannot be read: {error}. If reads keep failing and other nodes lead all its partitions, replace the disk, and \
-         start the node with an empty data directory. Otherwise replace {} with copies by `ddrescue`",
-        FILES.join(" and ")
-    );
-    io::Error::new(error.kind(), what)
+    io::Error::new(error.kind(), JournalError::Unreadable(error))
 }
 
 fn damaged(name: &str, position: u64) -> io::Error {
-    let what = format!(
-        "{name} is damaged at byte {position}, so logs may lack acknowledged records. If other nodes have all partitions, start \
-         this node with an empty data directory. Otherwise restore a backup, or delete {} to accept the loss",
-        FILES.join(" and ")
-    );
-    io::Error::new(io::ErrorKind::InvalidData, what)
+    io::Error::new(io::ErrorKind::InvalidData, JournalError::Damaged { name: name.to_owned(), position })
 }
 
 impl Contents {

@@ -35,6 +35,7 @@ use chronik_core::metadata::controller::supported_features;
 use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::raft::{Member, Settings};
 use chronik_core::metadata::{EngineTraits, Image, Listener, StorageEngines};
+use chronik_core::problems::remedy::{Refused, Remedy, remedies_of};
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::security::Principal;
 use chronik_core::wal::WalEngine;
@@ -96,6 +97,8 @@ pub struct ProcessContext {
     pub reporter: Reporter,
     /// Set by a process that cannot continue. The simulation then ends it.
     pub gave_up: Rc<RefCell<Option<String>>>,
+    /// The remedies of that error.
+    pub remedies: Rc<RefCell<Vec<Remedy>>>,
     /// The number of machines that the node has had.
     pub machine: u32,
 }
@@ -295,6 +298,7 @@ impl Node {
         let starting = node.clone();
         sim.spawn(process, async move {
             if let Err(why) = starting.clone().run(disks, settings, launch).await {
+                starting.context.remedies.replace(remedies_of(&*why));
                 starting.context.give_up(&text(&*why));
             }
         });
@@ -593,12 +597,9 @@ impl Node {
 }
 
 /// The error of a start, as the broker's executable prints it.
-fn advised(error: impl Into<OpeningError>) -> String {
+fn advised(error: impl Into<OpeningError>) -> Refused {
     let error = error.into();
-    match error.remedy() {
-        Some(remedy) => format!("{}. {remedy}", text(&error)),
-        None => text(&error),
-    }
+    Refused::new(text(&error), error.remedy().unwrap_or_default())
 }
 
 fn text(error: &dyn Error) -> String {

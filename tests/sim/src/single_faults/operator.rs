@@ -1,6 +1,6 @@
 //! The simulated operator reads the status and the errors of starts, and follows their remedies.
 //!
-//! A remedy is recognised by its words. A problem without a known remedy must end by itself.
+//! A problem without a remedy that the operator can follow must end by itself.
 
 use super::Run;
 use super::case::FileFault;
@@ -8,10 +8,13 @@ use super::files::{JOURNALS, OnDisk};
 use crate::check::{Violation, violation};
 use crate::clients::PATIENCE;
 use crate::clients::connection::Client;
+use crate::simulation::Simulation;
 use chronik_client::operations::repair::Step;
 use chronik_client::operations::{Operation, Scrub};
 use chronik_core::ids::NodeId;
-use chronik_core::problems::{self, Facts, Kind, Problem};
+use chronik_core::problems::findings::Unrepaired;
+use chronik_core::problems::remedy::Defect;
+use chronik_core::problems::{self, Facts, Problem, Quorum, Remedy};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::runtime::lock;
 use std::time::Duration;
@@ -24,24 +27,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const ACTS_AFTER: Duration = Duration::from_secs(6);
 /// The restarts by a service manager after errors without a remedy.
 const RESTARTS_MAX: usize = 2;
-/// Advice that is wrong while an intact copy exists.
-const GIVES_UP: [&str; 3] = ["No replica has a usable copy", "replica is wholly intact", "no other replica has a copy"];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Remedy {
-    Restart,
-    MoveMetadata,
-    EmptyDirectory,
-    EmptyFile,
-    Replace,
-}
-
-const REMEDIES: &[(&str, Remedy)] = &[
-    ("move the folder `metadata` out of the data directory", Remedy::MoveMetadata),
-    ("node with an empty data directory", Remedy::EmptyDirectory),
-    ("replace it with an empty file", Remedy::EmptyFile),
-    ("--replace", Remedy::Replace),
-];
 
 /// What the node's status shows about partitions, nodes and storage.
 fn problems_of(broker: &Broker) -> Vec<Problem> {
@@ -73,34 +58,46 @@ fn problems_of(broker: &Broker) -> Vec<Problem> {
     found
 }
 
+/// The problems that a node shows, also before its broker has started.
+pub(crate) fn status_of(simulation: &Simulation, id: NodeId) -> Vec<Problem> {
+    let node = simulation.node(id);
+    let running = node.as_ref().filter(|node| node.context.gave_up.borrow().is_none());
+    if let Some(broker) = running.and_then(|node| node.broker()) {
+        return problems_of(&broker);
+    }
+    let status = node.and_then(|node| node.quorum()).unwrap_or_default();
+    let quorum = status.lacks_only_copy.then(|| Quorum { kept_out: Some(id), ..Quorum::default() });
+    vec![problems::not_ready(status.refusal.as_deref().unwrap_or("it has not started"), quorum.as_ref(), "")]
+}
+
+/// Whether the advice is wrong while an intact copy exists.
+fn denies_copy(state: &Unrepaired) -> bool {
+    use Unrepaired::{Indispensable, NoCopy, NoIntactLog, Offline, Unreadable};
+    matches!(state, NoCopy | NoIntactLog | Offline | Indispensable | Unreadable)
+}
+
 impl Run {
-    fn remedy_in(&self, text: &str) -> Option<Remedy> {
-        let reads_fail = !lock(&self.drives).unreadable.is_empty();
-        let text = if reads_fail { text } else { text.split("If reads keep failing").next()? };
-        REMEDIES.iter().find(|(words, _)| text.contains(words)).map(|(_, remedy)| *remedy)
+    /// Whether the remedy needs a start of the faulty node, or a new disk, and its condition holds.
+    fn applies(&self, remedy: &Remedy) -> bool {
+        match remedy {
+            Remedy::ExchangeDisk { node: Some(node), .. } if *node != self.faulty() => false,
+            Remedy::ExchangeDisk { defect: Defect::Unreadable, .. } => !lock(&self.drives).unreadable.is_empty(),
+            Remedy::ExchangeDisk { defect, .. } => *defect == Defect::DamagedJournal,
+            Remedy::MoveMetadataAway | Remedy::MoveFileAway { .. } | Remedy::ReplaceNode { .. } => true,
+            _ => false,
+        }
     }
 
-    /// The advice for failed reads names the data directory, whichever disk has the file.
-    fn advises_new_disk(&self, problems: &[Problem]) -> bool {
-        let is_further = self.case.file.disk == OnDisk::Further;
-        problems.iter().any(|problem| match problem.kind {
-            Kind::DiskOffline => problem.todo.contains("`chronik disk replace "),
-            Kind::NodeDown => false,
-            _ => {
-                is_further
-                    && [&problem.todo, &problem.what]
-                        .iter()
-                        .any(|it| self.remedy_in(it) == Some(Remedy::EmptyDirectory))
-            }
+    fn advises_new_disk(&self, remedies: &[Remedy]) -> bool {
+        remedies.iter().any(|remedy| match remedy {
+            Remedy::ReplaceDisk { .. } => true,
+            Remedy::ExchangeDisk { .. } => self.case.file.disk == OnDisk::Further && self.applies(remedy),
+            _ => false,
         })
     }
 
     pub(super) fn problems(&self, node: NodeId) -> Vec<Problem> {
-        if let Some(broker) = self.broker(node) {
-            return problems_of(&broker);
-        }
-        let refusal = self.simulation.node(node).and_then(|node| node.quorum()?.refusal);
-        vec![problems::not_ready(refusal.as_deref().unwrap_or("it has not started"), None, "")]
+        status_of(&self.simulation, node)
     }
 
     pub(super) fn status_text(&self) -> String {
@@ -122,15 +119,17 @@ impl Run {
             self.sleep(LOOK_EVERY).await;
             self.check_intact_nodes()?;
             let problems = self.problems(faulty);
-            if let Some(wrong) = problems.iter().find(|it| GIVES_UP.iter().any(|words| it.todo.contains(words))) {
-                return violation(STATUS_IS_TRUE, format!("intact copies exist: {} {}", wrong.what, wrong.todo));
+            let damaged = self.broker(faulty).map(|broker| broker.findings().damaged).unwrap_or_default();
+            if let Some(wrong) = damaged.iter().find(|log| denies_copy(&log.state)) {
+                return violation(STATUS_IS_TRUE, format!("intact copies exist: {wrong:?}"));
             }
             // The remedies require that the other nodes run.
             if self.replicas.iter().any(|node| *node != faulty && self.broker(*node).is_none()) {
                 continue;
             }
             if let Some(error) = self.exit_error(faulty) {
-                let remedy = match self.remedy_in(&error) {
+                let named = self.simulation.node(faulty).map(|node| node.context.remedies.take()).unwrap_or_default();
+                let remedy = match named.into_iter().find(|remedy| self.applies(remedy)) {
                     Some(remedy) => remedy,
                     None if restarts < RESTARTS_MAX => Remedy::Restart,
                     None => return violation(REMEDIES_WORK, format!("n{faulty} names no remedy: {error}")),
@@ -139,20 +138,19 @@ impl Run {
                 self.apply(remedy).await?;
                 continue;
             }
-            if problems.iter().any(|problem| problem.kind == Kind::FileDamaged) {
+            let remedies = Vec::from_iter(problems.into_iter().flat_map(|problem| problem.remedies));
+            if remedies.contains(&Remedy::Scrub) {
                 self.simulation.rules.borrow_mut().count("remedy: check of all records");
                 self.scrub_once().await;
             }
-            if self.advises_new_disk(&problems) {
+            if self.advises_new_disk(&remedies) {
                 if self.now() >= without_advice_at + ACTS_AFTER {
                     self.replace_further_disk().await?;
                     without_advice_at = self.now();
                 }
                 continue;
             }
-            // The remedy for a node that is down does not concern one that runs.
-            let mut own = problems.iter().filter(|problem| problem.kind != Kind::NodeDown);
-            match own.find_map(|problem| self.remedy_in(&problem.todo).or_else(|| self.remedy_in(&problem.what))) {
+            match remedies.into_iter().find(|remedy| self.applies(remedy)) {
                 Some(_) if self.now() < without_advice_at + ACTS_AFTER => continue,
                 Some(remedy) => self.apply(remedy).await?,
                 None => {}
@@ -178,15 +176,14 @@ impl Run {
         self.simulation.sim.log(|| format!("-- the operator's remedy for n{node}: {remedy:?}"));
         self.stop(node).await?;
         let event = match remedy {
-            Remedy::Restart => "remedy: restart",
-            Remedy::MoveMetadata => {
+            Remedy::MoveMetadataAway => {
                 self.simulation.with_slot(node, |slot| slot.disks.metadata = Default::default());
                 if self.case.file.directory.is_metadata() {
                     lock(&self.drives).unreadable.clear();
                 }
                 "remedy: metadata moved away"
             }
-            Remedy::EmptyDirectory => {
+            Remedy::ExchangeDisk { .. } => {
                 if self.case.fault != FileFault::FailedRead && !JOURNALS.contains(&self.case.file.suffix) {
                     return violation(REPAIRS_ITSELF, format!("n{node} asks for an empty data directory"));
                 }
@@ -194,15 +191,16 @@ impl Run {
                 lock(&self.drives).unreadable.clear();
                 "remedy: empty data directory"
             }
-            Remedy::EmptyFile => {
-                self.disks(node).records.put_file(self.case.file.suffix.as_ref(), Vec::new());
+            Remedy::MoveFileAway { name } => {
+                self.disks(node).records.put_file(name.as_ref(), Vec::new());
                 lock(&self.drives).unreadable.clear();
                 "remedy: empty file"
             }
-            Remedy::Replace => {
+            Remedy::ReplaceNode { .. } => {
                 self.simulation.with_slot(node, |slot| slot.replaces = true);
                 "remedy: --replace"
             }
+            _ => "remedy: restart",
         };
         self.simulation.rules.borrow_mut().count(event);
         self.simulation.start(node);

@@ -7,7 +7,7 @@ use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{
-    Answers, CAUGHT_UP_ENTRIES, Change, Input, JoinContext, JoinNext, Joining, Member, MetadataRaft, RaftId,
+    Answers, CAUGHT_UP_ENTRIES, Change, Input, JoinContext, JoinError, JoinNext, Joining, Member, MetadataRaft, RaftId,
     VoterChange, VoterDelay, VoterNext, VoterStep, join, superfluous,
 };
 use chronik_core::metadata::{Image, Position, controller};
@@ -25,8 +25,10 @@ use std::time::Duration;
 const PROBE_RESULT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The first byte of an answer to a join request that names the leader: its id (4 bytes) and its address follow. Other answers
-/// begin with 0 (refused) or 1.
+/// begin with 0 (refused), 1 or [`HAS_ONLY_COPY`].
 pub(super) const ASK_THE_LEADER: u8 = 2;
+/// The first byte of a refusal with [`JoinError::OnlyCopy`]. Earlier releases read it as any other refusal.
+pub(super) const HAS_ONLY_COPY: u8 = 3;
 
 /// The nodes that are voters or learners of the group.
 pub(super) fn participants(raft: &MetadataRaft) -> BTreeSet<NodeId> {
@@ -76,12 +78,13 @@ impl Node {
             return self.answer(from, number, ASK_TO_JOIN, &body);
         }
         let requested = Joining::from_bytes(body).filter(|requested| requested.member.node() == from);
-        let outcome = match requested {
-            Some(requested) => self.join(requested),
-            None => Err("what it says of itself cannot be read".into()),
+        let (first, reason) = match requested.map(|requested| self.join(requested)) {
+            Some(Ok(())) => (1, String::new()),
+            Some(Err(Some(why @ JoinError::OnlyCopy { .. }))) => (HAS_ONLY_COPY, why.to_string()),
+            Some(Err(why)) => (0, why.as_ref().map(JoinError::to_string).unwrap_or_default()),
+            None => (0, "what it says of itself cannot be read".into()),
         };
-        let welcome = u8::from(outcome.is_ok());
-        let body = [&[welcome], outcome.err().unwrap_or_default().as_bytes()].concat();
+        let body = [&[first], reason.as_bytes()].concat();
         self.answer(from, number, ASK_TO_JOIN, &body);
     }
 
@@ -118,10 +121,10 @@ impl Node {
         let _ = self.join(requested);
     }
 
-    /// Adds a node as a learner. Otherwise returns the reason, which is empty if the node only has to retry.
-    fn join(&mut self, requested: Joining) -> Result<(), String> {
+    /// Adds a node as a learner. Otherwise returns the reason, which is `None` if the node only has to retry.
+    fn join(&mut self, requested: Joining) -> Result<(), Option<JoinError>> {
         let now = self.now();
-        let Some(state) = &self.controller else { return Err(String::new()) };
+        let Some(state) = &self.controller else { return Err(None) };
         let node = requested.member.node();
         let progress = self.raft.progress();
         let known = JoinContext {
@@ -135,17 +138,17 @@ impl Node {
         };
         match join(&requested, &known) {
             JoinNext::Member => Ok(()),
-            JoinNext::Refuse(why) => Err(why.to_string()),
+            JoinNext::Refuse(why) => Err(Some(why)),
             JoinNext::LookFor(former) => {
                 if self.address_probes.current.is_none() {
                     self.address_probes.current =
                         Some(Box::pin(probe_address(self.transport.clone(), requested, former)));
                 }
-                Err(String::new())
+                Err(None)
             }
             JoinNext::Change(change) => {
                 if !self.change(change) {
-                    return Err(String::new());
+                    return Err(None);
                 }
                 let address = requested.member.address();
                 tracing::info!(

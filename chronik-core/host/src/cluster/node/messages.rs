@@ -2,7 +2,7 @@
 
 use super::Node;
 use super::copies::has_markers;
-use super::members::ASK_THE_LEADER;
+use super::members::{ASK_THE_LEADER, HAS_ONLY_COPY};
 use super::reply::Reply;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
@@ -111,6 +111,7 @@ impl Node {
                     tracing::error!("this node may not join the cluster: {why}");
                 }
                 self.refusal = Some(why);
+                self.lacks_only_copy = body[0] == HAS_ONLY_COPY;
             }
             _ => {}
         }

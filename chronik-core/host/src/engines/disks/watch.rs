@@ -456,7 +456,7 @@ impl Engines {
                 (_, Verdict::Own(_)) => {
                     return Err(
                         "it has a current disk of this node, which is used as soon as it works. To give up its logs, \
-                                delete its folder `logs` first"
+                                move its folder `logs` away first"
                             .into(),
                     );
                 }
@@ -465,7 +465,7 @@ impl Engines {
                 }
                 (Found::Unreadable(why), _) => return Err(format!("{why}. Mount a working disk there first")),
                 (Found::Disk { has_logs: true, .. }, Verdict::Offline(DiskState::Foreign, _)) => {
-                    return Err("it has logs of another node or cluster. Delete its folder `logs` first".into());
+                    return Err("it has logs of another node or cluster. Move its folder `logs` away first".into());
                 }
                 _ => {}
             }

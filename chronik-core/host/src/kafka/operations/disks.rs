@@ -58,6 +58,8 @@ impl Broker {
             return Vec::new();
         }
         let facts = |disk: DiskReport| DiskFacts {
+            has_only_copies: disk.state != chronik_core::disks::DiskState::Online
+                && self.disks.only_copies(&disk.path).is_ok_and(|partitions| !partitions.is_empty()),
             path: disk.path,
             state: disk.state,
             why: disk.why,

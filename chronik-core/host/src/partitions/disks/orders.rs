@@ -175,7 +175,7 @@ impl Disks {
         let set_aside = self.set_aside(number);
         if !set_aside.is_empty() && !gives_up {
             return Err(format!(
-                "{path} has logs that no replica uses, and that were kept for you: {}. Copy or delete them, or add --give-up",
+                "{path} has logs that no replica uses, and that were kept for you: {}. Move them away, or add --give-up",
                 named(&set_aside)
             ));
         }

@@ -9,7 +9,7 @@ use crate::runtime::lock;
 use chronik_client::operations::reports::{self, Durations, LogFailure};
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
-use chronik_core::problems::{Kind, Problem};
+use chronik_core::problems::{Kind, Problem, Remedy};
 use std::collections::BTreeMap;
 
 /// The failures that a report lists, and the length of each: a configuration value has at most 32 KiB.
@@ -120,7 +120,7 @@ impl SecondLogs {
         };
         let todo = "Remove the cause before the disk is full. The node retries, and keeps the records in the present storage engine \
                     meanwhile. Its log has the reason for each partition.";
-        Some(Problem { kind: Kind::MaintenanceFails, urgent: false, what, todo: todo.into(), command: None })
+        Some(Problem::with_remedies(Kind::MaintenanceFails, false, what, [Remedy::inspect(todo)]))
     }
 
     /// The report on this broker's replicas of a topic.

@@ -132,7 +132,7 @@ impl Assignment {
         self.is_only_copy && self.role_change.epoch >= LeaderEpoch(0)
     }
 
-    fn can_give_up_end(&self) -> bool {
+    pub(super) fn can_give_up_end(&self) -> bool {
         self.is_only_copy && self.mirrored.is_none() && !is_indispensable(&self.topic, self.id.topic)
     }
 
@@ -244,7 +244,7 @@ async fn settle_lost_end(
     {
         let what = format!(
             "{LOST_ENDS} is damaged, so the end of this log may have been given up. If a start with `--serve-copy {topic}` was \
-             interrupted, repeat it. Otherwise delete {LOST_ENDS} from the data directory, and restart"
+             interrupted, repeat it. Otherwise move {LOST_ENDS} out of the data directory, and restart"
         );
         return Err(wanted.failure(EngineError::Corrupt { log: wanted.id, offset: recovered.log.end, what }));
     }

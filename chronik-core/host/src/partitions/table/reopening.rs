@@ -15,7 +15,6 @@ use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
 use crate::partitions::second_logs::Patches;
 use crate::runtime::lock;
-use chronik_core::causes::with_causes;
 use chronik_core::driver::Part;
 use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
@@ -148,7 +147,7 @@ impl PartitionTable {
     pub(super) fn record_failure(&self, id: LogId, failure: &OpenError) {
         let open = self.get(id.topic, id.partition);
         match open {
-            None => drop(lock(&self.unopened).insert(id, (!failure.is_retriable()).then(|| with_causes(failure)))),
+            None => drop(lock(&self.unopened).insert(id, (!failure.is_retriable()).then(|| failure.as_refusal()))),
             Some(open) if failure.is_damage() && !matches!(failure, OpenError::Lost { .. }) => open.set_damaged(),
             Some(_) => {}
         }

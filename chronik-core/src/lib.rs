@@ -20,6 +20,7 @@
 //! - [`mirror`]: topics that follow another cluster, and the moves of their clients.
 //! - [`problems`]: what is wrong with the cluster, and what to do.
 //! - [`room`]: whether a broker has room for records. [`vitals`]: whether a node works as well as its peers.
+//! - `copies`: which log of a replica serves, is kept or is deleted.
 //! - `disks`: which disks a node may use, and which of them gets a replica.
 //! - [`throttle`]: rate limits for replicas that catch up. [`quota`]: rate limits for clients.
 //! - [`security`]: identities of clients and what they may do.
@@ -32,6 +33,8 @@
 
 pub mod compaction;
 pub mod coordinator;
+#[doc(hidden)]
+pub mod copies;
 #[doc(hidden)]
 pub mod disks;
 pub mod driver;

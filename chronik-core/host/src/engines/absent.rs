@@ -5,11 +5,13 @@
 //! gets a number in its [`Mark`] that is higher than any in the absent engine.
 
 use super::logs::{Found, Unsynced, unmarked};
-use super::mark::{Mark, is_incomplete};
+use super::mark::{self, is_incomplete};
 use super::{Engines, LogError};
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::compaction::{Progress, progress};
+use chronik_core::copies::Place;
+use chronik_core::copies::mark::Mark;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::MOVE;
@@ -48,7 +50,7 @@ fn is_blank(log: &Found) -> bool {
 
 async fn mark_as_replacement(id: LogId, log: &mut Found, image: &Image) -> Result<(), LogError> {
     log.mark = Mark::Serves(image.position().next.0.unsigned_abs() << POSITION_SHIFT);
-    log.mark.put(&*log.named.log).await.map_err(|why| unmarked(id, why))
+    mark::put(log.mark, &*log.named.log).await.map_err(|why| unmarked(id, why))
 }
 
 /// A copy has the progress of compaction of the log that served. Other records will be appended after its own end.
@@ -175,7 +177,7 @@ impl Engines {
             return Err(LogError::Incomplete { copy, absent });
         }
         let mut log = match copy {
-            Some(copy) if is_marked => self.replace_incomplete(id, &copy.named.engine, options).await?,
+            Some(copy) if is_marked => self.replace_incomplete(id, &copy.named.place, options).await?,
             Some(copy) => {
                 cut_progress(&*copy.named.log).await.map_err(|why| unmarked(id, why))?;
                 copy
@@ -194,29 +196,29 @@ impl Engines {
     }
 
     /// Puts an empty log in the place of a copy that has missed a compaction.
-    async fn replace_incomplete(&self, id: LogId, engine: &str, options: OpenOptions) -> Result<Found, LogError> {
+    async fn replace_incomplete(&self, id: LogId, place: &Place, options: OpenOptions) -> Result<Found, LogError> {
         // It is never deleted, because it may have the only remaining records.
-        self.engine(engine)?.set_aside(id).await?;
+        self.engine(place)?.set_aside(id).await?;
         tracing::warn!(
             log = %id,
-            engine,
+            engine = %place,
             "the copy has missed a compaction, so it could return deleted keys and aborted records: it was set aside, and an empty \
              log is served"
         );
-        self.open_marked(engine, id, options, Unsynced::BeforeOpening).await
+        self.open_marked(place, id, options, Unsynced::BeforeOpening).await
     }
 
     /// Removes a log from its replica that has served before another one replaced it.
     pub(super) async fn supersede(&self, id: LogId, log: &Found) -> Result<(), LogError> {
-        let engine = &log.named.engine;
-        match self.engine(engine)?.set_aside(id).await {
+        let (engine, place) = (&log.named.engine, &log.named.place);
+        match self.engine(place)?.set_aside(id).await {
             Ok(()) => tracing::warn!(log = %id, engine, "a log was set aside, because another one has replaced it"),
             Err(EngineError::CannotSetAside) => {
                 tracing::warn!(log = %id, engine, "a log is not used, because another one has replaced it");
             }
             Err(failure) => return Err(failure.into()),
         }
-        self.leave(id, &self.replica(id), engine);
+        self.leave(id, &self.replica(id), place);
         Ok(())
     }
 }

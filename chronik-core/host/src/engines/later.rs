@@ -2,6 +2,7 @@
 
 use super::{Configured, Engines};
 use crate::runtime::lock;
+use chronik_core::copies::Place;
 use chronik_core::ids::LogId;
 use chronik_core::wal::WalEngine;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +48,7 @@ impl Engines {
         configured.refused = self.get(name).map(|former| former.refused.clone()).unwrap_or_default();
         // If another engine serves a replica already, the next start compares the two logs.
         for log in logs.iter().filter(|log| self.paired_log(**log).is_none()) {
-            lock(&self.replica(*log).kept_by).insert(name.to_owned());
+            lock(&self.replica(*log).kept_by).insert(Place::of_engine(name));
         }
         self.replace(name, configured);
         if is_new {

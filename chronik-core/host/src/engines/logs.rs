@@ -1,7 +1,7 @@
 //! Opens and deletes the logs of replicas, and hands a replica over from one engine to another.
 
-use super::disks::engine_of;
-use super::mark::{self, Candidate, Mark};
+use super::copies::Copies;
+use super::mark;
 use super::owner::{put_mark, read_mark};
 use super::paired_log::{NamedLog, PairedLog};
 use super::pairing::Pairing;
@@ -9,6 +9,8 @@ use super::strays::Unnamed;
 use super::{Engines, LogError};
 use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
+use chronik_core::copies::mark::{Candidate, Mark, choose};
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::log_marks::LogMark;
@@ -25,7 +27,7 @@ pub(super) struct Replica {
     /// Held while a log is opened or deleted, and during a handover.
     pub(super) turn: tokio::sync::Mutex<()>,
     /// The engines, or their places on disks, that may have a log.
-    pub(super) kept_by: Mutex<BTreeSet<String>>,
+    pub(super) kept_by: Mutex<BTreeSet<Place>>,
     open: Mutex<Option<Arc<PairedLog>>>,
     /// The mark of the log that was last opened or refused.
     pub(super) mark: Mutex<Option<LogMark>>,
@@ -38,6 +40,14 @@ pub(super) struct Found {
     pub named: NamedLog,
     pub mark: Mark,
     pub owner: Option<LogMark>,
+}
+
+impl Found {
+    pub(super) async fn read(id: LogId, named: NamedLog) -> Result<Self, LogError> {
+        let mark = mark::read(&*named.log).await.map_err(|why| unmarked(id, why))?;
+        let owner = read_mark(&*named.log).await.map_err(|why| unmarked(id, why))?;
+        Ok(Self { named, mark, owner })
+    }
 }
 
 /// What becomes of the logs of a replica.
@@ -86,8 +96,7 @@ impl Engines {
 
     /// The engines other than this one that may have a log of the replica.
     pub fn others_with(&self, id: LogId, engine: &str) -> Vec<String> {
-        let Some(replica) = lock(&self.replicas).get(&id).cloned() else { return Vec::new() };
-        lock(&replica.kept_by).iter().filter(|name| *name != engine).cloned().collect()
+        Copies::of(self, id).listed().iter().map(Place::to_string).filter(|name| name != engine).collect()
     }
 
     /// Opens the log that has the replica's records. `name` is the engine of its topic, and `other` the other engine of a move.
@@ -122,11 +131,11 @@ impl Engines {
         }
         let serving = serving?;
         self.record_place(id).await?;
-        lock(&replica.kept_by).insert(serving.named.engine.clone());
+        lock(&replica.kept_by).insert(serving.named.place.clone());
         lock(&self.absent.doubtful).remove(&id);
         lock(&self.absent.given_up).remove(&id);
         self.adopt(id, &replica, &serving).await?;
-        self.note_created(id, &serving.named.engine);
+        self.note_created(id, serving.named.place.engine());
         let serving = serving.named;
         let log = {
             let mut open = lock(&replica.open);
@@ -135,7 +144,7 @@ impl Engines {
             }
             open.get_or_insert_with(|| Arc::new(PairedLog::new(serving))).clone()
         };
-        if let Some(Err(why)) = self.engine_of_disk(&log.serving().engine) {
+        if let Some(Err(why)) = self.engine_of_disk(&log.serving().place) {
             // The disk has failed meanwhile, and this log was not yet among those that fail with it.
             log.retire(WalError::Failed(Cause::new(why.to_string())));
             return Err(why);
@@ -158,15 +167,15 @@ impl Engines {
     ) -> Result<Found, LogError> {
         let mut names = self.places_in(name, id);
         let of_other = other.into_iter().flat_map(|other| self.places_in(other, id));
-        for place in self.others_with(id, "").into_iter().chain(of_other) {
+        for place in Copies::of(self, id).listed().into_iter().chain(of_other) {
             if !names.contains(&place) {
                 names.push(place);
             }
         }
         // While a log is being rebuilt, only the built-in engine may have it. That is not listed if no plug-in has a log.
-        let is_unlisted = self.disks.is_none() && !names.iter().any(|it| it == BUILT_IN);
+        let is_unlisted = self.disks.is_none() && !names.iter().any(|it| it.disk().is_some());
         if self.was_created(id) && lock(&self.replica(id).kept_by).is_empty() && is_unlisted {
-            names.extend(self.stored(BUILT_IN).map(|_| BUILT_IN.to_owned()));
+            names.extend(self.stored(BUILT_IN).map(|_| Place::of_engine(BUILT_IN)));
         }
         // A move compares two logs and chooses between them, so both must keep what they have.
         let unsynced = if names.len() <= 1 { unsynced } else { Unsynced::BeforeOpening };
@@ -193,13 +202,13 @@ impl Engines {
         let has_records = |log: &Found| log.named.log.state().end > Offset::ZERO;
         let candidates: Vec<_> =
             found.iter().map(|log| Candidate { mark: log.mark, is_empty: !has_records(log) }).collect();
-        let chosen = mark::choose(&candidates, failure.is_none());
+        let chosen = choose(&candidates, failure.is_none());
         let Some(index) = chosen.filter(|index| !self.may_be_new_copy(id, &found[*index])) else {
             return self.open_without_records((name, id), (options, unsynced), found, failure).await;
         };
         let mut serving = found.swap_remove(index);
         // The other log may have replaced this one while its engine was absent.
-        if let Some(failure) = failure.filter(|_| may_open_later && engine_of(&serving.named.engine) != BUILT_IN) {
+        if let Some(failure) = failure.filter(|_| may_open_later && serving.named.place.engine() != BUILT_IN) {
             return Err(failure);
         }
         if self.is_given_up(id) && !self.orders.serve_copies.is_empty() {
@@ -207,14 +216,13 @@ impl Engines {
         }
         match serving.mark {
             Mark::None
-                if ![Some(name), other].contains(&Some(engine_of(&serving.named.engine)))
-                    && !self.may_have_moved(id) =>
+                if ![Some(name), other].contains(&Some(serving.named.place.engine())) && !self.may_have_moved(id) =>
             {
                 return Err(LogError::Elsewhere { name: name.to_owned(), by: serving.named.engine });
             }
             Mark::None => return self.complete_replacement(id, &mut serving).await.map(|()| serving),
             Mark::HandsOver(number) => {
-                Mark::Serves(number + 2).put(&*serving.named.log).await.map_err(|why| unmarked(id, why))?
+                mark::put(Mark::Serves(number + 2), &*serving.named.log).await.map_err(|why| unmarked(id, why))?
             }
             Mark::Serves(_) | Mark::Copy => {}
         }
@@ -229,29 +237,27 @@ impl Engines {
 
     pub(super) async fn open_marked(
         &self,
-        name: &str,
+        place: &Place,
         id: LogId,
         options: OpenOptions,
         unsynced: Unsynced,
     ) -> Result<Found, LogError> {
         let options = self.observer.as_ref().map_or(options, |observer| observer.options(options));
         let log = match unsynced {
-            Unsynced::BeforeOpening => self.engine(name)?.open(id, options).await?,
-            Unsynced::Later => self.engine(name)?.open_unsynced(id, options).await?,
+            Unsynced::BeforeOpening => self.engine(place)?.open(id, options).await?,
+            Unsynced::Later => self.engine(place)?.open_unsynced(id, options).await?,
         };
         log.segmented().into_iter().for_each(|log| log.allow_format(self.format.load(Ordering::SeqCst)));
-        let mark = Mark::of(&*log).await.map_err(|why| unmarked(id, why))?;
-        let owner = read_mark(&*log).await.map_err(|why| unmarked(id, why))?;
-        Ok(Found { named: NamedLog { engine: name.to_owned(), log }, mark, owner })
+        Found::read(id, NamedLog::new(place.clone(), log)).await
     }
 
     /// Sets a log aside, or deletes it if the engine cannot do that.
-    async fn discard(&self, name: &str, id: LogId) -> Result<(), LogError> {
-        let engine = self.engine(name)?;
+    async fn discard(&self, place: &Place, id: LogId) -> Result<(), LogError> {
+        let engine = self.engine(place)?;
         match engine.set_aside(id).await {
             Err(EngineError::CannotSetAside) => {
                 engine.delete(id).await?;
-                tracing::warn!(log = %id, engine = name, "the copy from a move was deleted, because its engine cannot set it aside");
+                tracing::warn!(log = %id, engine = %place, "the copy from a move was deleted, because its engine cannot set it aside");
                 Ok(())
             }
             outcome => Ok(outcome?),
@@ -318,13 +324,12 @@ impl Engines {
         self.observer.iter().for_each(|observer| observer.removed(id));
         let mut result = Ok(());
         let own = self.places_in(name, id);
-        let others = self.others_with(id, "").into_iter().filter(|place| !own.contains(place));
+        let others = Copies::of(self, id).listed().into_iter().filter(|place| !own.contains(place));
         for place in Vec::from_iter(others.chain(own.iter().cloned())) {
-            let name = place.as_str();
-            let engine = match self.engine(name) {
+            let engine = match self.engine(&place) {
                 // Its log is a former one if the disk returns.
                 Err(LogError::DiskOffline(_)) => {
-                    self.leave(id, replica, name);
+                    self.leave(id, replica, &place);
                     continue;
                 }
                 engine => engine?,
@@ -332,12 +337,12 @@ impl Engines {
             let removed = match how {
                 Removal::Delete => engine.delete(id).await.map_err(LogError::from),
                 Removal::SetAside => engine.set_aside(id).await.map_err(LogError::from),
-                Removal::Discard => self.discard(name, id).await,
+                Removal::Discard => self.discard(&place, id).await,
             };
             match removed {
-                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => self.leave(id, replica, name),
+                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => self.leave(id, replica, &place),
                 Err(failure) => {
-                    lock(&replica.kept_by).insert(name.to_owned());
+                    lock(&replica.kept_by).insert(place);
                     result = Err(failure);
                 }
             }
@@ -345,7 +350,7 @@ impl Engines {
         result?;
         if let Err(failure) = self.delete_checkpoint_log(id).await {
             // So that the removal is repeated.
-            lock(&replica.kept_by).insert(name.to_owned());
+            lock(&replica.kept_by).insert(Place::of_engine(name));
             return Err(failure.into());
         }
         lock(&replica.mark).take();
@@ -359,28 +364,44 @@ impl Engines {
 
     /// Opens or creates the log in the second engine of a move, marked as a copy.
     pub async fn open_copy(&self, name: &str, id: LogId, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
+        self.open_copy_in(&Place::named(name), id, of, bytes).await
+    }
+
+    /// Deletes the log in an engine that does not serve the replica.
+    pub async fn delete_copy(&self, name: &str, id: LogId, of: &PairedLog) -> Result<(), LogError> {
+        self.delete_copy_in(&Place::named(name), id, of).await
+    }
+
+    /// Opens or creates the log in the second engine of a move, marked as a copy.
+    pub(crate) async fn open_copy_in(
+        &self,
+        place: &Place,
+        id: LogId,
+        of: &PairedLog,
+        bytes: u64,
+    ) -> Result<NamedLog, LogError> {
         let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
         let _turn = replica.turn.lock().await;
-        self.engine(name)?;
+        self.engine(place)?;
         self.mark_serving(id, of).await?;
-        if let Err(why) = self.name_place(id, name).await {
-            if !lock(&replica.kept_by).contains(name) {
-                self.leave_behind(id, &replica, name);
+        if let Err(why) = self.name_place(id, place).await {
+            if !lock(&replica.kept_by).contains(place) {
+                self.leave_behind(id, &replica, place);
             }
             return Err(why);
         }
-        lock(&replica.kept_by).insert(name.to_owned());
+        lock(&replica.kept_by).insert(place.clone());
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
         let Found { named: copy, mark, owner } =
-            match self.open_marked(name, id, options, Unsynced::BeforeOpening).await {
+            match self.open_marked(place, id, options, Unsynced::BeforeOpening).await {
                 Err(LogError::Engine(EngineError::Corrupt { .. })) => {
-                    self.discard(name, id).await?;
-                    self.open_marked(name, id, options, Unsynced::BeforeOpening).await?
+                    self.discard(place, id).await?;
+                    self.open_marked(place, id, options, Unsynced::BeforeOpening).await?
                 }
                 opened => opened?,
             };
         if mark != Mark::Copy {
-            Mark::Copy.put(&*copy.log).await.map_err(|why| unmarked(id, why))?;
+            mark::put(Mark::Copy, &*copy.log).await.map_err(|why| unmarked(id, why))?;
         }
         let wanted = lock(&replica.mark).clone();
         if let Some(wanted) = wanted.filter(|wanted| owner.as_ref() != Some(wanted)) {
@@ -392,13 +413,13 @@ impl Engines {
     /// The copies that moves have made of an open log, as far as they can be opened.
     pub(crate) async fn copies(&self, id: LogId, segment_bytes: u64) -> Vec<Arc<dyn Wal>> {
         let mut copies = Vec::new();
-        let others = self.paired_log(id).map(|log| self.others_with(id, &log.serving().engine));
-        for name in others.unwrap_or_default() {
+        let Some(serving) = self.paired_log(id).map(|log| log.serving().place) else { return copies };
+        for place in Copies::of(self, id).listed().into_iter().filter(|place| *place != serving) {
             let replica = self.replica(id);
             let _turn = replica.turn.lock().await;
             let options = OpenOptions { mode: OpenMode::Existing, segment_bytes };
             if let Ok(Found { named, mark: Mark::Copy, .. }) =
-                self.open_marked(&name, id, options, Unsynced::BeforeOpening).await
+                self.open_marked(&place, id, options, Unsynced::BeforeOpening).await
             {
                 copies.push(named.log);
             }
@@ -407,25 +428,25 @@ impl Engines {
     }
 
     /// Deletes the log in an engine that does not serve the replica.
-    pub async fn delete_copy(&self, name: &str, id: LogId, of: &PairedLog) -> Result<(), LogError> {
+    pub(crate) async fn delete_copy_in(&self, place: &Place, id: LogId, of: &PairedLog) -> Result<(), LogError> {
         let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
         let _turn = replica.turn.lock().await;
-        if Mark::of(of).await.map_err(|why| unmarked(id, why))? != Mark::None {
+        if mark::read(of).await.map_err(|why| unmarked(id, why))? != Mark::None {
             self.mark_serving(id, of).await?;
-            let deleted = match self.engine(name) {
-                Ok(engine) if self.disks.is_some() && engine_of(name) == BUILT_IN => engine.delete_moved(id).await,
+            let deleted = match self.engine(place) {
+                Ok(engine) if self.disks.is_some() && place.disk().is_some() => engine.delete_moved(id).await,
                 Ok(engine) => engine.delete(id).await,
                 // Its log is a former one if the disk returns.
                 Err(LogError::DiskOffline(_)) => Ok(()),
                 Err(failure) => return Err(failure),
             };
             match deleted {
-                Ok(()) | Err(EngineError::NotFound(_)) => self.leave(id, &replica, name),
+                Ok(()) | Err(EngineError::NotFound(_)) => self.leave(id, &replica, place),
                 Err(failure) => return Err(failure.into()),
             }
         } else {
             // No move has created that log, and it stays.
-            self.leave_behind(id, &replica, name);
+            self.leave_behind(id, &replica, place);
         }
         Ok(())
     }
@@ -436,11 +457,11 @@ impl Engines {
             return Err(EngineError::Closed.into());
         }
         let serving = log.serving().log;
-        match Mark::of(&*serving).await.map_err(|why| unmarked(id, why))? {
+        match mark::read(&*serving).await.map_err(|why| unmarked(id, why))? {
             Mark::Serves(number) => Ok(number),
             other => {
                 let number = other.number().unwrap_or(0) + 2;
-                Mark::Serves(number).put(&*serving).await.map_err(|why| unmarked(id, why))?;
+                mark::put(Mark::Serves(number), &*serving).await.map_err(|why| unmarked(id, why))?;
                 Ok(number)
             }
         }
@@ -458,25 +479,25 @@ impl Engines {
         let _turn = replica.turn.lock().await;
         let number = self.mark_serving(id, log).await.map_err(|why| with_causes(&why))?;
         let former = log.serving().log;
-        Mark::HandsOver(number).put(&*former).await.map_err(|why| with_causes(&why))?;
+        mark::put(Mark::HandsOver(number), &*former).await.map_err(|why| with_causes(&why))?;
         if !pairing.begin_handover() {
             return Err(pairing.ended().unwrap_or_default());
         }
-        let marked = match runtime.timeout(limit, Mark::HandsOver(number + 1).put(&*new.log)).await {
+        let marked = match runtime.timeout(limit, mark::put(Mark::HandsOver(number + 1), &*new.log)).await {
             Ok(Ok(())) if log.swap() => Ok(()),
             Ok(Ok(())) => Err(pairing.ended().unwrap_or_default()),
             Ok(Err(why)) => Err(with_causes(&why)),
             Err(_) => Err(format!("it has not stored a value within {} s", limit.as_secs())),
         };
         if let Err(why) = marked {
-            match Mark::Serves(number + 2).put(&*former).await {
+            match mark::put(Mark::Serves(number + 2), &*former).await {
                 Ok(()) => pairing.give_up_handover(why.clone()),
                 // The marks decide when the log is opened again.
                 Err(failure) => log.retire(WalError::Failed(Cause::new(failure))),
             }
             return Err(why);
         }
-        Mark::Serves(number + 1).put(&*new.log).await.map_err(|why| with_causes(&why))?;
-        Mark::Copy.put(&*former).await.map_err(|why| with_causes(&why))
+        mark::put(Mark::Serves(number + 1), &*new.log).await.map_err(|why| with_causes(&why))?;
+        mark::put(Mark::Copy, &*former).await.map_err(|why| with_causes(&why))
     }
 }

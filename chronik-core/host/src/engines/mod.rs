@@ -5,8 +5,9 @@
 //! a single broker is always in a built-in engine, so that the topics are known when a plug-in fails.
 //!
 //! - [`logs`]: opens and deletes the logs of replicas.
+//! - `copies`: the serving log and the spares of one replica.
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
-//! - [`mark`]: which of a replica's logs has its records.
+//! - [`mark`]: stores which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
 //! - `disks`: the places of the built-in engine on a node with several disks.
 //! - [`checkpoints`]: the checkpoints of replicas, of any size.
@@ -18,6 +19,8 @@
 
 mod absent;
 pub(crate) mod checkpoints;
+#[allow(dead_code)]
+pub(crate) mod copies;
 mod created;
 #[doc(hidden)]
 pub mod disks;
@@ -47,6 +50,7 @@ pub(crate) use mark::is_incomplete;
 use crate::observer::LogObserver;
 use crate::runtime::lock;
 use async_trait::async_trait;
+use chronik_core::copies::Place;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::engines::{Added, EngineTraits, StorageEngines};
 use chronik_core::metadata::log_marks::Stray;
@@ -269,9 +273,7 @@ impl Engines {
         self.configured.insert(name.to_owned(), Configured::unusable(name, why));
     }
 
-    /// `name` may also be a place on a further disk.
     fn get(&self, name: &str) -> Option<&Configured> {
-        let name = engine_of(name);
         self.added.get(name).or_else(|| self.configured.get(name))
     }
 
@@ -284,19 +286,21 @@ impl Engines {
     /// Opens and deletes no logs in an engine that has started, for this reason. Call it before any log is opened.
     pub fn refuse(&self, name: &str, why: String) {
         self.get(name).into_iter().for_each(|configured| drop(configured.refused.set(why.clone())));
-        lock(&self.replicas).values().for_each(|replica| lock(&replica.kept_by).retain(|engine| engine != name));
+        lock(&self.replicas)
+            .values()
+            .for_each(|replica| lock(&replica.kept_by).retain(|place| *place != Place::of_engine(name)));
         self.set_absent(name);
     }
 
     /// Whether logs were found in this engine.
     pub fn has_found_logs_in(&self, name: &str) -> bool {
-        lock(&self.replicas).values().any(|replica| lock(&replica.kept_by).contains(name))
+        lock(&self.replicas).values().any(|replica| lock(&replica.kept_by).contains(&Place::of_engine(name)))
     }
 
     /// Records the engine in which these logs were found at the start.
     pub fn set_found(&mut self, engine: &str, logs: impl IntoIterator<Item = LogId>) {
         for log in logs.into_iter().filter(|log| !is_checkpoint_log(*log)) {
-            lock(&self.replica(log).kept_by).insert(engine.to_owned());
+            lock(&self.replica(log).kept_by).insert(Place::of_engine(engine));
         }
     }
 
@@ -346,10 +350,11 @@ impl Engines {
         &self.metadata
     }
 
-    fn engine(&self, name: &str) -> Result<Arc<dyn WalEngine>, LogError> {
-        if let Some(engine) = self.engine_of_disk(name) {
+    fn engine(&self, place: &Place) -> Result<Arc<dyn WalEngine>, LogError> {
+        if let Some(engine) = self.engine_of_disk(place) {
             return engine;
         }
+        let name = place.engine();
         match self.get(name).map(|configured| (&configured.engine, configured.refused.get())) {
             Some((Ok(engine), None)) => Ok(engine.clone()),
             Some((Err(why), _) | (_, Some(why))) => Err(LogError::Unusable { name: name.to_owned(), why: why.clone() }),
@@ -378,7 +383,7 @@ impl Engines {
     }
 
     fn default_usage(&self) -> Usage {
-        self.engine(&self.default).unwrap_or_else(|_| self.metadata.clone()).usage()
+        self.engine(&Place::of_engine(&self.default)).unwrap_or_else(|_| self.metadata.clone()).usage()
     }
 
     /// The size and the free space of the default engine's device. Of several disks, it is that of the data directory.
@@ -389,11 +394,7 @@ impl Engines {
 
     /// The size and the free space of an engine's device, if it reports them.
     pub fn device(&self, name: &str) -> Option<(u64, u64)> {
-        if let Some(device) = self.device_of_disk(name) {
-            return device;
-        }
-        let usage = self.engine(name).ok()?.usage();
-        usage.device_total_bytes.zip(usage.device_free_bytes)
+        self.device_of(&Place::named(name))
     }
 
     /// Closes all engines, even if one fails. The built-in engine is closed last, since it contains the metadata.

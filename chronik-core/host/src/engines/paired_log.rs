@@ -11,6 +11,7 @@ pub(crate) use replacing::{Announced, BetweenReplacements, joined};
 use super::pairing::{Call, Caller, Outcome, Pairing, Timings};
 use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
+use chronik_core::copies::Place;
 use chronik_core::ids::Offset;
 use chronik_core::pending::{Done, Inbox, Pending, Started};
 use chronik_core::time::Timestamp;
@@ -30,6 +31,15 @@ const COLLECTED_BYTES_MAX: usize = 16 << 20;
 pub struct NamedLog {
     pub engine: String,
     pub log: Arc<dyn Wal>,
+    /// `engine` is its name.
+    #[doc(hidden)]
+    pub place: Place,
+}
+
+impl NamedLog {
+    pub(crate) fn new(place: Place, log: Arc<dyn Wal>) -> Self {
+        Self { engine: place.to_string(), log, place }
+    }
 }
 
 enum Second {

@@ -1,11 +1,12 @@
 //! The logs that the metadata does not name. Each is deleted if its deletion is proved, and otherwise kept and reported.
 
-use super::disks::place_of;
+use super::copies::Copies;
 use super::logs::{Unsynced, unmarked};
 use super::owner::put_mark;
 use super::{Engines, LogError};
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
 use chronik_core::disks::Number;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::history::Standing;
@@ -38,10 +39,10 @@ impl Engines {
         self.forget_unnamed_places(|id| image.replica_of(node, id).is_some());
         let (further, are_all_online) = self.further_places();
         let mut knows_all = lock(&self.absent.engines).is_empty() && are_all_online;
-        for name in self.names().into_iter().chain(further.iter().map(String::as_str)) {
-            let Ok(engine) = self.engine(name) else { continue };
+        for place in self.names().into_iter().map(Place::of_engine).chain(further) {
+            let Ok(engine) = self.engine(&place) else { continue };
             let logs = engine.list().await.unwrap_or_else(|why| {
-                tracing::warn!(engine = name, "former logs stay, because they cannot be listed: {}", with_causes(&why));
+                tracing::warn!(engine = %place, "former logs stay, because they cannot be listed: {}", with_causes(&why));
                 knows_all = false;
                 Vec::new()
             });
@@ -51,7 +52,7 @@ impl Engines {
                 } else if image.replica_of(node, id).is_none() {
                     let text = id.to_string();
                     to_delete.retain(|ordered| **ordered != text);
-                    self.note_unnamed(id, name);
+                    self.note_unnamed(id, &place);
                 }
             }
         }
@@ -66,10 +67,10 @@ impl Engines {
         }
     }
 
-    fn note_unnamed(&self, id: LogId, place: &str) {
+    fn note_unnamed(&self, id: LogId, place: &Place) {
         let replica = self.replica(id);
         self.leave(id, &replica, place);
-        lock(&replica.kept_by).insert(place.to_owned());
+        lock(&replica.kept_by).insert(place.clone());
         let mut unnamed = lock(&self.owner.unnamed);
         let state = unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
         if self.orders.delete_logs.contains(&id.to_string()) {
@@ -83,19 +84,19 @@ impl Engines {
         let _turn = replica.turn.lock().await;
         let is_unnamed = self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none());
         // Another log of the replica is judged or deleted first.
-        let is_alone = self.others_with(id, &place_of(disk)).is_empty();
+        let is_alone = Copies::of(self, id).listed().iter().all(|place| place.disk() == Some(disk));
         if is_unnamed && is_alone && self.disk_state().is_some_and(|state| state.former.contains(&(id, disk))) {
-            self.note_unnamed(id, &place_of(disk));
+            self.note_unnamed(id, &Place::Disk(disk));
             self.owner.has_work.notify_one();
         }
     }
 
     /// Forgets the unnamed logs on a disk that is no longer online. They are found again if it returns.
-    pub(crate) fn forget_strays_in(&self, place: &str) {
+    pub(crate) fn forget_strays_in(&self, place: &Place) {
         let unnamed = Vec::from_iter(lock(&self.owner.unnamed).keys().copied());
-        for id in unnamed.into_iter().filter(|id| self.others_with(*id, "").iter().any(|other| other == place)) {
+        for id in unnamed.into_iter().filter(|id| Copies::of(self, *id).listed().contains(place)) {
             self.leave(id, &self.replica(id), place);
-            if self.others_with(id, "").is_empty() {
+            if Copies::of(self, id).listed().is_empty() {
                 lock(&self.owner.unnamed).remove(&id);
             }
         }
@@ -139,9 +140,9 @@ impl Engines {
             None | Some(Unnamed::Kept(_)) => return Ok(()),
             Some(state) => matches!(state, Unnamed::Removed),
         };
-        let (names, mut kept) = (lock(&replica.kept_by).clone(), None);
-        for name in names {
-            let verdict = if is_removed { Ok(Verdict::Removed) } else { self.inspect(&name, id).await };
+        let (places, mut kept) = (lock(&replica.kept_by).clone(), None);
+        for place in places {
+            let verdict = if is_removed { Ok(Verdict::Removed) } else { self.inspect(&place, id).await };
             let verdict = verdict.inspect_err(|why| {
                 lock(&self.owner.unnamed).insert(id, Unnamed::Unchecked(with_causes(why)));
             });
@@ -149,16 +150,16 @@ impl Engines {
                 // The metadata has changed meanwhile.
                 Verdict::Own => return Ok(()),
                 Verdict::Stray(why) => {
-                    tracing::warn!(log = %id, engine = name, "a log that the metadata does not name is kept: {why}");
+                    tracing::warn!(log = %id, engine = %place, "a log that the metadata does not name is kept: {why}");
                     kept = Some(why);
                 }
                 Verdict::Removed => {
                     self.observer.iter().for_each(|observer| observer.removed(id));
-                    match self.engine(&name)?.delete(id).await {
-                        Ok(()) | Err(EngineError::NotFound(_)) => self.leave(id, &replica, &name),
+                    match self.engine(&place)?.delete(id).await {
+                        Ok(()) | Err(EngineError::NotFound(_)) => self.leave(id, &replica, &place),
                         Err(failure) => return Err(failure.into()),
                     }
-                    tracing::info!(log = %id, engine = name, "the log of a former replica was deleted");
+                    tracing::info!(log = %id, engine = %place, "the log of a former replica was deleted");
                 }
             }
         }
@@ -181,8 +182,8 @@ impl Engines {
     }
 
     /// Opens a log, compares its mark with the metadata, and closes it if it stays.
-    async fn inspect(&self, name: &str, id: LogId) -> Result<Verdict, LogError> {
-        let found = match self.open_marked(name, id, OPTIONS, Unsynced::Later).await {
+    async fn inspect(&self, place: &Place, id: LogId) -> Result<Verdict, LogError> {
+        let found = match self.open_marked(place, id, OPTIONS, Unsynced::Later).await {
             Err(LogError::Engine(EngineError::NotFound(_))) => return Ok(Verdict::Removed),
             Err(LogError::Engine(damage @ EngineError::Corrupt { .. })) => {
                 return Ok(Verdict::Stray(Stray::Unreadable(damage.to_string())));

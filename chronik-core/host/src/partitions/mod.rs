@@ -3,7 +3,8 @@
 //! - [`ack_latency`]: measures the stages of acknowledged requests.
 //! - [`partition`]: one replica: its lock, log completions and waiting requests.
 //! - [`table`]: all replicas by log id. Opens them, assigns their roles and deletes them as the metadata specifies.
-//! - `damage`: the replicas with records that cannot be read.
+//! - `damage`: the replicas with records that cannot be read. `inspecting`: checks a part of a log.
+//! - `cover`: tests whether an in-sync replica has the records of a copy.
 //! - `disks`: refills, moves and drains on a node with several disks, and their state for operators.
 //! - `gathering`: one write for the batches of several requests.
 //! - `lists`: the replicas that need attention.
@@ -20,12 +21,15 @@
 
 pub mod ack_latency;
 pub mod compaction;
+#[allow(dead_code)]
+pub(crate) mod cover;
 pub(crate) mod damage;
 #[doc(hidden)]
 pub mod disks;
 #[cfg(test)]
 pub(crate) mod failing;
 pub(crate) mod gathering;
+pub(crate) mod inspecting;
 mod lists;
 pub mod maintenance;
 pub mod partition;

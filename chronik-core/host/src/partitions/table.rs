@@ -21,6 +21,7 @@ pub(crate) mod waits;
 
 use self::open_replicas::OpenReplicas;
 use super::Partition;
+use super::cover::Covers;
 use super::partition::PartitionContext;
 use super::second_logs::SecondLogs;
 use super::throttle::Throttling;
@@ -117,6 +118,7 @@ pub struct PartitionTable {
     engines: Arc<Engines>,
     pub second_logs: Arc<SecondLogs>,
     pub kept: Kept,
+    pub(crate) covers: Arc<Covers>,
     context: PartitionContext,
     replicas: RwLock<OpenReplicas>,
     /// Logs that were opened without records that had been committed.
@@ -151,6 +153,7 @@ impl PartitionTable {
         context.totals.engines.get_or_init(|| Arc::downgrade(&engines));
         Self {
             second_logs: SecondLogs::new(engines.clone(), context.runtime.clone()),
+            covers: Arc::new(Covers::new(engines.clone(), context.runtime.clone(), context.totals.clone())),
             engines,
             kept: Kept::default(),
             context,

@@ -1,11 +1,11 @@
 //! One attempt to repair a replica: carries out the steps that [`next_step`] chooses.
 
 use super::Repairs;
-use super::inspecting::Stored;
 use super::rewriting::{Substitutes, lacking, patches, rewrite, segment_of, substitutes};
 use super::sources::Sources;
 use crate::partitions::Partition;
 use crate::partitions::damage::{Entry, PLACES_MAX, is_indispensable, repairable, skipped};
+use crate::partitions::inspecting::Stored;
 use crate::remote::RemoteError;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;

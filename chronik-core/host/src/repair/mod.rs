@@ -1,13 +1,14 @@
 //! Finds damaged records, and repairs them from other replicas. [`chronik_core::repair`] makes the decisions.
 //!
-//! - [`scrub`]: checks all logs, in the background or for a command. [`inspecting`]: checks a part of one.
+//! - [`scrub`]: checks all logs, in the background or for a command.
 //! - [`attempt`]: repairs one replica. [`rewriting`]: writes a segment or a log again.
 //! - [`sources`]: the copies of other replicas. [`handing_over`]: lets them lead while a repair waits.
+//! - [`elsewhere`]: reads other replicas and the store for tests of cover.
 //! - [`removals`]: keeps reassignments from deleting those copies.
 
 mod attempt;
+mod elsewhere;
 pub(crate) mod handing_over;
-mod inspecting;
 pub(crate) mod removals;
 mod rewriting;
 pub(crate) mod scrub;
@@ -19,6 +20,7 @@ use crate::metadata::MetadataLog;
 use crate::metrics::Count;
 use crate::partitions::PartitionTable;
 use crate::partitions::damage::{DamageList, Entry};
+use crate::partitions::inspecting::Stored;
 use crate::remote::Remote;
 use crate::runtime::{Runtime, lock};
 use chronik_client::operations::DescribeDamage;
@@ -57,6 +59,14 @@ pub struct Repairs {
     checked_at: Mutex<Option<Timestamp>>,
 }
 
+impl Stored {
+    pub fn of(repairs: &Repairs, id: LogId) -> Option<Self> {
+        let log = repairs.partitions.engines().paired_log(id).filter(|_| repairs.partitions.is_assigned(id))?;
+        let engines = repairs.partitions.engines().clone();
+        Some(Self { id, log, runtime: repairs.runtime.clone(), engines, is_background: false })
+    }
+}
+
 impl Repairs {
     pub(crate) fn new(
         metadata: MetadataLog,
@@ -64,7 +74,7 @@ impl Repairs {
         remote: Arc<Remote>,
         controller_client: Option<Arc<ControllerClient>>,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        let repairs = Arc::new(Self {
             node: metadata.node(),
             runtime: partitions.runtime().clone(),
             peers: Peers { own: metadata.node(), controller_client },
@@ -76,7 +86,9 @@ impl Repairs {
             found: Count::default(),
             repaired: Count::default(),
             checked_at: Mutex::default(),
-        })
+        });
+        repairs.partitions.covers.elsewhere.get_or_init(|| Arc::<Self>::downgrade(&repairs));
+        repairs
     }
 
     fn list(&self) -> &DamageList {

@@ -1,9 +1,9 @@
 //! Writes a damaged segment or log again, from its own intact batches and from copies of the others.
 
-use super::inspecting::Stored;
 use super::sources::{Found, Sources};
 use crate::partitions::Partition;
 use crate::partitions::damage::repairable;
+use crate::partitions::inspecting::Stored;
 use crate::partitions::second_logs::Patches;
 use chronik_core::batch::{Batch, batches};
 use chronik_core::ids::Offset;

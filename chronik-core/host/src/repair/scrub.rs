@@ -4,9 +4,9 @@
 //! position and asks for one step at a time. So it needs no state here, and ends when the command ends.
 
 use super::Repairs;
-use super::inspecting::Stored;
 use crate::engines::notes::SCRUB;
 use crate::partitions::damage::PLACES_MAX;
+use crate::partitions::inspecting::Stored;
 use crate::runtime::lock;
 use chronik_client::operations::repair::{Damaged, Position, Step};
 use chronik_core::causes::with_causes;

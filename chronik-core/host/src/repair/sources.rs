@@ -1,8 +1,8 @@
 //! The copies that other replicas have of a damaged range. They travel as operations, on the connection for metadata.
 
 use super::Repairs;
-use super::inspecting::Stored;
 use crate::engines::is_incomplete;
+use crate::partitions::inspecting::Stored;
 use chronik_client::operations::ReadCopy;
 use chronik_client::operations::repair::{Offer, Position};
 use chronik_core::batch::{Batch, batches};
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// How long a node checks records for one request, and how long its answer may take.
 const CHECK_FOR: Duration = Duration::from_secs(1);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// With Base64, this fits into an answer. A log with a larger damaged batch is filled again.
 const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
 

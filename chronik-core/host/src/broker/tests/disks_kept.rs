@@ -2,7 +2,7 @@
 
 use super::mounts::Node;
 use super::*;
-use crate::engines::disks::place_of;
+use chronik_core::copies::Place;
 use chronik_core::disks::DiskState;
 use chronik_core::metadata::controller::UndoError;
 use chronik_core::metadata::undo::{Command, Restore};
@@ -48,7 +48,7 @@ async fn the_copy_of_a_move_that_has_ended_before_the_deletion_is_deleted() {
     for is_unmounted in [false, true] {
         let (mut cluster, node, own, other) = running(&[1]).await;
         let engines = node.replicas.partitions.engines();
-        let place = place_of(node.disk(other).number.expect("it is in use"));
+        let place = Place::Disk(node.disk(other).number.expect("it is in use")).to_string();
         engines.open_copy(&place, LOG, &engines.paired_log(LOG).expect("open"), 1 << 20).await.expect("created");
         delete(&mut cluster, &node).await;
         if is_unmounted {

@@ -23,7 +23,8 @@ pub use start::{Examined, examine};
 
 use super::{Engines, LogError};
 use crate::runtime::lock;
-use chronik_core::disks::{DATA_DIRECTORY, Number};
+use chronik_core::copies::Place;
+use chronik_core::disks::DATA_DIRECTORY;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::{Usage, WalEngine};
 use state::State;
@@ -33,9 +34,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The file with the identity of a further disk, in the directory of its engine.
 pub const IDENTITY_FILE: &str = "disk.json";
-
-/// Between the engine's name and the number in the name of a place. No name of an engine has these characters.
-const BEFORE_NUMBER: &str = " (disk ";
 
 /// A configured path other than the data directory. Any disk may be mounted there, or none.
 pub trait Directory: Send + Sync {
@@ -80,21 +78,9 @@ pub(super) struct DiskSet {
     went_offline: tokio::sync::Notify,
 }
 
-/// The name of the engine that a place belongs to.
+/// The name of the engine that the place with this name belongs to.
 pub fn engine_of(place: &str) -> &str {
-    place.split_once(BEFORE_NUMBER).map_or(place, |(engine, _)| engine)
-}
-
-pub(crate) fn place_of(disk: Number) -> String {
-    if disk == DATA_DIRECTORY { BUILT_IN.to_owned() } else { format!("{BUILT_IN}{BEFORE_NUMBER}{disk})") }
-}
-
-/// `None` for a place in another engine.
-pub(crate) fn disk_of(place: &str) -> Option<Number> {
-    match place.strip_prefix(BUILT_IN)? {
-        "" => Some(DATA_DIRECTORY),
-        rest => rest.strip_prefix(BEFORE_NUMBER)?.strip_suffix(')')?.parse().ok(),
-    }
+    if Place::named(place).disk().is_some() { BUILT_IN } else { place }
 }
 
 impl Engines {
@@ -118,18 +104,18 @@ impl Engines {
     }
 
     /// The engine of a further disk. `None` if the place is something else.
-    pub(super) fn engine_of_disk(&self, place: &str) -> Option<Result<Arc<dyn WalEngine>, LogError>> {
-        let number = disk_of(place).filter(|number| *number != DATA_DIRECTORY)?;
+    pub(super) fn engine_of_disk(&self, place: &Place) -> Option<Result<Arc<dyn WalEngine>, LogError>> {
+        let number = place.disk().filter(|number| *number != DATA_DIRECTORY)?;
         let state = self.disk_state()?;
         let engine = state.disks.get(&number).and_then(|disk| disk.engine.clone());
         Some(engine.ok_or_else(|| LogError::DiskOffline(state.why_offline(number))))
     }
 
     /// The places of the further disks that are online, and whether those are all.
-    pub(super) fn further_places(&self) -> (Vec<String>, bool) {
+    pub(super) fn further_places(&self) -> (Vec<Place>, bool) {
         let Some(state) = self.disk_state() else { return (Vec::new(), true) };
         let further = state.online().filter(|disk| disk.known.number != DATA_DIRECTORY);
-        (further.map(|disk| place_of(disk.known.number)).collect(), state.online().count() == state.disks.len())
+        (further.map(|disk| Place::Disk(disk.known.number)).collect(), state.online().count() == state.disks.len())
     }
 
     /// Adds what the further disks have last reported. The device becomes the sum of all that take replicas.
@@ -157,10 +143,13 @@ impl Engines {
         distinct.filter_map(|disk| disk.device()).collect()
     }
 
-    /// What a further disk has last reported. `None` if the place is something else.
-    pub(super) fn device_of_disk(&self, place: &str) -> Option<Option<(u64, u64)>> {
-        let number = disk_of(place).filter(|number| *number != DATA_DIRECTORY)?;
-        Some(self.disk_state()?.online().find(|disk| disk.known.number == number).and_then(|disk| disk.device()))
+    /// The size and the free space of a place's device. A further disk has reported them in its last test.
+    pub(crate) fn device_of(&self, place: &Place) -> Option<(u64, u64)> {
+        if let Some(number) = place.disk().filter(|number| *number != DATA_DIRECTORY) {
+            return self.disk_state()?.online().find(|disk| disk.known.number == number)?.device();
+        }
+        let usage = self.engine(place).ok()?.usage();
+        usage.device_total_bytes.zip(usage.device_free_bytes)
     }
 
     /// `None` unless the engine has several disks.

@@ -12,17 +12,18 @@
 //! | | 3. The replica is in sync, and the former log is deleted | The new log, and perhaps the former one |
 //! | a move | 1. The serving log gets the mark `serves` | That log |
 //! | | 2. The list names both disks | That log, even if the other disk is missing |
-//! | | 3. The copy is made, and [`super::super::mark`] hands over | The marks decide. `hands-over` needs both disks |
+//! | | 3. The copy is made, and [`chronik_core::copies::mark`] hands over | The marks decide. `hands-over` needs both disks |
 //! | | 4. The first log is deleted, or its disk is offline | The new log, with the mark `serves` |
 //! | | 5. The list names only the new disk | The same |
 
 use super::state::{Disk, State};
-use super::{disk_of, engine_of, place_of};
+use crate::engines::copies::Copies;
 use crate::engines::logs::{Found, Replica, Unsynced};
-use crate::engines::mark::Mark;
 use crate::engines::notes::DISKS;
 use crate::engines::{Engines, LogError};
 use crate::runtime::lock;
+use chronik_core::copies::Place;
+use chronik_core::copies::mark::Mark;
 use chronik_core::disks::Number;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::engines::BUILT_IN;
@@ -57,38 +58,38 @@ impl Engines {
     }
 
     /// The places in which an engine may have a log of the replica.
-    pub(in crate::engines) fn places_in(&self, engine: &str, id: LogId) -> Vec<String> {
+    pub(in crate::engines) fn places_in(&self, engine: &str, id: LogId) -> Vec<Place> {
         match self.disk_state().filter(|_| engine == BUILT_IN) {
-            Some(state) => state.places.disks(id).iter().copied().map(place_of).collect(),
-            None => vec![engine.to_owned()],
+            Some(state) => state.places.disks(id).iter().copied().map(Place::Disk).collect(),
+            None => vec![Place::of_engine(engine)],
         }
     }
 
     /// The place of the log that serves a replica whose topic has this engine, or that probably would.
-    pub(crate) fn place(&self, id: LogId, engine: &str) -> String {
-        let serving = self.paired_log(id).map(|log| log.serving().engine).filter(|place| engine_of(place) == engine);
-        serving.or_else(|| self.places_in(engine, id).into_iter().next()).unwrap_or_else(|| engine.to_owned())
+    pub(crate) fn place(&self, id: LogId, engine: &str) -> Place {
+        let serving = self.paired_log(id).map(|log| log.serving().place).filter(|place| place.engine() == engine);
+        serving.or_else(|| self.places_in(engine, id).into_iter().next()).unwrap_or_else(|| Place::of_engine(engine))
     }
 
     /// Whether the replica has no other log than one in its topic's engine, and is not to get one on another disk.
     #[doc(hidden)]
     pub fn is_settled(&self, id: LogId, engine: &str) -> bool {
-        let places = self.others_with(id, "");
+        let places = Copies::of(self, id).listed();
         places.len() <= 1
-            && places.iter().all(|place| engine_of(place) == engine)
+            && places.iter().all(|place| place.engine() == engine)
             && self.move_target(id).is_none_or(|target| places.contains(&target))
     }
 
     /// Whether an engine other than the built-in one may have a log of the replica.
     pub(super) fn is_in_other_engine(&self, id: LogId) -> bool {
-        self.others_with(id, "").iter().any(|place| engine_of(place) != BUILT_IN)
+        Copies::of(self, id).listed().iter().any(|place| place.engine() != BUILT_IN)
     }
 
     /// Whether all logs of the replica are on offline disks.
     pub(crate) fn waits_for_disk(&self, id: LogId) -> bool {
-        let places = if self.disks.is_some() { self.others_with(id, "") } else { Vec::new() };
+        let places = if self.disks.is_some() { Copies::of(self, id).listed() } else { Vec::new() };
         let Some(state) = self.disk_state().filter(|_| !places.is_empty()) else { return false };
-        places.iter().all(|place| disk_of(place).is_some_and(|number| !state.is_online(number)))
+        places.iter().all(|place| place.disk().is_some_and(|number| !state.is_online(number)))
     }
 
     /// Whether a log of the replica is on a disk that is offline or was given up. It may be the one with its records.
@@ -97,16 +98,16 @@ impl Engines {
     }
 
     /// The place in which the replica has or gets its log in this engine.
-    pub(crate) fn place_for_log(&self, engine: &str, id: LogId) -> Result<String, LogError> {
+    pub(crate) fn place_for_log(&self, engine: &str, id: LogId) -> Result<Place, LogError> {
         if self.disks.is_none() || engine != BUILT_IN {
-            return Ok(engine.to_owned());
+            return Ok(Place::of_engine(engine));
         }
         let cordoned = self.cordoned();
         let number = self.disk_state().and_then(|state| {
             let named = state.places.disks(id).iter().copied().find(|number| state.is_online(*number));
             named.or_else(|| state.disk_for_new_log(id, &cordoned))
         });
-        number.map(place_of).ok_or_else(|| LogError::DiskOffline(NO_DISK.into()))
+        number.map(Place::Disk).ok_or_else(|| LogError::DiskOffline(NO_DISK.into()))
     }
 
     /// Chooses and names the disk of a new log in one step, so that logs which are created together count each other.
@@ -144,8 +145,8 @@ impl Engines {
     }
 
     /// Adds a place to those of the replica. Durable on return.
-    pub(in crate::engines) async fn name_place(&self, id: LogId, place: &str) -> Result<(), LogError> {
-        let Some(number) = disk_of(place) else { return Ok(()) };
+    pub(in crate::engines) async fn name_place(&self, id: LogId, place: &Place) -> Result<(), LogError> {
+        let Some(number) = place.disk() else { return Ok(()) };
         let has_former = self.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
         if has_former {
             // It would be taken for the new log.
@@ -169,18 +170,18 @@ impl Engines {
     }
 
     /// The replica has no log in this place any more.
-    pub(in crate::engines) fn leave(&self, id: LogId, replica: &Replica, place: &str) {
+    pub(in crate::engines) fn leave(&self, id: LogId, replica: &Replica, place: &Place) {
         lock(&replica.kept_by).remove(place);
-        if let Some((mut state, number)) = self.disk_state().zip(disk_of(place)) {
+        if let Some((mut state, number)) = self.disk_state().zip(place.disk()) {
             state.places.change(id, |entry| entry.disks.retain(|other| *other != number));
             state.former.remove(&(id, number));
         }
     }
 
     /// Like [`Self::leave`], if a log may still be there. On a disk, it becomes a former one.
-    pub(in crate::engines) fn leave_behind(&self, id: LogId, replica: &Replica, place: &str) {
+    pub(in crate::engines) fn leave_behind(&self, id: LogId, replica: &Replica, place: &Place) {
         self.leave(id, replica, place);
-        if let Some((mut state, number)) = self.disk_state().zip(disk_of(place))
+        if let Some((mut state, number)) = self.disk_state().zip(place.disk())
             && state.is_online(number)
         {
             state.former.insert((id, number));
@@ -241,8 +242,8 @@ impl Engines {
         });
         drop(state);
         let mut kept_by = lock(&replica.kept_by);
-        kept_by.retain(|place| engine_of(place) != BUILT_IN);
-        kept_by.extend(disks.into_iter().map(place_of));
+        kept_by.retain(|place| place.engine() != BUILT_IN);
+        kept_by.extend(disks.into_iter().map(Place::Disk));
         drop(kept_by);
         lock(&self.created.expected).remove(&id);
         if is_only_copy {
@@ -260,7 +261,7 @@ impl Engines {
     }
 
     async fn remove_former_in_turn(&self, id: LogId, number: Number, may_be_last: bool) -> Result<(), LogError> {
-        let place = place_of(number);
+        let place = Place::Disk(number);
         let keeps = match self.open_marked(&place, id, FORMER, Unsynced::Later).await {
             Ok(Found { named, mark, owner }) => {
                 let node = self.metadata().map(|(node, _)| node);
@@ -285,8 +286,8 @@ impl Engines {
     }
 
     /// The place to which the replica moves.
-    pub(crate) fn move_target(&self, id: LogId) -> Option<String> {
-        self.disk_state()?.moves.get(&id).map(|running| place_of(running.to))
+    pub(crate) fn move_target(&self, id: LogId) -> Option<Place> {
+        self.disk_state()?.moves.get(&id).map(|running| Place::Disk(running.to))
     }
 
     pub(crate) fn note_failed_move(&self, id: LogId, why: &str) {
@@ -297,15 +298,15 @@ impl Engines {
     }
 
     /// Whether a copy must stop, so that the replicas of its disk keep some room. `None` unless the place is one of several disks.
-    pub(crate) fn is_nearly_full(&self, place: &str) -> Option<bool> {
+    pub(crate) fn is_nearly_full(&self, place: &Place) -> Option<bool> {
         let state = self.disk_state()?;
-        let disk = state.disks.get(&disk_of(place)?)?;
+        let disk = state.disks.get(&place.disk()?)?;
         Some(disk.room.is_full() || disk.device().is_some_and(|(_, free)| free / 2 < state.reserved_bytes))
     }
 
     fn serving_disk(&self, id: LogId) -> Option<Number> {
         self.disks.as_ref()?;
-        disk_of(&self.paired_log(id)?.serving().engine)
+        self.paired_log(id)?.serving().place.disk()
     }
 
     /// Stops waiting for work with a replica's files when its disk goes offline. A call to a disk that hangs never returns, and

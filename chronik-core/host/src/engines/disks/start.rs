@@ -10,20 +10,20 @@
 //! **Several logs and a lost list.** The marks then choose among the logs, and can choose a former one. So the node reports
 //! to the controller that the replica may lack records, unless it is the only copy. The other logs are set aside.
 
+use super::Directory;
 use super::list::{Entry, StoredCounters, StoredList};
 use super::replicas::is_of_replica;
 use super::state::{Disk, Move, ROUNDS_PER_TIMEOUT, START_TIMEOUTS, State};
 use super::watch::{log_of, look};
-use super::{Directory, place_of};
 use crate::engines::Engines;
 use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
 use crate::runtime::{Runtime, lock};
 use chronik_config::Storage;
+use chronik_core::copies::Place;
 use chronik_core::disks::identity::{Found, Known, Owner, Verdict};
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::room::Room;
 use chronik_core::wal::{Cause, EngineError, WalEngine};
@@ -265,8 +265,8 @@ impl Engines {
         for (id, numbers) in kept_by {
             let replica = self.replica(id);
             let mut kept_by = lock(&replica.kept_by);
-            kept_by.remove(BUILT_IN);
-            kept_by.extend(numbers.into_iter().map(place_of));
+            kept_by.remove(&Place::Disk(DATA_DIRECTORY));
+            kept_by.extend(numbers.into_iter().map(Place::Disk));
         }
         self.measure(&[], runtime);
         let _is_repeated = self.record_disks(None).await;

@@ -8,10 +8,11 @@
 
 use super::list::{decode_identity, encode_identity};
 use super::state::{Disk, ROUNDS_PER_TIMEOUT, Row};
-use super::{Directory, DiskSet, disk_of, place_of};
+use super::{Directory, DiskSet};
 use crate::engines::Engines;
 use crate::engines::paired_log::PairedLog;
 use crate::runtime::{Runtime, lock};
+use chronik_core::copies::Place;
 use chronik_core::disks::identity::{Found, Identity, Known, Verdict};
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::{LogId, TopicId};
@@ -213,7 +214,7 @@ impl Engines {
         let ids = Vec::from_iter(lock(&self.replicas).keys().copied());
         let on_disk = |id: LogId| {
             let log = self.paired_log(id).filter(|log| !log.is_retired())?;
-            Some((id, disk_of(&log.serving().engine)?, log))
+            Some((id, log.serving().place.disk()?, log))
         };
         ids.into_iter().filter_map(on_disk).collect()
     }
@@ -282,7 +283,7 @@ impl Engines {
 
     async fn test(&self, disks: &DiskSet, row: usize, number: Number, runtime: &Runtime) {
         let Some((known, own)) = disks.expected(number) else { return };
-        let Ok(engine) = self.engine(&place_of(number)) else { return };
+        let Ok(engine) = self.engine(&Place::Disk(number)) else { return };
         let mounted = lock(&disks.state).disks.get(&number).and_then(|disk| disk.file_system);
         let test = move |directory: &dyn Directory| {
             // The engine still has its journal and its lock on the former mount.
@@ -391,7 +392,7 @@ impl Engines {
             return logs.map(drop);
         };
         for id in named {
-            lock(&self.replica(id).kept_by).insert(place_of(number));
+            lock(&self.replica(id).kept_by).insert(Place::Disk(number));
         }
         lock(&self.processes.changes).has_new_engine = true;
         Ok(())
@@ -428,8 +429,8 @@ impl Engines {
         }
         self.disks.iter().for_each(|disks| disks.went_offline.notify_waiters());
         runtime.leave_background_job_behind();
-        self.forget_strays_in(&place_of(number));
-        lock(&self.processes.changes).restarted.insert(place_of(number));
+        self.forget_strays_in(&Place::Disk(number));
+        lock(&self.processes.changes).restarted.insert(Place::Disk(number).to_string());
         runtime.spawn(async move {
             let _its_logs_have_failed = engine.close().await;
             drop(has_closed);

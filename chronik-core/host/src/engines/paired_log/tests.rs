@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 async fn open(engine: &dyn WalEngine) -> NamedLog {
     let id = LogId { topic: TopicId([7; 16]), partition: 0 };
     let log = engine.open(id, OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 1 << 20 }).await;
-    NamedLog { engine: String::new(), log: log.expect("a new log") }
+    NamedLog::new(Place::Engine(String::new()), log.expect("a new log"))
 }
 
 fn run(base: i64) -> Run {

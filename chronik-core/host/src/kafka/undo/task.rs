@@ -3,12 +3,12 @@
 //! Only the controller erases, and it does so on all nodes. So a topic that is listed has all its logs.
 
 use super::is_gone;
-use crate::engines::engine_of;
 use crate::kafka::broker::Broker;
 use crate::kafka::operations;
 use crate::metadata::ProposeError;
 use chronik_client::operations::{Undo, reports::Text};
 use chronik_config::Engine;
+use chronik_core::copies::Place;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::undo::{Command, Restorable};
 use chronik_core::metadata::{Image, controller};
@@ -115,7 +115,7 @@ async fn hide(broker: &Broker) {
 }
 
 /// The storage engines, or their disks, that have refused records since the last call.
-fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<String> {
+fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<Place> {
     let listed = broker.partitions.totals().refusing.take().into_iter();
     let refusing = listed
         .filter_map(|id| broker.partitions.get(id.topic, id.partition))
@@ -127,14 +127,14 @@ fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<String> {
 /// Erases the oldest kept data of each storage engine that lacks room. Returns the time until the next check.
 ///
 /// Topics with records in the object store are not erased. If they are deleted, the local copies of these records go first.
-async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<String>) -> Duration {
+async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<Place>) -> Duration {
     let (mut pause, mut erased, mut has_trimmed) = (PAUSE_MAX, Vec::new(), false);
-    for (engine, bytes) in broker.partitions.kept_bytes() {
+    for (engine, bytes) in broker.partitions.kept_bytes_by_place() {
         let mut needed = 0;
         let mut kept: Vec<Restorable<'_>> =
             image.restorable().filter(|kept| bytes.get(&kept.topic.id).is_some_and(|bytes| *bytes > 0)).collect();
-        if let Some((total, free)) = broker.partitions.engines().device(&engine) {
-            let is_built_in = engine_of(&engine) == Engine::Segment.word();
+        if let Some((total, free)) = broker.partitions.engines().device_of(&engine) {
+            let is_built_in = engine.engine() == Engine::Segment.word();
             let reserved = if is_built_in { broker.config.storage.segment.free_bytes_min.as_u64() } else { 0 };
             let kept_bytes: u64 = kept.iter().map(|kept| bytes[&kept.topic.id]).sum();
             // The rest is erased already, and about to be deleted.
@@ -143,7 +143,7 @@ async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<String>) -
             let left = free.saturating_sub(room::free_bytes_needed(total, reserved));
             pause = pause.min(Duration::from_secs_f64(left as f64 / FILL_BYTES_PER_SECOND));
         }
-        needed = needed.max(u64::from(refusing.contains(engine.as_str())));
+        needed = needed.max(u64::from(refusing.contains(&engine)));
         if needed > 0 && trim_uploaded(broker, image, &kept).await {
             has_trimmed = true;
             continue;

@@ -5,8 +5,9 @@
 //! deletes the log that is left. So it also deletes the copy if the entry is removed early.
 
 use super::Disks;
+use crate::engines::copies::Copies;
 use crate::engines::disks::state::{Move, State};
-use crate::engines::disks::{disk_of, place_of};
+use chronik_core::copies::Place;
 use chronik_core::disks::Number;
 use chronik_core::disks::placement::{Movable, imbalances};
 use chronik_core::ids::{LogId, TopicId};
@@ -138,13 +139,13 @@ impl Disks {
 
     fn end_moves(&self, round: &Round<'_>, mover: &mut Mover, now: Monotonic) {
         for (id, running) in self.with_state(|state| state.moves.clone()) {
-            let serving = self.engines().paired_log(id).and_then(|log| disk_of(&log.serving().engine));
+            let serving = self.engines().paired_log(id).and_then(|log| log.serving().place.disk());
             let topic =
                 round.image.existing_or_kept(id.topic).filter(|_| round.image.replica_of(self.node, id).is_some());
             let is_plain = topic.is_some_and(|it| it.config.storage == BUILT_IN && it.config.second_engine.is_none());
             let has_failed = running.failures >= FAILURES_MAX;
             let continues = match serving == Some(running.to) {
-                true => self.engines().others_with(id, "") != [place_of(running.to)],
+                true => Copies::of(self.engines(), id).listed() != [Place::Disk(running.to)],
                 false => self.with_state(|state| state.is_move_wanted(id, running.to, round)),
             };
             if continues && is_plain && !has_failed && self.with_state(|state| state.is_online(running.to)) {

@@ -1,9 +1,10 @@
 //! What operators ask of the disks.
 
 use super::Disks;
+use crate::engines::copies::Copies;
 use crate::engines::disks::state::{State, is_among};
-use crate::engines::disks::{disk_of, place_of};
 use crate::engines::notes::DISKS;
+use chronik_core::copies::Place;
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
@@ -121,8 +122,8 @@ impl Disks {
 
     fn as_only_copy(&self, image: &Image, id: LogId, number: Number) -> Option<String> {
         let state = image.replica_of(self.node, id)?;
-        let serving = self.engines().paired_log(id).filter(|log| !log.is_retired()).map(|log| log.serving().engine);
-        let is_served_elsewhere = serving.is_some_and(|place| disk_of(&place) != Some(number));
+        let serving = Copies::of(self.engines(), id).serving();
+        let is_served_elsewhere = serving.is_some_and(|log| log.place.disk() != Some(number));
         let may_be_ahead = state.comparison.awaited.contains(&self.node);
         // A replica stays eligible while its disk is offline.
         let lacks_log = |node: NodeId| image.broker(node).is_some_and(|it| it.offline.binary_search(&id).is_ok());
@@ -191,7 +192,7 @@ impl Disks {
             state.remove(number).and_then(|disk| disk.engine)
         };
         tracing::warn!(path, "a disk was forgotten");
-        self.engines().forget_strays_in(&place_of(number));
+        self.engines().forget_strays_in(&Place::Disk(number));
         if let Some(engine) = engine {
             self.table.runtime().spawn(async move { drop(engine.close().await) });
         }

@@ -1,9 +1,10 @@
 //! The state of the disks for operators. Nothing here waits for a further disk.
 
 use super::Disks;
+use crate::engines::copies::Copies;
 use crate::engines::disks::state::{State, is_among};
-use crate::engines::disks::{disk_of, place_of};
 use crate::runtime::lock;
+use chronik_core::copies::Place;
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::LogId;
 use chronik_core::time::Timestamp;
@@ -198,7 +199,7 @@ impl Disks {
     /// `None` if the replica has no log yet, or has it in another engine.
     fn disk_of(&self, id: LogId) -> Option<Number> {
         match self.engines().paired_log(id).filter(|log| !log.is_retired()) {
-            Some(log) => disk_of(&log.serving().engine),
+            Some(log) => log.serving().place.disk(),
             None => self.with_state(|state| state.places.disks(id).first().copied()),
         }
     }
@@ -213,7 +214,7 @@ impl Disks {
                 .unwrap_or_default()
         });
         let strays = self.engines().strays().into_iter().map(|(id, _)| id);
-        let here = strays.filter(|id| self.engines().others_with(*id, "").contains(&place_of(number)));
+        let here = strays.filter(|id| Copies::of(self.engines(), *id).listed().contains(&Place::Disk(number)));
         folders.extend(here.map(|id| id.to_string()));
         folders
     }

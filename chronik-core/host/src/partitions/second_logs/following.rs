@@ -8,7 +8,6 @@ use super::copying::{Compared, Stopped};
 use super::replacing::Piece;
 use super::report::Phase;
 use super::task::{DELAY_MAX, TICK, Task};
-use crate::engines::engine_of;
 use crate::engines::paired_log::{BetweenReplacements, NamedLog, PairedLog};
 use crate::engines::pairing::Pairing;
 use chronik_core::ids::Offset;
@@ -125,7 +124,7 @@ impl Task {
         second: &NamedLog,
     ) -> Result<bool, Stopped> {
         let storage = self.check(wanted, log)?;
-        Ok(self.shadowed.is_none() && (storage == engine_of(&second.engine) || self.patches.is_some()))
+        Ok(self.shadowed.is_none() && (storage == second.place.engine() || self.patches.is_some()))
     }
 
     /// Ends the attempt if the second engine cannot repeat a replacement.
@@ -136,7 +135,7 @@ impl Task {
                 "it cannot replace segments, which compaction needs: try it on a topic with cleanup.policy=delete"
                     .into(),
             )),
-            None if self.all.engines.replaces_segments(&second.engine) => Ok(()),
+            None if self.all.engines.replaces_segments(second.place.engine()) => Ok(()),
             // The next attempt copies the log again from the first difference.
             None => Err(Stopped::Outdated),
         }

@@ -1,7 +1,6 @@
 //! The state of the second logs on this broker, for `chronik topic shadow`, `move-storage` and the metrics.
 
 use super::{Entry, SecondLogs, Wanted};
-use crate::engines::engine_of;
 use crate::engines::pairing::Timings;
 use crate::metrics::stages::StageTimes;
 use crate::partitions::table::Assignment;
@@ -101,9 +100,9 @@ impl SecondLogs {
         let describe = |(id, entry): (&LogId, &Entry)| {
             let why = entry.move_failure.as_ref()?;
             let Wanted { topic, storage, .. } = entry.wanted.as_ref()?;
-            let serving = self.engines.paired_log(*id)?.serving().engine;
+            let serving = self.engines.paired_log(*id)?.serving().place;
             let partition = id.partition;
-            (engine_of(&serving) != storage)
+            (serving.engine() != storage)
                 .then(|| format!("{topic}-{partition} from {serving} to {storage}: {why:.FAILURE_CHARS_MAX$}"))
         };
         lock(&self.entries).iter().filter_map(describe).collect()
@@ -139,7 +138,7 @@ impl SecondLogs {
         let all: Vec<_> = entries.range(range).filter(|(_, entry)| entry.wanted.is_some()).collect();
         let mut serving: BTreeMap<String, u64> = BTreeMap::new();
         for log in all.iter().filter_map(|(id, _)| self.engines.paired_log(**id)) {
-            *serving.entry(engine_of(&log.serving().engine).to_owned()).or_default() += 1;
+            *serving.entry(log.serving().place.engine().to_owned()).or_default() += 1;
         }
         let sum = |of: fn(&Progress) -> u64| all.iter().map(|(_, entry)| of(&entry.progress)).sum::<u64>();
         let count = |phase| all.iter().filter(|(_, it)| it.phase() == phase).count() as u64;

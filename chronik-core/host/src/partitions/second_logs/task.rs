@@ -6,12 +6,14 @@
 use super::copying::{ANSWER_WITHIN, Both, Stopped};
 use super::report::{Phase, Progress};
 use super::{Patches, Rebuild, SecondLogs, Wanted};
+use crate::engines::ShadowStore;
+use crate::engines::copies::Copies;
 use crate::engines::paired_log::{NamedLog, PairedLog, joined};
 use crate::engines::pairing::{Pairing, Timings};
-use crate::engines::{ShadowStore, engine_of};
 use crate::partitions::Partition;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::second_engine::{SecondEngine, Shadow};
@@ -46,7 +48,7 @@ pub(super) struct Task {
     /// Set while the log is being rebuilt.
     pub patches: Option<Patches>,
     /// The engine or the disk that gets a copy in the present attempt.
-    pub target: Option<String>,
+    pub target: Option<Place>,
     /// The present attempt is a move between disks.
     pub changes_disk: bool,
     /// The second log was found to have the records below this offset.
@@ -153,11 +155,11 @@ impl Task {
     }
 
     async fn attempt(&mut self, wanted: &Wanted, log: &Arc<PairedLog>) -> Result<(), Stopped> {
-        let (engines, serving) = (self.all.engines.clone(), log.serving().engine);
+        let (engines, serving) = (self.all.engines.clone(), log.serving().place);
         let failed = |why| Stopped::Failed(with_causes(&why));
         let other_engine = match &wanted.second {
-            _ if engine_of(&serving) != wanted.storage => Some(wanted.storage.as_str()),
-            Some(SecondEngine::Move(moves)) => Some(moves.other_than(engine_of(&serving))),
+            _ if serving.engine() != wanted.storage => Some(wanted.storage.as_str()),
+            Some(SecondEngine::Move(moves)) => Some(moves.other_than(serving.engine())),
             _ => None,
         };
         let shadow = match &wanted.second {
@@ -171,8 +173,9 @@ impl Task {
         };
         self.changes_disk = place.is_some() && other_engine.is_none();
         self.target.clone_from(&place);
-        let target = place.as_deref();
-        for other in engines.others_with(self.id, &serving).iter().filter(|other| Some(other.as_str()) != target) {
+        let target = place.as_ref();
+        let copies = Copies::of(&engines, self.id);
+        for other in copies.listed().iter().filter(|other| **other != serving && Some(*other) != target) {
             self.all.runtime.sleep(PAUSE).await;
             self.check(wanted, log)?;
             // That log may have the only intact copy of damaged records.
@@ -181,16 +184,16 @@ impl Task {
                 self.check(wanted, log)?;
             }
             log.forget_copy().await;
-            engines.delete_copy(other, self.id, log).await.map_err(failed)?;
+            engines.delete_copy_in(other, self.id, log).await.map_err(failed)?;
             tracing::info!(topic = wanted.topic, partition = self.id.partition, "the log in {other} was deleted");
         }
         let second = match (target, shadow) {
             (Some(target), _) => {
                 // An existing copy is opened without room too, so that it can be marked.
-                if !engines.others_with(self.id, &serving).iter().any(|other| other == target) {
+                if !copies.listed().contains(target) {
                     self.check_room()?;
                 }
-                engines.open_copy(target, self.id, log, wanted.segment_bytes).await.map_err(failed)?
+                engines.open_copy_in(target, self.id, log, wanted.segment_bytes).await.map_err(failed)?
             }
             (None, Some(shadow)) => self.open_shadow(shadow, wanted.segment_bytes).await?,
             (None, None) => return Ok(()),
@@ -200,9 +203,9 @@ impl Task {
 
     /// Moves the replica to the built-in engine, and deletes the damaged log. The next [`Self::attempt`] moves it back.
     async fn rebuild(&mut self, wanted: &Wanted, log: &PairedLog, Rebuild { patches, done }: Rebuild) {
-        let damaged = log.serving().engine;
-        let had_copy = self.all.engines.others_with(self.id, &damaged).iter().any(|it| engine_of(it) == BUILT_IN);
-        if engine_of(&damaged) == BUILT_IN {
+        let damaged = log.serving().place;
+        let had_copy = Copies::of(&self.all.engines, self.id).listed().iter().any(|it| it.disk().is_some());
+        if damaged.engine() == BUILT_IN {
             return;
         }
         self.begin(wanted, None);
@@ -219,14 +222,14 @@ impl Task {
             Err(Stopped::Outdated) => drop(done),
         }
         let unused = match &self.target {
-            _ if engine_of(&log.serving().engine) == BUILT_IN => damaged.as_str(),
-            Some(target) if !had_copy => target.as_str(),
+            _ if log.serving().place.engine() == BUILT_IN => &damaged,
+            Some(target) if !had_copy => target,
             _ => return,
         };
         self.all.runtime.sleep(PAUSE).await;
-        if self.all.engines.others_with(self.id, &log.serving().engine).iter().any(|engine| engine == unused) {
+        if log.serving().place != *unused && Copies::of(&self.all.engines, self.id).listed().contains(unused) {
             log.forget_copy().await;
-            let _next_attempt_checks_it = self.all.engines.delete_copy(unused, self.id, log).await;
+            let _next_attempt_checks_it = self.all.engines.delete_copy_in(unused, self.id, log).await;
         }
     }
 
@@ -238,13 +241,14 @@ impl Task {
         let place = engines.place_for_log(BUILT_IN, self.id).map_err(|why| Stopped::Failed(with_causes(&why)))?;
         self.target = Some(place.clone());
         let needed = log.state().bytes.saturating_add(self.all.free_bytes_min.load(Ordering::Relaxed));
-        if let Some((_, free)) = engines.device(&place).filter(|(_, free)| *free < needed) {
-            let disk = if place == BUILT_IN { "the data directory" } else { place.as_str() };
+        if let Some((_, free)) = engines.device_of(&place).filter(|(_, free)| *free < needed) {
+            let disk =
+                if place == Place::of_engine(BUILT_IN) { "the data directory".into() } else { place.to_string() };
             return Err(Stopped::Failed(format!(
                 "it needs {needed} free bytes in {disk}, which has {free}: make room"
             )));
         }
-        let copy = engines.open_copy(&place, self.id, log, wanted.segment_bytes).await;
+        let copy = engines.open_copy_in(&place, self.id, log, wanted.segment_bytes).await;
         self.fill(wanted, log, copy.map_err(|why| Stopped::Failed(with_causes(&why)))?).await
     }
 
@@ -313,7 +317,7 @@ impl Task {
         if survives == Survives::Nothing {
             self.forget_compared_from(Offset::ZERO);
         }
-        Ok(NamedLog { engine: name, log })
+        Ok(NamedLog::new(Place::of_engine(&name), log))
     }
 
     /// Does one piece of work and then rests as long, so that second logs take at most half of a processor or disk. Work that
@@ -427,7 +431,7 @@ impl Task {
 
     async fn failed(&mut self, wanted: &Wanted, log: &PairedLog, why: String) {
         let runtime = self.all.runtime.clone();
-        let is_in_own_engine = || engine_of(&log.serving().engine) == wanted.storage;
+        let is_in_own_engine = || log.serving().place.engine() == wanted.storage;
         let is_shadow = matches!(wanted.second, Some(SecondEngine::Shadow(_))) && is_in_own_engine();
         if is_shadow {
             // A command ends the process for all replicas at once, and this one may not know of the command yet.

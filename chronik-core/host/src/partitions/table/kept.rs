@@ -11,6 +11,7 @@ use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::Engines;
 use crate::partitions::Partition;
 use crate::runtime::lock;
+use chronik_core::copies::Place;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::undo::Hidden;
 use chronik_core::partition::checkpoint::Checkpoint;
@@ -209,7 +210,11 @@ impl PartitionTable {
 
     /// The bytes of deleted topics and of hidden records, by storage engine and topic. Each further disk counts as an engine.
     pub fn kept_bytes(&self) -> BTreeMap<String, BTreeMap<TopicId, u64>> {
-        let mut all = BTreeMap::<String, BTreeMap<TopicId, u64>>::new();
+        self.kept_bytes_by_place().into_iter().map(|(place, bytes)| (place.to_string(), bytes)).collect()
+    }
+
+    pub(crate) fn kept_bytes_by_place(&self) -> BTreeMap<Place, BTreeMap<TopicId, u64>> {
+        let mut all = BTreeMap::<Place, BTreeMap<TopicId, u64>>::new();
         let mut add = |storage: &str, id: LogId, bytes: u64| {
             *all.entry(self.engines.place(id, storage)).or_default().entry(id.topic).or_default() += bytes;
         };

@@ -1,6 +1,5 @@
 //! Checks a part of a log, in any storage engine.
 
-use super::Repairs;
 use crate::engines::Engines;
 use crate::partitions::damage::{PLACES_MAX, repairable};
 use crate::runtime::Runtime;
@@ -27,7 +26,7 @@ const SINGLE_RUNS_MAX: usize = 100;
 
 /// The log of a replica. It may be open although its replica is not, because the recovery has found damage.
 #[derive(Clone)]
-pub(super) struct Stored {
+pub(crate) struct Stored {
     pub id: LogId,
     pub log: Arc<dyn Wal>,
     pub runtime: Runtime,
@@ -43,12 +42,6 @@ fn lacks_resources(why: &WalError) -> bool {
 }
 
 impl Stored {
-    pub fn of(repairs: &Repairs, id: LogId) -> Option<Self> {
-        let log = repairs.partitions.engines().paired_log(id).filter(|_| repairs.partitions.is_assigned(id))?;
-        let engines = repairs.partitions.engines().clone();
-        Some(Self { id, log, runtime: repairs.runtime.clone(), engines, is_background: false })
-    }
-
     /// Runs a job with the files of the log. It fails if their disk goes offline meanwhile.
     pub async fn blocking<T: Send + 'static>(
         &self,

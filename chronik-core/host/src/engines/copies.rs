@@ -1,0 +1,163 @@
+//! The logs that one replica has on this node: the serving one and its spares. [`chronik_core::copies`] decides about them.
+
+use super::logs::{Found, Replica, Unsynced, unmarked};
+use super::mark::is_incomplete;
+use super::paired_log::NamedLog;
+use super::{Engines, LogError};
+use crate::runtime::lock;
+use chronik_core::causes::with_causes;
+use chronik_core::compaction::progress;
+use chronik_core::copies::mark::{Candidate, choose};
+use chronik_core::copies::{Copy, Kind, Place};
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::log_marks::Verdict;
+use chronik_core::partition::checkpoint::{self, Checkpoint};
+use chronik_core::pending::Pending;
+use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Wal, WalError};
+use std::sync::Arc;
+
+/// For a log whose topic is unknown. Nothing is appended to it.
+const SEGMENT_BYTES: u64 = 1 << 30;
+
+/// What a node has of one replica.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Listing {
+    pub copies: Vec<Copy>,
+    /// The places that may have a log and could not be examined, each with the reason. A disk that is offline may have a
+    /// former log, too. It is only named here if the list names it for the replica.
+    pub unexamined: Vec<(Place, String)>,
+}
+
+/// The logs of one replica.
+#[derive(Clone, Copy)]
+pub(crate) struct Copies<'a> {
+    pub(super) engines: &'a Engines,
+    pub(super) id: LogId,
+}
+
+impl<'a> Copies<'a> {
+    pub fn of(engines: &'a Engines, id: LogId) -> Self {
+        Self { engines, id }
+    }
+
+    fn known(self) -> Option<Arc<Replica>> {
+        lock(&self.engines.replicas).get(&self.id).cloned()
+    }
+
+    /// The places in which the replica is looked for when it is opened.
+    pub fn listed(self) -> Vec<Place> {
+        self.known().map(|replica| Vec::from_iter(lock(&replica.kept_by).iter().cloned())).unwrap_or_default()
+    }
+
+    /// The places of its former logs.
+    pub fn former(self) -> Vec<Place> {
+        self.engines
+            .disk_state()
+            .map(|state| state.former_disks(self.id).map(Place::Disk).collect())
+            .unwrap_or_default()
+    }
+
+    /// The open log that serves the replica.
+    pub fn serving(self) -> Option<NamedLog> {
+        self.engines.paired_log(self.id).filter(|log| !log.is_retired()).map(|log| log.serving())
+    }
+
+    /// Describes the serving log and the spares. It changes no record and no mark.
+    pub async fn list(self) -> Listing {
+        let replica = self.engines.replica(self.id);
+        let _turn = replica.turn.lock().await;
+        let (listed, serving) = (self.listed(), self.serving());
+        let (mut listing, mut logs) = (Listing::default(), Vec::new());
+        for place in listed.iter().chain(self.former().iter().filter(|place| !listed.contains(place))) {
+            let is_listed = listed.contains(place);
+            let found = match serving.clone().filter(|log| log.place == *place) {
+                Some(named) => Found::read(self.id, named).await,
+                None => self.open_in_turn(place).await,
+            };
+            let described = match found {
+                Ok(found) => {
+                    logs.push(found.named.clone());
+                    self.describe(found).await.map_err(|why| unmarked(self.id, why))
+                }
+                Err(why) => Err(why),
+            };
+            match described {
+                Ok(copy) => listing.copies.push(Copy { is_listed, ..copy }),
+                Err(LogError::Engine(EngineError::NotFound(_))) => {}
+                Err(LogError::Engine(EngineError::Corrupt { .. })) => {
+                    listing.copies.push(Copy { is_listed, ..Copy::unreadable(place.clone(), Kind::Spare) });
+                }
+                Err(why) => listing.unexamined.push((place.clone(), with_causes(&why))),
+            }
+        }
+        let place = serving.as_ref().map(|log| log.place.clone()).or_else(|| chosen(&listing, listed.len()));
+        if let Some(copy) = listing.copies.iter_mut().find(|copy| Some(&copy.place) == place.as_ref()) {
+            copy.kind = Kind::Serving;
+        }
+        // The log of a deleted topic stays closed.
+        if let Some(named) = logs.iter().find(|named| serving.is_none() && Some(&named.place) == place.as_ref()) {
+            let _has_nothing_to_write = Pending::start(|done| named.log.close(done)).await;
+        }
+        listing
+    }
+
+    async fn describe(self, Found { named, mark, owner }: Found) -> Result<Copy, WalError> {
+        let (log, state) = (&*named.log, named.log.state());
+        let value = |key| Pending::start(|done| log.meta_get(key, done));
+        let checkpoint = value(checkpoint::META_KEY).await?.and_then(|bytes| Checkpoint::decode(&bytes));
+        let is_stray = matches!(self.engines.judge(self.id, owner.as_ref(), log), Verdict::Stray(_));
+        let node = self.engines.metadata().map(|(node, _)| node);
+        Ok(Copy {
+            is_readable: true,
+            mark,
+            is_own: !is_stray && owner.zip(node).is_none_or(|(owner, node)| owner.node == node),
+            start: state.start,
+            end: state.end,
+            last_epoch: (state.start < state.end).then_some(state.last_epoch),
+            high_watermark: checkpoint.map_or(Offset::ZERO, |it| it.high_watermark),
+            is_compacted: value(progress::META_KEY).await?.is_some(),
+            is_incomplete: is_incomplete(log).await?,
+            ..Copy::unreadable(named.place.clone(), Kind::Spare)
+        })
+    }
+
+    pub(super) async fn open_in_turn(self, place: &Place) -> Result<Found, LogError> {
+        // The engine keeps the log open with these options, and it may serve or become the copy of a move.
+        let image = self.engines.metadata().map(|(_, image)| image);
+        let topic = image.as_ref().and_then(|image| image.existing_or_kept(self.id.topic));
+        let segment_bytes = topic.map_or(SEGMENT_BYTES, |topic| topic.config.segment_bytes);
+        let options = OpenOptions { mode: OpenMode::Existing, segment_bytes };
+        // Without a sync, so that a full disk can be read.
+        self.engines.open_marked(place, self.id, options, Unsynced::Later).await
+    }
+
+    /// Opens a spare for reading. Its calls fail once it is deleted, set aside or promoted. Do not close it.
+    pub async fn open_spare(self, place: &Place) -> Result<Arc<dyn Wal>, LogError> {
+        let replica = self.engines.replica(self.id);
+        let _turn = replica.turn.lock().await;
+        if !self.is_spare(place) {
+            return Err(EngineError::NotFound(self.id).into());
+        }
+        Ok(self.open_in_turn(place).await?.named.log)
+    }
+
+    pub(super) fn is_spare(self, place: &Place) -> bool {
+        self.serving().is_none_or(|log| log.place != *place)
+            && (self.listed().contains(place) || self.former().contains(place))
+    }
+}
+
+/// The place of the log that would serve a replica which is not open. `listed` is the number of its listed places.
+fn chosen(listing: &Listing, listed: usize) -> Option<Place> {
+    let logs = Vec::from_iter(listing.copies.iter().filter(|copy| copy.is_listed));
+    if let ([only], 1) = (&logs[..], listed)
+        && !only.is_readable
+    {
+        return Some(only.place.clone());
+    }
+    let readable = Vec::from_iter(logs.iter().filter(|copy| copy.is_readable));
+    let candidate = |copy: &&&Copy| Candidate { mark: copy.mark, is_empty: copy.end == Offset::ZERO };
+    let are_all_known = listing.unexamined.is_empty() && readable.len() == logs.len();
+    let index = choose(&Vec::from_iter(readable.iter().map(candidate)), are_all_known)?;
+    Some(readable[index].place.clone())
+}

@@ -1,0 +1,40 @@
+//! Reads other replicas and the object store for [`crate::partitions::cover`].
+
+use super::Repairs;
+use super::sources::ANSWER_WITHIN;
+use crate::partitions::cover::{Elsewhere, Piece};
+use async_trait::async_trait;
+use chronik_client::operations::ReadCopy;
+use chronik_client::operations::repair::Position;
+use chronik_core::copies::cover::END;
+use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::remote::Head;
+use chronik_core::wal::ReadRange;
+
+#[async_trait]
+impl Elsewhere for Repairs {
+    async fn read_peer(&self, node: NodeId, log: LogId, from: Offset) -> Result<Piece, String> {
+        let silent = || format!("node {node} does not return its records");
+        if !self.metadata.image().compares_with_peers(node) {
+            return Err(silent());
+        }
+        let request = ReadCopy { from: Position::new(log, from), upto: Some(END.0) };
+        let offer = self.peers.operate(node, &request, ANSWER_WITHIN).await.ok_or_else(silent)?;
+        Ok(Piece {
+            start: Offset(offer.log_start),
+            batches: bytes::Bytes::from(offer.records().ok_or_else(silent)?).into(),
+            damaged_to: offer.is_damaged.then(|| offer.next.map_or(END, Offset)),
+            is_compacted: offer.compacted_to.is_some(),
+        })
+    }
+
+    async fn read_store(&self, log: LogId, head: Head, from: Offset) -> Result<Piece, String> {
+        let range = ReadRange { from, upto: head.end, max_bytes: usize::MAX, min_one: true };
+        match self.remote.reads.read(log, head, from, None).await {
+            Ok(Some(batches)) => Ok(Piece { batches: batches.read(range).0.bytes, ..Piece::default() }),
+            Ok(None) => Err(format!("the object store does not return offset {from}")),
+            Err(why) if why.is_loss() => Ok(Piece { damaged_to: Some(head.end), ..Piece::default() }),
+            Err(why) => Err(why.to_string()),
+        }
+    }
+}

@@ -221,7 +221,7 @@ impl fmt::Display for Remedy {
             }
             Self::Scrub => f.write_str("Then check all records with `chronik cluster scrub`, which ends the report."),
             Self::LowerMinInSync { topic } => {
-                write!(f, "If all replicas are in sync, lower min.insync.replicas of {topic} for the repair.")
+                write!(f, "If all replicas of {topic} are in sync, lower min.insync.replicas for the repair.")
             }
             Self::ElectUnclean { topics } => write!(
                 f,

@@ -42,7 +42,7 @@ pub enum Others {
 pub enum OfflineUntil {
     /// Until the partition has a later epoch than this one.
     Epoch(LeaderEpoch),
-    /// Until its leader has accepted it.
+    /// Until its leader has accepted it, or the partition has no leader.
     Attached,
 }
 
@@ -114,7 +114,12 @@ impl<K> PartitionDriver<K> {
         let is_over = match self.offline_until {
             None => true,
             Some(OfflineUntil::Epoch(epoch)) => self.status().epoch > epoch,
-            Some(OfflineUntil::Attached) => self.follower().is_none_or(|follower| follower.phase() == Phase::Streaming),
+            Some(OfflineUntil::Attached) => match &self.role {
+                // The epoch is negative before the registration. A later leader expects nothing, and an election may need this log.
+                Role::Follower(follower, None) => follower.epoch() >= LeaderEpoch(0),
+                Role::Follower(follower, Some(_)) => follower.phase() == Phase::Streaming,
+                Role::Leader(_) => true,
+            },
         };
         if is_over {
             self.offline_until = None;

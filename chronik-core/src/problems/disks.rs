@@ -27,7 +27,12 @@ pub struct DiskFacts {
 impl DiskFacts {
     /// Whether the node should use the disk, and cannot.
     pub fn is_offline(&self) -> bool {
-        !matches!(self.state, DiskState::Online | DiskState::Unused)
+        match self.state {
+            DiskState::Online => false,
+            // A former disk is mounted where the present one belongs.
+            DiskState::Unused => self.replicas > 0,
+            _ => true,
+        }
     }
 
     pub(super) fn problems(&self, node: NodeId) -> Vec<Problem> {
@@ -98,7 +103,8 @@ mod tests {
         assert!(absent.problems(NodeId(3))[0].todo.contains("`chronik disk replace 3 '/mnt/a b'`"));
         for (disk, expected) in [
             (online(), None),
-            (DiskFacts { state: DiskState::Unused, device: None, ..online() }, None),
+            (DiskFacts { state: DiskState::Unused, replicas: 0, device: None, ..online() }, None),
+            (DiskFacts { state: DiskState::Unused, ..online() }, Some((Kind::DiskOffline, true))),
             (absent.clone(), Some((Kind::DiskOffline, true))),
             (DiskFacts { replicas: 0, ..absent }, Some((Kind::DiskOffline, false))),
             (DiskFacts { is_full: true, device: Some((100, 0)), ..online() }, Some((Kind::DiskFull, true))),

@@ -2,7 +2,7 @@
 
 use super::brokers::fault_of_tls;
 use super::lacking::Waiting;
-use super::remedy::Needed;
+use super::remedy::{Needed, TOPICS_MAX};
 use super::words::{have, nodes};
 use super::{Facts, Kind, Problem, Remedy, retained};
 use crate::ids::{LogId, NodeId};
@@ -38,6 +38,8 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     let (mut leaderless, mut unwritable, mut behind) = (Vec::new(), Vec::new(), Vec::new());
     let (mut could_lead, mut lacking) = (BTreeSet::new(), BTreeSet::new());
     let mut needed = Needed::HasRecords;
+    // Their last leaders run, and have lost records.
+    let mut need_election = BTreeSet::new();
     // The nodes whose missing replicas are offline.
     let mut offline = BTreeSet::new();
     let mut comparing = Vec::new();
@@ -77,7 +79,12 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
                     needed = needed.max(Needed::MayHaveRecords);
                 }
                 if eligible.is_empty() {
-                    could_lead.extend(partition.last_known_leader);
+                    let last = partition.last_known_leader;
+                    let serves = last.and_then(|last| facts.image.broker(last)).is_some_and(|last| last.serves(log));
+                    if serves && need_election.len() < TOPICS_MAX {
+                        need_election.insert(topic.name.to_string());
+                    }
+                    could_lead.extend(partition.replicas.iter().filter(|node| last.is_none_or(|last| last == **node)));
                 }
                 could_lead.extend(eligible);
             } else if partition.isr.len() < partition.in_sync_min(&topic.config) {
@@ -93,8 +100,15 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     if !leaderless.is_empty() {
         let them = if leaderless.len() == 1 { "it" } else { "them" };
         let what = format!("{} no leader: nobody can write to or read from {them}.", have(&leaderless));
-        let remedies = remedies_for_absent(facts, &could_lead, needed)
-            .unwrap_or_else(|| vec![Remedy::SolveOther { nodes: could_lead }]);
+        let mut remedies = remedies_for_absent(facts, &could_lead, needed).unwrap_or_default();
+        if !need_election.is_empty() {
+            remedies.push(Remedy::inspect(
+                "The last leader has lost committed records. If you have its intact files, put them back. Start all replicas.",
+            ));
+            remedies.push(Remedy::ElectUnclean { topics: need_election });
+        } else if remedies.is_empty() {
+            remedies.push(Remedy::SolveOther { nodes: could_lead });
+        }
         found.push(Problem::with_remedies(Kind::NoLeader, true, what, remedies).with_command(status));
     }
     found.extend(waiting.problem(facts));

@@ -9,7 +9,7 @@ use crate::mutants;
 use crate::own_engine::OwnEngine;
 use crate::reduction::{Part, Reduction, reduce};
 use crate::simulation::{Outcome, run_reduced};
-use crate::single_faults;
+use crate::single_faults::{self, pairs};
 use crate::trace::TraceOutput;
 use chronik_core::causes::with_causes;
 use chronik_host::runtime::lock;
@@ -43,16 +43,21 @@ struct Arguments {
     seed: Option<u64>,
     /// Run cases with a single fault of a file: `all`, `pairs`, `sample`, or names with commas between them. A name is
     /// FILE/FAULT/PLACE/ROLE/MOMENT; a part may end in `*`, and the last parts may be left out.
-    #[arg(long, value_name = "CASES", group = "chosen")]
+    #[arg(long, value_name = "CASES", groups = ["chosen", "cases"])]
     #[arg(conflicts_with_all = ["seeds", "seconds", "from", "without", "engine", "twice", "mutants"])]
     single_faults: Option<String>,
-    /// Only print the names of the cases; with --single-faults.
-    #[arg(long, requires = "single_faults")]
+    /// Run cases with two faults and an operator: `all`, `sample`, `sample-N`, or names with commas between them. A name is
+    /// FAULT/FAULT/NODES/TIMING/REPLICAS, with the same short forms.
+    #[arg(long, value_name = "CASES", groups = ["chosen", "cases"])]
+    #[arg(conflicts_with_all = ["seeds", "seconds", "from", "without", "engine", "twice", "mutants"])]
+    fault_pairs: Option<String>,
+    /// Only print the names of the cases; with --single-faults or --fault-pairs.
+    #[arg(long, requires = "cases")]
     list: bool,
     /// Leave out parts of the scenarios, as printed for a violation.
     #[arg(long)]
     without: Option<Reduction>,
-    /// Print every event; with --seed or --single-faults.
+    /// Print every event; with --seed, --single-faults or --fault-pairs.
     #[arg(long, requires = "chosen")]
     trace: bool,
     /// Also print the observations that contain this text, such as a topic id; with --trace.
@@ -158,7 +163,10 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
         crate::logs::print(level);
     }
     if let Some(selection) = &arguments.single_faults {
-        return run_cases(selection, &arguments);
+        return run_cases("--single-faults", single_faults::case::select(selection), single_faults::run, &arguments);
+    }
+    if let Some(selection) = &arguments.fault_pairs {
+        return run_cases("--fault-pairs", pairs::case::select(selection), pairs::run, &arguments);
     }
     if let Some(seed) = arguments.seed {
         let trace_output = match arguments.trace {
@@ -191,8 +199,13 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
     if sum.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn run_cases(selection: &str, arguments: &Arguments) -> ExitCode {
-    let cases = match single_faults::case::select(selection) {
+fn run_cases<Case: Copy + std::fmt::Display + Sync>(
+    option: &'static str,
+    selected: Result<Vec<Case>, String>,
+    run: fn(Case, TraceOutput) -> Outcome,
+    arguments: &Arguments,
+) -> ExitCode {
+    let cases = match selected {
         Ok(cases) => cases,
         Err(why) => {
             eprintln!("{why}");
@@ -204,6 +217,7 @@ fn run_cases(selection: &str, arguments: &Arguments) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mut options = single_faults::command::Options {
+        option,
         jobs: jobs(arguments),
         trace_output: TraceOutput::Silent,
         terse: arguments.terse,
@@ -212,7 +226,7 @@ fn run_cases(selection: &str, arguments: &Arguments) -> ExitCode {
         options.jobs = 1;
         options.trace_output = TraceOutput::Print { about: arguments.about.clone() };
     }
-    single_faults::command::run_all(&cases, &options)
+    single_faults::command::run_all(&cases, run, &options)
 }
 
 fn jobs(arguments: &Arguments) -> usize {

@@ -395,7 +395,7 @@ impl Node {
             let notes = notes::DiskNotes(drive);
             chronik_host::engines::notes::check_formats(&notes)?;
             engines.notes = Some(Arc::new(notes));
-            setup.configure_engines(&mut engines);
+            setup.configure_engines(context.node, &mut engines);
         }
         if let Some(setup) = disks.for_host(context, settings) {
             engines.set_disks(setup);

@@ -78,7 +78,7 @@ impl Simulation {
     }
 
     /// Returns whether the node has accepted the order.
-    pub(super) async fn move_replica(&self, node: NodeId, log: LogId, to: &str) -> bool {
+    pub(crate) async fn move_replica(&self, node: NodeId, log: LogId, to: &str) -> bool {
         let path = to.to_owned();
         let is_accepted = self
             .order(node, async move |disks| disks.move_to(log, &path).is_ok() && disks.record().await.is_ok())

@@ -189,16 +189,18 @@ fn pairs(all: &[Case]) -> Vec<Case> {
     cases
 }
 
+/// Whether the name of a case begins with the parts of the pattern. A part may end in `*`.
+pub(super) fn has_name(case: &impl fmt::Display, pattern: &str) -> bool {
+    let name = case.to_string();
+    let mut parts = name.split('/');
+    pattern.split('/').all(|wanted| match wanted.strip_suffix('*') {
+        Some(beginning) => parts.next().is_some_and(|part| part.starts_with(beginning)),
+        None => parts.next() == Some(wanted),
+    })
+}
+
 fn matching(cases: &[Case], pattern: &str) -> Vec<Case> {
-    let matches = |case: &Case| {
-        let name = case.to_string();
-        let mut parts = name.split('/');
-        pattern.split('/').all(|wanted| match wanted.strip_suffix('*') {
-            Some(beginning) => parts.next().is_some_and(|part| part.starts_with(beginning)),
-            None => parts.next() == Some(wanted),
-        })
-    };
-    cases.iter().copied().filter(matches).collect()
+    cases.iter().copied().filter(|case| has_name(case, pattern)).collect()
 }
 
 /// The cases of a list with commas. Each element is `all`, `pairs`, `sample`, or the first parts of a name, which may end in `*`.

@@ -1,11 +1,12 @@
-//! `chronik-sim --single-faults`: runs a selection of cases, and reports each one that fails.
+//! `chronik-sim --single-faults` and `--fault-pairs`: runs a selection of cases, and reports each one that fails.
 
-use super::case::Case;
 use super::workload::LOST_ABORT;
 use crate::cli::{catch_panic, processor_time, program, run_jobs};
+use crate::simulation::Outcome;
 use crate::trace::TraceOutput;
 use chronik_host::runtime::lock;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -14,6 +15,8 @@ use std::time::Duration;
 const PROGRESS_EVERY: u64 = 500;
 
 pub struct Options {
+    /// The option that has selected the cases.
+    pub option: &'static str,
     pub jobs: usize,
     pub trace_output: TraceOutput,
     /// Stop after this number of failures, and print only their numbers and rules.
@@ -29,7 +32,11 @@ struct Sum {
     remedies: BTreeMap<&'static str, u64>,
 }
 
-pub fn run_all(cases: &[Case], options: &Options) -> ExitCode {
+pub fn run_all<Case: Copy + Display + Sync>(
+    cases: &[Case],
+    run: fn(Case, TraceOutput) -> Outcome,
+    options: &Options,
+) -> ExitCode {
     let waiting = Mutex::new(cases.iter().zip(1_u64..));
     let sum = Mutex::new(Sum::default());
     let active = Mutex::new(BTreeMap::new());
@@ -37,7 +44,7 @@ pub fn run_all(cases: &[Case], options: &Options) -> ExitCode {
         while options.terse.is_none_or(|most| lock(&sum).failed < most) {
             let Some((case, number)) = lock(&waiting).next() else { return };
             lock(&active).insert(number, Duration::ZERO);
-            let outcome = catch_panic(|| super::run(*case, options.trace_output.clone()));
+            let outcome = catch_panic(|| run(*case, options.trace_output.clone()));
             lock(&active).remove(&number);
             let mut sum = lock(&sum);
             sum.simulated += outcome.simulated;
@@ -72,7 +79,7 @@ pub fn run_all(cases: &[Case], options: &Options) -> ExitCode {
             processor_time()
         );
         if *failed > 0 {
-            println!("repeat a case with all events: {} --single-faults NAME --trace --logs info", program());
+            println!("repeat a case with all events: {} {} NAME --trace --logs info", program(), options.option);
         }
     }
     if *failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }

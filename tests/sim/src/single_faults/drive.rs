@@ -26,6 +26,8 @@ pub struct Drives {
     pub unlisted: BTreeSet<PathBuf>,
     /// An earlier state of the faulty node's further disk.
     pub old_copy: Option<SimDisk>,
+    /// `--serve-copy` for the next start of a node.
+    pub serve_copies: BTreeMap<NodeId, Vec<String>>,
 }
 
 /// A disk of a node.

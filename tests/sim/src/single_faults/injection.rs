@@ -32,7 +32,7 @@ fn position(bytes: &[u8], place: Place) -> usize {
 }
 
 /// Changes the stored file. Open handles see the change.
-fn damage(disk: &SimDisk, path: &Path, bytes: &[u8], at: usize, fault: FileFault) -> io::Result<()> {
+pub(super) fn damage(disk: &SimDisk, path: &Path, bytes: &[u8], at: usize, fault: FileFault) -> io::Result<()> {
     let file = disk.open(path)?;
     match fault {
         FileFault::WrongBit => write_all(&*file, &[bytes[at] ^ 1], at as u64)?,

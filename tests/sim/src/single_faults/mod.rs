@@ -3,7 +3,7 @@
 //! - [`files`], [`case`]: what is enumerated. [`command`]: runs a selection.
 //! - [`setup`], [`workload`], [`operator`]: the cluster, its clients and its operator.
 //! - [`injection`], [`drive`]: the fault. [`late_copy`]: the cases in which records may leave the logs.
-//! - [`further_disk`]: the cases in which the nodes have two disks.
+//! - [`further_disk`]: the cases in which the nodes have two disks. [`pairs`]: runs with two faults.
 
 pub(crate) mod case;
 pub(crate) mod command;
@@ -13,6 +13,7 @@ mod further_disk;
 mod injection;
 mod late_copy;
 mod operator;
+pub(crate) mod pairs;
 mod setup;
 #[cfg(test)]
 mod tests;
@@ -60,8 +61,8 @@ struct Run {
     writers: Vec<Writer>,
 }
 
-fn run(case: Case, trace_output: TraceOutput) -> Outcome {
-    let setup = Setup { case, drives: Arc::default() };
+pub(crate) fn run(case: Case, trace_output: TraceOutput) -> Outcome {
+    let setup = Setup { case, drives: Arc::default(), is_pair: false };
     let simulation = Simulation::of(setup.scenario(), Rng::new(case.seed()), trace_output, None);
     let replicas = [1, 2, 3].map(NodeId);
     let mut run = Run { simulation: simulation.clone(), case, drives: setup.drives, replicas, writers: Vec::new() };

@@ -19,6 +19,7 @@ use chronik_core::metadata::controller::{self, NewTopic};
 use chronik_core::metadata::raft::Settings;
 use chronik_host::engines::Engines;
 use chronik_host::partitions::compaction::Timing;
+use chronik_host::runtime::lock;
 use chronik_storage_segment::SegmentOptions;
 use chronik_storage_segment::disk::Disk;
 use std::path::Path;
@@ -33,6 +34,7 @@ const JOURNAL_BYTES: usize = 2 << 20;
 pub struct Setup {
     pub(super) case: Case,
     pub(super) drives: Arc<Mutex<Drives>>,
+    pub(super) is_pair: bool,
 }
 
 impl Setup {
@@ -47,6 +49,9 @@ impl Setup {
     pub(crate) fn configure(&self, config: &mut Config) {
         config.transactions.state_partitions = 1;
         config.topics.retention_ms = Millis(-1);
+        if self.is_pair {
+            config.cluster.log_comparison_timeout_ms = Millis(5_000);
+        }
         if self.case.file.needs == Needs::Stop {
             config.cluster.leader_return_delay_ms = Millis(0);
         }
@@ -55,7 +60,8 @@ impl Setup {
         }
     }
 
-    pub(crate) fn configure_engines(&self, engines: &mut Engines) {
+    pub(crate) fn configure_engines(&self, node: NodeId, engines: &mut Engines) {
+        engines.orders.serve_copies = lock(&self.drives).serve_copies.remove(&node).unwrap_or_default();
         if self.case.file.directory == Directory::Checkpoints {
             engines.set_whole_checkpoint_bytes_max(1);
         }
@@ -133,9 +139,18 @@ impl Run {
     }
 
     pub(super) async fn create_topic(&self, name: &str, configs: &[(&str, &str)]) -> Result<LogId, Violation> {
+        self.create_topic_on(&self.replicas, name, configs).await
+    }
+
+    pub(super) async fn create_topic_on(
+        &self,
+        replicas: &[NodeId],
+        name: &str,
+        configs: &[(&str, &str)],
+    ) -> Result<LogId, Violation> {
         let log = || Some(LogId { topic: self.simulation.image()?.topic(name)?.id, partition: 0 });
         let topic = NewTopic {
-            assignments: vec![(0, self.replicas.into())],
+            assignments: vec![(0, replicas.into())],
             configs: configs.iter().map(|(key, value)| (key.to_string(), Some(value.to_string()))).collect(),
             ..NewTopic::with_defaults(name)
         };

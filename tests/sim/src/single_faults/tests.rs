@@ -23,7 +23,7 @@ fn each_small_file_of_a_data_directory_is_in_the_list() {
 
 #[test]
 fn a_drive_notes_new_kinds_of_files() {
-    let setup = Setup { case: named("control"), drives: Arc::default() };
+    let setup = Setup { case: named("control"), drives: Arc::default(), is_pair: false };
     let drive = setup.drive(NodeId(1), Default::default());
     drive.create_dir(Path::new("07-0")).expect("it is new");
     drive.create_dir(Path::new("other")).expect("it is new");

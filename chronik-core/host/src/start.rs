@@ -44,6 +44,7 @@ use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::controller::{Lost, Registration};
 use chronik_core::metadata::starts::next_incarnation;
 use chronik_core::metadata::{Image, Listener};
+use chronik_core::problems::Refused;
 use chronik_core::remote::store::RemoteStore;
 use chronik_core::replication::ReplicationChannel;
 use futures_util::future::BoxFuture;
@@ -106,6 +107,9 @@ pub enum StartError {
     #[doc(hidden)]
     #[error("the disks cannot be used: {0}")]
     Disks(String),
+    #[doc(hidden)]
+    #[error("the disks cannot be used")]
+    DisksRefused(#[source] Refused),
 }
 
 /// A registered broker whose replicas have their roles.
@@ -215,7 +219,10 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             partitions.warn_of_short_logs(&losses.lost);
             handles = Some(cluster.handles);
         }
-        engines.start_disks(node, &config.storage, &metadata.image(), &runtime).await.map_err(StartError::Disks)?;
+        engines
+            .start_disks(node, &config.storage, &metadata.image(), &runtime)
+            .await
+            .map_err(StartError::DisksRefused)?;
         let own_schemas = metadata.image().schemas_log().filter(|_| replicas.is_alone);
         if let Some(log) = own_schemas
             && (engines.doubted().contains(&log) || lost_schemas::is_missing(engines, log).await)
@@ -275,7 +282,7 @@ async fn find_losses(
     let (engines, runtime) = (replicas.partitions.engines(), replicas.partitions.runtime());
     // Metadata without the cluster's id has no replicas yet, and cannot tell whose a disk is.
     if !image.cluster_id().is_empty() {
-        engines.start_disks(replicas.node, &config.storage, image, runtime).await.map_err(StartError::Disks)?;
+        engines.start_disks(replicas.node, &config.storage, image, runtime).await.map_err(StartError::DisksRefused)?;
     }
     let mut lost = replicas.open_without_role(image).await;
     let are_disks_clean = engines.were_disks_clean();

@@ -85,7 +85,7 @@ impl Unrepaired {
             ],
             Self::NeedsElection(_) => vec![put_back, Remedy::ElectUnclean { topics }],
             Self::TooFewInSync(_) => {
-                vec![Remedy::wait("Wait until all are in sync."), Remedy::LowerMinInSync { topic: topic.to_owned() }]
+                vec![Remedy::wait("Wait until all are in sync."), Remedy::LowerMinInSync { topics }]
             }
             Self::NoCopy => vec![put_back, Remedy::GiveUp { topic: topic.to_owned() }],
             Self::NoIntactLog => {

@@ -62,10 +62,11 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
         let has_log = |other: &NodeId| *other != node && !facts.is_offline(*other, it.log);
         let needs_election = state.is_some_and(|state| state.leader.is_none() && state.replicas.iter().any(has_log));
         let has_leader = state.and_then(|state| state.leader).is_some_and(|leader| leader != node);
-        (it.why, it.can_give_up_end, needs_election, has_leader)
+        let is_counted_on = state.is_some_and(|state| state.depends_on(node));
+        (it.why, it.can_give_up_end, needs_election, has_leader, is_counted_on)
     };
     let Some(first) = all.first() else { return vec![Remedy::inspect(Kind::LogsFailed.remedy())] };
-    let (why, can_give_up_end, needs_election, has_leader) = case(first);
+    let (why, can_give_up_end, needs_election, has_leader, is_counted_on) = case(first);
     let mut topics = BTreeSet::new();
     for alike in all.iter().filter(|it| case(it) == case(first)) {
         if topics.len() < TOPICS_MAX {
@@ -77,7 +78,11 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
         Unusable::Other => return vec![Remedy::inspect(Kind::LogsFailed.remedy())],
         _ => Remedy::PutFilesBack { node },
     }];
-    if has_leader {
+    if has_leader && is_counted_on {
+        remedies
+            .push(Remedy::wait("Otherwise the node fills the log again when min.insync.replicas others are in sync."));
+        remedies.push(Remedy::LowerMinInSync { topics: topics.clone() });
+    } else if has_leader {
         remedies.push(Remedy::wait("Otherwise the node fills the log again from an intact leader."));
     } else if needs_election {
         remedies.push(Remedy::ElectUnclean { topics: topics.clone() });

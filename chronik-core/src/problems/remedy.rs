@@ -80,7 +80,7 @@ pub enum Remedy {
     MoveFileAway { name: String },
     /// `chronik cluster scrub`.
     Scrub,
-    LowerMinInSync { topic: String },
+    LowerMinInSync { topics: BTreeSet<String> },
     ElectUnclean { topics: BTreeSet<String> },
     /// `chronik serve --serve-copy`.
     ServeCopy { #[serde(with = "ids")] node: NodeId, topics: BTreeSet<String> },
@@ -220,9 +220,11 @@ impl fmt::Display for Remedy {
                 write!(f, "If it stays unreadable, move {name} away, and create an empty file, which counts as damaged.")
             }
             Self::Scrub => f.write_str("Then check all records with `chronik cluster scrub`, which ends the report."),
-            Self::LowerMinInSync { topic } => {
-                write!(f, "If all replicas of {topic} are in sync, lower min.insync.replicas for the repair.")
-            }
+            Self::LowerMinInSync { topics } => write!(
+                f,
+                "If the other replicas of {} are in sync, lower min.insync.replicas for the repair.",
+                Vec::from_iter(topics.iter().map(String::as_str)).join(", ")
+            ),
             Self::ElectUnclean { topics } => write!(
                 f,
                 "Only if the missing logs are lost, run `chronik topic configure {} unclean.leader.election.enable=true`{}. \
@@ -278,6 +280,12 @@ pub struct Refused {
 impl Refused {
     pub fn new(why: impl Into<String>, remedies: impl Into<Vec<Remedy>>) -> Self {
         Self { why: why.into(), remedies: remedies.into() }
+    }
+
+    /// Keeps the remedies of a refusal that an I/O error carries.
+    pub fn of(error: &io::Error) -> Self {
+        let carried = error.get_ref().and_then(|inner| inner.downcast_ref::<Self>());
+        carried.cloned().unwrap_or_else(|| error.to_string().into())
     }
 }
 

@@ -161,7 +161,7 @@ impl Cluster {
         let engines = table.engines();
         if let Err(why) = engines.start_disks(ME, &config.storage, &self.image, table.runtime()).await {
             engines.close().await.expect("closed");
-            return Err(why);
+            return Err(why.to_string());
         }
         let lost = replicas.open_without_role(&self.image).await;
         let was_clean = engines.were_disks_clean();

@@ -25,6 +25,7 @@ use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
+use chronik_core::problems::Refused;
 use chronik_core::room::Room;
 use chronik_core::wal::{Cause, EngineError, WalEngine};
 use futures_util::future::join_all;
@@ -215,13 +216,14 @@ impl Engines {
         storage: &Storage,
         image: &Image,
         runtime: &Runtime,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refused> {
         let (Some(disks), Some(notes)) = (&self.disks, self.notes.clone()) else { return Ok(()) };
         if lock(&disks.state).owner.is_some() {
             return Ok(());
         }
         let timeout = storage.disk_timeout_ms.duration();
-        let recorded = runtime.blocking(move || Recorded::read(&*notes)).await.map_err(|why| why.to_string())?;
+        let recorded = runtime.blocking(move || Recorded::read(&*notes)).await;
+        let recorded = recorded.map_err(|why| Refused::of(&why))?;
         let _others_are_offline = runtime.timeout(timeout, self.in_each_directory(None, runtime)).await;
         let is_rebuilt = self.take_over(recorded, (node, image), storage, runtime)?;
         let may_add = image.feature_level(RELEASE) >= RELEASE_0_4;
@@ -251,7 +253,8 @@ impl Engines {
                 let why = state.why_offline(*number);
                 return Err(format!(
                     "{DISKS} must be written anew, and the logs of a replica may be unknown, because {why}"
-                ));
+                )
+                .into());
             }
             for row in &state.rows {
                 if let (_, Some(why)) = state.state_of_row(row) {

@@ -89,7 +89,8 @@ impl Pair {
                 self.machine(*node, |it| it.lacks_directory)
             }
             Remedy::MoveMetadataAway => NODES.iter().all(|node| node == at || self.run.broker(*node).is_some()),
-            Remedy::Restart | Remedy::Scrub | Remedy::Discard { .. } | Remedy::GiveUp { .. } => true,
+            Remedy::Restart | Remedy::Scrub | Remedy::GiveUp { .. } => true,
+            Remedy::Discard { node, log, .. } => !self.unused_files(*node, log).is_empty(),
             Remedy::ReplaceDisk { .. }
             | Remedy::ForgetDisk { .. }
             | Remedy::ReplaceNode { .. }
@@ -278,8 +279,10 @@ impl Pair {
                 self.start(*node);
                 "remedy: log moved away"
             }
-            Remedy::LowerMinInSync { topic } => {
-                simulation.configure(Some(topic), "min.insync.replicas", Some("1".into()));
+            Remedy::LowerMinInSync { topics } => {
+                topics
+                    .iter()
+                    .for_each(|topic| simulation.configure(Some(topic), "min.insync.replicas", Some("1".into())));
                 "remedy: lower min.insync.replicas"
             }
             Remedy::Scrub => {

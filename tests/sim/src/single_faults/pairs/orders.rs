@@ -1,7 +1,7 @@
 //! The operator's orders, which may accept a loss. Each notes what it has named.
 
 use super::faults::FURTHER;
-use super::records::{Number, batches_on};
+use super::records::batches_on;
 use super::{NODES, Pair};
 use crate::check::Violation;
 use crate::clients::PATIENCE;
@@ -12,7 +12,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::problems::Remedy;
 use chronik_host::runtime::lock;
 use chronik_storage_segment::disk::Disk;
-use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 impl Pair {
     /// For an order without an inventory, whose remedy only says that records of these topics may be lost.
@@ -90,18 +90,24 @@ impl Pair {
         "remedy: disk replaced"
     }
 
-    /// Deletes the files that no replica uses, as `chronik log discard` does.
-    fn discard(&self, node: NodeId, log: &str) {
+    /// The files with the removed records of a log.
+    pub(super) fn unused_files(&self, node: NodeId, log: &str) -> Vec<(SimDisk, PathBuf)> {
+        let is_unused = |path: &PathBuf| {
+            let name = path.to_string_lossy();
+            name.contains(log) && [".kept", ".lost"].iter().any(|suffix| name.contains(suffix))
+        };
+        let mut found = Vec::new();
         for disk in self.run.disks(node).of_records() {
-            let mut discarded = BTreeSet::<Number>::new();
-            for path in disk.files() {
-                let name = path.to_string_lossy();
-                if name.contains(log) && [".kept", ".lost", ".damaged/"].iter().any(|suffix| name.contains(suffix)) {
-                    discarded.extend(batches_on(&disk, &name));
-                    disk.remove_file(&path).expect("it was listed");
-                }
-            }
-            self.ledger.borrow_mut().may_be_destroyed.extend(discarded);
+            found.extend(disk.files().into_iter().filter(is_unused).map(|path| (disk.clone(), path)));
+        }
+        found
+    }
+
+    /// Deletes them, as `chronik log discard` does.
+    fn discard(&self, node: NodeId, log: &str) {
+        for (disk, path) in self.unused_files(node, log) {
+            self.ledger.borrow_mut().may_be_destroyed.extend(batches_on(&disk, &path.to_string_lossy()));
+            disk.remove_file(&path).expect("it was listed");
         }
     }
 }

@@ -185,7 +185,7 @@ impl Cover {
 
     fn is_covered(&mut self, own: Content, other: Content) -> bool {
         use Content::{Absent, Damaged, Deleted, Filler, Marker, Records};
-        let compacts = self.basis.compacts || self.copy.is_compacted;
+        let compacts = self.basis.compacts || self.copy.is_compacted || self.copy.is_incomplete;
         // Then each committed record of the copy is the one that the partition has at its offset.
         let is_lossless = self.basis.lossy_epoch <= self.copy.last_epoch;
         let is_same = match (own, other) {

@@ -11,6 +11,10 @@
 //! | 4 | `copy` | |
 //! | instead of 3, if the new log fails | `serves N+2` | |
 
+/// The number of a log that replaces an absent one is the position of the metadata, shifted by this. Handovers count in the
+/// lower bits.
+pub const POSITION_SHIFT: u32 = 24;
+
 /// The role of a log among those of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mark {
@@ -24,6 +28,13 @@ pub enum Mark {
 }
 
 impl Mark {
+    /// Whether this log has replaced an absent one since the other log served, so that it may lack records.
+    pub fn has_replaced(self, other: Self) -> bool {
+        other
+            .number()
+            .is_some_and(|other| self.number().is_some_and(|own| own >> POSITION_SHIFT > other >> POSITION_SHIFT))
+    }
+
     /// `None` for a copy.
     pub fn number(self) -> Option<u64> {
         match self {

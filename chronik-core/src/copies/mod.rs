@@ -4,9 +4,13 @@
 //! operator's order that names it. The manual's page `copies.md` has the kinds and the rules.
 //!
 //! - [`mark`]: which of a replica's logs has its records.
+//! - [`choice`]: the next step for the logs of one replica.
 //! - [`cover`]: whether an in-sync replica or the store has the records of a copy.
 
+pub mod choice;
 pub mod cover;
+#[cfg(test)]
+mod enumeration;
 pub mod mark;
 
 use crate::disks::{DATA_DIRECTORY, Number};

@@ -186,6 +186,7 @@ pub const PARTS: &[Part] = &[
     Part { optimised: true, together: true, load: PerProcessor(1), needs: &["sqlite"], ..long("sqlite-template", Full,
         Tests(&["chronik sqlite_template::"])) },
     long("long-simulations", Full, Tests(&[
+        "chronik-core copies::enumeration::no_sequence_of_six",
         "chronik-sim runs::a_cluster_spares",
         "chronik-sim runs::a_few_runs",
         "chronik-sim runs::another_storage_engine",
@@ -201,6 +202,7 @@ pub const PARTS: &[Part] = &[
         "chronik-sim runs::a_share_group", "chronik-sim runs::one_impaired",
         "chronik disks::",
         "chronik amplified::repeated_elements",
+        "chronik-core copies::enumeration::no_sequence_of_four",
         "chronik-core group::tests::random::the_state_matches_the_log",
         "chronik-core txn::tests::random::the_state_matches_the_log",
         "chronik-core metadata::cluster_tests::random_moves::",

@@ -143,6 +143,10 @@ operations! {
     /// Continues without an offline or drained disk. Returns the partitions whose only copy was there.
     #[doc(hidden)]
     ForgetDisk { path: String, gives_up: bool, dry_run: bool } => Vec<String>, Node, [Cluster(Alter)], takes 20;
+    /// Lets this node promote its best log of each of these partitions that has no leader. The offsets are the highest known starts.
+    /// Returns those that this node knows. With `dry_run`, it promotes nothing.
+    #[doc(hidden)]
+    PromoteLogs { logs: Vec<repair::Position>, dry_run: bool } => Vec<repair::Position>, Node, [Cluster(ClusterAction)], takes 7;
     /// Describes the work of share groups in the partitions that this node leads.
     DescribeShares {} => Vec<Shares>, Node, [Cluster(ClusterAction)];
     /// Describes what waits for a share group in the partitions that this node leads, of topics that the client may describe.

@@ -11,7 +11,7 @@ use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::compaction::{Progress, progress};
 use chronik_core::copies::Place;
-use chronik_core::copies::mark::Mark;
+use chronik_core::copies::mark::{Mark, POSITION_SHIFT};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::MOVE;
@@ -20,10 +20,6 @@ use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Survives, Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
-
-/// The number of a log that replaces an absent one is the position of the metadata, shifted by this. Handovers count in the
-/// lower bits.
-const POSITION_SHIFT: u32 = 24;
 
 /// What the operator has ordered for this start.
 #[derive(Clone, Debug, Default)]

@@ -55,8 +55,6 @@ impl Found {
 enum Removal {
     Delete,
     SetAside,
-    /// See [`Engines::discard`].
-    Discard,
 }
 
 /// When the records that a crash has left unsynced become durable.
@@ -251,19 +249,6 @@ impl Engines {
         Found::read(id, NamedLog::new(place.clone(), log)).await
     }
 
-    /// Sets a log aside, or deletes it if the engine cannot do that.
-    async fn discard(&self, place: &Place, id: LogId) -> Result<(), LogError> {
-        let engine = self.engine(place)?;
-        match engine.set_aside(id).await {
-            Err(EngineError::CannotSetAside) => {
-                engine.delete(id).await?;
-                tracing::warn!(log = %id, engine = %place, "the copy from a move was deleted, because its engine cannot set it aside");
-                Ok(())
-            }
-            outcome => Ok(outcome?),
-        }
-    }
-
     /// See [`chronik_core::wal::WalEngine::salvage`]. It is for the logs in the built-in engine.
     pub(crate) async fn salvage(&self, id: LogId, offset: Offset, truncates: bool) -> Result<bool, EngineError> {
         if self.disks.is_none() {
@@ -311,12 +296,9 @@ impl Engines {
         self.remove_in_turn(&replica, name, id, Removal::SetAside).await
     }
 
-    /// Like [`Self::set_aside`], for the copies of a replica that its leader fills again. They are deleted if their engine
-    /// cannot set them aside.
+    /// Like [`Self::set_aside`], for the copies of a replica that its leader fills again.
     pub async fn discard_copies(&self, name: &str, id: LogId) -> Result<(), LogError> {
-        let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
-        self.remove_in_turn(&replica, name, id, Removal::Discard).await
+        self.set_aside(name, id).await
     }
 
     async fn remove_in_turn(&self, replica: &Replica, name: &str, id: LogId, how: Removal) -> Result<(), LogError> {
@@ -337,7 +319,6 @@ impl Engines {
             let removed = match how {
                 Removal::Delete => engine.delete(id).await.map_err(LogError::from),
                 Removal::SetAside => engine.set_aside(id).await.map_err(LogError::from),
-                Removal::Discard => self.discard(&place, id).await,
             };
             match removed {
                 Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => self.leave(id, replica, &place),
@@ -369,10 +350,17 @@ impl Engines {
 
     /// Deletes the log in an engine that does not serve the replica.
     pub async fn delete_copy(&self, name: &str, id: LogId, of: &PairedLog) -> Result<(), LogError> {
-        self.delete_copy_in(&Place::named(name), id, of).await
+        let (copies, place) = (Copies::of(self, id), Place::named(name));
+        if mark::read(of).await.map_err(|why| unmarked(id, why))? == Mark::None {
+            // No move has created that log, and it stays.
+            return copies.unlist(&place).await;
+        }
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        copies.mark_serving(of).await?;
+        copies.remove_in_turn(&replica, &place, false).await
     }
 
-    /// Opens or creates the log in the second engine of a move, marked as a copy.
     pub(crate) async fn open_copy_in(
         &self,
         place: &Place,
@@ -383,7 +371,7 @@ impl Engines {
         let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
         let _turn = replica.turn.lock().await;
         self.engine(place)?;
-        self.mark_serving(id, of).await?;
+        Copies::of(self, id).mark_serving(of).await?;
         if let Err(why) = self.name_place(id, place).await {
             if !lock(&replica.kept_by).contains(place) {
                 self.leave_behind(id, &replica, place);
@@ -392,14 +380,7 @@ impl Engines {
         }
         lock(&replica.kept_by).insert(place.clone());
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
-        let Found { named: copy, mark, owner } =
-            match self.open_marked(place, id, options, Unsynced::BeforeOpening).await {
-                Err(LogError::Engine(EngineError::Corrupt { .. })) => {
-                    self.discard(place, id).await?;
-                    self.open_marked(place, id, options, Unsynced::BeforeOpening).await?
-                }
-                opened => opened?,
-            };
+        let Found { named: copy, mark, owner } = self.open_marked(place, id, options, Unsynced::BeforeOpening).await?;
         if mark != Mark::Copy {
             mark::put(Mark::Copy, &*copy.log).await.map_err(|why| unmarked(id, why))?;
         }
@@ -427,46 +408,6 @@ impl Engines {
         copies
     }
 
-    /// Deletes the log in an engine that does not serve the replica.
-    pub(crate) async fn delete_copy_in(&self, place: &Place, id: LogId, of: &PairedLog) -> Result<(), LogError> {
-        let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
-        let _turn = replica.turn.lock().await;
-        if mark::read(of).await.map_err(|why| unmarked(id, why))? != Mark::None {
-            self.mark_serving(id, of).await?;
-            let deleted = match self.engine(place) {
-                Ok(engine) if self.disks.is_some() && place.disk().is_some() => engine.delete_moved(id).await,
-                Ok(engine) => engine.delete(id).await,
-                // Its log is a former one if the disk returns.
-                Err(LogError::DiskOffline(_)) => Ok(()),
-                Err(failure) => return Err(failure),
-            };
-            match deleted {
-                Ok(()) | Err(EngineError::NotFound(_)) => self.leave(id, &replica, place),
-                Err(failure) => return Err(failure.into()),
-            }
-        } else {
-            // No move has created that log, and it stays.
-            self.leave_behind(id, &replica, place);
-        }
-        Ok(())
-    }
-
-    /// Makes sure that the serving log is chosen at the next start, whatever happens to the others.
-    async fn mark_serving(&self, id: LogId, log: &PairedLog) -> Result<u64, LogError> {
-        if log.is_retired() {
-            return Err(EngineError::Closed.into());
-        }
-        let serving = log.serving().log;
-        match mark::read(&*serving).await.map_err(|why| unmarked(id, why))? {
-            Mark::Serves(number) => Ok(number),
-            other => {
-                let number = other.number().unwrap_or(0) + 2;
-                mark::put(Mark::Serves(number), &*serving).await.map_err(|why| unmarked(id, why))?;
-                Ok(number)
-            }
-        }
-    }
-
     /// Lets the second log serve, after [`PairedLog::converge`]. [`super::mark`] lists the steps.
     /// `limit` bounds each wait for a mark of the new log.
     pub async fn hand_over(
@@ -477,7 +418,7 @@ impl Engines {
     ) -> Result<(), String> {
         let replica = lock(&self.replicas).get(&id).cloned().ok_or("the replica was deleted")?;
         let _turn = replica.turn.lock().await;
-        let number = self.mark_serving(id, log).await.map_err(|why| with_causes(&why))?;
+        let number = Copies::of(self, id).mark_serving(log).await.map_err(|why| with_causes(&why))?;
         let former = log.serving().log;
         mark::put(Mark::HandsOver(number), &*former).await.map_err(|why| with_causes(&why))?;
         if !pairing.begin_handover() {

@@ -5,7 +5,7 @@
 //! a single broker is always in a built-in engine, so that the topics are known when a plug-in fails.
 //!
 //! - [`logs`]: opens and deletes the logs of replicas.
-//! - `copies`: the serving log and the spares of one replica.
+//! - `copies`: the serving log and the spares of one replica. `spares`: deletes, sets aside and promotes them.
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
 //! - [`mark`]: stores which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
@@ -19,7 +19,6 @@
 
 mod absent;
 pub(crate) mod checkpoints;
-#[allow(dead_code)]
 pub(crate) mod copies;
 mod created;
 #[doc(hidden)]
@@ -37,6 +36,7 @@ pub mod paired_log;
 pub mod pairing;
 #[doc(hidden)]
 pub mod removed_files;
+pub(crate) mod spares;
 mod strays;
 
 pub use absent::Orders;

@@ -4,7 +4,7 @@
 //! - [`partition`]: one replica: its lock, log completions and waiting requests.
 //! - [`table`]: all replicas by log id. Opens them, assigns their roles and deletes them as the metadata specifies.
 //! - `damage`: the replicas with records that cannot be read. `inspecting`: checks a part of a log.
-//! - `cover`: tests whether an in-sync replica has the records of a copy.
+//! - `cover`: tests whether an in-sync replica has the records of a copy. `spares`: removes the logs that do not serve.
 //! - `disks`: refills, moves and drains on a node with several disks, and their state for operators.
 //! - `gathering`: one write for the batches of several requests.
 //! - `lists`: the replicas that need attention.
@@ -21,7 +21,6 @@
 
 pub mod ack_latency;
 pub mod compaction;
-#[allow(dead_code)]
 pub(crate) mod cover;
 pub(crate) mod damage;
 #[doc(hidden)]
@@ -37,6 +36,7 @@ pub mod recovery;
 pub(crate) mod removed;
 pub mod second_logs;
 mod send_budget;
+mod spares;
 pub mod table;
 pub mod throttle;
 pub mod timer;

@@ -24,6 +24,7 @@ use super::Partition;
 use super::cover::Covers;
 use super::partition::PartitionContext;
 use super::second_logs::SecondLogs;
+use super::spares::Spares;
 use super::throttle::Throttling;
 use super::totals::Totals;
 use crate::engines::{Engines, LogError};
@@ -119,6 +120,7 @@ pub struct PartitionTable {
     pub second_logs: Arc<SecondLogs>,
     pub kept: Kept,
     pub(crate) covers: Arc<Covers>,
+    pub(super) spares: Arc<Spares>,
     context: PartitionContext,
     replicas: RwLock<OpenReplicas>,
     /// Logs that were opened without records that had been committed.
@@ -151,9 +153,12 @@ impl PartitionTable {
     pub fn new(engines: Arc<Engines>, context: PartitionContext) -> Self {
         engines.runtime.get_or_init(|| context.runtime.clone());
         context.totals.engines.get_or_init(|| Arc::downgrade(&engines));
+        let covers = Arc::new(Covers::new(engines.clone(), context.runtime.clone(), context.totals.clone()));
+        let spares = Spares::new(engines.clone(), context.runtime.clone(), context.totals.clone(), covers.clone());
         Self {
-            second_logs: SecondLogs::new(engines.clone(), context.runtime.clone()),
-            covers: Arc::new(Covers::new(engines.clone(), context.runtime.clone(), context.totals.clone())),
+            second_logs: SecondLogs::new(engines.clone(), context.runtime.clone(), spares.clone()),
+            covers,
+            spares,
             engines,
             kept: Kept::default(),
             context,
@@ -359,6 +364,7 @@ impl PartitionTable {
         let mut backlog = lock(&self.backlog);
         let sessions = lock(&self.sessions);
         let Assignment { topic, storage, metrics, role_change, .. } = wanted.clone();
+        let role_change = self.unless_promoted(id, role_change);
         let known = sessions.keys().copied().collect();
         let context = self.context.clone();
         // The lock is held until the replica is in the map, since a follower contacts its leader immediately and the

@@ -12,7 +12,7 @@ use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
 use crate::runtime::lock;
 use chronik_core::disks::identity::{Identity, Known};
 use chronik_core::disks::{DATA_DIRECTORY, Number};
-use chronik_core::ids::{LogId, NodeId, TopicId};
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -116,6 +116,13 @@ pub(crate) struct Entry {
     /// Its log was found on another disk than the recorded one, and the controller has not been told.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_doubted: bool,
+    /// Its log is a promoted spare. It returns to these disks if another node leads next. Release 0.4.0 ignores this and the next
+    /// field, and lets that log follow, as it does with each former log that it uses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted_from: Option<Vec<Number>>,
+    /// It was given up as an only copy, before this leader epoch. The metadata does not show that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lossy_epoch: Option<i32>,
 }
 
 /// The entries of all replicas in the built-in engine.
@@ -151,6 +158,14 @@ impl Places {
 
     pub fn ordered(&self, id: LogId) -> Option<Number> {
         self.entries.get(&id)?.ordered
+    }
+
+    pub fn promoted_from(&self, id: LogId) -> Option<&[Number]> {
+        self.entries.get(&id)?.promoted_from.as_deref()
+    }
+
+    pub fn lossy_epoch(&self, id: LogId) -> Option<LeaderEpoch> {
+        self.entries.get(&id)?.lossy_epoch.map(LeaderEpoch)
     }
 
     pub fn count(&self, number: Number) -> usize {
@@ -193,7 +208,7 @@ impl Places {
     }
 
     /// Like [`Self::change`], but the replica's log is not used before the change is durable.
-    pub(super) fn change_before_use(&mut self, id: LogId, change: impl FnOnce(&mut Entry)) {
+    pub(in crate::engines) fn change_before_use(&mut self, id: LogId, change: impl FnOnce(&mut Entry)) {
         self.change(id, change);
         self.awaited.insert(id, self.changes);
     }
@@ -295,7 +310,7 @@ mod tests {
         let known = Known { number: 3, id: "a".into(), path: "/a".into(), counter: Some(7), is_draining: false };
         assert_eq!(list.known(&counters), [known]);
         assert!(counters.is_unclean && list.is_data_dir_draining());
-        let entry = Entry { disks: vec![0, 3], bytes: 90, ordered: Some(3), is_doubted: false };
+        let entry = Entry { disks: vec![0, 3], bytes: 90, ordered: Some(3), ..Entry::default() };
         assert_eq!(Vec::from_iter(list.entries()), [(LogId { topic: TOPIC, partition: 4 }, entry)]);
     }
 

@@ -9,7 +9,7 @@
 //! | | 2. The log is created | The log |
 //! | a refill | 1. The replica leaves the in-sync and eligible sets | The first log. Nothing depends on it |
 //! | | 2. The list names only the new disk | A missing or incomplete log. The first one is a former log |
-//! | | 3. The replica is in sync, and the former log is deleted | The new log, and perhaps the former one |
+//! | | 3. The replica is in sync, and the former log is deleted or set aside | The new log, and perhaps the former one |
 //! | a move | 1. The serving log gets the mark `serves` | That log |
 //! | | 2. The list names both disks | That log, even if the other disk is missing |
 //! | | 3. The copy is made, and [`chronik_core::copies::mark`] hands over | The marks decide. `hands-over` needs both disks |
@@ -23,17 +23,13 @@ use crate::engines::notes::DISKS;
 use crate::engines::{Engines, LogError};
 use crate::runtime::lock;
 use chronik_core::copies::Place;
-use chronik_core::copies::mark::Mark;
 use chronik_core::disks::Number;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::engines::BUILT_IN;
-use chronik_core::metadata::log_marks::Verdict;
 use chronik_core::partition::parts::is_checkpoint_log;
 use chronik_core::time::Monotonic;
-use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, WalError};
+use chronik_core::wal::{Cause, EngineError, OpenOptions, WalError};
 
-/// Nothing is appended to a former log, so the size of segments has no effect.
-const FORMER: OpenOptions = OpenOptions { mode: OpenMode::Existing, segment_bytes: 1 << 30 };
 const NO_DISK: &str = "no disk of this node that takes replicas is online";
 
 /// The data directory has other logs, too.
@@ -150,7 +146,9 @@ impl Engines {
         let has_former = self.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
         if has_former {
             // It would be taken for the new log.
-            self.remove_former_in_turn(id, number, true).await?;
+            let copies = Copies::of(self, id);
+            let is_empty = copies.open_in_turn(place).await.is_ok_and(|log| log.named.log.state().end == Offset::ZERO);
+            copies.remove_in_turn(&self.replica(id), place, !is_empty).await?;
         }
         if let Some(mut state) = self.disk_state().filter(|state| !state.places.disks(id).contains(&number)) {
             // The former logs of an offline disk are unknown.
@@ -210,79 +208,6 @@ impl Engines {
             self.places_in(BUILT_IN, id).iter().for_each(|place| self.leave(id, &self.replica(id), place));
             self.forget_places(id, true);
         }
-    }
-
-    /// Lets a replica continue without its logs on offline disks. It gets the disk with what is left of it, or else `target`.
-    /// Nothing may depend on those logs, unless the operator has given up the records of an only copy.
-    pub(crate) async fn relocate(&self, id: LogId, target: Option<Number>, is_only_copy: bool) {
-        let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
-        if let Some(log) = self.paired_log(id) {
-            log.retire(WalError::Failed(Cause::new("its disk was given up")));
-        }
-        self.observer.iter().for_each(|observer| observer.removed(id));
-        let is_in_other_engine = self.is_in_other_engine(id);
-        let Some(mut state) = self.disk_state() else { return };
-        let before = state.places.disks(id).to_vec();
-        let mut disks = Vec::from_iter(before.iter().copied().filter(|number| state.is_online(*number)));
-        // A former log can have a higher mark than the newer log in another engine.
-        if disks.is_empty() && !is_in_other_engine {
-            disks.extend(state.former_disks(id).next().or(target));
-        }
-        for number in &disks {
-            state.former.remove(&(id, *number));
-        }
-        state.moves.remove(&id);
-        let former_bytes = state.places.bytes(id);
-        state.refills.insert(id, former_bytes);
-        state.places.change_before_use(id, |entry| {
-            entry.disks.clone_from(&disks);
-            entry.bytes = 0;
-            entry.ordered = None;
-        });
-        drop(state);
-        let mut kept_by = lock(&replica.kept_by);
-        kept_by.retain(|place| place.engine() != BUILT_IN);
-        kept_by.extend(disks.into_iter().map(Place::Disk));
-        drop(kept_by);
-        lock(&self.created.expected).remove(&id);
-        if is_only_copy {
-            lock(&self.absent.given_up).insert(id);
-        }
-    }
-
-    /// Removes a former log of a replica that is in sync. It is only set aside if it may have the last copy of records, or is
-    /// not this node's.
-    pub(crate) async fn remove_former(&self, id: LogId, number: Number, may_be_last: bool) -> Result<(), LogError> {
-        let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
-        let is_former = self.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
-        if is_former { self.remove_former_in_turn(id, number, may_be_last).await } else { Ok(()) }
-    }
-
-    async fn remove_former_in_turn(&self, id: LogId, number: Number, may_be_last: bool) -> Result<(), LogError> {
-        let place = Place::Disk(number);
-        let keeps = match self.open_marked(&place, id, FORMER, Unsynced::Later).await {
-            Ok(Found { named, mark, owner }) => {
-                let node = self.metadata().map(|(node, _)| node);
-                let is_stray = matches!(self.judge(id, owner.as_ref(), &*named.log), Verdict::Stray(_));
-                let is_own = !is_stray && owner.is_none_or(|owner| Some(owner.node) == node);
-                named.log.state().end > Offset::ZERO && (!is_own || may_be_last && mark != Mark::Copy)
-            }
-            Err(LogError::Engine(EngineError::NotFound(_))) => false,
-            Err(LogError::Engine(EngineError::Corrupt { .. })) => true,
-            Err(why) => return Err(why),
-        };
-        let engine = self.engine(&place)?;
-        match if keeps { engine.set_aside(id).await } else { engine.delete_moved(id).await } {
-            Ok(()) if keeps => tracing::warn!(log = %id, disk = number, "a former log of a replica was set aside"),
-            Ok(()) | Err(EngineError::NotFound(_)) => {}
-            Err(why) => return Err(why.into()),
-        }
-        if let Some(mut state) = self.disk_state() {
-            state.former.remove(&(id, number));
-        }
-        Ok(())
     }
 
     /// The place to which the replica moves.

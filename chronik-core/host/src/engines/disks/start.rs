@@ -4,7 +4,8 @@
 //! then written anew from the disks, and the node starts only if each configured directory has a disk of its own.
 //!
 //! **Logs in other places.** If a replica's log is only on another disk than the recorded one, someone has moved its folder, or it
-//! is a former log. The node uses it, and reports to the controller that the replica may lack records. The node does not use it if
+//! is a former log. The node uses it, and reports to the controller that the replica may lack records. It counts as
+//! promoted, so it never follows another leader: it may have missed the deletion of keys. The node does not use it if
 //! another engine may have a log of the replica, because that log may be newer and have a lower mark.
 //!
 //! **Several logs and a lost list.** The marks then choose among the logs, and can choose a former one. So the node reports
@@ -198,7 +199,12 @@ impl State {
             for number in &disks {
                 self.former.remove(&(id, *number));
             }
+            let is_reported = is_adopted && reports_loss(id);
             self.places.change(id, |entry| {
+                if is_reported && !is_expected {
+                    let from = entry.disks.iter().copied().filter(|number| !disks.contains(number));
+                    entry.promoted_from = Some(from.collect());
+                }
                 entry.disks.clone_from(&disks);
                 entry.is_doubted |= is_doubted;
             });

@@ -1,5 +1,6 @@
 //! The handlers of `chronik disk`, and the disks of this node as the status and the metrics show them.
 
+use super::promotions;
 use super::{Outcome, invalid};
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
@@ -102,6 +103,9 @@ pub(super) async fn drain(call: Call, DrainDisk { path, drains }: DrainDisk) -> 
 pub(super) async fn replace(call: Call, ReplaceDisk { path, gives_up, dry_run }: ReplaceDisk) -> Outcome<Vec<String>> {
     let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
+        if gives_up {
+            promotions::before_loss(&call.broker, &path).await;
+        }
         call.broker.disks.replace(&path, gives_up).await.map_err(invalid)?;
     }
     Ok(only_copies)
@@ -110,6 +114,9 @@ pub(super) async fn replace(call: Call, ReplaceDisk { path, gives_up, dry_run }:
 pub(super) async fn forget(call: Call, ForgetDisk { path, gives_up, dry_run }: ForgetDisk) -> Outcome<Vec<String>> {
     let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
+        if gives_up {
+            promotions::before_loss(&call.broker, &path).await;
+        }
         call.broker.disks.forget(&path, gives_up).await.map_err(invalid)?;
     }
     Ok(only_copies)

@@ -50,6 +50,7 @@ impl Default for Operations {
         all.serve(disks::drain);
         all.serve(disks::replace);
         all.serve(disks::forget);
+        all.serve(super::promotions::promote);
         all.serve(read_copy);
         all.serve(scrub);
         all.serve(|call, request: DescribeDamage| async move { Ok(call.broker.repairs.describe(&request)) });

@@ -12,6 +12,7 @@ pub(super) mod earlier;
 mod handlers;
 mod mirrors;
 mod moves;
+mod promotions;
 mod queues;
 
 use super::broker::Broker;

@@ -1,6 +1,6 @@
 //! What the node does with its disks, and what operators can ask of them. [`crate::engines::disks`] watches them.
 //!
-//! - `refills`: fills the replicas of offline disks again, and removes the logs that they have left.
+//! - `refills`: fills the replicas of offline disks again, removes the logs that they have left, and promotes those.
 //! - `moves`: decides which replicas move between disks. [`super::second_logs`] copies them.
 //! - `orders`: the commands of operators. `report`: the state for them.
 //!
@@ -46,6 +46,8 @@ pub struct Disks {
     /// Locked only by the task.
     mover: tokio::sync::Mutex<moves::Mover>,
     has_order: Notify,
+    /// The last replica whose former logs were looked at. It is locked during each step for a replica's logs.
+    last_visited: tokio::sync::Mutex<LogId>,
 }
 
 impl Disks {
@@ -63,6 +65,7 @@ impl Disks {
             stuck: Mutex::default(),
             mover: Default::default(),
             has_order: Notify::new(),
+            last_visited: Default::default(),
         })
     }
 

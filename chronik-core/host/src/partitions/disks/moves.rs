@@ -62,11 +62,12 @@ impl State {
         }
     }
 
-    /// The replicas that are on two disks although their moves have ended. One of the disks is online.
+    /// The replicas that have a spare on a disk, and do not move. One of the disks is online.
     fn with_left_copies(&self) -> Vec<LogId> {
         let has_copy = |id: &LogId| {
             let disks = self.places.disks(*id);
-            disks.len() > 1 && !self.moves.contains_key(id) && disks.iter().any(|number| self.is_online(*number))
+            let has_spare = disks.len() > 1 || self.former_disks(*id).next().is_some();
+            has_spare && !self.moves.contains_key(id) && disks.iter().any(|number| self.is_online(*number))
         };
         self.places.iter().map(|(id, _)| id).filter(has_copy).collect()
     }

@@ -1,64 +1,36 @@
-//! Fills the replicas of offline disks again on other disks, and removes their former logs.
-//!
-//! A replica gets an empty log only if another node leads, and nothing depends on its records. An only copy waits for its disk,
-//! until the operator gives that up.
+//! Fills the replicas of offline disks again on other disks, and removes or promotes their former logs.
+//! [`chronik_core::copies::choice`] makes the decisions.
 
 use super::Disks;
+use crate::engines::copies::Copies;
 use crate::engines::disks::state::State;
 use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
+use chronik_core::copies::choice::{Facts, Leader, Lost, Step, Wait};
 use chronik_core::disks::Number;
-use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
+use chronik_core::disks::placement::place;
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Replicas that are filled at the same time. The room for the next ones is judged when the sizes of these are known.
 const REFILLS_MAX: usize = 256;
-/// Former logs that are removed in one round. Moves wait meanwhile.
-const REMOVALS_MAX: usize = 256;
-
-/// What happens next to a replica whose disk has been offline for long enough.
-enum Step {
-    /// With that disk, and the reason.
-    Wait(Number, &'static str),
-    /// The controller must stop counting on its log, unless the partition has left this leader epoch.
-    Leave(LeaderEpoch),
-    /// The target is `None` if the replica has a disk or an engine to continue in.
-    Refill { target: Option<Number>, is_given_up: bool },
-}
+/// Replicas whose former logs are looked at in one round. Moves wait meanwhile.
+const VISITS_MAX: usize = 256;
 
 impl State {
-    /// `None` if the replica is gone, or its disk is back.
-    fn next_step(&self, id: LogId, node: NodeId, image: &Image, cordoned: &[String]) -> Option<Step> {
-        let partition = image.replica_of(node, id)?;
+    /// The replica's offline disk. `None` if the replica is gone, or its disk is back.
+    fn lost(&self, id: LogId, node: NodeId, image: &Image, cordoned: &[String]) -> Option<(Number, Lost)> {
         let disks = self.places.disks(id);
         let offline = *disks.iter().find(|number| !self.is_online(**number))?;
-        let is_only_copy = partition.is_only_copy(node);
-        let is_given_up = self.is_given_up(id);
-        let has_log = disks.iter().any(|number| self.is_online(*number)) || self.former_disks(id).next().is_some();
-        let needs_disk = !has_log && image.topic_by_id(id.topic)?.config.storage == BUILT_IN;
         // An only copy has nothing to fetch.
-        let percent = if is_only_copy { u64::MAX } else { image.disk_percent() };
-        let target = if needs_disk { self.disk_for_copy(id, cordoned, percent) } else { None };
-        let why = if is_only_copy && !is_given_up {
-            "has no other replica. It waits for its disk, unless that is given up"
-        } else if is_only_copy && image.schemas_log() == Some(id) {
-            "is the log of the schema registry, which gets a new one when the node restarts"
-        } else if !is_only_copy && is_given_up && partition.leader.is_none() && partition.depends_on(node) {
-            // The other replicas wait for this one.
-            return Some(Step::Leave(partition.leader_epoch));
-        } else if !is_only_copy && partition.leader.is_none_or(|leader| leader == node) {
-            "has no leader to fill it"
-        } else if !is_given_up && partition.comparison.awaited.contains(&node) {
-            "may have records that its leader lacks. It waits for its disk, unless that is given up"
-        } else if needs_disk && target.is_none() {
-            "fits on no other disk: each is offline, cordoned, or would be fuller than chronik.move.disk.percent"
-        } else if !is_only_copy && partition.depends_on(node) {
-            return Some(Step::Leave(partition.leader_epoch));
-        } else {
-            return Some(Step::Refill { target, is_given_up });
-        };
-        Some(Step::Wait(offline, why))
+        let percent = if image.replica_of(node, id)?.is_only_copy(node) { u64::MAX } else { image.disk_percent() };
+        let is_free = |it| self.accepts(it, cordoned) && !disks.contains(&it) && !self.former.contains(&(id, it));
+        let free = place(&self.spaces(id.topic, is_free), self.places.bytes(id), percent);
+        let needs_disk = image.topic_by_id(id.topic)?.config.storage == BUILT_IN;
+        let target = free.or_else(|| self.disk_for_copy(id, cordoned, percent)).filter(|_| needs_disk);
+        Some((offline, Lost { is_given_up: self.is_given_up(id), needs_disk, target }))
     }
 }
 
@@ -70,12 +42,64 @@ impl Disks {
         works && state.isr.contains(&self.node) && !self.table.totals().damage.holds(id)
     }
 
-    /// Whether a replica no longer needs its former logs. That of a deleted topic cannot catch up, so it does not wait for that.
-    fn may_remove_former(&self, image: &Image, id: LogId) -> bool {
-        if image.replica_of(self.node, id).is_none() {
-            return true;
+    /// Carries out the next step for a replica, and returns it. `order` is that of [`Facts`].
+    async fn advance(&self, id: LogId, lost: Option<Lost>, order: Option<Offset>) -> Option<Step> {
+        let _turn = self.last_visited.lock().await;
+        let facts = self.table.spares.facts(id).await?;
+        let is_online = self.table.get(id.topic, id.partition).is_some_and(|partition| !partition.is_offline());
+        let works = facts.works && if facts.replica.is_kept { !self.table.lacks_kept_log(id) } else { is_online };
+        let facts = Facts { works, lost, order, ..facts };
+        let logs = Copies::of(self.engines(), id);
+        for place in logs.former().iter().filter(|place| facts.gone.contains(place)) {
+            let _is_repeated = logs.unlist(place).await;
         }
-        if image.kept_topic(id.topic).is_some() { !self.table.lacks_kept_log(id) } else { self.is_complete(image, id) }
+        let step = self.table.spares.advance(id, &facts).await;
+        match &step {
+            Step::Refill(disks) => self.table.refill(id, disks.clone(), lost.is_some_and(|it| it.is_given_up)).await,
+            Step::Promote(disk, start) => {
+                if let Err(why) = self.table.promote(id, (*disk, *start), &facts.replica).await {
+                    return Some(Step::Wait(Wait::Failed(Place::Disk(*disk), with_causes(&why))));
+                }
+            }
+            Step::Demote => {
+                let from = self.with_state(|state| state.places.promoted_from(id).map(<[Number]>::to_vec));
+                self.table.end_promotion(id, from.unwrap_or_default()).await;
+            }
+            // It was kept from following in this epoch, so it must be opened again.
+            Step::Confirm if matches!(facts.replica.leader, Leader::Other(_)) => {
+                self.table.end_promotion(id, self.with_state(|state| state.places.disks(id).to_vec())).await;
+            }
+            Step::Confirm => self.table.confirm_promotion(id),
+            _ => {}
+        }
+        Some(step)
+    }
+
+    /// The highest start that the logs of a replica know.
+    pub(crate) async fn known_start(&self, id: LogId) -> Offset {
+        self.table.spares.facts(id).await.map_or(Offset::ZERO, |facts| facts.start())
+    }
+
+    /// Lets the best log of a replica serve, if its partition has no leader. An operator accepts a loss. Call [`Self::record`]
+    /// after the last one.
+    pub(crate) async fn promote(&self, id: LogId, start: Offset) -> Result<(), String> {
+        match self.advance(id, None, Some(start)).await {
+            Some(Step::Wait(why @ Wait::Failed(..))) => Err(format!("the replica {id} {why}")),
+            _ => Ok(()),
+        }
+    }
+
+    /// The replicas on a disk whose partitions have other replicas and no leader, with the nodes of those.
+    pub(crate) fn without_leader(&self, path: &str, image: &Image) -> BTreeMap<NodeId, Vec<LogId>> {
+        let on_disk = self.with_state(|state| Some(Vec::from_iter(state.places.on(state.find(path)?.1?))));
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        for id in on_disk.unwrap_or_default() {
+            let state = image.partition(id.topic, id.partition).filter(|state| state.leader.is_none());
+            for node in state.iter().flat_map(|state| &state.replicas).filter(|node| **node != self.node) {
+                by_node.entry(*node).or_default().push(id);
+            }
+        }
+        by_node
     }
 
     /// See [`Self::work`] for the result.
@@ -103,43 +127,47 @@ impl Disks {
                 break;
             }
             let Some(topic) = image.topic_by_id(id.topic) else { continue };
-            match self.with_state(|state| state.next_step(id, self.node, image, &cordoned)) {
-                None => {}
-                Some(Step::Wait(disk, why)) => {
+            let Some((disk, lost)) = self.with_state(|state| state.lost(id, self.node, image, &cordoned)) else {
+                continue;
+            };
+            match self.advance(id, Some(lost), None).await {
+                Some(Step::Wait(why)) => {
                     stuck.entry(disk).or_insert_with(|| format!("{}-{} {why}", topic.name, id.partition));
                 }
                 Some(Step::Leave(epoch)) => counted_on.push((id, epoch)),
-                Some(Step::Refill { target, is_given_up }) => self.table.refill(id, target, is_given_up).await,
+                _ => {}
             }
         }
         counted_on
     }
 
+    /// Also ends promotions.
     pub(super) async fn remove_former_logs(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) {
-        let former = self.engines().disk_state().map(|state| state.former.clone()).unwrap_or_default();
-        let mut due = Vec::new();
-        for (id, number) in former {
-            if self.may_remove_former(image, id) {
-                due.push((id, number));
-            } else if let Some(topic) = image.kept_topic(id.topic)
-                && self.with_state(|state| state.is_draining(number))
-            {
-                stuck.entry(number).or_insert_with(|| {
-                    format!("a log of the deleted topic {} stays until that is restored or erased", topic.name)
-                });
-            }
-        }
-        for (id, number) in due.into_iter().take(REMOVALS_MAX) {
-            let Some(state) = image.replica_of(self.node, id) else {
-                self.engines().note_unnamed_former(id, number).await;
+        let (former, mut all) = self.with_state(|state| {
+            let promoted = state.places.iter().filter(|(_, entry)| entry.promoted_from.is_some());
+            (state.former.clone(), BTreeSet::from_iter(promoted.map(|(id, _)| id)))
+        });
+        all.extend(former.iter().map(|(id, _)| *id));
+        let last = *self.last_visited.lock().await;
+        let (earlier, later): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| *id <= last);
+        for id in later.into_iter().chain(earlier).take(VISITS_MAX) {
+            *self.last_visited.lock().await = id;
+            let disks = Vec::from_iter(former.range((id, 0)..=(id, Number::MAX)).map(|(_, number)| *number));
+            let Some(topic) = image.existing_or_kept(id.topic).filter(|_| image.replica_of(self.node, id).is_some())
+            else {
+                for number in disks {
+                    self.engines().note_unnamed_former(id, number).await;
+                }
                 continue;
             };
-            // The other replicas of a deleted topic may have lost records, too.
-            let relies_on_others = image.kept_topic(id.topic).is_some() && !state.elr.contains(&self.node);
-            // After an unclean election, the replica is in sync without all records.
-            let may_be_last = state.is_only_copy(self.node) || state.unclean_epoch.is_some() || relies_on_others;
-            if let Err(why) = self.engines().remove_former(id, number, may_be_last).await {
-                tracing::warn!(log = %id, "a former log of a replica cannot be removed; retrying: {}", with_causes(&why));
+            let Some(Step::Wait(why)) = self.advance(id, None, None).await else { continue };
+            for number in disks.into_iter().filter(|number| self.with_state(|state| state.is_draining(*number))) {
+                stuck.entry(number).or_insert_with(|| match why {
+                    Wait::NotInSync(_) if topic.undo.deleted.is_some() => {
+                        format!("a log of the deleted topic {} stays until that is restored or erased", topic.name)
+                    }
+                    _ => format!("{}-{} {why}", topic.name, id.partition),
+                });
             }
         }
     }

@@ -5,6 +5,7 @@ use super::copying::{Compared, Stopped};
 use super::report::Phase;
 use super::task::Task;
 use crate::engines::paired_log::{NamedLog, PairedLog};
+use chronik_core::copies::choice::Step;
 use chronik_core::ids::Offset;
 use chronik_core::wal::Wal;
 
@@ -48,9 +49,11 @@ impl Task {
         }
         if self.shadowed.is_some() {
             from = self.check_replaced_leftovers(wanted, log, second, from).await?;
-        } else if self.patches.is_none() && from < second.log.state().end && self.has_damage() {
-            // It may have the only intact copy of the damaged records.
-            return Err(Stopped::Failed("it is not truncated before the damage of the serving log is repaired".into()));
+        } else if self.patches.is_none() && from.max(second.log.state().start) < second.log.state().end {
+            // It may have the only intact copy of records.
+            let Step::Truncate(_) = self.next_step(wanted, log, Some(from)).await? else {
+                return Err(Stopped::Outdated);
+            };
         }
         self.forget_compared_from(from);
         if self.missed.is_none() {

@@ -25,6 +25,7 @@ mod task;
 pub(crate) use patches::Patches;
 
 use super::Partition;
+use super::spares::Spares;
 use super::table::Assignment;
 use crate::engines::Engines;
 use crate::engines::pairing::Timings;
@@ -71,6 +72,7 @@ struct Entry {
 pub struct SecondLogs {
     engines: Arc<Engines>,
     runtime: Runtime,
+    spares: Arc<Spares>,
     entries: Mutex<BTreeMap<LogId, Entry>>,
     /// One log at a time is copied or compared, which bounds memory and load.
     turn: Semaphore,
@@ -81,9 +83,9 @@ pub struct SecondLogs {
 }
 
 impl SecondLogs {
-    pub(super) fn new(engines: Arc<Engines>, runtime: Runtime) -> Arc<Self> {
+    pub(super) fn new(engines: Arc<Engines>, runtime: Runtime, spares: Arc<Spares>) -> Arc<Self> {
         let (entries, turn, free_bytes_min) = (Mutex::default(), Semaphore::new(1), AtomicU64::new(0));
-        Arc::new(Self { engines, runtime, entries, turn, replacing: Mutex::default(), free_bytes_min })
+        Arc::new(Self { engines, runtime, spares, entries, turn, replacing: Mutex::default(), free_bytes_min })
     }
 
     /// `reserve` is the free space below which the serving logs refuse records. Second logs stop long before.

@@ -14,6 +14,8 @@ use crate::partitions::Partition;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
+use chronik_core::copies::choice::{Facts, Moving, Step, Wait};
+use chronik_core::copies::cover::Covered;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::second_engine::{SecondEngine, Shadow};
@@ -175,18 +177,10 @@ impl Task {
         self.target.clone_from(&place);
         let target = place.as_ref();
         let copies = Copies::of(&engines, self.id);
-        for other in copies.listed().iter().filter(|other| **other != serving && Some(*other) != target) {
+        if copies.listed().iter().any(|other| *other != serving && Some(other) != target) {
             self.all.runtime.sleep(PAUSE).await;
-            self.check(wanted, log)?;
-            // That log may have the only intact copy of damaged records.
-            while self.has_damage() {
-                self.all.runtime.sleep(TICK).await;
-                self.check(wanted, log)?;
-            }
-            log.forget_copy().await;
-            engines.delete_copy_in(other, self.id, log).await.map_err(failed)?;
-            tracing::info!(topic = wanted.topic, partition = self.id.partition, "the log in {other} was deleted");
         }
+        while !matches!(self.next_step(wanted, log, None).await?, Step::Serve | Step::Copy(_)) {}
         let second = match (target, shadow) {
             (Some(target), _) => {
                 // An existing copy is opened without room too, so that it can be marked.
@@ -199,6 +193,42 @@ impl Task {
             (None, None) => return Ok(()),
         };
         self.fill(wanted, log, second).await
+    }
+
+    /// Returns the next step for the replica's other logs, once no test for cover runs. One for a spare has been carried out.
+    pub(super) async fn next_step(
+        &self,
+        wanted: &Wanted,
+        log: &PairedLog,
+        differs_from: Option<Offset>,
+    ) -> Result<Step, Stopped> {
+        loop {
+            self.check(wanted, log)?;
+            let Some(facts) = self.all.spares.facts(self.id).await else {
+                self.all.runtime.sleep(TICK).await;
+                continue;
+            };
+            let works = facts.works && self.partition().is_none_or(|partition| !partition.has_failed());
+            let facts = Facts { works, moving: Some(Moving { to: self.target.clone(), differs_from }), ..facts };
+            let step = self.all.spares.advance(self.id, &Facts { is_promoted: false, ..facts }).await;
+            match step {
+                Step::Wait(why @ (Wait::Failed(..) | Wait::CannotSetAside(_))) => {
+                    return Err(Stopped::Failed(format!("the replica {why}")));
+                }
+                Step::Wait(Wait::Repair(_)) if differs_from.is_some() => {
+                    return Err(Stopped::Failed(
+                        "it is not truncated before the damage of the serving log is repaired".into(),
+                    ));
+                }
+                Step::Verify(_) | Step::Wait(_) => self.all.runtime.sleep(TICK).await,
+                Step::Delete(_) | Step::SetAside(_) | Step::Unlist(_) => {
+                    // The step is repeated if it had no effect.
+                    self.all.runtime.sleep(TICK / 10).await;
+                    return Ok(step);
+                }
+                _ => return Ok(step),
+            }
+        }
     }
 
     /// Moves the replica to the built-in engine, and deletes the damaged log. The next [`Self::attempt`] moves it back.
@@ -227,9 +257,10 @@ impl Task {
             _ => return,
         };
         self.all.runtime.sleep(PAUSE).await;
-        if log.serving().place != *unused && Copies::of(&self.all.engines, self.id).listed().contains(unused) {
-            log.forget_copy().await;
-            let _next_attempt_checks_it = self.all.engines.delete_copy_in(unused, self.id, log).await;
+        // The rebuild has read the one log to write the other.
+        let copies = Copies::of(&self.all.engines, self.id);
+        if let Some(copy) = copies.list().await.copies.iter().find(|copy| copy.place == *unused) {
+            let _next_attempt_checks_it = copies.delete(copy, &Covered::by_comparison(copy, Default::default())).await;
         }
     }
 
@@ -262,6 +293,8 @@ impl Task {
         self.settled(wanted, log).await?;
         self.missed = None;
         self.check_leftovers(wanted, log, &second).await?;
+        self.all.spares.forget(self.id, &second.place);
+        let former = log.serving().place;
         let pairing = self.catch_up(wanted, log, &second).await?;
         let limit = if self.shadowed.is_some() { ANSWER_WITHIN } else { DELAY_MAX };
         let runtime = self.all.runtime.clone();
@@ -278,6 +311,9 @@ impl Task {
         });
         let outcome = self.follow(wanted, log, second, &pairing).await;
         watch.abort();
+        if outcome.is_ok() && log.serving().place != former {
+            self.all.spares.note_compared(self.id, former);
+        }
         outcome
     }
 
@@ -357,10 +393,6 @@ impl Task {
     pub(super) fn forget_compared_from(&mut self, offset: Offset) {
         self.compared = self.compared.min(offset);
         self.once_compared = self.once_compared.min(offset);
-    }
-
-    pub(super) fn has_damage(&self) -> bool {
-        self.partition().is_some_and(|partition| partition.damage_list().holds(self.id))
     }
 
     pub(super) fn both<'a>(&'a self, log: &'a PairedLog, second: &'a NamedLog) -> Both<'a> {

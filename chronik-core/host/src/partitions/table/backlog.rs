@@ -128,7 +128,7 @@ impl PartitionTable {
         partition.set_tier(wanted.tier);
         partition.set_mirrored(wanted.mirrored);
         partition.note_missing_segments(wanted.is_only_copy);
-        partition.apply_role(wanted.role_change);
+        partition.apply_role(self.unless_promoted(wanted.id, wanted.role_change));
         // The change may end the reason for which a higher value stays stored.
         partition.list_watermark();
         partition.abort_after_restore();

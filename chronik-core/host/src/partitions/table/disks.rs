@@ -1,11 +1,18 @@
 //! What [`crate::partitions::disks`] needs of the table.
 
-use super::PartitionTable;
-use crate::engines::Unsynced;
+use super::backlog::report;
+use super::opening::Opening;
+use super::{Assignment, PartitionTable};
+use crate::engines::copies::Copies;
+use crate::engines::spares::Relocation;
+use crate::engines::{LogError, Unsynced};
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
+use chronik_core::copies::choice::Replica;
 use chronik_core::disks::Number;
-use chronik_core::ids::LogId;
+use chronik_core::driver::{Part, RoleChange};
+use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{OpenMode, OpenOptions, Wal};
@@ -46,31 +53,96 @@ impl PartitionTable {
         self.kept.is_missing(id) || self.engines.lacks_disk(id)
     }
 
-    /// Lets a replica of an offline disk continue on another one, if nothing depends on its records or they are given up.
-    pub(in crate::partitions) async fn refill(&self, id: LogId, target: Option<Number>, is_given_up: bool) {
+    /// Lets a replica of an offline disk continue on these, if nothing depends on its records or they are given up.
+    pub(in crate::partitions) async fn refill(&self, id: LogId, disks: Vec<Number>, is_given_up: bool) {
+        let choose = |wanted: &Assignment| {
+            let is_allowed = if wanted.is_only_copy { is_given_up } else { self.is_replaced(wanted) };
+            let next_epoch = LeaderEpoch(wanted.role_change.epoch.0.saturating_add(1));
+            let why = if wanted.is_only_copy { Relocation::GivenUp(next_epoch) } else { Relocation::Refill };
+            (is_allowed && self.is_out_of_service(id)).then_some(why)
+        };
+        self.relocate(id, disks, choose, "the replica continues without its offline disk").await;
+    }
+
+    /// Lets a spare serve an only copy that was given up, or a partition that still has no leader in this epoch.
+    pub(in crate::partitions) async fn promote(
+        &self,
+        id: LogId,
+        (disk, start): (Number, Offset),
+        replica: &Replica,
+    ) -> Result<(), LogError> {
+        Copies::of(&self.engines, id).prepare(&Place::Disk(disk), start).await?;
+        if replica.is_only_copy {
+            self.refill(id, vec![disk], true).await;
+            return Ok(());
+        }
+        let choose =
+            |wanted: &Assignment| (wanted.role_change.epoch == replica.leader_epoch).then_some(Relocation::Promotion);
+        self.relocate(id, vec![disk], choose, "a spare log was promoted, and takes part in the election").await;
+        Ok(())
+    }
+
+    /// Lets a replica with a promoted log follow another leader, with its log on these disks.
+    pub(in crate::partitions) async fn end_promotion(&self, id: LogId, disks: Vec<Number>) {
+        let choose = |_: &Assignment| self.engines.disk_state()?.places.promoted_from(id).map(|_| Relocation::Refill);
+        self.relocate(id, disks, choose, "another node leads, so the promotion of a spare log has ended").await;
+    }
+
+    /// Lets the promoted log of a replica stay.
+    pub(in crate::partitions) fn confirm_promotion(&self, id: LogId) {
+        if let Some(mut state) = self.engines.disk_state() {
+            state.places.change(id, |entry| entry.promoted_from = None);
+        }
+    }
+
+    /// A promoted log may lead, but follows no leader: it may have missed the deletion of keys.
+    pub(super) fn unless_promoted(&self, id: LogId, mut role: RoleChange) -> RoleChange {
+        if self.engines.disk_state().is_some_and(|state| state.places.promoted_from(id).is_some()) {
+            match &mut role.part {
+                Part::Follow { leader, .. } => *leader = None,
+                Part::Lead { .. } => self.confirm_promotion(id),
+            }
+        }
+        role
+    }
+
+    /// Closes the replica, and lets it be opened on these disks. `choose` may refuse that for its latest assignment.
+    async fn relocate(
+        &self,
+        id: LogId,
+        disks: Vec<Number>,
+        choose: impl FnOnce(&Assignment) -> Option<Relocation>,
+        message: &str,
+    ) {
         let _guard = self.assigning.lock().await;
         let _claim = self.claim(&[id]);
-        let Some(wanted) = lock(&self.wanted).get(&id).cloned() else { return };
-        let is_allowed = if wanted.is_only_copy { is_given_up } else { self.is_replaced(&wanted) };
-        if !is_allowed || !self.is_out_of_service(id) || self.is_stopping.load(Ordering::Relaxed) {
-            return;
-        }
-        // A failed only copy stays until its log is reopened, since it must not lead again in the same epoch.
-        if !wanted.is_only_copy {
-            lock(&self.unopened).insert(id, None);
-            self.remove(id);
-            lock(&self.retries).refilling.insert(id);
-        }
+        let (wanted, why) = {
+            // No role is applied between the choice and the removal.
+            let _in_order = lock(&self.backlog);
+            let Some(wanted) = lock(&self.wanted).get(&id).cloned() else { return };
+            let Some(why) = choose(&wanted).filter(|_| !self.is_stopping.load(Ordering::Relaxed)) else { return };
+            // A failed only copy stays until its log is reopened, since it must not lead again in the same epoch.
+            if !wanted.is_only_copy {
+                // A replica that is listed as offline would miss the election.
+                if why == Relocation::Refill {
+                    lock(&self.unopened).insert(id, None);
+                    lock(&self.retries).refilling.insert(id);
+                } else {
+                    lock(&self.retries).forget(id);
+                }
+                self.remove(id);
+            }
+            (wanted, why)
+        };
         self.totals().damage.forget(id);
         // If its topic was restored, the new log need not reach as far as the one that was kept.
         self.kept.forget(id);
-        self.engines.relocate(id, target, wanted.is_only_copy).await;
-        tracing::warn!(
-            topic = wanted.topic,
-            partition = id.partition,
-            "the replica continues without its offline disk"
-        );
+        Copies::of(&self.engines, id).relocate(disks, why).await;
+        tracing::warn!(topic = wanted.topic, partition = id.partition, "{message}");
         self.retry_now(id);
+        if why == Relocation::Promotion {
+            report(self.open(vec![(wanted, Opening::Existing)]).await);
+        }
     }
 
     /// Starts the task that moves an open replica, unless it runs.
@@ -97,7 +169,8 @@ impl PartitionTable {
         };
         kept.settle(&self.engines, id, self.runtime().wall()).await;
         let config = &topic.config;
-        if self.engines.is_settled(id, &config.storage) {
+        // Former logs are compared with the open log.
+        if self.engines.is_settled(id, &config.storage) && Copies::of(&self.engines, id).former().is_empty() {
             if let Some(log) = open {
                 let _is_checked_at_a_restore = Pending::start(|done| log.close(done)).await;
                 self.engines.release(id);

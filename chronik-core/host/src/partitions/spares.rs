@@ -1,0 +1,181 @@
+//! Collects the facts about a replica's logs for [`chronik_core::copies::choice`], and carries out the steps for its spares.
+
+use super::cover::{Covers, Question};
+use super::totals::Totals;
+use crate::engines::copies::{Copies, Listing};
+use crate::engines::{Engines, LogError};
+use crate::runtime::{Runtime, lock};
+use chronik_core::causes::with_causes;
+use chronik_core::copies::choice::{Facts, Replica, Step, Test, Tried, Wait, next_step};
+use chronik_core::copies::cover::{Covered, Uncovered};
+use chronik_core::copies::{Copy, Place};
+use chronik_core::ids::{LeaderEpoch, LogId};
+use chronik_core::time::Monotonic;
+use chronik_core::wal::EngineError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Tests that read at the same time. Each holds two pieces of 1 MiB.
+const TESTS_MAX: usize = 4;
+/// How long the result of a test counts, and how long a test waits after a failure or at damage.
+const RESULT_LASTS: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_secs(3);
+
+/// What is known about the cover of one spare.
+enum Known {
+    Testing,
+    Tested(Test, Result<Covered, Uncovered>),
+    Compared(LeaderEpoch),
+    Failed(String),
+}
+
+type ByPlace = BTreeMap<Place, (Known, Monotonic)>;
+
+pub(crate) struct Spares {
+    engines: Arc<Engines>,
+    runtime: Runtime,
+    totals: Arc<Totals>,
+    covers: Arc<Covers>,
+    /// At most one entry for each spare, with the time at which it ends.
+    known: Mutex<BTreeMap<LogId, ByPlace>>,
+    without_remains: Mutex<BTreeSet<Place>>,
+    turns: Semaphore,
+}
+
+fn counts((known, until): &(Known, Monotonic), now: Monotonic) -> bool {
+    matches!(known, Known::Testing) || now < *until
+}
+
+impl Spares {
+    pub(super) fn new(engines: Arc<Engines>, runtime: Runtime, totals: Arc<Totals>, covers: Arc<Covers>) -> Arc<Self> {
+        let turns = Semaphore::new(TESTS_MAX);
+        Arc::new(Self {
+            engines,
+            runtime,
+            totals,
+            covers,
+            known: Mutex::default(),
+            without_remains: Mutex::default(),
+            turns,
+        })
+    }
+
+    /// `None` if the node no longer has the replica.
+    fn replica(&self, id: LogId) -> Option<Replica> {
+        match self.engines.metadata() {
+            Some((node, image)) => Replica::of(&image, node, id),
+            None => Some(Replica { is_only_copy: true, is_in_sync: true, ..Replica::default() }),
+        }
+    }
+
+    /// What the metadata, the disks and the logs show. The caller adds its own task, and whether the replica is offline.
+    pub(super) async fn facts(&self, id: LogId) -> Option<Facts> {
+        let logs = Copies::of(&self.engines, id);
+        let mut gone = [logs.listed(), logs.former()].concat();
+        let Listing { copies, mut unexamined } = logs.list().await;
+        let mut facts = Facts { replica: self.replica(id)?, works: logs.serving().is_some(), ..Facts::default() };
+        if let Some(state) = self.engines.disk_state() {
+            unexamined.retain(|(place, _)| place.disk().is_none_or(|number| state.is_online(number)));
+            facts.full.extend(state.disks.keys().copied().filter(|number| state.is_full(*number)).map(Place::Disk));
+            facts.is_promoted = state.places.promoted_from(id).is_some();
+            facts.replica.lossy_epoch = facts.replica.lossy_epoch.max(state.places.lossy_epoch(id));
+        }
+        let places = || copies.iter().map(|copy| &copy.place).chain(unexamined.iter().map(|(place, _)| place));
+        gone.retain(|place| places().all(|other| other != place));
+        Some(Facts { copies, gone, unexamined: unexamined.pop(), has_damage: self.totals.damage.holds(id), ..facts })
+    }
+
+    fn tried(&self, id: LogId, has_damage: bool) -> Tried {
+        let without_remains = Vec::from_iter(lock(&self.without_remains).iter().cloned());
+        let mut tried = Tried { without_remains, ..Tried::default() };
+        let (mut all, now) = (lock(&self.known), self.runtime.monotonic());
+        let Some(known) = all.get_mut(&id) else { return tried };
+        known.retain(|_, entry| counts(entry, now) && (!has_damage || matches!(entry.0, Known::Testing)));
+        for (place, (known, _)) in known {
+            match known {
+                Known::Tested(test, result) => tried.tests.push((test.clone(), result.clone())),
+                Known::Compared(epoch) => tried.compared = Some((place.clone(), *epoch)),
+                Known::Testing | Known::Failed(_) => {}
+            }
+        }
+        tried
+    }
+
+    fn note(&self, id: LogId, place: Place, known: Known, lasts: Duration) {
+        let (mut all, now) = (lock(&self.known), self.runtime.monotonic());
+        all.retain(|_, known| known.values().any(|entry| counts(entry, now)));
+        all.entry(id).or_default().insert(place, (known, now + lasts));
+    }
+
+    /// A move has compared the log in this place with the serving one, and has handed over.
+    pub(super) fn note_compared(&self, id: LogId, place: Place) {
+        if let Some(replica) = self.replica(id) {
+            self.note(id, place, Known::Compared(replica.leader_epoch), RESULT_LASTS);
+        }
+    }
+
+    /// Forgets the results for a log that is about to be written, or is gone.
+    pub(super) fn forget(&self, id: LogId, place: &Place) {
+        if let Some(known) = lock(&self.known).get_mut(&id) {
+            known.retain(|other, (known, _)| other != place || matches!(known, Known::Testing));
+        }
+    }
+
+    /// Returns the next step. It has begun a [`Step::Verify`], and has done a [`Step::Unlist`], [`Step::Delete`] or
+    /// [`Step::SetAside`]. The caller carries out the others.
+    pub(super) async fn advance(self: &Arc<Self>, id: LogId, facts: &Facts) -> Step {
+        let step = next_step(facts, &self.tried(id, facts.has_damage));
+        let place = match &step {
+            Step::Verify(Test { place, .. }) | Step::SetAside(place) | Step::Unlist(place) => place,
+            Step::Delete(covered) => covered.place(),
+            _ => return step,
+        };
+        let (logs, copy) = (Copies::of(&self.engines, id), facts.copies.iter().find(|copy| copy.place == *place));
+        let done = match (&step, copy) {
+            (Step::Verify(test), Some(copy)) => return self.verify(id, copy, test),
+            (Step::Delete(covered), Some(copy)) => logs.delete(copy, covered).await,
+            (Step::SetAside(_), Some(copy)) => logs.set_aside(copy).await,
+            _ => logs.unlist(place).await,
+        };
+        match done {
+            Ok(()) => self.forget(id, place),
+            Err(LogError::Engine(EngineError::CannotSetAside)) => {
+                lock(&self.without_remains).insert(place.clone());
+            }
+            Err(why) => return Step::Wait(Wait::Failed(place.clone(), with_causes(&why))),
+        }
+        step
+    }
+
+    /// Begins a test, unless one runs or has just failed.
+    fn verify(self: &Arc<Self>, id: LogId, copy: &Copy, test: &Test) -> Step {
+        match lock(&self.known).get(&id).and_then(|known| known.get(&test.place)) {
+            Some((Known::Testing, _)) => return Step::Verify(test.clone()),
+            Some((Known::Failed(why), _)) => return Step::Wait(Wait::Failed(test.place.clone(), why.clone())),
+            _ => {}
+        }
+        self.note(id, test.place.clone(), Known::Testing, Duration::ZERO);
+        let (spares, copy, asked) = (self.clone(), copy.clone(), test.clone());
+        self.runtime.spawn(async move {
+            let outcome = spares.runtime.tasks().named("spare logs").attempt(spares.test(id, &copy, &asked)).await;
+            let (known, lasts) = match outcome.unwrap_or_else(|_| Err("its test has panicked".into())) {
+                Ok(Err(uncovered)) if uncovered.awaits_repair => (Known::Tested(asked, Err(uncovered)), RETRY_AFTER),
+                Ok(result) => (Known::Tested(asked, result), RESULT_LASTS),
+                Err(why) => (Known::Failed(why), RETRY_AFTER),
+            };
+            spares.note(id, copy.place, known, lasts);
+        });
+        Step::Verify(test.clone())
+    }
+
+    async fn test(&self, id: LogId, copy: &Copy, test: &Test) -> Result<Result<Covered, Uncovered>, String> {
+        let _turn = self.turns.acquire().await;
+        let mut log = None;
+        if copy.is_readable {
+            log = Some(Copies::of(&self.engines, id).open_spare(&copy.place).await.map_err(|why| with_causes(&why))?);
+        }
+        self.covers.test(Question { id, copy, log, from: test.from, peer: test.peer, basis: test.basis }).await
+    }
+}

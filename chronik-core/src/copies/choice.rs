@@ -1,0 +1,354 @@
+//! Chooses the next step for the logs of one replica. The host collects the [`Facts`], carries out the step, and asks again.
+//!
+//! | Order | Case | Steps |
+//! |---|---|---|
+//! | 1 | a spare was promoted | [`Step::Demote`] if another node leads |
+//! | 2 | a loss is accepted | [`Step::Promote`] for the best log |
+//! | 3 | a disk of the replica is lost | [`Step::Leave`], the removal of a spare that is in the way, [`Step::Refill`] |
+//! | 4 | there is a spare | [`Step::Verify`], and then [`Step::Delete`] or [`Step::SetAside`] |
+//! | 5 | the replica moves | [`Step::Truncate`] for a copy that differs, [`Step::Copy`] |
+
+use super::cover::{Basis, Covered, Uncovered};
+use super::mark::Mark;
+use super::{Copy, Kind, Place, best};
+use crate::disks::Number;
+use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use crate::metadata::Image;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Leader {
+    None,
+    #[default]
+    This,
+    Other(NodeId),
+}
+
+/// What the metadata says about the replica.
+#[derive(Clone, Debug, Default)]
+pub struct Replica {
+    pub leader: Leader,
+    pub leader_epoch: LeaderEpoch,
+    /// See [`Basis::lossy_epoch`].
+    pub lossy_epoch: Option<LeaderEpoch>,
+    pub is_only_copy: bool,
+    pub is_in_sync: bool,
+    pub is_eligible: bool,
+    /// An election may still choose it.
+    pub is_counted_on: bool,
+    /// It may have records that its leader lacks.
+    pub is_awaited: bool,
+    /// Its topic is deleted and can be restored, so it cannot catch up.
+    pub is_kept: bool,
+    pub is_registry: bool,
+    pub compacts: bool,
+    /// The store has records, so the start of a log is not that of the partition.
+    pub has_uploads: bool,
+}
+
+impl Replica {
+    pub fn of(image: &Image, node: NodeId, log: LogId) -> Option<Self> {
+        let state = image.replica_of(node, log)?;
+        Some(Self {
+            leader: match state.leader {
+                None => Leader::None,
+                Some(leader) if leader == node => Leader::This,
+                Some(leader) => Leader::Other(leader),
+            },
+            leader_epoch: state.leader_epoch,
+            lossy_epoch: state.unclean_epoch.max(state.uncompared.get(&node).copied()),
+            is_only_copy: state.is_only_copy(node),
+            is_in_sync: state.isr.contains(&node),
+            is_eligible: state.elr.contains(&node),
+            is_counted_on: state.depends_on(node),
+            is_awaited: state.comparison.awaited.contains(&node),
+            is_kept: image.kept_topic(log.topic).is_some(),
+            is_registry: image.schemas_log() == Some(log),
+            compacts: image.existing_or_kept(log.topic)?.config.cleanup_policy.compact,
+            has_uploads: image.pointer(log).is_some_and(|pointer| pointer.has_records()),
+        })
+    }
+}
+
+/// A replica that is out of service, and whose disk has been offline for long enough.
+#[derive(Clone, Copy, Debug)]
+pub struct Lost {
+    pub is_given_up: bool,
+    /// Its topic has the built-in engine.
+    pub needs_disk: bool,
+    /// The disk with room for a new log. One without a spare is preferred.
+    pub target: Option<Number>,
+}
+
+/// What the task of a replica's moves wants. Only that task removes listed spares of an open replica.
+#[derive(Clone, Debug, Default)]
+pub struct Moving {
+    pub to: Option<Place>,
+    /// The log in that place is not that of the serving log from this offset on.
+    pub differs_from: Option<Offset>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    pub replica: Replica,
+    pub copies: Vec<Copy>,
+    /// The places that are recorded for the replica, and have no log or are offline.
+    pub gone: Vec<Place>,
+    /// Why another of its places could not be examined.
+    pub unexamined: Option<(Place, String)>,
+    /// The disks that lack room.
+    pub full: Vec<Place>,
+    /// The serving log is open, and its replica is not offline.
+    pub works: bool,
+    /// The serving log has known damage.
+    pub has_damage: bool,
+    pub lost: Option<Lost>,
+    pub moving: Option<Moving>,
+    /// An operator accepts a loss. It has the highest start that the other nodes know.
+    pub order: Option<Offset>,
+    /// The listed log is a promoted spare, and has not led yet.
+    pub is_promoted: bool,
+}
+
+/// A test for cover.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Test {
+    pub place: Place,
+    pub from: Offset,
+    /// The node that is read. `None` for the serving log.
+    pub peer: Option<NodeId>,
+    pub basis: Basis,
+}
+
+/// The results of recent steps.
+#[derive(Clone, Debug, Default)]
+pub struct Tried {
+    pub tests: Vec<(Test, Result<Covered, Uncovered>)>,
+    /// A move has just compared the log in this place with the serving log, in this epoch.
+    pub compared: Option<(Place, LeaderEpoch)>,
+    /// The engines that cannot set a log aside.
+    pub without_remains: Vec<Place>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Wait {
+    #[error("has no other replica. It waits for its disk, unless that is given up")]
+    OnlyCopy,
+    #[error("is the log of the schema registry, which gets a new one when the node restarts")]
+    Registry,
+    #[error("has no leader to fill it")]
+    NoLeader,
+    #[error("may have records that its leader lacks. It waits for its disk, unless that is given up")]
+    MayBeAhead,
+    #[error("fits on no other disk: each is offline, cordoned, or would be fuller than chronik.move.disk.percent")]
+    NoRoom,
+    #[error(
+        "fits on no other disk, and its spare log in {0} has records that its leader lacks. Make room, or give them up with \
+         `chronik log discard`"
+    )]
+    NoRoomBeside(Place),
+    #[error("keeps its spare log in {0} until it is in sync")]
+    NotInSync(Place),
+    #[error("keeps its spare log in {0} until the damage of the partition is repaired")]
+    Repair(Place),
+    #[error(
+        "has a spare log in {0} with records that the partition lacks, and that engine cannot set it aside. Give them up \
+         with `chronik log discard`"
+    )]
+    CannotSetAside(Place),
+    #[error("has a log in {0} that cannot be used: {1}")]
+    Failed(Place, String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing is left to do.
+    Serve,
+    /// Let the controller stop counting on the replica, unless the partition has left this epoch.
+    Leave(LeaderEpoch),
+    /// Continue with only these disks, which have no spare. The logs on others become former ones.
+    Refill(Vec<Number>),
+    /// Let the spare on this disk serve, without its records below the offset.
+    Promote(Number, Offset),
+    /// Return to the logs from before the promotion.
+    Demote,
+    /// The promoted log stays.
+    Confirm,
+    /// Stop looking for the replica in this place.
+    Unlist(Place),
+    Verify(Test),
+    Delete(Covered),
+    /// Remove the covered end of a move's copy.
+    Truncate(Covered),
+    /// Turn the spare into remains.
+    SetAside(Place),
+    /// Copy the serving log to this place, and hand over.
+    Copy(Place),
+    Wait(Wait),
+}
+
+impl Facts {
+    fn spares(&self) -> impl Iterator<Item = &Copy> {
+        self.copies.iter().filter(|copy| copy.kind == Kind::Spare)
+    }
+
+    fn serving(&self) -> Option<&Copy> {
+        self.copies.iter().find(|copy| copy.kind == Kind::Serving)
+    }
+
+    /// Then the marks decide, since a former log can have a higher mark than a newer log in that engine.
+    fn is_in_other_engine(&self) -> bool {
+        let places = self.copies.iter().map(|copy| &copy.place).chain(self.unexamined.iter().map(|(place, _)| place));
+        places.chain(&self.gone).any(|place| place.disk().is_none())
+    }
+
+    /// The offset below which records are known to be deleted.
+    pub fn start(&self) -> Offset {
+        let known = self.copies.iter().filter(|copy| copy.is_own).map(|copy| copy.start).chain(self.order);
+        known.max().filter(|_| !self.replica.has_uploads).unwrap_or_default()
+    }
+
+    /// `None` unless a spare is the best log.
+    fn promotion(&self) -> Option<Step> {
+        // A damaged log may open after it was salvaged.
+        let damaged = || self.copies.iter().find(|copy| !copy.is_readable);
+        let copy = best(&self.copies).or_else(damaged).filter(|copy| copy.kind == Kind::Spare)?;
+        let disk = copy.place.disk().filter(|_| !self.is_in_other_engine())?;
+        Some(Step::Promote(disk, self.start().min(copy.end)))
+    }
+}
+
+pub fn next_step(facts: &Facts, tried: &Tried) -> Step {
+    let replica = &facts.replica;
+    let is_complete = replica.is_in_sync || replica.is_eligible;
+    if facts.is_promoted && (is_complete || replica.leader != Leader::None) {
+        return if is_complete || replica.leader == Leader::This { Step::Confirm } else { Step::Demote };
+    }
+    let accepts_loss = facts.order.is_some() && replica.leader == Leader::None && !is_complete && !replica.is_only_copy;
+    if accepts_loss && let Some(step) = facts.promotion() {
+        return step;
+    }
+    match (facts.lost, &facts.moving) {
+        (Some(lost), _) => after_loss(facts, tried, lost),
+        (None, Some(moving)) => during_move(facts, tried, moving),
+        (None, None) => {
+            let former = facts.spares().filter(|copy| !copy.is_listed);
+            let steps = Vec::from_iter(former.map(|copy| removal(facts, tried, copy, copy.start)));
+            let is_ready = |step: &&Step| !matches!(step, Step::Wait(_));
+            steps.iter().find(is_ready).or(steps.first()).cloned().unwrap_or(Step::Serve)
+        }
+    }
+}
+
+/// A replica gets an empty log only if another node leads, and nothing depends on its records. An only copy waits for its disk,
+/// until the operator gives that up.
+fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, target }: Lost) -> Step {
+    let replica = &facts.replica;
+    let has_leader = matches!(replica.leader, Leader::Other(_));
+    if replica.is_only_copy && !is_given_up {
+        return Step::Wait(Wait::OnlyCopy);
+    }
+    if replica.is_only_copy && replica.is_registry {
+        return Step::Wait(Wait::Registry);
+    }
+    if let Some((place @ Place::Disk(_), why)) = &facts.unexamined {
+        return Step::Wait(Wait::Failed(place.clone(), why.clone()));
+    }
+    if replica.is_only_copy {
+        if let Some(step) = facts.promotion() {
+            return step;
+        }
+    } else if is_given_up && replica.leader == Leader::None {
+        // The other replicas wait for this one.
+        let step = if replica.is_counted_on { Some(Step::Leave(replica.leader_epoch)) } else { facts.promotion() };
+        return step.unwrap_or(Step::Wait(Wait::NoLeader));
+    } else if !has_leader {
+        return Step::Wait(Wait::NoLeader);
+    } else if !is_given_up && replica.is_awaited {
+        return Step::Wait(Wait::MayBeAhead);
+    }
+    let is_in_other_engine = facts.is_in_other_engine();
+    let stays = |copy: &&Copy| copy.kind == Kind::Serving || copy.is_listed && is_in_other_engine;
+    let disks = Vec::from_iter(facts.copies.iter().filter(stays).filter_map(|copy| copy.place.disk()));
+    let needs_target = disks.is_empty() && needs_disk && facts.serving().is_none();
+    let mut on_disks = facts.spares().filter(|copy| copy.place.disk().is_some());
+    let in_the_way = match target {
+        _ if !needs_target => None,
+        Some(target) => on_disks.find(|copy| copy.place == Place::Disk(target)),
+        None => on_disks.next(),
+    };
+    match in_the_way {
+        None if needs_target && target.is_none() => Step::Wait(Wait::NoRoom),
+        _ if !replica.is_only_copy && replica.is_counted_on => Step::Leave(replica.leader_epoch),
+        Some(copy) if replica.is_only_copy => Step::SetAside(copy.place.clone()),
+        Some(copy) => match removal(facts, tried, copy, copy.start) {
+            Step::SetAside(place) if target.is_none() => Step::Wait(Wait::NoRoomBeside(place)),
+            step => step,
+        },
+        None if disks.is_empty() && !is_in_other_engine => Step::Refill(Vec::from_iter(target)),
+        None => Step::Refill(disks),
+    }
+}
+
+fn during_move(facts: &Facts, tried: &Tried, Moving { to, differs_from }: &Moving) -> Step {
+    let is_other = |place: &Place| Some(place) != to.as_ref();
+    if let Some(place) = facts.gone.iter().find(|place| is_other(place)) {
+        return Step::Unlist(place.clone());
+    }
+    if let Some((place, why)) = facts.unexamined.clone() {
+        return Step::Wait(Wait::Failed(place, why));
+    }
+    if let Some(copy) = facts.spares().find(|copy| copy.is_listed && is_other(&copy.place)) {
+        // No move has created that log.
+        let is_unrelated = facts.serving().is_some_and(|log| log.mark == Mark::None);
+        return if is_unrelated { Step::Unlist(copy.place.clone()) } else { removal(facts, tried, copy, copy.start) };
+    }
+    let Some(to) = to else { return Step::Serve };
+    match (facts.spares().find(|copy| copy.place == *to), differs_from) {
+        (Some(copy), _) if !copy.is_listed || !copy.is_readable => removal(facts, tried, copy, copy.start),
+        (Some(copy), Some(from)) => match removal(facts, tried, copy, *from) {
+            Step::Delete(covered) => Step::Truncate(covered),
+            step => step,
+        },
+        _ => Step::Copy(to.clone()),
+    }
+}
+
+/// The next step towards the removal of a spare's records from this offset on.
+fn removal(facts: &Facts, tried: &Tried, copy: &Copy, from: Offset) -> Step {
+    let (replica, place) = (&facts.replica, copy.place.clone());
+    let has_own_cover = facts.works && (replica.is_in_sync || replica.is_kept);
+    // Otherwise the spare stays until the serving log has its records, because the other replicas may still be lost.
+    let is_in_the_way = facts.lost.is_some() || facts.full.contains(&place);
+    let peer = match replica.leader {
+        _ if has_own_cover => None,
+        Leader::Other(leader) if is_in_the_way && !replica.is_awaited => Some(leader),
+        _ if facts.works && copy.is_listed => None,
+        _ => return Step::Wait(Wait::NotInSync(place)),
+    };
+    if facts.has_damage {
+        return Step::Wait(Wait::Repair(place));
+    }
+    if tried.compared == Some((place.clone(), replica.leader_epoch)) {
+        return Step::Delete(Covered::by_comparison(copy, replica.leader_epoch));
+    }
+    let has_remains = !tried.without_remains.contains(&place);
+    let has_all = peer.is_some() || replica.is_in_sync && has_own_cover || replica.is_kept && replica.is_eligible;
+    // No other replica shows whether an only copy has lost its end.
+    let may_have_lost_end = replica.is_only_copy && (has_remains || !copy.is_listed);
+    let was_replaced = facts.serving().is_some_and(|log| log.mark.has_replaced(copy.mark));
+    let basis = Basis {
+        leader_epoch: replica.leader_epoch,
+        lossy_epoch: replica.lossy_epoch,
+        is_complete: has_all && !may_have_lost_end && !was_replaced,
+        compacts: replica.compacts,
+    };
+    let test = Test { place: place.clone(), from, peer, basis };
+    match tried.tests.iter().find(|(earlier, _)| *earlier == test).map(|(_, result)| result) {
+        Some(Ok(covered)) if covered.holds(copy, replica.leader_epoch) => Step::Delete(covered.clone()),
+        None | Some(Ok(_)) => Step::Verify(test),
+        Some(Err(uncovered)) if uncovered.awaits_repair && !replica.is_kept => Step::Wait(Wait::Repair(place)),
+        Some(Err(_)) if !has_own_cover && facts.lost.is_none() => Step::Wait(Wait::NotInSync(place)),
+        Some(Err(_)) if has_remains => Step::SetAside(place),
+        Some(Err(_)) => Step::Wait(Wait::CannotSetAside(place)),
+    }
+}

@@ -12,6 +12,7 @@ mod bind;
 mod client_port;
 mod clients;
 mod copies;
+mod data_directory;
 mod kerberos;
 mod monitoring;
 mod open;
@@ -29,6 +30,7 @@ use crate::cluster::{self, StartOptions};
 use crate::config::reach::Advertised;
 use crate::config::{Config, Listener};
 use crate::faults::{self, Control};
+use chronik_core::problems::Refused;
 use chronik_host::cluster::heartbeat::RegistrationError;
 use chronik_host::metadata;
 use chronik_host::metadata::super_users::NoSuperUser;
@@ -94,6 +96,12 @@ pub enum ServeError {
     #[doc(hidden)]
     #[error("{0}")]
     Kerberos(String),
+    #[doc(hidden)]
+    #[error("the disks cannot be used")]
+    Disks(#[source] Refused),
+    #[doc(hidden)]
+    #[error("the broker stops")]
+    DataDirectory(#[source] Refused),
 }
 
 /// The running parts, for the message at startup.
@@ -129,6 +137,8 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
     announce: impl FnOnce(&Config, &Up),
 ) -> Result<(), ServeError> {
+    let (config, second_names) = assemble::disks::without_second_names(&config);
+    second_names.iter().for_each(|name| tracing::warn!("storage.disks {name}"));
     let (stop, stopped) = oneshot::channel();
     let (ready, up) = oneshot::channel();
     let stopping = async {
@@ -197,7 +207,10 @@ async fn phases(
     let is_clean = failure.is_none() && bound.runtime.tasks().fatal().is_none();
     opened.running.broker.partitions.end_fetch_waits();
     serving.close(config, &mut bound).await;
-    opened.close(is_clean).await?;
+    if let Err(why) = opened.close(is_clean).await {
+        // A failed disk also fails the closing.
+        return Err(failure.unwrap_or(why));
+    }
     bound.close().await;
     failure.map_or(Ok(()), Err)
 }

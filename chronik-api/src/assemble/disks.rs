@@ -1,23 +1,33 @@
 //! The directories of `storage.disks` on the file system. [`chronik_host::engines::disks`] decides what becomes of them.
 
+mod names;
+
+pub(crate) use names::{forget_mistaken_disk, without_second_names};
+
 use super::notes::{NoteFiles, replace};
 use super::{LOGS_DIRECTORY, Purpose, engines_on_disks, segment_engine_with, segment_options};
 use crate::config::Config;
 use chronik_core::causes::with_causes;
 use chronik_core::disks::DiskState;
 use chronik_core::ids::NodeId;
+use chronik_core::problems::Refused;
 use chronik_core::wal::WalEngine;
+use chronik_host::engines::disks::past;
 use chronik_host::engines::disks::{self, Directory, Examined, IDENTITY_FILE, Setup};
 use chronik_host::engines::notes::{self, Content, DISK_COUNTERS, DISKS, MARKED_LOGS};
+use chronik_host::metadata::METADATA_LOG;
 use chronik_host::metadata::settings::absolute;
 use chronik_host::runtime::lock;
 use chronik_storage_segment::SegmentOptions;
+use chronik_storage_segment::disk::HostDisk;
 use chronik_storage_segment::threads::ThreadPools;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
 
 struct HostDirectory {
     path: String,
@@ -29,8 +39,22 @@ struct HostDirectory {
     marked: Mutex<Option<Arc<[String]>>>,
 }
 
-fn file_system(path: &Path) -> Option<u64> {
-    fs::metadata(path).ok().map(|metadata| metadata.dev())
+/// The results of a job for each disk. Each runs on a thread of its own, and has no result if it takes longer than `limit`.
+fn on_each<D: Send + 'static, T: Send + 'static>(disks: Vec<D>, limit: Duration, job: fn(D) -> T) -> Vec<Option<T>> {
+    let began = Instant::now();
+    let start = |disk| {
+        let (sender, receiver) = mpsc::channel();
+        let _then_has_no_result =
+            thread::Builder::new().name("disk".into()).spawn(move || drop(sender.send(job(disk))));
+        receiver
+    };
+    let running = Vec::from_iter(disks.into_iter().map(start));
+    running.iter().map(|result| result.recv_timeout(limit.saturating_sub(began.elapsed())).ok()).collect()
+}
+
+/// How long a check that each start makes waits for a disk that hangs.
+fn short_limit(config: &Config) -> Duration {
+    config.storage.disk_timeout_ms.duration() / 4
 }
 
 impl Directory for HostDirectory {
@@ -40,7 +64,7 @@ impl Directory for HostDirectory {
 
     /// A thread of the runtime would keep the process from ending while the disk hangs.
     fn run(&self, job: Box<dyn FnOnce() + Send>) {
-        if let Err(why) = std::thread::Builder::new().name("disk".into()).spawn(job) {
+        if let Err(why) = thread::Builder::new().name("disk".into()).spawn(job) {
             tracing::warn!(path = self.path, "a disk is not tested now, because no thread can be started: {why}");
         }
     }
@@ -57,6 +81,9 @@ impl Directory for HostDirectory {
     }
 
     fn create(&self) -> io::Result<()> {
+        if HostDisk::is_in_use(&self.logs) {
+            return Err(io::Error::other("this node uses it under another name, or another process uses it"));
+        }
         let missing = Vec::from_iter(self.logs.ancestors().take_while(|directory| !directory.is_dir()));
         fs::create_dir_all(&self.logs)?;
         missing.into_iter().filter_map(Path::parent).try_for_each(|parent| File::open(parent)?.sync_all())
@@ -78,7 +105,11 @@ impl Directory for HostDirectory {
     }
 
     fn file_system(&self) -> Option<u64> {
-        file_system(&self.logs)
+        HostDisk::filesystem_of(&self.logs)
+    }
+
+    fn volume(&self) -> Option<u64> {
+        fs::metadata(&self.logs).ok().map(|metadata| metadata.dev())
     }
 
     fn start_engine(&self) -> Result<Arc<dyn WalEngine>, String> {
@@ -111,25 +142,24 @@ fn directories(config: &Config, marked: Option<Arc<[String]>>) -> Vec<Arc<dyn Di
     config.further_disks().into_iter().map(directory).collect()
 }
 
-/// Refuses a further disk that is mounted in the place of the data directory.
-fn check_data_dir(config: &Config) -> Result<(), String> {
+/// See [`past`].
+fn check_single(config: &Config, directories: &[Arc<dyn Directory>]) -> Result<(), Refused> {
     let data_dir = &config.node.data_dir;
-    if data_dir.join(LOGS_DIRECTORY).join(IDENTITY_FILE).exists() {
-        return Err(format!(
-            "{} has {LOGS_DIRECTORY}/{IDENTITY_FILE}, so it is a further disk and has no metadata. Mount the data directory \
-             there, or correct node.data_dir",
-            data_dir.display()
-        ));
-    }
-    Ok(())
+    let has_metadata = data_dir.join(LOGS_DIRECTORY).join(METADATA_LOG.to_string()).exists();
+    // No later step would notice a missing data directory.
+    let limit = if has_metadata { short_limit(config) } else { config.storage.disk_timeout_ms.duration() };
+    past::check_single(&NoteFiles(data_dir.clone()), NodeId(config.node.id), has_metadata, || {
+        let found = on_each(directories.to_vec(), limit, |directory| past::look(&*directory));
+        directories.iter().map(|directory| directory.path().to_owned()).zip(found).collect()
+    })
 }
 
 /// `None` if the node has, and had, only its data directory. It changes nothing, and must precede all changes of the start.
-pub(crate) fn setup(config: &Config) -> Result<Option<Setup>, String> {
+pub(crate) fn setup(config: &Config) -> Result<Option<Setup>, Refused> {
     if !config.has_data_dir() {
         return Ok(None);
     }
-    check_data_dir(config)?;
+    names::check_data_dir(config)?;
     let data_dir = &config.node.data_dir;
     if config.further_disks().is_empty() && ![DISKS, DISK_COUNTERS].iter().any(|note| data_dir.join(note).exists()) {
         return Ok(None);
@@ -138,11 +168,16 @@ pub(crate) fn setup(config: &Config) -> Result<Option<Setup>, String> {
         Ok(Content::Intact(marked)) => Some(marked.into()),
         _ => None,
     };
+    let directories = directories(config, marked);
+    // A running broker raises the counters while they are read.
+    if !config.is_cluster() && !super::is_in_use(config) {
+        check_single(config, &directories)?;
+    }
     Ok(Some(Setup {
         data_dir: absolute(data_dir),
-        data_file_system: Path::new(&absolute(data_dir)).ancestors().find_map(file_system),
+        data_file_system: Path::new(&absolute(data_dir)).ancestors().find_map(HostDisk::filesystem_of),
         is_data_dir_listed: config.log_dirs().len() > config.further_disks().len(),
-        directories: directories(config, marked),
+        directories,
     }))
 }
 
@@ -150,12 +185,14 @@ pub(crate) fn setup(config: &Config) -> Result<Option<Setup>, String> {
 pub(crate) fn have_logs(config: &Config) -> Result<bool, String> {
     match disks::lists_replicas(&NoteFiles(config.node.data_dir.clone())) {
         Some(has_replicas) => Ok(has_replicas),
-        None => Ok(examine(config)?.iter().any(|disk| !disk.logs.is_empty())),
+        None => Ok(examine(config).map_err(|why| why.to_string())?.iter().any(|disk| !disk.logs.is_empty())),
     }
 }
 
 /// What a start would find. It blocks, writes nothing and takes no lock. The error says why the start would be refused.
-pub(crate) fn examine(config: &Config) -> Result<Vec<Examined>, String> {
+pub(crate) fn examine(config: &Config) -> Result<Vec<Examined>, Refused> {
+    let (config, _) = &without_second_names(config);
     let Some(Setup { directories, .. }) = setup(config)? else { return Ok(Vec::new()) };
     disks::examine(&NoteFiles(config.node.data_dir.clone()), NodeId(config.node.id), &directories)
+        .map_err(Refused::from)
 }

@@ -3,12 +3,14 @@
 use crate::assemble::disks::examine;
 use crate::config::Config;
 use chronik_core::disks::DiskState;
+use chronik_core::problems::Remedy;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Returns when no disk that the node has used is absent, or after `limit`. The start reports all other faults of disks.
+/// Returns when no disk that the node has used is absent, including that of the data directory of a single broker, or after
+/// `limit`. The start reports all other faults of disks.
 pub(super) fn wait(config: &Config, limit: Duration) {
     if config.further_disks().is_empty() {
         return;
@@ -36,6 +38,10 @@ pub(super) fn wait(config: &Config, limit: Duration) {
 }
 
 fn first_absent(config: &Config) -> Option<String> {
-    let absent = examine(config).ok()?.into_iter().find(|disk| disk.state == DiskState::Absent)?;
-    Some(absent.path.display().to_string())
+    let absent = match examine(config) {
+        Ok(disks) => disks.into_iter().find(|disk| disk.state == DiskState::Absent)?.path,
+        Err(refused) if refused.remedies.contains(&Remedy::MountDataDirectory) => config.node.data_dir.clone(),
+        Err(_) => return None,
+    };
+    Some(absent.display().to_string())
 }

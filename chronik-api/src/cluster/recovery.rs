@@ -75,7 +75,7 @@ impl<'a> StoppedNode<'a> {
         let logs = assemble::segment_engine(config.node.data_dir.join(LOGS_DIRECTORY), options, Purpose::Trial);
         let mut segment_logs = BTreeSet::from_iter(logs.map_err(ClusterError::from)?.list().await?);
         let mut offline_disks = Vec::new();
-        for further in assemble::disks::examine(config).map_err(RecoverError::Disks)? {
+        for further in assemble::disks::examine(config).map_err(|why| RecoverError::Disks(why.to_string()))? {
             if !further.is_new && !matches!(further.state, DiskState::Online | DiskState::Unused) {
                 offline_disks.push((further.path.display().to_string(), further.why));
             }

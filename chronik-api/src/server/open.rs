@@ -163,7 +163,7 @@ async fn open_engines(
 ) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
     let config = &plugins.config;
     let notes = config.has_data_dir().then(|| NoteFiles(config.node.data_dir.clone()));
-    let disks = crate::assemble::disks::setup(config).map_err(StartError::Disks)?;
+    let disks = crate::assemble::disks::setup(config).map_err(ServeError::Disks)?;
     // The engine refuses a directory that another process uses.
     if let Some(notes) = notes.as_ref().filter(|_| !crate::assemble::is_in_use(config)) {
         chronik_host::engines::notes::check_formats(notes).map_err(StartError::Notes)?;
@@ -181,6 +181,7 @@ async fn open_engines(
         engines.removed_files = Some(Arc::new(NoteFiles(config.node.data_dir.clone())));
     }
     if let Some(disks) = disks {
+        crate::assemble::disks::forget_mistaken_disk(config);
         engines.set_disks(disks);
     }
     engines.orders = bound.options.orders.clone();

@@ -1,9 +1,9 @@
 //! The third phase: serves clients.
 
 use super::bind::Bound;
-use super::client_port;
 use super::open::Opened;
 use super::{ServeError, Up, clients, topics, users};
+use super::{client_port, data_directory};
 use crate::cluster::node_requests::NodeRequests;
 use crate::config::{Config, Engine, Listener, reach};
 use crate::faults::copies::{self, Copies};
@@ -203,12 +203,14 @@ impl Serving {
         opened: &mut Opened,
         shutdown: Pin<&mut impl Future<Output = ()>>,
     ) -> Option<ServeError> {
-        let metadata = opened.running.broker.metadata.clone();
+        let broker = opened.running.broker.clone();
+        let metadata = broker.metadata.clone();
         let never_served = self.stops_early || self.failure.is_some();
         let failure = tokio::select! {
             () = std::future::ready(()), if never_served => self.failure.take(),
             () = shutdown, if !never_served => None,
             why = metadata.failed() => Some(ServeError::MetadataFailed(why)),
+            why = data_directory::until_failed(broker), if !never_served => Some(why),
             why = opened.running.replaced() => Some(ServeError::Life(why)),
         };
         self.readiness.set_not_ready("stopping");

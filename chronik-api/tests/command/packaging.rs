@@ -118,6 +118,8 @@ fn the_service_waits_for_further_disks_and_does_not_require_them() {
     let has = |start: &str, part: &str| unit.lines().any(|line| line.starts_with(start) && line.contains(part));
     assert!(has("ExecStart=", " --wait-for-disks ") && has("ReadWritePaths=", "=-/var/lib/chronik-disks"));
     assert!(!has("Requires", ""));
+    // A path on a failed disk would prevent the start, even with the prefix `-`.
+    assert!(!has("ReadWritePaths=", "chronik-disks/"));
 }
 
 #[test]

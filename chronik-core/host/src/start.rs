@@ -5,6 +5,7 @@
 
 mod background;
 mod lost_schemas;
+mod older_metadata;
 mod vitals;
 
 use crate::audit::AuditLog;
@@ -110,6 +111,9 @@ pub enum StartError {
     #[doc(hidden)]
     #[error("the disks cannot be used")]
     DisksRefused(#[source] Refused),
+    #[doc(hidden)]
+    #[error("the metadata may be older than the logs, and new leader epochs cannot be written: {0}")]
+    OlderMetadata(String),
 }
 
 /// A registered broker whose replicas have their roles.
@@ -235,6 +239,9 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
         }
         partitions.losses_are_reported();
+        if replicas.is_alone {
+            older_metadata::skip_numbers(&metadata, &partitions).await.map_err(StartError::OlderMetadata)?;
+        }
         let cluster = handles;
         let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
         let remote = Remote::new(&config, remote_store, metadata.clone(), controller_client, partitions.clone());

@@ -1,6 +1,7 @@
 //! The problems that only the node itself can find. Each node asks the others for theirs.
 
 use super::coordinators::{HangingTransaction, MissingTopic};
+use super::data_directory;
 use super::disks::DiskFacts;
 use super::queues::{DeletedJobs, MissingState};
 use super::remedy::{self, Defect, Needed};
@@ -11,6 +12,7 @@ use crate::ids::{LogId, NodeId, Offset};
 use crate::repair::in_words;
 use crate::share::waits::WaitingPartition;
 use crate::vitals::clock::{Trouble, roughly};
+use crate::vitals::data_directory::Fault;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -238,6 +240,8 @@ pub struct Findings {
     pub deleted_jobs: Vec<DeletedJobs>,
     /// Empty if the node has only one.
     pub disks: Vec<DiskFacts>,
+    /// Its path, and why it refuses test writes.
+    pub data_directory: Option<(String, Fault)>,
 }
 
 /// `None` for a wrong clock, which is an obstacle.
@@ -293,6 +297,7 @@ impl Findings {
             let problem = Problem::with_remedies(Kind::RecordsDamaged, true, what, state.remedies(node, topic));
             found.push(Problem { todo: state.todo(node, topic), ..problem }.with_command(command));
         }
+        found.extend(self.data_directory.iter().map(|(path, fault)| data_directory::problem(node, path, fault)));
         found.extend(self.files.iter().map(|file| file.problem(node)));
         found.extend(self.diverged.iter().take(NAMED_MAX).map(|replica| replica.problem(node)));
         found.extend(self.removed.iter().take(NAMED_MAX).map(|removed| removed.problem(node)));

@@ -260,4 +260,8 @@ kinds! {
         "A node cannot reload its TLS files, or cannot use its keytab or its replay cache.",
         "Repair the file that is named. The node checks it every few seconds. Until then, Kerberos logins fail, or the former \
          certificates apply: a client that was removed from a list is still accepted.";
+    #[doc(hidden)]
+    DataDirectoryUnwritable: "data_directory_unwritable", Some("ChronikDataDirectoryUnwritable"),
+        "A test write to the data directory of a node fails, or finds no room.",
+        "Make room on its disk, or repair that. After errors for 30 s, the node stops.";
 }

@@ -16,6 +16,7 @@
 mod brokers;
 #[doc(hidden)]
 pub mod coordinators;
+mod data_directory;
 #[doc(hidden)]
 pub mod disks;
 #[doc(hidden)]

@@ -74,6 +74,12 @@ pub enum Remedy {
     /// Replace unreadable files with copies of their readable parts.
     RescueFiles { #[serde(with = "ids")] node: Option<NodeId> },
     MoveLogAway { #[serde(with = "ids")] node: NodeId, log: String },
+    /// Make the latest state of the data directory work at its path.
+    MountDataDirectory,
+    /// Let a single broker continue with an older copy of its data directory.
+    AcceptOlderDataDirectory,
+    /// Let a single broker start without the logs on its further disks.
+    MoveLogsOfDisksAway,
     MoveMetadataAway,
     MoveJournalAway,
     /// Move a small file of the data directory away, and create an empty one.
@@ -114,6 +120,8 @@ impl Remedy {
         match self {
             Self::ReplaceDisk { gives_up, .. } | Self::ForgetDisk { gives_up, .. } => *gives_up,
             Self::ReplaceNode { .. }
+            | Self::AcceptOlderDataDirectory
+            | Self::MoveLogsOfDisksAway
             | Self::MoveJournalAway
             | Self::ElectUnclean { .. }
             | Self::ServeCopy { .. }
@@ -210,6 +218,19 @@ impl fmt::Display for Remedy {
             Self::MoveLogAway { node, log } => write!(
                 f,
                 "To continue without it, stop node {node}, move the log {log} out of its storage, and start the node."
+            ),
+            Self::MountDataDirectory => f.write_str(
+                "Mount or repair the node's own data directory at node.data_dir, in its latest state. Then start the node if it \
+                 does not run.",
+            ),
+            Self::AcceptOlderDataDirectory => f.write_str(
+                "If that state is lost, move disks.json out of the data directory, and start the broker with all disks. It then \
+                 serves their logs with the older topics, users and configurations, including retention. It keeps the logs of \
+                 newer topics.",
+            ),
+            Self::MoveLogsOfDisksAway => f.write_str(
+                "If it is lost, move the folder `logs` of each disk away, and keep it: `chronik log dump` reads it. Then restore \
+                 a backup, or start without topics.",
             ),
             Self::MoveMetadataAway => f.write_str(
                 "If the other voters run with a majority, move the folder `metadata` out of the data directory of this node \

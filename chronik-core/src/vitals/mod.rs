@@ -5,10 +5,13 @@
 //! - [`storage`]: whether the node's storage hangs or is slow.
 //! - [`release`]: when a leader must assume that it has been replaced.
 //! - `confirmation`: when a leader may assume that it has not been replaced.
+//! - `data_directory`: when a node reports its data directory, and when it stops.
 
 pub mod clock;
 #[doc(hidden)]
 pub mod confirmation;
+#[doc(hidden)]
+pub mod data_directory;
 pub mod release;
 pub mod storage;
 #[cfg(test)]

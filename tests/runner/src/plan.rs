@@ -236,6 +236,7 @@ pub const PARTS: &[Part] = &[
     part("problems", Ci, Tests(&[
         "chronik problems::absent_nodes::",
         "chronik problems::clients::",
+        "chronik problems::data_directory::",
         "chronik problems::internal_topics::",
         "chronik problems::lasting::",
         "chronik problems::mirrors::",

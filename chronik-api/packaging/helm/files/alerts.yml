@@ -136,6 +136,12 @@ groups:
         annotations:
           summary: "the storage of {{ $labels.instance }} returns errors for reads"
           action: "repair or replace the disk or plug-in"
+      - alert: ChronikDataDirectoryUnwritable
+        expr: chronik_data_directory_unwritable > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "the data directory of {{ $labels.instance }} has failed or is full"
+          action: "`chronik cluster status` says why; make room on its disk, or repair that"
       - alert: ChronikFileDamaged
         expr: chronik_damaged_files > 0
         for: 1m

@@ -14,6 +14,11 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
     }
     for (name, help, value) in [
         ("chronik_damaged_files", "Small files of the data directory that were found damaged", findings.files.len()),
+        (
+            "chronik_data_directory_unwritable",
+            "1 if test writes to the data directory fail or find no room",
+            findings.data_directory.iter().len(),
+        ),
         ("chronik_damaged_partitions", "Replicas with records that cannot be read", findings.damaged.len()),
         ("chronik_transactions_stuck", "Transactions whose markers keep failing", findings.markers.len()),
         (

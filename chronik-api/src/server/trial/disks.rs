@@ -1,13 +1,13 @@
 //! What a start would find on the disks of `storage.disks`.
 
 use super::Finding;
-use crate::assemble::disks::examine;
+use crate::assemble::disks::{examine, without_second_names};
 use crate::config::Config;
 use chronik_core::disks::DiskState;
 use chronik_host::engines::disks::Examined;
+use chronik_storage_segment::disk::HostDisk;
 use rustix::fs::Access;
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// A node starts without a disk that it cannot use, so that is only a warning.
@@ -19,7 +19,8 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     };
     let data_dir = config.node.data_dir.as_path();
     let mut first_on = BTreeMap::from_iter(file_system(data_dir).map(|id| (id, data_dir)));
-    let mut found = Vec::new();
+    let (_, second_names) = without_second_names(config);
+    let mut found = Vec::from_iter(second_names.iter().map(|name| finding(name.to_string(), false)));
     for Examined { path, state, is_new, why, .. } in &disks {
         let shown = path.display();
         if *state == DiskState::Unlisted {
@@ -54,5 +55,5 @@ pub(super) fn existing(path: &Path) -> &Path {
 }
 
 fn file_system(path: &Path) -> Option<u64> {
-    existing(path).metadata().ok().map(|metadata| metadata.dev())
+    HostDisk::filesystem_of(existing(path))
 }

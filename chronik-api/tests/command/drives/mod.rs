@@ -7,6 +7,7 @@ mod bandwidth;
 mod client;
 mod drive;
 mod fuse;
+mod subvolumes;
 mod volume;
 
 use crate::executable::{Broker, optimised};

@@ -22,12 +22,12 @@ fn with_two_disks() -> (Nodes, [String; 2]) {
     (nodes, disks)
 }
 
-fn parsed(text: &str) -> Value {
+pub(super) fn parsed(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|why| panic!("{why}: {text}"))
 }
 
 /// A field of the two disks in `chronik disk list`.
-fn column(nodes: &Nodes, field: &str) -> Value {
+pub(super) fn column(nodes: &Nodes, field: &str) -> Value {
     let all = parsed(&nodes.run("disk list 1 --json", ""));
     list(&all).iter().filter(|disk| disk["is_data_dir"] == false).map(|disk| disk[field].clone()).collect()
 }
@@ -39,7 +39,7 @@ fn unmount(nodes: &Nodes, disk: &str) {
 }
 
 /// The JSON of a command that reads the configuration of node 1.
-fn with_configuration(nodes: &Nodes, words: [&str; 2]) -> Value {
+pub(super) fn with_configuration(nodes: &Nodes, words: [&str; 2]) -> Value {
     let mut command = Command::new(PROGRAM);
     command.current_dir(nodes.path(1, "")).args(words).args(["--config", "chronik.toml", "--json"]);
     parsed(&String::from_utf8_lossy(&command.output().expect("it runs").stdout))

@@ -4,6 +4,7 @@
 
 mod absent_nodes;
 mod clients;
+mod data_directory;
 mod disks;
 mod internal_topics;
 // They load a library into the processes, or change their limits.

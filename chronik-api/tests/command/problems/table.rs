@@ -56,6 +56,7 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::QueueStateMissing, "problems/queues", "a_queue_without_its_progress_is_named_until_its_offsets_are_set"),
     (Kind::QueueJobsDeleted, "problems/queues", "jobs_that_retention_takes_are_counted_and_named_until_it_is_raised"),
     (Kind::DiskOffline, "problems/disks", "an_absent_disk_is_named_until_it_is_replaced"),
+    (Kind::DataDirectoryUnwritable, "problems/data_directory", "an_idle_data_directory_that_refuses_writes_is_named_until_it_is_repaired"),
     (Kind::DiskDrainWaits, "problems/disks", "a_drain_without_a_target_is_named_until_the_cordon_ends"),
     (Kind::TopicBeingRestored, "problems/mirrors", "an_interrupted_restore_of_a_topic_is_named_until_it_is_repeated"),
     (Kind::ReplicationStoreFails, "problems/racks", "a_store_that_fails_replication_is_named_until_it_is_repaired"),

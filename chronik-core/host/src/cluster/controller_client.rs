@@ -84,6 +84,8 @@ pub struct ControllerClient {
     pub(super) confirmation: Mutex<Confirmation>,
     /// The longest wait of this node's replicas for their logs.
     pub(crate) storage_wait: Mutex<Option<Wait>>,
+    /// The error of the tests of the data directory.
+    pub(crate) data_directory_error: Mutex<Option<String>>,
     /// On the controller: until when no leadership returns to a broker, because it has damaged replicas.
     pub(crate) damaged_until: Mutex<BTreeMap<NodeId, Monotonic>>,
     /// The followers that lag, and the brokers that large packets do not reach: see [`super::large_packets`].
@@ -116,6 +118,7 @@ impl ControllerClient {
             answered_at: Mutex::default(),
             confirmation: Mutex::default(),
             storage_wait: Mutex::default(),
+            data_directory_error: Mutex::default(),
             damaged_until: Mutex::default(),
             lagging: Mutex::default(),
             lossy: Mutex::default(),

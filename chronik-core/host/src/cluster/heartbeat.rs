@@ -11,6 +11,7 @@ use chronik_core::metadata::controller::{self, Heartbeat, Registration};
 use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
+use chronik_core::vitals::data_directory::Fault;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,6 +118,7 @@ impl HeartbeatTask {
                 self.partitions.runtime().sleep(self.every).await;
                 continue;
             }
+            let data_directory = self.partitions.totals().data_directory.fault();
             let rights = images.borrow().rights();
             let image = images.borrow_and_update().clone();
             let mut heartbeat = Heartbeat {
@@ -127,7 +129,7 @@ impl HeartbeatTask {
                 obstacles: obstacles.borrow_and_update().clone(),
                 unreachable: self.unreachable(&image),
             };
-            if unwritable == Some(Unwritable::Full) {
+            if unwritable == Some(Unwritable::Full) || data_directory == Some(Fault::Full) {
                 let text = || "the disk with the metadata log is full".to_owned();
                 heartbeat.obstacles.entry(Obstacle::NoRoom).or_insert_with(text);
             }

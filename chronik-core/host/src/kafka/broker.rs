@@ -188,6 +188,7 @@ impl Broker {
         let image = self.metadata.image();
         let missing =
             [self.groups.lookup.missing(), self.transactions.lookup.missing(), self.share_states.lookup.missing()];
+        let fault = self.partitions.totals().data_directory.fault();
         Findings {
             clock: self.runtime.clocks().trouble,
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
@@ -203,6 +204,7 @@ impl Broker {
             missing_states: self.shares.missing_states(),
             deleted_jobs: self.shares.deleted_jobs(self.runtime.monotonic()),
             disks: self.disk_facts(),
+            data_directory: fault.map(|fault| (crate::metadata::settings::absolute(&self.config.node.data_dir), fault)),
         }
     }
 

@@ -24,6 +24,8 @@ pub mod compaction;
 pub(crate) mod cover;
 pub(crate) mod damage;
 #[doc(hidden)]
+pub mod data_directory;
+#[doc(hidden)]
 pub mod disks;
 #[cfg(test)]
 pub(crate) mod failing;

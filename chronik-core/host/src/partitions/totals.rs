@@ -40,6 +40,7 @@ pub struct Totals {
     /// The replicas that may wait for a write or a sync, and the longest of these waits at the last look.
     pub(super) waiting: List,
     pub(crate) longest_wait: Mutex<Option<Wait>>,
+    pub(crate) data_directory: super::data_directory::DataDirectory,
     /// See [`chronik_core::vitals::clock::behind_until`].
     pub(crate) clock_behind_until: Mutex<Timestamp>,
     /// See [`chronik_core::vitals::release::Doubt::has_lost_controller`].
@@ -68,6 +69,7 @@ impl Totals {
             racks: RackTraffic::new(config.node.rack.clone()),
             waiting: List::default(),
             longest_wait: Mutex::default(),
+            data_directory: Default::default(),
             clock_behind_until: Mutex::new(Timestamp(0)),
             has_lost_controller: AtomicBool::new(false),
             uploads: OnceLock::new(),

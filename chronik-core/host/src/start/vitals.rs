@@ -10,6 +10,7 @@ use crate::runtime::{Runtime, TaskHandle, lock, watch};
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::time::Timestamp;
 use chronik_core::vitals::clock::{self, Reading, Trouble};
+use chronik_core::vitals::data_directory::Fault;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,8 +68,12 @@ pub(super) fn spawn(broker: &Arc<Broker>, turns_away: watch::Sender<bool>) -> Ve
     };
     let client = cluster.controller_client.clone();
     let report_wait = {
-        let client = client.clone();
+        let (client, table) = (client.clone(), broker.partitions.clone());
         move |wait| {
+            *lock(&client.data_directory_error) = match table.totals().data_directory.fault() {
+                Some(Fault::Failing(why)) => Some(why),
+                Some(Fault::Full) | None => None,
+            };
             *lock(&client.storage_wait) = wait;
             client.own_obstacles.has(|it| it == Obstacle::SlowStorage)
         }

@@ -15,6 +15,7 @@ mod log_marks;
 mod mirrors;
 mod moves;
 mod obstacles;
+mod older_copy;
 mod placement;
 mod random_moves;
 mod reduce;

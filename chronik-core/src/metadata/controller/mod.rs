@@ -32,6 +32,7 @@ mod links;
 mod liveness;
 mod mirrors;
 mod moves;
+mod older_copy;
 mod partition_state;
 mod placement;
 mod reassign;
@@ -87,6 +88,8 @@ pub use moves::{
     cancel_drain, check_rebalance, hindrances, next_vote_move, plan_moves, reduce_replicas, remove_drained,
     remove_stopped,
 };
+#[doc(hidden)]
+pub use older_copy::skip_lost_numbers;
 pub use placement::{BadAssignment, BadReplication};
 pub use reassign::{ReassignError, ReassignReply, Reassigning, Reassignment, reassign_partitions, reassignments};
 pub use registry_topic::create_registry_topic;

@@ -70,6 +70,12 @@ impl HostDisk {
         lock.is_ok_and(|lock| rustix::fs::flock(&lock, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
     }
 
+    /// Equal for two directories on one file system, also in different subvolumes. `None` if the directory is missing.
+    #[doc(hidden)]
+    pub fn filesystem_of(directory: &Path) -> Option<u64> {
+        platform::filesystem_device(directory).or_else(|| Some(fs::metadata(directory).ok()?.dev()))
+    }
+
     /// Lets all calls with a path fail once the directory's path leads elsewhere. Another disk may be mounted there, or none.
     pub(crate) fn pinned(self) -> io::Result<Self> {
         let directory = self.held()?.root_dir.metadata()?;

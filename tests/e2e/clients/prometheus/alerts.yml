@@ -12,6 +12,7 @@ tests:
       - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_data_directory_unwritable{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 1+0x30 }
@@ -90,6 +91,7 @@ tests:
           - { labels: '{alertname="ChronikLargePacketsLost"}', value: 1 }
           - { labels: '{alertname="ChronikClientPortUnreachable"}', value: 1 }
           - { labels: '{alertname="ChronikReadErrors"}', value: 1 }
+          - { labels: '{alertname="ChronikDataDirectoryUnwritable"}', value: 1 }
           - { labels: '{alertname="ChronikFileDamaged"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsRemoved"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsDamaged"}', value: 1 }
@@ -149,6 +151,7 @@ tests:
       - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_data_directory_unwritable{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 0+0x30 }

@@ -168,6 +168,9 @@ impl Node {
             let seconds = waits.longest().as_secs_f32();
             format!("its {slowest} hangs or is slow, unlike those of other nodes: a write has waited for {seconds:.1} s or more")
         });
+        // Earlier releases know this obstacle, and it also moves the controller's role.
+        let error = lock(&client.data_directory_error).clone();
+        let fault = error.map(|why| format!("its data directory cannot be written: {why}")).or(fault);
         client.own_obstacles.observe(Obstacle::SlowStorage, slow_storage, now, fault);
     }
 

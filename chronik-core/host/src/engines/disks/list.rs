@@ -63,7 +63,7 @@ pub fn lists_replicas(notes: &dyn Notes) -> Option<bool> {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct StoredDisk {
-    number: Number,
+    pub number: Number,
     id: String,
     path: String,
     is_draining: bool,

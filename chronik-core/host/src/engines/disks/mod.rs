@@ -7,11 +7,12 @@
 //! Without [`Engines::set_disks`], nothing here has an effect.
 //!
 //! - `state`: what is known about the disks. `list`: the notes that store it.
-//! - `start`: the start and the stop of the node.
+//! - `start`: the start and the stop of the node. `past`: the checks before the start.
 //! - `watch`: tests the disks, takes them offline, and takes them into use.
 //! - `replicas`: the disk of each replica, and the logs that a replica has left behind.
 
 mod list;
+pub mod past;
 mod replicas;
 mod start;
 pub(crate) mod state;
@@ -20,6 +21,7 @@ mod watch;
 pub use list::{decode_identity, lists_replicas, recorded_counters};
 pub(crate) use start::is_loss_reported;
 pub use start::{Examined, examine};
+pub(crate) use watch::is_shortage;
 
 use super::{Engines, LogError};
 use crate::runtime::lock;
@@ -44,12 +46,16 @@ pub trait Directory: Send + Sync {
     fn read_identity(&self) -> io::Result<Option<Vec<u8>>>;
     /// Atomic, and durable on return. It creates no directory, so it fails on an empty mount point.
     fn write_identity(&self, content: &[u8]) -> io::Result<()>;
-    /// Creates the directory of the engine. Durable on return.
+    /// Creates the directory of the engine. Durable on return. It fails if an engine uses the directory, under any name.
     fn create(&self) -> io::Result<()>;
     /// The names of the directories in that of the engine. Empty if that is missing.
     fn folders(&self) -> io::Result<Vec<String>>;
     /// Equal for two directories on one file system.
     fn file_system(&self) -> Option<u64>;
+    /// Changes if something else is mounted at the path, even another part of the same file system.
+    fn volume(&self) -> Option<u64> {
+        self.file_system()
+    }
     /// Called each time that the disk is taken into use, after its last engine was closed.
     fn start_engine(&self) -> Result<Arc<dyn WalEngine>, String>;
 }

@@ -37,22 +37,22 @@ use std::pin::pin;
 use std::sync::Arc;
 
 /// The two notes, as they were read.
-struct Recorded {
-    list: Option<StoredList>,
+pub(super) struct Recorded {
+    pub list: Option<StoredList>,
     counters: Option<StoredCounters>,
     /// A note shows that there was a list.
-    had_list: bool,
+    pub had_list: bool,
 }
 
 /// The disks with which a node starts.
-struct Decided {
+pub(super) struct Decided {
     list: StoredList,
     known: Vec<Known>,
     is_rebuilt: bool,
 }
 
 impl Recorded {
-    fn read(notes: &dyn Notes) -> io::Result<Self> {
+    pub fn read(notes: &dyn Notes) -> io::Result<Self> {
         notes::check_format(notes, DISKS)?;
         // The counters first: a running node may raise them, and they must not be newer than the disks.
         let counters = notes::read(notes, DISK_COUNTERS)?;
@@ -61,8 +61,19 @@ impl Recorded {
         Ok(Self { list: list.intact(), counters: counters.intact(), had_list })
     }
 
+    /// The further disks of the list.
+    pub fn known(&self) -> Vec<Known> {
+        let none = StoredCounters::default();
+        self.list.iter().flat_map(|list| list.known(self.counters.as_ref().unwrap_or(&none))).collect()
+    }
+
     /// The error says why the node must not start.
-    fn decide(self, cluster: Option<&str>, node: NodeId, directories: &[(&str, &Found)]) -> Result<Decided, String> {
+    pub fn decide(
+        self,
+        cluster: Option<&str>,
+        node: NodeId,
+        directories: &[(&str, &Found)],
+    ) -> Result<Decided, String> {
         let counters = self.counters.unwrap_or_default();
         let identities = || directories.iter().filter_map(|(path, found)| Some((*path, found.identity()?)));
         if let Some(list) = self.list {
@@ -91,7 +102,8 @@ impl Recorded {
             return Err(format!(
                 "{DISKS} in the data directory is damaged, missing or older than the disks, and {path} has no current disk of \
                  this node. So it is unknown which replicas are there. Mount that disk. If it is lost or new, leave it out of \
-                 storage.disks for one start, which gives it up. If the node is to start anew, empty all its disks"
+                 storage.disks for one start, which gives it up. If the node is to start anew, move its data directory and the \
+                 folder `logs` of each disk away"
             ));
         }
         let last_number = known.last().map_or(DATA_DIRECTORY, |disk| disk.number);
@@ -263,8 +275,11 @@ impl Engines {
                 .into());
             }
             for row in &state.rows {
-                if let (_, Some(why)) = state.state_of_row(row) {
-                    tracing::warn!(path = row.path, "the node starts without this disk: {why}");
+                match state.state_of_row(row) {
+                    // A new cluster finalizes its features when all its nodes have registered.
+                    (DiskState::NotFinalized, _) if image.topics_count() == 0 => {}
+                    (_, Some(why)) => tracing::warn!(path = row.path, "the node starts without this disk: {why}"),
+                    (_, None) => {}
                 }
             }
             let in_data_dir = found.iter().filter(|(_, numbers)| numbers.contains(&DATA_DIRECTORY));

@@ -32,6 +32,8 @@ pub(crate) struct Disk {
     /// From its last test.
     pub usage: Usage,
     pub file_system: Option<u64>,
+    /// See [`super::Directory::volume`].
+    pub(super) volume: Option<u64>,
     /// The folders of logs that were set aside.
     pub set_aside: Vec<String>,
     pub room: Room,
@@ -59,6 +61,7 @@ impl Disk {
             row: None,
             usage: Usage::default(),
             file_system: None,
+            volume: None,
             set_aside: Vec::new(),
             room: Room::new(reserved_bytes),
             since,

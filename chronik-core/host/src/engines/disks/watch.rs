@@ -40,7 +40,7 @@ pub(super) fn log_of(folder: &str) -> Option<LogId> {
 }
 
 /// Whether the error says nothing about the disk's health.
-fn is_shortage(why: &io::Error) -> bool {
+pub(crate) fn is_shortage(why: &io::Error) -> bool {
     use io::ErrorKind::{Interrupted, OutOfMemory, QuotaExceeded, StorageFull, WouldBlock};
     matches!(why.kind(), StorageFull | QuotaExceeded | OutOfMemory | Interrupted | WouldBlock)
         || matches!(why.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
@@ -284,10 +284,10 @@ impl Engines {
     async fn test(&self, disks: &DiskSet, row: usize, number: Number, runtime: &Runtime) {
         let Some((known, own)) = disks.expected(number) else { return };
         let Ok(engine) = self.engine(&Place::Disk(number)) else { return };
-        let mounted = lock(&disks.state).disks.get(&number).and_then(|disk| disk.file_system);
+        let mounted = lock(&disks.state).disks.get(&number).and_then(|disk| disk.volume);
         let test = move |directory: &dyn Directory| {
             // The engine still has its journal and its lock on the former mount.
-            if mounted.zip(directory.file_system()).is_some_and(|(before, now)| before != now) {
+            if mounted.zip(directory.volume()).is_some_and(|(before, now)| before != now) {
                 return Err("it was mounted again while it was in use".to_owned());
             }
             let counter = raise(directory, &known, own)?;
@@ -349,10 +349,11 @@ impl Engines {
         let start = move |directory: &dyn Directory| {
             let counter = raise(directory, &known, own)?;
             let engine = directory.start_engine()?;
-            Ok::<_, String>((counter, engine.usage(), directory.file_system(), set_aside(directory), engine))
+            let mount = (directory.file_system(), directory.volume());
+            Ok::<_, String>((counter, engine.usage(), mount, set_aside(directory), engine))
         };
         let started = disks.run(row, start).await.ok_or("no thread can be started")?;
-        let (counter, usage, file_system, folders, engine) = started?;
+        let (counter, usage, (file_system, volume), folders, engine) = started?;
         let logs = engine.list().await.map_err(|why| format!("its logs cannot be listed: {why}"));
         let named = {
             let mut guard = lock(&disks.state);
@@ -373,6 +374,7 @@ impl Engines {
                         row: Some(row),
                         usage,
                         file_system,
+                        volume,
                         set_aside: folders.unwrap_or_default(),
                         stored_counter,
                         pause,

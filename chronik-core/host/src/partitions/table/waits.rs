@@ -1,4 +1,4 @@
-//! Finds the replica that has waited longest for a write or a sync.
+//! Finds the longest wait for a write or a sync: that of a replica, or of the test of the data directory.
 
 use super::PartitionTable;
 use crate::runtime::lock;
@@ -58,7 +58,8 @@ pub(crate) async fn run(table: Arc<PartitionTable>, report: impl Fn(Option<Wait>
     let mut runs_since = Monotonic::default();
     loop {
         table.runtime().sleep(LOOK_EVERY).await;
-        let wait = table.longest_wait(is_impaired);
+        let of_test = table.totals().data_directory.wait(table.runtime().monotonic());
+        let wait = table.longest_wait(is_impaired).into_iter().chain(of_test).max_by_key(Wait::length);
         let now = wait.as_ref().map_or_else(|| table.runtime().monotonic(), |wait| wait.during.end);
         if !pauses.missed(now, LOOK_GAP_MAX).is_zero() {
             runs_since = now;

@@ -2,7 +2,7 @@
 
 mod mounts;
 
-pub use mounts::is_own_filesystem;
+pub use mounts::{filesystem_device, is_own_filesystem};
 use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{ReadWriteFlags, Result};
 use std::fs::{self, File};

@@ -13,6 +13,11 @@ pub fn is_own_filesystem(_directory: &Path) -> bool {
     false
 }
 
+/// Only `stat` has a number.
+pub fn filesystem_device(_directory: &Path) -> Option<u64> {
+    None
+}
+
 /// `sync` of POSIX may return before the data is written, so it is no replacement.
 pub fn sync_filesystem(_directory: &File) -> Result<()> {
     Err(Errno::NOSYS)

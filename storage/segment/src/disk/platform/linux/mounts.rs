@@ -36,6 +36,14 @@ pub fn is_tested_filesystem(directory: &Path) -> bool {
     is_tested().unwrap_or(false)
 }
 
+/// The device number of the file system. In `stat`, each subvolume of Btrfs has a number of its own.
+pub fn filesystem_device(directory: &Path) -> Option<u64> {
+    let mountinfo = fs::read_to_string("/proc/self/mountinfo").ok()?;
+    let (device, _) = device_and_type(&mountinfo, &mount_of(directory).ok()?)?;
+    let (major, minor) = device.split_once(':')?;
+    Some(rustix::fs::makedev(major.parse().ok()?, minor.parse().ok()?))
+}
+
 /// The device number of a mount, and the type of its file system. The type follows a variable number of fields and a dash.
 fn device_and_type<'a>(mountinfo: &'a str, mount: &str) -> Option<(&'a str, &'a str)> {
     let line = mountinfo.lines().rfind(|line| line.split(' ').next() == Some(mount))?;

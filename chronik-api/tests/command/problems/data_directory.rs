@@ -1,0 +1,231 @@
+//! A data directory that fails, is missing, is an older copy, or has a second name.
+
+use super::disks::{column, parsed, with_configuration};
+use super::*;
+use serde_json::json;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const TEST_FILE: &str = "data/test-write";
+const TESTS_OFTEN: &str = "storage.disk_timeout_ms = 1000";
+
+fn list_disks(nodes: &Nodes, names: &[&str]) -> Vec<String> {
+    let disks = Vec::from_iter(names.iter().map(|name| nodes.path(1, name).display().to_string()));
+    nodes.edit(1, "kafka.listen", &format!("storage.disks = {disks:?}\nkafka.listen"));
+    disks
+}
+
+fn single(keys: &str) -> Nodes {
+    let nodes = Nodes::new(1);
+    nodes.configure(keys, None);
+    nodes
+}
+
+/// A stopped single broker, whose topic `t` has a record on its further disk `a`.
+fn single_with_disk() -> Nodes {
+    let mut nodes = single("");
+    list_disks(&nodes, &["a"]);
+    nodes.start_first();
+    nodes.run("topic create t --partitions 1", "");
+    nodes.run("produce t", "0\n");
+    assert_eq!(column(&nodes, "replicas"), json!([1]));
+    nodes.stop(1);
+    nodes
+}
+
+fn rename(nodes: &Nodes, from: &str, to: &str) {
+    fs::rename(nodes.path(1, from), nodes.path(1, to)).expect("moved");
+}
+
+fn succeeds(command: &mut Command) {
+    assert!(command.status().expect("it runs").success(), "{command:?}");
+}
+
+/// The files below a directory, with their content.
+fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let read = |path: PathBuf| fs::read(&path).map_or_else(|_| files(&path), |bytes| vec![(path.clone(), bytes)]);
+    let mut all = Vec::from_iter(paths.flat_map(read));
+    all.sort();
+    all
+}
+
+/// Both `config check` and the start refuse with this text, and change nothing.
+fn assert_refused(nodes: &mut Nodes, text: &str) {
+    let all = |nodes: &Nodes| ["data", "a"].map(|name| files(&nodes.path(1, name)));
+    let before = all(nodes);
+    let checked = with_configuration(nodes, ["config", "check"]);
+    assert!(checked["problems"].to_string().contains(text), "{checked}");
+    nodes.start(1);
+    nodes.wait("the start is refused", || !nodes.is_running(1));
+    assert!(nodes.log(1).contains(text), "{}", nodes.log(1));
+    assert!(all(nodes) == before, "a file has changed");
+}
+
+#[test]
+fn an_idle_data_directory_that_refuses_writes_is_named_until_it_is_repaired() {
+    let mut nodes = Nodes::pair("");
+    fs::create_dir_all(nodes.path(1, TEST_FILE)).expect("created");
+    nodes.start_first();
+    nodes.join(OTHER);
+    let problem = nodes.shows(OTHER, Kind::DataDirectoryUnwritable, "Mount or repair");
+    assert!(problem["urgent"] == true && problem["what"].to_string().contains("1/data of node 1"), "{problem}");
+    nodes.wait_for_log(1, "this node hands over its partitions: its data directory cannot be written");
+    fs::remove_dir(nodes.path(1, TEST_FILE)).expect("removed");
+    nodes.ends(Kind::DataDirectoryUnwritable);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_full_data_directory_is_an_obstacle_until_it_has_room() {
+    let mut nodes = Nodes::pair("");
+    let file = nodes.path(1, TEST_FILE);
+    fs::create_dir(nodes.path(1, "data")).and_then(|()| symlink("/dev/full", &file)).expect("linked");
+    nodes.start_first();
+    nodes.join(OTHER);
+    nodes.shows(OTHER, Kind::DataDirectoryUnwritable, "Make room");
+    assert!(nodes.shows(OTHER, Kind::DiskFull, "")["what"].to_string().contains("on other nodes lead"));
+    fs::remove_file(file).expect("removed");
+    nodes.ends(Kind::DataDirectoryUnwritable);
+    nodes.ends(Kind::DiskFull);
+}
+
+#[test]
+fn a_hanging_data_directory_is_named_and_the_broker_continues() {
+    let mut nodes = single(TESTS_OFTEN);
+    nodes.start_first();
+    nodes.run("produce t", "0\n");
+    // The test waits for a reader of this pipe.
+    let file = nodes.path(1, TEST_FILE);
+    nodes.wait("no test runs", || Command::new("mkfifo").arg(&file).status().expect("it runs").success());
+    assert!(nodes.shows(1, Kind::SlowStorage, "")["what"].to_string().contains("its data directory"));
+    nodes.run("produce t", "1\n");
+    rename(&nodes, TEST_FILE, "pipe");
+    fs::read(nodes.path(1, "pipe")).expect("the test writes to it");
+    nodes.ends(Kind::SlowStorage);
+    assert_eq!(nodes.records("t").lines().count(), 2);
+}
+
+#[test]
+fn an_idle_broker_stops_when_its_data_directory_is_gone() {
+    let mut nodes = single(TESTS_OFTEN);
+    nodes.start_first();
+    nodes.run("produce t", "0\n");
+    rename(&nodes, "data", "away");
+    nodes.shows(1, Kind::DataDirectoryUnwritable, "Mount or repair");
+    nodes.wait("it stops", || !nodes.is_running(1));
+    assert_eq!(nodes.process(1).status().and_then(|status| status.code()), Some(1));
+    assert!(nodes.log(1).contains("the broker stops: its data directory"), "{}", nodes.log(1));
+    rename(&nodes, "away", "data");
+    nodes.start_first();
+    assert_eq!(nodes.records("t"), "0\n");
+}
+
+#[test]
+fn a_single_broker_does_not_start_anew_beside_its_disks() {
+    let mut nodes = single_with_disk();
+    rename(&nodes, "data", "away");
+    assert_refused(&mut nodes, "the data directory has no metadata");
+    nodes.start_with(1, &["--wait-for-disks", "1h"]);
+    nodes.wait_for_log(1, "for the disk data,");
+    rename(&nodes, "away", "data");
+    nodes.wait_until_ready(1);
+    assert_eq!(nodes.records("t"), "0\n");
+
+    nodes.stop(1);
+    rename(&nodes, "data", "lost");
+    rename(&nodes, "a/logs", "kept");
+    nodes.start_first();
+    assert_eq!(column(&nodes, "state"), json!(["online"]));
+}
+
+#[test]
+fn an_older_data_directory_is_refused_until_it_is_accepted_and_then_takes_records() {
+    let mut nodes = single_with_disk();
+    succeeds(Command::new("cp").arg("-R").args(["data", "snapshot"].map(|name| nodes.path(1, name))));
+    for record in ["1\n", "2\n", "3\n"] {
+        nodes.start_first();
+        nodes.run("produce t", record);
+        nodes.run(&format!("produce later-{}", record.trim()), record);
+        nodes.stop(1);
+    }
+    rename(&nodes, "data", "lost");
+    rename(&nodes, "snapshot", "data");
+    assert_refused(&mut nodes, "move disks.json out of the data directory");
+    rename(&nodes, "data/disks.json", "disks.json");
+    rename(&nodes, "a", "unmounted");
+    assert_refused(&mut nodes, "has no current disk of this node");
+    rename(&nodes, "unmounted", "a");
+
+    for record in ["4\n", "5\n"] {
+        nodes.start_first();
+        nodes.run("produce t", record);
+        assert!(nodes.shows(1, Kind::StrayLogs, "")["what"].to_string().contains("3 logs"), "{}", nodes.status(1));
+        nodes.stop(1);
+    }
+    nodes.start_first();
+    assert_eq!(nodes.records("t"), "0\n1\n2\n3\n4\n5\n");
+}
+
+#[test]
+fn second_names_are_ignored_and_reported() {
+    let mut nodes = Nodes::pair("");
+    fs::create_dir(nodes.path(1, "first")).expect("created");
+    for (link, target) in [("data", "first"), ("also-a", "a")] {
+        symlink(target, nodes.path(1, link)).expect("linked");
+    }
+    let disks = list_disks(&nodes, &["first", "a", "also-a"]);
+    let warnings = with_configuration(&nodes, ["config", "check"])["warnings"].to_string();
+    nodes.start_first();
+    for ignored in [&disks[0], &disks[2]] {
+        let text = format!("has {ignored}, which is a second name");
+        assert!(warnings.contains(&text) && nodes.log(1).contains(&text), "{warnings}\n{}", nodes.log(1));
+    }
+    assert!(!nodes.log(1).contains("starts without this disk"), "a new cluster finalizes its features itself");
+    nodes.run("topic create t --partitions 2", "");
+    nodes.run("produce t", "kept\n");
+    nodes.restart(1, &[]);
+    let all = parsed(&nodes.run("disk list 1 --json", ""));
+    let states = Value::from_iter(list(&all).iter().map(|disk| json!([disk["state"], disk["replicas"]])));
+    assert_eq!(states, json!([["online", 1], ["online", 1]]));
+    assert_eq!(nodes.records("t"), "kept\n");
+}
+
+#[test]
+fn a_disk_in_use_is_not_replaced_under_another_name() {
+    let mut nodes = single("");
+    let disks = list_disks(&nodes, &["a", "b"]);
+    nodes.start_first();
+    nodes.stop(1);
+    rename(&nodes, "b", "away");
+    for target in ["a", "data"] {
+        symlink(target, nodes.path(1, "b")).expect("linked");
+        nodes.start_first();
+        let why = nodes.try_run(&format!("disk replace 1 {} --give-up", disks[1]), "").expect_err("it is in use");
+        assert!(why.contains("under another name"), "{why}");
+        nodes.stop(1);
+        fs::remove_file(nodes.path(1, "b")).expect("removed");
+    }
+    rename(&nodes, "away", "b");
+    nodes.start_first();
+    assert_eq!(column(&nodes, "state"), json!(["online", "online"]));
+}
+
+/// Release 0.4.0 leaves these files.
+#[test]
+fn a_data_directory_that_was_also_added_as_a_disk_starts_again() {
+    let mut nodes = single("");
+    list_disks(&nodes, &["a"]);
+    nodes.start_first();
+    nodes.stop(1);
+    rename(&nodes, "a/logs/disk.json", "data/logs/disk.json");
+    rename(&nodes, "a", "away");
+    symlink("data", nodes.path(1, "a")).expect("linked");
+    for _ in 0..2 {
+        nodes.start_first();
+        nodes.run("produce t", "kept\n");
+        assert_eq!(column(&nodes, "state"), json!([]));
+        nodes.stop(1);
+    }
+}

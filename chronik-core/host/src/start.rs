@@ -449,6 +449,7 @@ impl Running {
 
     /// Asks the controller to give this broker's partitions to other leaders. Returns whether that was done in time.
     pub async fn hand_over(&mut self) -> bool {
+        self.broker.remote.stop_stream().await;
         self.wants_shutdown.send_replace(true);
         let Broker { runtime, config, .. } = &*self.broker;
         let handed_over = self.may_stop.wait_for(|may_stop| *may_stop);

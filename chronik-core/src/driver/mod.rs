@@ -20,6 +20,7 @@ mod invariants;
 mod leading;
 pub mod reopening;
 mod repair;
+mod succession;
 mod waits;
 
 use crate::ids::{LeaderEpoch, NodeId, Offset};
@@ -271,6 +272,7 @@ pub struct PartitionDriver<K> {
     cuts: u64,
     /// The next role, which starts when the log is truncated or repaired, or has the received file.
     next: Option<RoleChange>,
+    succession: succession::Succession,
     writes: waits::Calls,
     syncs: waits::Calls,
     /// The host repairs damaged records, so a failed read does not make the replica fail.
@@ -308,6 +310,7 @@ impl<K> PartitionDriver<K> {
             next_token: 0,
             cuts: 0,
             next,
+            succession: Default::default(),
             writes: Default::default(),
             syncs: Default::default(),
             is_repaired: false,
@@ -386,6 +389,7 @@ impl<K> PartitionDriver<K> {
 
     fn change_role(&mut self, next: RoleChange, now: Now) {
         self.assert_may_become(&next);
+        self.succession.until = None;
         match &mut self.role {
             Role::Leader(leader) => leader.resign(),
             Role::Follower(follower, _) => follower.discard_file(),
@@ -468,11 +472,14 @@ impl<K> PartitionDriver<K> {
             Role::Follower(follower, Some(leader)) if *leader == peer => follower.session_down(),
             Role::Follower(..) => {}
         }
+        self.succeed_if_due(now);
         self.run(now);
     }
 
     /// Handles a message from another replica's node.
     pub fn received(&mut self, from: NodeId, message: Message, now: Now) {
+        self.note_end_of_stream(from, &message);
+        self.succeed_if_due(now);
         match (&mut self.role, message) {
             (Role::Leader(leader), Message::Attach(attach)) => {
                 let answer = leader.attach(now.monotonic, from, attach);
@@ -503,7 +510,7 @@ impl<K> PartitionDriver<K> {
 
     pub fn deadline(&self) -> Option<Monotonic> {
         match &self.role {
-            Role::Follower(follower, _) => follower.deadline(),
+            Role::Follower(follower, _) => follower.deadline().into_iter().chain(self.succession.until).min(),
             Role::Leader(leader) => {
                 leader.deadline(|to| self.reads.contains_key(&to) || self.permits.is_awaited(leader.replicas(), to))
             }
@@ -511,6 +518,7 @@ impl<K> PartitionDriver<K> {
     }
 
     pub fn tick(&mut self, now: Now) {
+        self.succeed_if_due(now);
         if let Role::Follower(follower, _) = &mut self.role {
             follower.tick(now);
         }
@@ -609,6 +617,7 @@ impl<K> PartitionDriver<K> {
     /// Stops the replica on this node. Waiting produce requests are answered with an error that this node does not
     /// lead.
     pub fn close(&mut self, now: Now) {
+        self.end_streams_via_store();
         if let Role::Leader(leader) = &mut self.role {
             leader.resign();
         }

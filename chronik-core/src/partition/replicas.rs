@@ -312,6 +312,13 @@ impl Replicas {
         }
     }
 
+    pub(crate) fn streams_via_store(&self) -> impl Iterator<Item = NodeId> {
+        self.followers
+            .iter()
+            .filter(|(_, it)| it.stream.as_ref().is_some_and(Stream::is_via_store))
+            .map(|(node, _)| *node)
+    }
+
     pub(crate) fn is_late(&self, node: NodeId) -> bool {
         self.followers.get(&node).is_some_and(|replica| replica.is_late || replica.is_hindered)
     }

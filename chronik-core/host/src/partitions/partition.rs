@@ -358,7 +358,8 @@ impl Partition {
     /// Gives this replica a role in a new epoch.
     pub fn become_role(self: &Arc<Self>, next: RoleChange) {
         self.note_durability(next.durability, next.flush);
-        self.change(|driver, now| driver.become_role(next, now));
+        let is_via_store = |former| self.context.channel.is_via_store(former, self.id);
+        self.change(|driver, now| driver.become_role_after_stream(next, now, is_via_store));
         self.write();
         // Fetch requests must check whether this broker is still the leader.
         self.wake_watchers();

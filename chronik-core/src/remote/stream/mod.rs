@@ -13,10 +13,11 @@
 //! - **The records of a partition keep their order**, whichever way each takes. Only a high watermark overtakes them.
 //! - **No message waits for memory.** What does not fit uses the link.
 //!
-//! [`outbox`]: which way a leader's records take. [`layout`]: the content of an object.
+//! [`outbox`]: which way a leader's records take. [`layout`]: the content of an object. [`slowness`]: when the store is too slow.
 
 pub mod layout;
 pub mod outbox;
+pub mod slowness;
 #[cfg(test)]
 mod tests;
 

@@ -153,6 +153,8 @@ pub struct Outbox {
     referred_at: BTreeMap<NodeId, Monotonic>,
     /// When records last used the link because their follower has become late while it used the store.
     late_at: Option<Monotonic>,
+    /// The node hands over its partitions, so all records use the link.
+    is_stopping: bool,
     sent_bytes: [u64; Way::ALL.len()],
 }
 
@@ -175,6 +177,7 @@ impl Outbox {
             full_at: None,
             referred_at: BTreeMap::new(),
             late_at: None,
+            is_stopping: false,
             sent_bytes: [0; Way::ALL.len()],
         }
     }
@@ -206,6 +209,16 @@ impl Outbox {
         for object in self.objects.values_mut() {
             object.streams.retain(|(_, to), _| *to != peer);
         }
+    }
+
+    /// Sends the waiting records and all later ones over the link. Returns when a follower last got references.
+    pub fn stop(&mut self) -> Option<Monotonic> {
+        self.is_stopping = true;
+        let streams: BTreeSet<StreamId> = self.objects.values().flat_map(|it| it.streams.keys().copied()).collect();
+        for stream in streams {
+            self.flush(stream, Way::Other);
+        }
+        self.referred_at.values().copied().max()
     }
 
     /// Whether the configuration and the racks let the stream use the store.
@@ -263,7 +276,7 @@ impl Outbox {
         records: &Records,
         permit: Option<&Permit>,
     ) -> Result<Permit, Way> {
-        if permit.is_some_and(|permit| permit.is_catch_up) {
+        if self.is_stopping || permit.is_some_and(|permit| permit.is_catch_up) {
             return Err(Way::Other);
         }
         if permit.is_some_and(|permit| permit.is_late) {

@@ -349,3 +349,29 @@ fn keys_tell_their_time() {
     assert_eq!(written_at(&key(NodeId(7), OBJECT)), Some(OBJECT.time));
     assert_eq!(["stream/notes", "streams/5-7-6"].map(written_at), [None, None]);
 }
+
+#[test]
+fn a_stopping_node_sends_what_waits_over_the_link() {
+    let mut node = Node::new(0, 1 << 20);
+    node.send(0, B, batch(0, 10));
+    node.write(250, 1);
+    node.send(300, B, batch(1, 10));
+    assert_eq!(node.outbox.stop(), Some(at(250)));
+    assert_eq!(node.sent(), "2: stored 0..0, 2: batch 1");
+    node.send(310, B, batch(2, 10));
+    assert_eq!(node.sent(), "2: batch 2");
+}
+
+#[test]
+fn only_lasting_delays_make_a_store_slow() {
+    let first_slow = |interval_ms, bytes, times_ms: &[u64]| {
+        let mut slowness = slowness::Slowness::new(Duration::from_millis(interval_ms));
+        let mut times = times_ms.iter().cycle().take(200);
+        times.position(|ms| slowness.note("read", bytes, Duration::from_millis(*ms)).is_some())
+    };
+    assert_eq!(first_slow(250, 0, &[1_000]), Some(4));
+    assert_eq!(first_slow(250, 0, &[1_500, 50]), Some(6));
+    assert_eq!(first_slow(250, 0, &[1_999, 50, 50, 50, 50, 50]), None);
+    assert_eq!(first_slow(250, 8 << 20, &[650]), None, "large objects take longer");
+    assert_eq!(first_slow(1_000, 0, &[1_000]), None, "the operator accepts it");
+}

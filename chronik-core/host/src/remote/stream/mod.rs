@@ -24,8 +24,10 @@ use chronik_core::metadata::{Change, Delta, Image};
 use chronik_core::pending::{Done, Started};
 use chronik_core::remote::store::RemoteStore;
 use chronik_core::remote::stream::outbox::{Outbox, Settings, Way};
+use chronik_core::remote::stream::slowness::Slowness;
 use chronik_core::remote::stream::{Memory, lack_of_racks};
 use chronik_core::replication::{Event, Message, Permit, ReplicationChannel};
+use chronik_core::time::Monotonic;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -53,6 +55,8 @@ pub(crate) struct StoreChannel {
     /// For what this node reads, and for the messages behind it.
     reading: Arc<Memory>,
     failures: Count,
+    write_times: Mutex<Slowness>,
+    read_times: Mutex<Slowness>,
 }
 
 impl StoreChannel {
@@ -78,6 +82,8 @@ impl StoreChannel {
             inbox: Mutex::default(),
             reading: Memory::new(settings.memory_bytes),
             failures: Count::default(),
+            write_times: Mutex::new(Slowness::new(settings.interval)),
+            read_times: Mutex::new(Slowness::new(settings.interval)),
         })
     }
 
@@ -124,6 +130,10 @@ impl StoreChannel {
             Ok(outcome) => outcome.map_err(|why| why.to_string()),
             Err(_) => Err(format!("the store has not answered a {verb} in {} ms", self.request_max.as_millis())),
         }
+    }
+
+    fn time_since(&self, began: Monotonic) -> Duration {
+        self.runtime.monotonic().0.saturating_sub(began.0)
     }
 
     /// Uses the link for a while: to one follower, or with `None` to all.

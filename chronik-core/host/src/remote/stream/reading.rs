@@ -10,7 +10,7 @@ use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::remote::stream::outbox::NO_MEMORY;
 use chronik_core::remote::stream::{self, MESSAGE_BYTES, StreamId, bytes_of, layout, only_watermark};
-use chronik_core::replication::{Message, ObjectId, Permit, Span, Stored};
+use chronik_core::replication::{Attached, Message, ObjectId, Permit, Span, Stored};
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use std::collections::{BTreeMap, VecDeque};
@@ -93,8 +93,15 @@ impl StoreChannel {
                 inbox.queues.remove(&stream);
                 return Some(Message::Attached(answer));
             }
-            // These belong to the stream in the other direction.
-            message @ (Message::Attach(_) | Message::Progress(_) | Message::Unread(_)) => return Some(message),
+            // The sender no longer leads. These two let its successor begin, so they must not overtake records.
+            Message::Progress(progress) => (Waiting::Message(Message::Progress(progress)), 0),
+            Message::Attach(attach) => {
+                // A queue may be discarded, and the sender repeats its request only after an answer.
+                drop(inbox);
+                self.offer(stream, Message::Attached(Attached::NotYet { epoch: attach.epoch }), None);
+                return None;
+            }
+            message @ Message::Unread(_) => return Some(message),
         };
         let Some(memory) = self.reading.reserve(bytes + MESSAGE_BYTES) else {
             inbox.queues.remove(&stream);
@@ -124,7 +131,7 @@ impl StoreChannel {
             let memory = self.reading.reserve(span.range.end.saturating_sub(span.range.start));
             let me = self.clone();
             let read = async move {
-                let outcome = me.read(&key, span, memory).await;
+                let outcome = me.read(stream, &key, span, memory).await;
                 outcome.inspect_err(|why| me.tell_leader(stream, why)).ok().map(Arc::new)
             };
             (self.runtime.spawn_with_result(read).shared(), stored.references)
@@ -135,10 +142,22 @@ impl StoreChannel {
         read
     }
 
-    async fn read(&self, key: &str, span: Span, memory: Option<Permit>) -> Result<(Bytes, Permit), String> {
+    async fn read(
+        &self,
+        stream: StreamId,
+        key: &str,
+        span: Span,
+        memory: Option<Permit>,
+    ) -> Result<(Bytes, Permit), String> {
         let memory = memory.ok_or(NO_MEMORY)?;
         let Span { range, digest } = span;
+        let began = self.runtime.monotonic();
         let bytes = self.in_time("read", async { self.objects()?.get(key, Some(range)).await }).await?;
+        let slow = lock(&self.read_times).note("read", bytes.len() as u64, self.time_since(began));
+        if let Some(why) = slow {
+            // These records are still used.
+            self.tell_leader(stream, &why);
+        }
         let (found, bytes) = self.runtime.blocking(move || (sha256(&bytes), bytes)).await;
         if found != digest {
             return Err(format!("the store has returned other bytes for {key} than were written"));

@@ -10,8 +10,8 @@ use crate::runtime::clock::Clock;
 use bytes::Bytes;
 use chronik_config::units::ByteSize;
 use chronik_core::batch::{Batch, Builder, CheckedBatch, Compression, RecordOut};
-use chronik_core::driver::Part;
-use chronik_core::ids::Offset;
+use chronik_core::driver::{Part, RoleChange};
+use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::partition::leader::Acks;
 use chronik_core::remote::store::{Listing, StoreError};
 use chronik_core::remote::stream::{bytes_of, key};
@@ -36,6 +36,8 @@ enum Fault {
     /// A read returns a valid batch with other records.
     Forged,
     DeletionsFail,
+    SlowWrites,
+    SlowReads,
 }
 
 #[derive(Default)]
@@ -47,6 +49,12 @@ struct Store {
 impl Store {
     async fn request(&self, fails: Fault, hangs: Option<Fault>) -> Result<(), StoreError> {
         sleep(Duration::from_millis(50)).await;
+        if matches!(
+            (self.fault, fails),
+            (Some(Fault::SlowWrites), Fault::WritesFail) | (Some(Fault::SlowReads), Fault::ReadsFail)
+        ) {
+            sleep(Duration::from_secs(1)).await;
+        }
         if hangs.is_some() && self.fault == hangs {
             std::future::pending::<()>().await;
         }
@@ -277,4 +285,72 @@ async fn a_sweep_deletes_the_old_objects_of_all_nodes() {
     lock(&store.objects).extend(kept.iter().chain(&old).map(|key| (key.clone(), Bytes::new())));
     assert_eq!(leader.channel.sweep(Duration::from_secs(600)).await, Ok(()));
     assert_eq!(Vec::from_iter(lock(&store.objects).keys().cloned()), kept);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_store_is_left_and_reported() {
+    for (fault, reason) in
+        [(Fault::SlowWrites, "last write has taken 105"), (Fault::SlowReads, "last read has taken 105")]
+    {
+        let store = Arc::new(Store { fault: Some(fault), ..Store::default() });
+        let (leader, follower) = pair(&store, 1 << 20).await;
+        for byte in 0..5 {
+            assert_eq!(leader.channel.sample().failure, None, "{fault:?}");
+            leader.append(byte).await;
+        }
+        let failure = leader.channel.sample().failure.expect("it is reported");
+        assert!(failure.contains(reason), "{failure}");
+        timeout(Duration::from_millis(50), leader.append(5)).await.expect("it uses the link");
+        assert_eq!(follower.log().await, leader.log().await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_gets_the_records_that_are_on_their_way() {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    enum Former {
+        Follows,
+        IsMoved,
+        IsSilent,
+        IsFenced,
+    }
+    for former in [Former::Follows, Former::IsMoved, Former::IsSilent, Former::IsFenced] {
+        let store = Arc::new(Store::default());
+        let (old, new) = pair(&store, 1 << 20).await;
+        new.channel.set_topic(new.partition.id().topic, true);
+        lock(&new.channel.outbox).session_up(LEADER);
+        old.append(0).await;
+        // One record is being read from the store, and one waits for its object.
+        drop(old.append(1));
+        while new.channel.sample().memory_bytes == 0 {
+            sleep(Duration::from_millis(5)).await;
+        }
+        drop(old.append(2));
+        let written = old.log().await;
+
+        let mut lead = assignment().role_change;
+        lead.epoch = LeaderEpoch(lead.epoch.0 + 1);
+        let Part::Lead { membership, .. } = &mut lead.part else { unreachable!() };
+        membership.replicas = [LEADER, FOLLOWER].into();
+        membership.replicas.retain(|node| *node == FOLLOWER || former != Former::IsMoved);
+        membership.in_sync = membership.replicas.clone();
+        membership.in_sync.retain(|node| *node == FOLLOWER || former != Former::IsFenced);
+        new.partition.become_role(lead.clone());
+        let part = Part::Follow { leader: Some(FOLLOWER), unclean_epoch: None, uncompared_epoch: None };
+        let leads_after_ms = match former {
+            Former::Follows => {
+                old.partition.become_role(RoleChange { part, ..lead });
+                200
+            }
+            Former::IsMoved => {
+                old.partition.close();
+                200
+            }
+            Former::IsSilent => 1_100,
+            Former::IsFenced => 0,
+        };
+        sleep(Duration::from_millis(leads_after_ms)).await;
+        assert!(new.partition.status().leads, "{former:?}");
+        assert_eq!(new.log().await == written, former != Former::IsFenced, "{former:?}");
+    }
 }

@@ -62,11 +62,15 @@ impl StoreChannel {
     async fn write(&self, key: &str, Sealed { streams, mut memory }: Sealed) -> Result<Places, String> {
         let (content, places) = self.runtime.blocking(move || layout::pack(&streams, sha256)).await;
         memory.resize(content.len() as u64);
+        let (bytes, began) = (content.len() as u64, self.runtime.monotonic());
         let put = async {
             self.check_may_change()?;
             self.objects()?.put(key, content).await
         };
         self.in_time("write", put).await?;
+        if let Some(slow) = lock(&self.write_times).note("write", bytes, self.time_since(began)) {
+            return Err(slow);
+        }
         Ok(places)
     }
 
@@ -110,6 +114,16 @@ impl StoreChannel {
 impl Remote {
     pub(crate) fn has_stream_store(&self) -> bool {
         self.stream.get().is_some_and(|channel| channel.objects().is_ok_and(|objects| objects.has_store()))
+    }
+
+    /// Lets all records use the link, and gives followers the time for their last reads. The successors of a node that stops do
+    /// not wait for it.
+    pub(crate) async fn stop_stream(&self) {
+        let Some(channel) = self.stream.get() else { return };
+        let referred_at = lock(&channel.outbox).stop();
+        if let Some(at) = referred_at {
+            self.runtime.sleep_until(at + channel.request_max / 2).await;
+        }
     }
 
     /// On the controller, deletes the objects of replication that their writers have left. Runs forever.

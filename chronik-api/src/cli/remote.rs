@@ -1,6 +1,7 @@
 //! `chronik remote status|verify|states|restore|adopt`.
 
 mod adopt;
+mod store_test;
 
 use super::backup::{LEFT_OUT, PRINT_EVERY, left_out, reporter, skipped_schema_ids, some_of};
 use super::{ConfigArgs, runtime};
@@ -29,6 +30,8 @@ const REPAIR: &str = "Put such an object back from a copy or an earlier version 
 #[derive(Debug, Subcommand)]
 pub(super) enum RemoteCommand {
     /// Show what is uploaded, what waits for its upload, and what fails
+    ///
+    /// Without a topic, all nodes first test the store. That takes about two seconds.
     Status {
         /// Show the partitions of this topic
         topic: Option<String>,
@@ -149,8 +152,22 @@ fn reports(client: &mut Client) -> Result<Reports, Failure> {
     Ok(all)
 }
 
+/// Like [`reports`], after a test of the store.
+fn tested_reports(client: &mut Client) -> Result<Reports, Failure> {
+    let nodes: Vec<i32> = reports(client)?.nodes.iter().map(|node| node.node).collect();
+    let problems = store_test::run(client, &nodes)?;
+    let mut all = reports(client)?;
+    all.problems.extend(problems);
+    let can_write =
+        |it: &&RemoteNode| it.url.is_some() && !it.read_only && it.owner != Some(false) && it.failures.is_empty();
+    let writers: Vec<i32> = all.nodes.iter().filter(can_write).map(|node| node.node).collect();
+    all.problems.extend(store_test::compare(client, &writers)?);
+    Ok(all)
+}
+
 fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
-    let Reports { nodes, mut partitions, mut problems } = reports(&mut args.connect()?)?;
+    let ask = if topic.is_none() { tested_reports } else { reports };
+    let Reports { nodes, mut partitions, mut problems } = ask(&mut args.connect()?)?;
     partitions.retain(|it| topic.is_none_or(|topic| it.topic == topic));
     partitions.sort_by_key(|it| (it.topic.clone(), it.partition));
     for node in &nodes {

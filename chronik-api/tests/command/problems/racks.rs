@@ -84,9 +84,12 @@ fn a_store_that_fails_replication_is_named_until_it_is_repaired() {
     for node in nodes.ids() {
         nodes.shows(node, Kind::ReplicationStoreFails, "`chronik remote status`");
     }
+    let said = nodes.try_run("remote status", "").expect_err("the store fails");
+    assert!(["node 1, check", "node 2, check", ", replication: "].iter().all(|part| said.contains(part)), "{said}");
     fs::remove_file(&store).and_then(|()| fs::rename(home.path().join("kept"), &store)).expect("put back");
     write_through_store(&nodes, "third\n");
     nodes.ends(Kind::ReplicationStoreFails);
+    nodes.run("remote status", "");
     assert!(nodes.records("t").contains("first\nsecond\nthird\n"));
 }
 
@@ -104,4 +107,20 @@ fn a_node_with_neither_a_store_nor_a_rack_is_named() {
     nodes.wait("node 2 is named", || nodes.status(1).contains("Node 2 replicates over the links"));
     nodes.run("topic configure t chronik.replication.via=link", "");
     nodes.ends(Kind::ReplicationStoreFails);
+}
+
+#[test]
+fn a_store_that_fails_to_be_shared_is_named_without_records() {
+    let home = tempfile::tempdir().expect("a directory");
+    let [first, second] = ["first", "second"].map(|name| home.path().join(name));
+    fs::create_dir(&first).and_then(|()| fs::create_dir(&second)).expect("created");
+    let mut nodes = Nodes::pair(&format!("remote.url = 'file://{}'", first.display()));
+    nodes.edit(OTHER, "/first'", "/second'");
+    nodes.start_first();
+    nodes.join(OTHER);
+    let differs = "node 2 does not find an object that node 1 has just written";
+    nodes.wait("node 2 is named", || nodes.try_run("remote status", "").is_err_and(|said| said.contains(differs)));
+    nodes.edit(OTHER, "/second'", "/first'");
+    nodes.restart(OTHER, &[]);
+    nodes.wait("the stores are the same", || nodes.try_run("remote status", "").is_ok());
 }

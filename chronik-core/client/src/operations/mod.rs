@@ -13,6 +13,8 @@ pub mod racks;
 #[doc(hidden)]
 pub mod repair;
 pub mod reports;
+#[doc(hidden)]
+pub mod store_test;
 
 use crate::{Client, ClientError, To, check, schemas};
 use chronik_core::ids::TopicId;
@@ -82,6 +84,15 @@ operations! {
     ReduceReplicas { topic: String, replicas: usize, is_for_all: bool, dry_run: bool } => Reduced, Controller, [Cluster(Alter), Topic(AlterConfigs, topic)];
     /// Describes the tiered storage of this node, and of the partitions that it leads.
     DescribeRemote {} => Remote, Node, [Cluster(DescribeConfigs)];
+    /// Lets this node test its object store. Returns the number of the test.
+    #[doc(hidden)]
+    BeginStoreTest {} => u64, Node, [Cluster(DescribeConfigs)];
+    /// Waits for the end of that test.
+    #[doc(hidden)]
+    AwaitStoreTest { number: u64, wait_ms: u64 } => store_test::StoreTest, Node, [Cluster(DescribeConfigs)], takes 10;
+    /// Lets this node write a small object, or look for that of another node. `None` if it is missing.
+    #[doc(hidden)]
+    ProbeStore { of_other: Option<store_test::Probe> } => Result<Option<store_test::Probe>, String>, Node, [Cluster(DescribeConfigs)], takes 2;
     /// Stores that a backup is complete, and how old its state is. The age does not depend on the client's clock.
     RecordBackup { age_ms: u32 } => (), Controller, [Cluster(Alter)];
     /// Asks the leader why the object store does not return a record. `None` if it does, or if the record is not read from there.

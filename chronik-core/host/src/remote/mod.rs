@@ -9,8 +9,10 @@
 //!   [`schemas`] uploads that of the schema registry.
 //! - [`owner`]: whether this cluster may change the store. [`inherited`]: the last uploads of a former owner.
 //! - [`health`]: what fails, and what lags. [`inspect`]: reads a store without a running cluster.
+//! - [`check`]: tests the store.
 //! - `stream`: replication through the same store.
 
+mod check;
 mod chunks;
 mod commits;
 mod cover;
@@ -127,6 +129,7 @@ pub struct Remote {
     /// The objects that were read back since the start.
     read_back_count: Count,
     health: Arc<Health>,
+    checks: check::Checks,
     owner: Owner,
     index: Arc<Index>,
     pub reads: Arc<Reads>,
@@ -164,6 +167,7 @@ impl Remote {
             sweeps: Semaphore::new(sweep::SWEEPS_MAX),
             read_backs: Semaphore::new(cover::READ_BACKS_MAX),
             read_back_count: Count::default(),
+            checks: check::Checks::default(),
             owner: Owner::default(),
             stream: OnceLock::new(),
             runtime,
@@ -190,7 +194,7 @@ impl Remote {
             lead.await;
             return;
         }
-        let (check, purge) = (state::check(&self), state::purge(&self));
+        let (check, purge) = (self.run_checks(), state::purge(&self));
         let save = state::save(&self, &groups, share_states.as_deref());
         let watch = futures_util::future::join(self.watch_owner(), self.release_idle());
         futures_util::future::join5(lead, watch, check, purge, save).await;

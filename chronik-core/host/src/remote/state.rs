@@ -12,7 +12,7 @@ use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::metadata::names::SHARE_GROUP_STATE;
 use chronik_core::metadata::remote::purged;
 use chronik_core::remote::owner::Verdict;
-use chronik_core::remote::{Damage, keys, offsets, seal, shares};
+use chronik_core::remote::{keys, offsets, seal, shares};
 use chronik_core::share::state::NOT_STARTED;
 use chronik_core::time::Monotonic;
 use futures_util::future::join_all;
@@ -26,37 +26,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const WRITES_MAX: usize = 8;
 /// An earlier state is kept for this many times `remote.state_interval_ms`: one for each hour by default.
 const INTERVALS_PER_EARLIER: u32 = 60;
-
-/// Tries each kind of request until all have succeeded once. So a wrong configuration is reported before a topic needs it.
-pub(super) async fn check(remote: &Remote) {
-    let (objects, key) = (&remote.objects, format!("{}/{}", keys::CHECK, remote.metadata.node()));
-    loop {
-        let attempt = async {
-            let image = remote.metadata.image();
-            if image.ownership().is_read_only {
-                return objects.list(keys::CHECK, None).await.map(drop);
-            }
-            if image.uses_store() {
-                remote.check_owns().await?;
-            }
-            let content = seal(&key);
-            objects.put(&key, content.clone()).await?;
-            objects.sealed::<String>(&key, None).await?;
-            // Records are read in ranges, which some stores answer wrongly.
-            if objects.get(&key, Some(1..content.len() as u64)).await? != content[1..] {
-                return Err(objects.damaged(&key, Damage::Mismatch));
-            }
-            objects.list(keys::CHECK, None).await?;
-            objects.delete(std::slice::from_ref(&key)).await
-        };
-        let outcome = attempt.await;
-        remote.health.note(Activity::Check, None, &outcome);
-        if outcome.is_ok() {
-            return tracing::info!(url = remote.config.url, "the object store can be used");
-        }
-        remote.runtime.sleep(RETRY_PAUSE).await;
-    }
-}
 
 /// The last content that this node has written, and whether it has done so twice, by key.
 type Saved = BTreeMap<String, (Bytes, bool)>;

@@ -42,6 +42,11 @@ impl Default for Operations {
         all.serve(moves::cancel_drain);
         all.serve(moves::reduce_replicas);
         all.serve(remote);
+        all.serve(|call, BeginStoreTest {}| async move { Ok(call.broker.remote.begin_check()) });
+        all.serve(|call, AwaitStoreTest { number, wait_ms }| async move {
+            Ok(call.broker.remote.await_check(number, Duration::from_millis(wait_ms).min(store_test::WAIT_MAX)).await)
+        });
+        all.serve(|call, ProbeStore { of_other }| async move { Ok(call.broker.remote.probe(of_other).await) });
         all.serve(record_backup);
         all.serve(why_unreadable);
         all.serve(own_load);

@@ -1,11 +1,12 @@
 //! The replication channel that can use the object store. [`chronik_core::remote::stream`] has the decisions and the invariants.
 //!
 //! It surrounds the channel of the links, so it works with each transport. [`writing`]: the objects of a leader, and their deletion.
-//! [`reading`]: how a follower turns references into records.
+//! [`reading`]: how a follower turns references into records. [`probe`]: whether nodes have the same store.
 //!
 //! **Locks.** All partitions share an object, so the outbox has a lock. It is taken under the lock of a partition, and before that of
 //! a lane. The inbox's lock is never held while a partition is called. Other topics take them only if they share a mark.
 
+mod probe;
 mod reading;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use crate::metrics::Count;
 use crate::metrics::remote::StreamSample;
 use crate::runtime::{Runtime, lock};
 use async_trait::async_trait;
+use chronik_client::operations::store_test::Probe;
 use chronik_config::Config;
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::{Change, Delta, Image};
@@ -57,6 +59,8 @@ pub(crate) struct StoreChannel {
     failures: Count,
     write_times: Mutex<Slowness>,
     read_times: Mutex<Slowness>,
+    /// The last one that this node has written.
+    probe: tokio::sync::Mutex<Option<(Monotonic, Probe)>>,
 }
 
 impl StoreChannel {
@@ -82,6 +86,7 @@ impl StoreChannel {
             inbox: Mutex::default(),
             reading: Memory::new(settings.memory_bytes),
             failures: Count::default(),
+            probe: Default::default(),
             write_times: Mutex::new(Slowness::new(settings.interval)),
             read_times: Mutex::new(Slowness::new(settings.interval)),
         })

@@ -44,6 +44,8 @@ enum Fault {
 struct Store {
     objects: Mutex<BTreeMap<String, Bytes>>,
     fault: Option<Fault>,
+    /// When objects were written or deleted.
+    changes: Mutex<Vec<tokio::time::Instant>>,
 }
 
 impl Store {
@@ -66,6 +68,7 @@ impl Store {
 impl RemoteStore for Store {
     async fn put(&self, key: &str, content: Bytes) -> Result<(), StoreError> {
         self.request(Fault::WritesFail, Some(Fault::WritesHang)).await?;
+        lock(&self.changes).push(tokio::time::Instant::now());
         lock(&self.objects).insert(key.to_owned(), content);
         Ok(())
     }
@@ -75,7 +78,7 @@ impl RemoteStore for Store {
         // The two nodes have metadata of their own, so their keys begin with different ids.
         let name = key.rsplit('/').next().expect("a name");
         let content = lock(&self.objects).iter().find(|(key, _)| key.ends_with(name)).map(|(_, it)| it.clone());
-        let range = range.expect("followers read spans");
+        let Some(range) = range else { return content.ok_or(StoreError::NotFound) };
         let mut bytes = content.ok_or(StoreError::NotFound)?.slice(range.start as usize..range.end as usize);
         if self.fault != Some(Fault::Forged) {
             return Ok(bytes);
@@ -86,6 +89,7 @@ impl RemoteStore for Store {
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.request(Fault::DeletionsFail, None).await?;
+        lock(&self.changes).push(tokio::time::Instant::now());
         lock(&self.objects).remove(key);
         Ok(())
     }
@@ -142,7 +146,7 @@ impl Node {
         let options = Options::new(id, Default::default());
         let metadata =
             MetadataLog::open(Arc::new(MemoryEngine::new(1 << 20)), options, runtime).await.expect("it opens");
-        let remote = Remote::new(&config, None, metadata, None, table.clone());
+        let remote = Remote::new(&config, Some(store.clone()), metadata, None, table.clone());
         channel.start(&remote, Some(store.clone()));
 
         let mut wanted = assignment();
@@ -353,4 +357,22 @@ async fn a_new_leader_gets_the_records_that_are_on_their_way() {
         assert!(new.partition.status().leads, "{former:?}");
         assert_eq!(new.log().await == written, former != Former::IsFenced, "{former:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_store_is_tested_on_request_with_one_change_a_second() {
+    let store = Arc::new(Store::default());
+    let (leader, _follower) = pair(&store, 1 << 20).await;
+    let remote = leader.remote.clone();
+    tokio::spawn(async move { remote.run_checks().await });
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(lock(&store.changes).len(), 2);
+    for _ in 0..2 {
+        let number = leader.remote.begin_check();
+        assert!(!leader.remote.await_check(number, Duration::from_millis(1)).await.has_ended);
+        assert!(leader.remote.await_check(number, Duration::from_secs(10)).await.has_ended);
+    }
+    let changes = lock(&store.changes);
+    assert_eq!((changes.len(), lock(&store.objects).len()), (6, 0));
+    assert!(changes.windows(2).all(|pair| pair[1] - pair[0] > Duration::from_secs(1)));
 }

@@ -74,14 +74,14 @@ impl StoreChannel {
         Ok(places)
     }
 
-    async fn delete(&self, keys: &[String]) -> Result<(), RemoteError> {
+    pub(super) async fn delete(&self, keys: &[String]) -> Result<(), RemoteError> {
         self.check_may_change()?;
         self.objects()?.delete(keys).await
     }
 
     /// These objects need no claim of the store: their keys are unique, and their loss is harmless. But a node that knows the store
     /// to be another cluster's leaves it alone.
-    fn check_may_change(&self) -> Result<(), RemoteError> {
+    pub(super) fn check_may_change(&self) -> Result<(), RemoteError> {
         let remote = self.remote().ok_or(RemoteError::NoStore)?;
         if remote.metadata.image().ownership().is_read_only {
             return Err(RemoteError::NotOwner(NotOwner::ReadOnly));

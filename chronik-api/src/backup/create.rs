@@ -21,11 +21,9 @@ use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
 use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::history::History;
-use chronik_core::remote::keys;
 use chronik_host::runtime::clock::Clock;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The pause after a failure. Delayed commits get through meanwhile.
@@ -63,24 +61,17 @@ fn being_restored(client: &mut Client, selection: &[String], view: &View) -> Vec
     names.filter(|name| view.image.topic(name).is_none() && selection::has(selection, name)).collect()
 }
 
-/// Refuses the folders that the cluster empties in its object store. A node that does not name its store prevents no backup.
+/// Refuses the folders that a cluster empties in its object store. A node that does not name its store prevents no backup.
 fn check_outside_of_tier(client: &mut Client, location: &Location) -> Result<(), BackupError> {
     let report = client.operate_at(To::Any, &DescribeRemote {}, "asking for the object store");
     let Some(url) = report.ok().and_then(|report| report.node.url) else { return Ok(()) };
-    let tier = Path::new(url.strip_prefix("file://").unwrap_or(&url));
-    let root = match location {
-        Location::Directory(path) => std::path::absolute(path).map_err(BackupError::io(path))?,
-        Location::Bucket { .. } => location.root().to_owned(),
-    };
-    for folder in [keys::STATE, keys::EARLIER, keys::OWNERS, keys::TOPICS] {
-        if root.starts_with(tier.join(folder)) {
-            return Err(BackupError::Refused(format!(
-                "{location} is in the folder `{folder}` of the cluster's tiered storage, where the cluster deletes objects: \
-                 name another place"
-            )));
-        }
+    match location.folder_in_tier(&url) {
+        None => Ok(()),
+        Some(folder) => Err(BackupError::Refused(format!(
+            "{location} is in the folder `{folder}` of tiered storage ({url}), where the cluster deletes objects: name another \
+             place"
+        ))),
     }
-    Ok(())
 }
 
 /// Creates the backup at this location, or adds what is new to it.
@@ -143,7 +134,10 @@ pub fn create(
     let created = run.finish(location.is_bucket(), being_restored);
     // This also frees the space of a failed run.
     let removed = store.remove_unused();
-    created.and_then(|created| removed.map(|()| created))
+    let mut created = created?;
+    let mut named = BTreeSet::new();
+    created.damage.retain(|why| why.is_first_of_path(&mut named));
+    removed.map(|()| created)
 }
 
 /// Tells the cluster that this backup is complete, for its metric. Controllers of earlier releases do not keep that.

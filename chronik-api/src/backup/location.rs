@@ -1,8 +1,12 @@
 //! Where a backup is.
 
+use chronik_core::remote::{keys, stream};
 use chronik_storage_remote::backups::Bucket;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
+
+/// The folders below `remote.url` and a cluster id in which that cluster deletes objects.
+const SWEPT: [&str; 5] = [keys::STATE, keys::EARLIER, keys::OWNERS, keys::TOPICS, stream::FOLDER];
 
 pub enum Location {
     Directory(PathBuf),
@@ -21,6 +25,30 @@ impl Location {
     pub fn is_bucket(&self) -> bool {
         matches!(self, Self::Bucket { .. })
     }
+
+    /// The folder of [`SWEPT`] that contains it, in the store with this `remote.url`. Several clusters may share that URL.
+    pub(super) fn folder_in_tier(&self, url: &str) -> Option<&'static str> {
+        let (root, tier) = match self {
+            Self::Directory(path) => (resolved(path), resolved(Path::new(url.strip_prefix("file://")?))),
+            Self::Bucket { url: own, .. } => (own.into(), url.into()),
+        };
+        let below_cluster_id = root.strip_prefix(tier).ok()?.iter().nth(1)?;
+        SWEPT.into_iter().find(|folder| below_cluster_id == *folder)
+    }
+}
+
+/// The absolute path without links and `..`. Its end need not exist.
+fn resolved(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for part in std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).components() {
+        if part == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(part);
+        }
+        resolved = resolved.canonicalize().unwrap_or(resolved);
+    }
+    resolved
 }
 
 impl fmt::Display for Location {

@@ -32,6 +32,8 @@ pub mod topic;
 
 use chronik_client::ClientError;
 use chronik_core::metadata::backup::NotABackup;
+use chronik_host::remote::RemoteError;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -49,13 +51,21 @@ pub enum BackupError {
     Store { path: PathBuf, why: String },
     #[error("this release cannot use the metadata of the cluster: {0}\n  Run this command with the cluster's release.")]
     Metadata(#[from] NotABackup),
-    #[error("{0}\n  Run the command again when the store works.")]
-    Remote(#[from] chronik_host::remote::RemoteError),
+    #[error("{0}{advice}", advice = after_remote(.0))]
+    Remote(#[from] RemoteError),
     #[error("{why}\n  Clients cannot use topic {topic} yet. {}", after_unfinished(why, *state))]
     Unfinished { topic: String, state: u64, why: Box<BackupError> },
     /// The text has the cause and the remedy.
     #[error("{0}")]
     Refused(String),
+}
+
+/// What to do after a request to the store of tiered storage has failed. A lasting refusal names its own remedy.
+fn after_remote(why: &RemoteError) -> &'static str {
+    match why {
+        RemoteError::Store { why, .. } if why.is_lasting() => "",
+        _ => "\n  Run the command again when the store works.",
+    }
 }
 
 /// What to do after the restore of a topic from this state has failed.
@@ -75,6 +85,14 @@ fn after_unfinished(why: &BackupError, state: u64) -> String {
 impl BackupError {
     fn io(path: &Path) -> impl Fn(io::Error) -> Self {
         |why| Self::Io { path: path.to_owned(), why }
+    }
+
+    /// Whether this is the first error about its path. In a bucket, many files share an object.
+    fn is_first_of_path(&self, named: &mut BTreeSet<PathBuf>) -> bool {
+        match self {
+            Self::Damaged { path, .. } | Self::Io { path, .. } => named.insert(path.clone()),
+            _ => true,
+        }
     }
 
     fn damaged(path: &Path, why: impl ToString) -> Self {

@@ -27,7 +27,7 @@ pub struct Backup {
 #[derive(Debug, Default)]
 pub struct Verified {
     pub batches: u64,
-    /// One error for each file that is missing, unreadable or damaged.
+    /// One error for each file or object that is missing, unreadable or damaged.
     pub damage: Vec<BackupError>,
     /// The topics of these files.
     pub damaged_topics: BTreeSet<String>,
@@ -167,7 +167,8 @@ impl Backup {
         let store = &self.store;
         let mut check =
             Check { store, report, checked: BTreeSet::new(), damaged_logs: BTreeSet::new(), batches: 0, bytes: 0 };
-        let (damage, mut earlier_damage) = (check.damage_in(&self.manifest)?, Vec::new());
+        let mut damage = check.damage_in(&self.manifest)?;
+        let mut earlier_damage = Vec::new();
         let damaged = self.manifest.logs.iter().filter(|log| check.damaged_logs.contains(&log.id()));
         let damaged_topics = damaged.map(|log| log.topic.clone()).collect();
         for Earlier { state, file, .. } in self.manifest.earlier.iter().rev().filter(|it| !it.lacks_files) {
@@ -179,6 +180,9 @@ impl Backup {
             };
             earlier_damage.extend(damage.into_iter().map(|why| (*state, why)));
         }
+        let mut named = BTreeSet::new();
+        damage.retain(|why| why.is_first_of_path(&mut named));
+        earlier_damage.retain(|(_, why)| why.is_first_of_path(&mut named));
         Ok(Verified { batches: check.batches, damage, damaged_topics, earlier_damage })
     }
 

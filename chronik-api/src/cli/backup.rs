@@ -299,6 +299,12 @@ fn create(location: &Location, settings: Settings, args: &ClientArgs) -> Result<
         let why = explained(&why);
         note(&format!("Warning: the backup is complete, but chronik_backup_age_seconds does not show it: {why}"));
     }
+    if matches!(location, Location::Bucket { bucket, .. } if bucket.keeps_versions()) {
+        note(
+            "Warning: the bucket keeps versions, so erased states and deleted records stay there. Add a lifecycle rule that \
+             deletes noncurrent versions.",
+        );
+    }
     if !being_restored.is_empty() {
         note(&format!("Warning: left out, because their restore is not complete: {}.", some_of(&being_restored, ", ")));
     }

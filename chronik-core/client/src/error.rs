@@ -73,8 +73,8 @@ pub(super) fn explain(code: ErrorCode, message: Option<&str>) -> String {
         ErrorCode::INVALID_TOPIC_EXCEPTION => "A name has 1 to 249 of the characters a-z A-Z 0-9 . _ -",
         ErrorCode::INVALID_REPLICATION_FACTOR => "Ask for at most one replica per node, or leave it to the broker.",
         ErrorCode::REBALANCE_IN_PROGRESS => "The group is rebalancing; try again in a moment.",
-        // The code is also used for mirrored topics, because producers retry it.
-        ErrorCode::NOT_ENOUGH_REPLICAS if message.is_some_and(|text| text.contains("is mirrored")) => "",
+        // Brokers also use the code for other causes, because producers retry it. Their message names the cause.
+        ErrorCode::NOT_ENOUGH_REPLICAS if message.is_some_and(|text| !text.is_empty()) => "",
         ErrorCode::NOT_ENOUGH_REPLICAS => "Fewer replicas are in sync than the topic's min.insync.replicas.",
         ErrorCode::KAFKA_STORAGE_ERROR => {
             "The leader of the partition cannot use its files. The messages that it writes to standard error say why."

@@ -211,6 +211,13 @@ fn an_idle_connection_that_was_closed_is_reopened_once() {
 }
 
 #[test]
+fn too_few_replicas_are_blamed_only_if_the_broker_names_no_cause() {
+    let said = |message| error::explain(ErrorCode::NOT_ENOUGH_REPLICAS, message);
+    assert!(said(None).contains("min.insync.replicas"));
+    assert_eq!(said(Some("the schema registry does not answer")), ": the schema registry does not answer");
+}
+
+#[test]
 fn the_hint_for_too_many_replicas_holds_for_any_number_of_nodes() {
     let hint = error::explain(ErrorCode::INVALID_REPLICATION_FACTOR, None);
     assert_eq!(hint.trim(), "Ask for at most one replica per node, or leave it to the broker.");

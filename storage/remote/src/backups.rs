@@ -8,6 +8,7 @@ use chronik_base::remote::store::{RemoteStore, StoreError};
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::{BackoffConfig, Error, PutMode, RetryConfig};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -46,6 +47,11 @@ impl Bucket {
         Ok(Self(Arc::new(Store::open(options, more, retry)?)))
     }
 
+    /// Whether a write has shown that the bucket keeps what is deleted.
+    pub fn keeps_versions(&self) -> bool {
+        self.0.keeps_versions.load(Ordering::Relaxed)
+    }
+
     fn begin<T, F>(&self, request: impl Fn(Arc<Store>) -> F + Send + Sync + 'static) -> Pending<T>
     where
         T: Send + 'static,
@@ -56,7 +62,8 @@ impl Bucket {
         self.0.handle.spawn(async move {
             for attempt in 1..=ATTEMPTS {
                 let outcome = request(store.clone()).await;
-                if attempt == ATTEMPTS || !matches!(outcome, Err(StoreError::Failed(_))) {
+                let may_pass = outcome.as_ref().is_err_and(|why| *why != StoreError::NotFound && !why.is_lasting());
+                if attempt == ATTEMPTS || !may_pass {
                     let _nobody_may_wait = sender.send(outcome);
                     return;
                 }
@@ -95,13 +102,14 @@ impl Bucket {
 
 async fn create(store: Arc<Store>, key: String, content: Bytes) -> Result<Option<Bytes>, StoreError> {
     let path = store.path(&key)?;
-    let is_written = store.request(|bucket| async move {
+    let written = store.request(|bucket| async move {
         match bucket.put_opts(&path, in_parts(&content), PutMode::Create.into()).await {
-            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
-            outcome => outcome.map(|_| true),
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(None),
+            outcome => outcome.map(Some),
         }
     });
-    if is_written.await? {
+    if let Some(written) = written.await? {
+        store.note_version(written.version.as_deref());
         return Ok(None);
     }
     match store.get(&key, None).await {

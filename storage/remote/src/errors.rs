@@ -1,6 +1,6 @@
 //! What the errors of `object_store` mean, and their texts.
 
-use chronik_base::remote::store::StoreError;
+use chronik_base::remote::store::{Refusal, StoreError};
 use http::header::{AUTHORIZATION, PROXY_AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use object_store::RetryError;
@@ -13,6 +13,12 @@ const REASON_BYTES_MAX: usize = 400;
 /// The codes with which stores report that they have the bucket, but not the object.
 const NO_OBJECT: [&str; 4] = ["NoSuchKey", "BlobNotFound", "NoSuchObject", "NotFound"];
 const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+const BAD_TOKEN: [&str; 3] = ["ExpiredToken", "InvalidToken", "TokenRefreshRequired"];
+const OTHER_REGION: [&str; 2] = ["AuthorizationHeaderMalformed", "IllegalLocationConstraintException"];
+/// S3 reports a transfer that has failed with status 400.
+const BAD_TRANSFER: [&str; 3] = ["RequestTimeout", "IncompleteBody", "BadDigest"];
+/// Azure reports these with status 409, which otherwise means a conflict with another request.
+const UNUSABLE_BLOB: [&str; 2] = ["BlobArchived", "BlobImmutableDueToPolicy"];
 /// A text with so many consecutive bytes of a token quotes it, although it may cut or escape it.
 const QUOTE_BYTES_MIN: usize = 8;
 
@@ -66,6 +72,25 @@ impl Secret {
     }
 }
 
+/// What a response with this status and this code means. `None`: a failure that may pass.
+fn refusal(status: StatusCode, code: &str) -> Option<Refusal> {
+    Some(match status.as_u16() {
+        429 | 503 => Refusal::Busy,
+        _ if NO_BUCKET.contains(&code) => Refusal::NoBucket,
+        _ if BAD_TOKEN.contains(&code) => Refusal::Expired,
+        _ if OTHER_REGION.contains(&code) => Refusal::Elsewhere,
+        _ if BAD_TRANSFER.contains(&code) => return None,
+        _ if UNUSABLE_BLOB.contains(&code) => Refusal::Invalid,
+        _ if code == "NotImplemented" => Refusal::NotImplemented,
+        501 => Refusal::NotImplemented,
+        301 | 302 | 307 | 308 => Refusal::Elsewhere,
+        401 | 403 => Refusal::Denied,
+        408 | 409 | 499 => return None,
+        400..=499 => Refusal::Invalid,
+        _ => return None,
+    })
+}
+
 /// The message in one line, with the causes that it does not contain. The store's reason comes first, so that it is never cut.
 pub fn failed(error: &(dyn Error + 'static)) -> StoreError {
     let mut text = error.to_string();
@@ -76,9 +101,7 @@ pub fn failed(error: &(dyn Error + 'static)) -> StoreError {
     }
     if let Some((status, body)) = response(error).filter(|(_, body)| !body.is_empty()) {
         let reason = match (element(body, "Code"), element(body, "Message")) {
-            (Some(code), _) if NO_BUCKET.contains(&code) => {
-                format!("{code}: the bucket does not exist. Create it, or correct remote.url and remote.endpoint")
-            }
+            (Some(code), _) if NO_BUCKET.contains(&code) => format!("{code}: the bucket does not exist"),
             (Some(code), Some(message)) => format!("{code}: {message}"),
             (code, _) => code.unwrap_or(body).to_owned(),
         };
@@ -91,7 +114,10 @@ pub fn failed(error: &(dyn Error + 'static)) -> StoreError {
     }
     let mut text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
-    StoreError::Failed(text)
+    match response(error).and_then(|(status, body)| refusal(status, element(body, "Code").unwrap_or_default())) {
+        Some(kind) => StoreError::Refused { kind, why: text },
+        None => StoreError::Failed(text),
+    }
 }
 
 /// `None` if the object is missing. A missing bucket, or a proxy that knows no store, also answers 404, but is a failure.

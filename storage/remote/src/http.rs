@@ -6,8 +6,8 @@ use crate::progress::Progress;
 use async_trait::async_trait;
 use bytes::Bytes;
 use chronik_http::{Connector, Proxy};
-use http::StatusCode;
-use http::header::{CONTENT_LENGTH, RANGE};
+use http::header::{CONTENT_LENGTH, LOCATION, RANGE};
+use http::{HeaderValue, Method, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use hyper_util::client::legacy::Client;
@@ -62,6 +62,8 @@ impl HttpConnector for Http {
 impl HttpService for Http {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (progress, has_range) = (Progress::of_task(), request.headers().contains_key(RANGE));
+        let is_batch = request.method() == Method::POST
+            && request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "comp=batch"));
         let mut request = request.map(|body| Watched(body, progress.clone()));
         self.proxy.prepare(&mut request);
         let secret = Secret::of(request.headers());
@@ -75,13 +77,33 @@ impl HttpService for Http {
         if has_range && is_empty && response.status() == StatusCode::OK {
             *response.status_mut() = StatusCode::RANGE_NOT_SATISFIABLE;
         }
+        // S3 names no location if the bucket is in another region. `object_store` would then drop the status.
+        if response.status().is_redirection() {
+            response.headers_mut().entry(LOCATION).or_insert(HeaderValue::from_static("/"));
+        }
         let interrupted = |why| HttpError::new(HttpErrorKind::Interrupted, why);
-        let response = response.map(|body| HttpResponseBody::new(Watched(body, progress).map_err(interrupted)));
+        let mut response = response.map(|body| HttpResponseBody::new(Watched(body, progress).map_err(interrupted)));
+        if is_batch && response.status().is_success() {
+            response = with_status_of_part(response).await?;
+        }
         let Some(secret) = secret.filter(|_| !response.status().is_success()) else { return Ok(response) };
         let (head, body) = response.into_parts();
         let body = body.bytes().await?;
         Ok(HttpResponse::from_parts(head, secret.removed_from(&String::from_utf8_lossy(&body)).into()))
     }
+}
+
+/// Azure gets each deletion as a batch with one part, and reports its failure inside a response with status 202. With the status
+/// of that part, the request is repeated and its refusal is recognised like any other. `object_store` handles a missing object.
+async fn with_status_of_part(response: HttpResponse) -> Result<HttpResponse, HttpError> {
+    let (mut head, body) = response.into_parts();
+    let body = body.bytes().await?;
+    let text = String::from_utf8_lossy(&body);
+    let of_part = text.lines().find_map(|line| line.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse::<StatusCode>().ok());
+    if let Some(status) = of_part.filter(|status| !status.is_success() && *status != StatusCode::NOT_FOUND) {
+        head.status = status;
+    }
+    Ok(HttpResponse::from_parts(head, body.into()))
 }
 
 /// A body whose parts count as progress.

@@ -48,6 +48,8 @@ const PROCESSORS_PER_THREAD: usize = 4;
 const BLOCKING_THREADS_MAX: usize = 32;
 /// Content is handed to a connection in parts of this size. Some kernels run no other thread on the processor during a send.
 const PART_BYTES: usize = 64 << 10;
+/// Garage keeps no versions, but answers each write with an id of so many hexadecimal digits.
+const GARAGE_VERSION_DIGITS: usize = 64;
 
 /// A store. The fields are the keys of `[remote]` in the broker's configuration.
 pub struct Options {
@@ -92,8 +94,9 @@ struct Store {
     prefix: String,
     cache: Option<Arc<Cache>>,
     timeout: Duration,
-    /// Whether a version in the response to a write would be news. Google's store always has one.
-    looks_for_versions: AtomicBool,
+    /// Whether a version in the response to a write means that the bucket keeps versions. Google's store always has one.
+    looks_for_versions: bool,
+    keeps_versions: AtomicBool,
     handle: Handle,
     threads: Option<Runtime>,
 }
@@ -144,13 +147,13 @@ impl Store {
             .enable_all()
             .build()
             .map_err(|why| OpenError::new("remote.url", format!("a thread cannot be started: {why}")))?;
-        let (timeout, looks_for_versions) = (options.request_timeout, AtomicBool::new(scheme != "gs"));
         Ok(Self {
             backend,
             prefix,
             cache,
-            timeout,
-            looks_for_versions,
+            timeout: options.request_timeout,
+            looks_for_versions: scheme != "gs",
+            keeps_versions: AtomicBool::new(false),
             handle: threads.handle().clone(),
             threads: Some(threads),
         })
@@ -193,14 +196,11 @@ impl Store {
         progress.watch(&self.handle, self.timeout, outcome(task)).await?
     }
 
-    /// Warns once if the bucket keeps what the broker deletes.
-    fn note_version(&self, version: Option<&str>) {
-        if version.is_some_and(|it| it != "null") && self.looks_for_versions.swap(false, Ordering::Relaxed) {
-            tracing::warn!(
-                "the bucket of remote.url keeps versions: expired records and erased topics stay there. Add a lifecycle rule \
-                 that deletes noncurrent versions"
-            );
-        }
+    /// Takes the version in the response to a write. Returns whether it is the first sign that the bucket keeps deleted objects.
+    fn note_version(&self, version: Option<&str>) -> bool {
+        let is_of_garage = |id: &str| id.len() == GARAGE_VERSION_DIGITS && id.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_kept = self.looks_for_versions && version.is_some_and(|id| id != "null" && !is_of_garage(id));
+        is_kept && !self.keeps_versions.swap(true, Ordering::Relaxed)
     }
 }
 
@@ -220,7 +220,12 @@ impl RemoteStore for Store {
         }
         let content = in_parts(&content);
         let written = self.request(|store| async move { store.put(&path, content).await }).await?;
-        self.note_version(written.version.as_deref());
+        if self.note_version(written.version.as_deref()) {
+            tracing::warn!(
+                "the bucket of remote.url keeps versions: expired records and erased topics stay there. Add a lifecycle rule \
+                 that deletes noncurrent versions"
+            );
+        }
         Ok(())
     }
 

@@ -18,6 +18,8 @@ pub struct Bucket {
     /// Each request waits this long before it takes effect.
     pub delay: Duration,
     pub ignores_conditions: bool,
+    /// The response to each write has a version.
+    pub keeps_versions: bool,
     /// Each conditional write gets a 501.
     pub lacks_conditions: bool,
     /// The keys that listings do not have yet.
@@ -59,7 +61,8 @@ impl Bucket {
             ("PUT", Some(_)) if header(head, "if-none-match").is_some() && !self.ignores_conditions => plain(412),
             ("PUT", _) => {
                 self.objects.insert(key.into(), (body, self.day));
-                plain(if self.loses_responses { 503 } else { 200 })
+                let version = if self.keeps_versions { "x-amz-version-id: 1\r\n" } else { "" };
+                (if self.loses_responses { 503 } else { 200 }, version.into(), Vec::new())
             }
             ("DELETE", _) => {
                 self.objects.remove(key);

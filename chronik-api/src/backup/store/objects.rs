@@ -19,7 +19,7 @@ use super::{CONCURRENT, Content, Folder, Medium, Name, OLDER_SOURCE, Opening, SU
 use crate::backup::BackupError;
 use crate::backup::manifest::Manifest;
 use bytes::Bytes;
-use chronik_core::remote::store::StoreError;
+use chronik_core::remote::store::{Refusal, StoreError};
 use chronik_host::runtime::random;
 use chronik_storage_remote::backups::{Bucket, Entry, Pending};
 use serde::{Deserialize, Serialize};
@@ -102,16 +102,14 @@ fn base_of(key: &str) -> Option<u64> {
     base.parse().ok().filter(|_| nonce.len() == 32 && u128::from_str_radix(nonce, 16).is_ok())
 }
 
-/// A failed request, with its remedy. The store's text begins with the status, and is worded for tiered storage.
-fn with_remedy(why: &StoreError) -> String {
-    let why = why.to_string();
-    if why.contains("the bucket does not exist") {
-        why.replace("remote.url", "the URL of the backup")
-    } else if why.starts_with("401 ") || why.starts_with("403 ") {
-        format!("{why}\n  Check the credentials, and their rights in this bucket.")
-    } else {
-        format!("{why}\n  Run the command again when the store works.")
+/// A failed request, with its remedy.
+fn with_remedy(error: &StoreError) -> String {
+    if let StoreError::Refused { kind, why } = error
+        && let Some(remedy) = kind.remedy("the URL of the backup")
+    {
+        return format!("{why}\n  {remedy}.");
     }
+    format!("{error}\n  Run the command again when the store works.")
 }
 
 impl Objects {
@@ -124,18 +122,22 @@ impl Objects {
         let objects = Self { writes: true, ..Self::for_reading(url, bucket) };
         let first = objects.list("", 1)?.pop();
         let has_marker = objects.get(MARKER)?.is_some();
-        if let Some(other) = first.filter(|_| !has_marker) {
+        if let Some(other) = first.filter(|_| !has_marker)
+            && !objects.has_objects_of_runs()?
+        {
             return Err(BackupError::Refused(format!(
                 "{url} is not a backup and has other objects, such as {}: name an empty prefix",
                 other.key.escape_debug()
             )));
         }
-        let failed = |why: StoreError| BackupError::Store {
-            path: objects.url.join(MARKER),
-            why: format!(
-                "{}\n  Status 501 means that the store lacks the condition If-None-Match of a write. {NEEDS_CONDITIONS}",
-                with_remedy(&why)
-            ),
+        let failed = |why| match why {
+            StoreError::Refused { kind: Refusal::NotImplemented, why } => BackupError::Store {
+                path: objects.url.join(MARKER),
+                why: format!(
+                    "{why}\n  The store seems to lack the condition If-None-Match of a write. {NEEDS_CONDITIONS}"
+                ),
+            },
+            why => objects.failed(MARKER)(why),
         };
         let create = || bucket.create(MARKER.into(), MARKER_TEXT.into()).wait().map_err(failed);
         if !has_marker {
@@ -151,6 +153,14 @@ impl Objects {
             )));
         }
         Ok(objects)
+    }
+
+    /// Whether the prefix is that of a backup, although the marker is gone. A lifecycle rule deletes the oldest objects first.
+    fn has_objects_of_runs(&self) -> Result<bool, BackupError> {
+        if self.list(DATA, 1)?.iter().any(|entry| base_of(&entry.key).is_some()) {
+            return Ok(true);
+        }
+        Ok(self.get(&manifest_key(self.last_listed()?))?.is_some_and(|bytes| Manifest::decode(&bytes).is_ok()))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -475,11 +485,12 @@ mod tests {
 
     #[test]
     fn only_a_failure_that_may_pass_is_to_be_waited_for() {
-        let said = |why: &str| with_remedy(&StoreError::Failed(why.into()));
-        assert!(said("503 Service Unavailable").ends_with("when the store works."));
-        assert!(said("403 Forbidden: SignatureDoesNotMatch").ends_with("their rights in this bucket."));
-        let missing = said("404 Not Found: NoSuchBucket: the bucket does not exist. Create it, or correct remote.url");
-        assert!(missing.ends_with("correct the URL of the backup"), "{missing}");
+        let said = |kind| with_remedy(&StoreError::Refused { kind, why: "why".into() });
+        assert!(with_remedy(&StoreError::Failed("403 bytes are missing".into())).ends_with("when the store works."));
+        assert!(said(Refusal::Busy).ends_with("when the store works."));
+        assert!(said(Refusal::Denied).ends_with("their rights in this bucket."));
+        let missing = said(Refusal::NoBucket);
+        assert!(missing.contains("correct the URL of the backup") && !missing.contains("remote.url"), "{missing}");
     }
 
     #[test]

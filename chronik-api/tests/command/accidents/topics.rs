@@ -68,7 +68,8 @@ fn a_topic_returns_with_its_offsets_transactions_configuration_and_groups() {
     site.admin("backup create backup");
     let former = site.topics()["t"].topic_id;
 
-    site.refused("backup restore-topic backup t", "topic t exists, and is never overwritten");
+    let said = site.refused("backup restore-topic backup t", "topic t exists, and is never overwritten");
+    assert!(said.contains("a client creates it automatically"), "{said}");
     site.refused("backup restore-topic backup other", "has no topic other");
     site.refused("backup restore-topic backup __consumer_offsets --as x", "Internal topics");
     site.refused("backup restore-topic backup t --as __share_group_state", "name of an internal topic");

@@ -19,13 +19,58 @@ pub enum StoreError {
     /// The text has the cause.
     #[error("{0}")]
     Failed(String),
+    /// The store has answered, and its answer says what has to change. `why` has its status and its reason.
+    #[doc(hidden)]
+    #[error("{why}{}", kind.remedy("remote.url").map(|remedy| format!(". {remedy}")).unwrap_or_default())]
+    Refused { kind: Refusal, why: String },
+}
+
+/// What the answer of a store means.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The store asks for fewer requests. Only this kind passes with time.
+    Busy,
+    /// The credentials are wrong, or lack a right.
+    Denied,
+    Expired,
+    NoBucket,
+    /// The bucket is in another region, or has another endpoint.
+    Elsewhere,
+    /// The store lacks a feature that the request uses.
+    NotImplemented,
+    /// Any other request that the store never accepts.
+    Invalid,
+}
+
+impl Refusal {
+    /// What to change, or `None` if waiting helps. `url` says where the bucket is named.
+    pub fn remedy(self, url: &str) -> Option<String> {
+        Some(match self {
+            Self::Busy => return None,
+            Self::Denied => "Check the credentials, and their rights in this bucket".into(),
+            Self::Expired => "Renew the credentials: their token has expired or is invalid".into(),
+            Self::NoBucket => format!("Create the bucket, or correct {url} and remote.endpoint"),
+            Self::Elsewhere => "Set remote.region or remote.endpoint to that of the bucket".into(),
+            Self::NotImplemented => "Check that the store supports the options in [remote]".into(),
+            Self::Invalid => "Check remote.endpoint and the options that the bucket requires. With Object Lock, set \
+                              remote.checksum=sha256"
+                .into(),
+        })
+    }
 }
 
 impl StoreError {
-    /// Whether the store asks for fewer requests. The text of such a failure begins with the HTTP status 503 or 429.
+    /// Whether the store asks for fewer requests.
     #[doc(hidden)]
     pub fn is_busy(&self) -> bool {
-        matches!(self, Self::Failed(why) if why.starts_with("503 ") || why.starts_with("429 "))
+        matches!(self, Self::Refused { kind: Refusal::Busy, .. })
+    }
+
+    /// Whether the store refuses the request until the configuration or the bucket changes.
+    #[doc(hidden)]
+    pub fn is_lasting(&self) -> bool {
+        matches!(self, Self::Refused { .. }) && !self.is_busy()
     }
 }
 

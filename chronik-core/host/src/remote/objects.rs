@@ -142,7 +142,9 @@ impl Objects {
 
     /// For how long the store has hung before a failure that has just happened.
     pub(super) fn waited_for(&self, failure: &RemoteError) -> Duration {
-        let RemoteError::Store { verb, why: StoreError::Failed(_), .. } = failure else { return Duration::ZERO };
+        let RemoteError::Store { verb, why: StoreError::Failed(_) | StoreError::Refused { .. }, .. } = failure else {
+            return Duration::ZERO;
+        };
         self.operations().into_iter().find(|it| it.verb == *verb).map_or(Duration::ZERO, |it| *lock(&it.waited))
     }
 

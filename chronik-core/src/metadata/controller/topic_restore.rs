@@ -51,7 +51,8 @@ pub fn begin_restore(
                 source.addresses, source.cluster_id
             )),
             None => refuse(format!(
-                "topic {name} exists, and is never overwritten. Choose another name with --as, or delete it"
+                "topic {name} exists, and is never overwritten. Choose another name with --as, or delete it. If it returns \
+                 after the deletion, a client creates it automatically: stop its clients first"
             )),
         };
     }

@@ -1,6 +1,7 @@
 //! Buckets on a server that the test starts on loopback. Their credentials are static, or come from such a server.
 
 use super::*;
+use chronik_base::remote::store::Refusal;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc;
@@ -51,8 +52,9 @@ fn error(code: &str) -> String {
 }
 
 fn text<T: std::fmt::Debug>(outcome: Result<T, StoreError>) -> String {
-    let Err(StoreError::Failed(why)) = outcome else { panic!("{outcome:?} is no failure") };
-    why
+    let why = outcome.expect_err("a failure");
+    assert_ne!(why, StoreError::NotFound);
+    why.to_string()
 }
 
 #[tokio::test]
@@ -140,6 +142,54 @@ async fn a_request_for_a_lower_rate_is_recognised() {
     }
 }
 
+fn kind(why: &StoreError) -> Option<Refusal> {
+    if let StoreError::Refused { kind, .. } = why { Some(*kind) } else { None }
+}
+
+#[tokio::test]
+async fn a_lasting_refusal_has_a_kind() {
+    for (status, code, wanted) in [
+        (403, "SignatureDoesNotMatch", Some(Refusal::Denied)),
+        (400, "ExpiredToken", Some(Refusal::Expired)),
+        (404, "NoSuchBucket", Some(Refusal::NoBucket)),
+        (301, "PermanentRedirect", Some(Refusal::Elsewhere)),
+        (400, "AuthorizationHeaderMalformed", Some(Refusal::Elsewhere)),
+        (501, "NotImplemented", Some(Refusal::NotImplemented)),
+        (400, "InvalidRequest", Some(Refusal::Invalid)),
+        (409, "BlobArchived", Some(Refusal::Invalid)),
+        (409, "OperationAborted", None),
+        (400, "RequestTimeout", None),
+    ] {
+        let why = answering("s3://b", status, error(code)).get("k", None).await.expect_err("it is refused");
+        assert_eq!((kind(&why), why.is_lasting()), (wanted, wanted.is_some()), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_inside_a_batch_of_azure_is_repeated_and_recognised() {
+    for (statuses, wanted) in [
+        (vec![503, 202], Ok(())),
+        (vec![404], Ok(())),
+        (vec![503; 3], Err(Some(Refusal::Busy))),
+        (vec![403], Err(Some(Refusal::Denied))),
+    ] {
+        let left = Arc::new(std::sync::Mutex::new(statuses.clone()));
+        let of_server = left.clone();
+        let options = server("az://b", move |head, socket| {
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            socket.read_exact(&mut vec![0; length.expect("a length")]).expect("the batch");
+            let status = of_server.lock().expect("no panic").remove(0);
+            let part = format!("HTTP/1.1 {status} X\r\nx-ms-version: 1\r\n\r\n");
+            let body = format!("--end\r\nContent-Type: application/http\r\nContent-ID: 0\r\n\r\n{part}\r\n--end--\r\n");
+            begin(socket, 202, "Content-Type: multipart/mixed; boundary=end\r\n", body.len());
+            socket.get_mut().write_all(body.as_bytes()).expect("sent");
+        });
+        let deleted = open(&options).expect("valid").delete("k").await;
+        assert_eq!(deleted.clone().map_err(|why| kind(&why)), wanted, "{statuses:?}: {deleted:?}");
+        assert!(left.lock().expect("no panic").is_empty(), "{statuses:?}");
+    }
+}
+
 #[tokio::test]
 async fn a_listing_ends_if_the_store_ignores_its_first_key() {
     let keys: Vec<_> = (0..1_500).map(|nth| format!("f/{nth:04}")).collect();
@@ -194,7 +244,9 @@ async fn a_write_has_the_checksum_and_the_encryption_that_are_configured() {
 
 #[tokio::test]
 async fn a_bucket_with_versions_is_reported_once() {
-    for (more, warnings) in [("x-amz-version-id: 3\r\n", 1), ("x-amz-version-id: null\r\n", 0), ("", 0)] {
+    const OF_GARAGE: &str = "x-amz-version-id: 0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\r\n";
+    for (more, warnings) in [("x-amz-version-id: 3\r\n", 1), (OF_GARAGE, 0), ("x-amz-version-id: null\r\n", 0), ("", 0)]
+    {
         let log = tempfile::NamedTempFile::new().expect("a file");
         let to_file = tracing_subscriber::fmt().with_writer(log.reopen().expect("it exists")).finish();
         let _logs = tracing::subscriber::set_default(to_file);

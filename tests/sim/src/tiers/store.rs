@@ -5,7 +5,7 @@ use super::stream::{StreamFault, is_of_stream};
 use crate::rng::Rng;
 use async_trait::async_trait;
 use bytes::Bytes;
-use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
+use chronik_core::remote::store::{Listing, Refusal, RemoteStore, StoreError};
 use chronik_host::runtime::{Runtime, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -147,7 +147,7 @@ impl SimStore {
         self.runtime.sleep(latency).await;
         match fate {
             Fate::Works => Ok(result),
-            Fate::Refused => Err(StoreError::Failed("503 Slow Down".into())),
+            Fate::Refused => Err(StoreError::Refused { kind: Refusal::Busy, why: "503 Slow Down".into() }),
             Fate::Late => Err(StoreError::Failed("connection reset".into())),
             Fate::Unanswered => std::future::pending().await,
         }

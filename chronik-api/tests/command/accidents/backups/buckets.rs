@@ -303,6 +303,29 @@ fn a_run_recognises_its_own_writes_and_replaces_lost_objects() {
 }
 
 #[test]
+fn a_backup_that_has_lost_its_oldest_objects_is_continued() {
+    let (mut site, s3) = started();
+    create(&site, BUCKET);
+    let oldest = s3.keys("");
+    write(&site, T, 1..2);
+    create(&site, BUCKET);
+    s3.bucket().objects.retain(|key, _| !oldest.contains(key));
+    create(&site, BUCKET);
+    site.restore_backup(BUCKET);
+    assert_eq!(values(&site, T), [0, 1]);
+}
+
+#[test]
+fn a_run_warns_of_a_bucket_that_keeps_versions() {
+    let (site, s3) = started();
+    for keeps_versions in [false, true] {
+        s3.bucket().keeps_versions = keeps_versions;
+        let (code, _, said) = site.try_run(&format!("backup create {BUCKET} --keep 0 --timeout 60"));
+        assert_eq!((code, said.contains("keeps versions")), (Some(0), keeps_versions), "{said}");
+    }
+}
+
+#[test]
 fn places_that_cannot_keep_a_backup_are_refused() {
     let (site, s3) = started();
     s3.bucket().ignores_conditions = true;
@@ -332,7 +355,9 @@ fn places_that_cannot_keep_a_backup_are_refused() {
         assert!(code == Some(2) && said.contains(why), "{words}: {said}");
     }
     let in_tier = |folder: &str| site.path(&site.store).join(folder).display().to_string();
-    site.refused(&format!("backup create {}", in_tier("state/backup")), "where the cluster deletes objects");
+    for folder in ["ID/state/backup", "ID/stream", "other/../ID/topics/backup"] {
+        site.refused(&format!("backup create {}", in_tier(folder)), "where the cluster deletes objects");
+    }
     create(&site, &in_tier("backup"));
     assert!(["s3:", "ftp:", "backup"].iter().all(|name| !site.path(name).exists()));
     create(&site, "./s3://b/x");

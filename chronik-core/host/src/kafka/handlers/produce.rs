@@ -65,15 +65,21 @@ struct PartitionError {
     records: Vec<(i32, String)>,
     /// Only for the error that needs it.
     log_start: Option<i64>,
+    /// The partition is released, so this broker may not know its leader.
+    is_released: bool,
 }
 
 impl PartitionError {
     fn new(code: ErrorCode, words: impl Into<String>) -> Self {
-        Self { code, words: Some(words.into()), records: Vec::new(), log_start: None }
+        Self { code, words: Some(words.into()), records: Vec::new(), log_start: None, is_released: false }
     }
 
     fn bare(code: ErrorCode) -> Self {
-        Self { code, words: None, records: Vec::new(), log_start: None }
+        Self { code, words: None, records: Vec::new(), log_start: None, is_released: false }
+    }
+
+    fn released() -> Self {
+        Self { is_released: true, ..Self::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, RELEASED) }
     }
 }
 
@@ -170,8 +176,7 @@ impl Handler for ProduceRequest {
         let timeout = Duration::from_millis(self.timeout_ms.max(0).unsigned_abs().into());
         let (now, leeway) = call.broker.runtime.now_with_leeway();
         let (names, mut entries) = check(&self, &call, acks, now, leeway);
-        let is_released =
-            |entry: &Entry| matches!(&entry.slot, Slot::Done(Err(it)) if it.words.as_deref() == Some(RELEASED));
+        let is_released = |entry: &Entry| matches!(&entry.slot, Slot::Done(Err(it)) if it.is_released);
         if !entries.is_empty() && entries.iter().all(is_released) && !call.is_node() {
             // After an error, the client would ask this broker for the leader again.
             return Reply::Close(Close(RELEASED.to_owned()));
@@ -334,7 +339,7 @@ fn check_partition(topic: &Topic, sent: &PartitionProduceData, call: &Call, chec
         }
         let partition = resolve::leader(&call.broker, topic, sent.index).map_err(PartitionError::bare)?;
         if partition.is_released() {
-            return Err(PartitionError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, RELEASED));
+            return Err(PartitionError::released());
         }
         let bytes = sent.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
         let requirements = BatchRequirements {

@@ -4,7 +4,7 @@
 //! the bytes again, and would lose records with acks=0. A log does not report when it has room again, so the append is repeated.
 
 use super::transactional::Transaction;
-use super::{Entry, PartitionError, RELEASED, Slot, Stored, refused, try_append};
+use super::{Entry, PartitionError, Slot, Stored, refused, try_append};
 use crate::engines::hung::{HUNG_AFTER, HungEngines};
 use crate::kafka::handler::Call;
 use crate::partitions::Partition;
@@ -16,7 +16,6 @@ use chronik_core::driver::AppendError;
 use chronik_core::partition::leader::Acks;
 use chronik_core::time::{Backoff, Monotonic, Now};
 use chronik_core::wal::Refused;
-use chronik_proto_kafka::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,8 +111,7 @@ pub async fn append_and_write(
         }
         // The node may have become impaired during the wait.
         if partition.is_released() {
-            let error = PartitionError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, RELEASED);
-            return Some(Err(refused(broker, partition, batch.header(), error)));
+            return Some(Err(refused(broker, partition, batch.header(), PartitionError::released())));
         }
         let outcome = try_append(broker, partition, &AckSampleSlot::default(), batch, options, now);
         partition.write();

@@ -152,6 +152,8 @@ pub struct Follower {
     leader_high_watermark: Offset,
     flushing: Flushing,
     trim_asked: Offset,
+    /// See [`Follower::missed_start`]. `None` until the first message of a stream.
+    first_leader_start: Option<Offset>,
     /// While the log is being truncated, the offset from which on records may already be lost. The log does not report
     /// this if the truncation fails.
     cut_at: Option<Offset>,
@@ -210,6 +212,7 @@ impl Follower {
             leader_high_watermark: Offset::ZERO,
             flushing: Flushing::new(flush, Offset::ZERO, Offset::ZERO),
             trim_asked: Offset::ZERO,
+            first_leader_start: None,
             cut_at: None,
             keep_from: None,
             pause_until: None,
@@ -393,6 +396,13 @@ impl Follower {
         (self.trim_asked > self.log_start && !self.is_cutting()).then_some(self.trim_asked)
     }
 
+    /// The part of [`Follower::wanted_start`] that the leader had deleted before this stream began, which may be long ago.
+    #[doc(hidden)]
+    pub fn missed_start(&self) -> Option<Offset> {
+        let wanted = self.wanted_start()?;
+        Some(self.first_leader_start.unwrap_or(wanted).min(wanted)).filter(|start| *start > self.log_start)
+    }
+
     /// The producer states of the log, and those of the log with the file that is being received.
     fn all_producers(&mut self) -> impl Iterator<Item = &mut Producers> {
         std::iter::once(&mut self.producers).chain(self.receiving.as_mut().map(|receiving| &mut receiving.producers))
@@ -452,6 +462,7 @@ impl Follower {
             Attached::Stream { epoch, high_watermark } if epoch == self.epoch => {
                 self.phase = Phase::Streaming;
                 self.waits_since = None;
+                self.first_leader_start = None;
                 if self.is_unsettled_since(self.unclean_epoch) {
                     // A leader whose log this replica never matched may have discarded records that are committed here,
                     // even if the current leader has them again. So this leader decides what is committed.
@@ -504,6 +515,7 @@ impl Follower {
         }
         self.update_leader_high_watermark(records.high_watermark);
         let start = records.log_start.min(self.log_end);
+        self.first_leader_start.get_or_insert(start);
         if start > self.log_start.max(self.trim_asked) {
             self.trim_asked = start;
             self.effects.push_back(Effect::Trim { upto: start });

@@ -3,6 +3,7 @@
 use super::model::TIERED;
 use super::requests::{EARLIEST_LOCAL, LATEST, Producer};
 use super::site::{Site, ensure, files, until};
+use chronik_proto_kafka::api::elect_leaders::ElectLeadersRequest;
 use std::fs;
 
 #[test]
@@ -30,4 +31,33 @@ fn a_follower_that_is_behind_keeps_the_records_of_a_lost_object_aside() {
         ensure(is_second, || format!("{kept:?}"))
     });
     until(|| ensure(site.topics()["t"].partitions[0].isr_nodes.len() == 3, || "node 3 is not in sync".into()));
+}
+
+#[test]
+fn a_follower_that_was_away_keeps_the_last_copy_and_uploads_it_when_it_leads() {
+    let (mut site, place) = (Site::started(), ("t", 0));
+    site.grow();
+    site.admin(&format!("topic create t --partitions 1 --replication-factor 3 --config {TIERED}"));
+    site.admin("topic configure t local.retention.bytes=-2 min.insync.replicas=3");
+    let mut producer = Producer::new(&site, None);
+    (0..3).for_each(|value| drop(producer.write(&site, place, &[(0, Some(value))], 900)));
+    site.kill(3);
+    site.admin("topic configure t local.retention.bytes=0 min.insync.replicas=2");
+    until(|| ensure(site.offset(place, EARLIEST_LOCAL) == 3, || "not trimmed".into()));
+    let second =
+        files(&site.path("store")).into_iter().filter(|path| path.to_string_lossy().contains("/records/")).nth(1);
+    fs::remove_file(second.expect("three objects")).expect("removed");
+    site.start(&[3], &[]);
+    until(|| {
+        let (_, out, err) = site.try_run("remote status");
+        let said = out + &err;
+        ensure(said.contains("node 3, trim-missed") && said.contains("kafka-leader-election.sh"), || said)
+    });
+    site.reassign(place, &[3, 1, 2]);
+    until(|| {
+        site.ask(1, 1, &ElectLeadersRequest { topic_partitions: None, ..Default::default() })?;
+        ensure(site.topics()["t"].partitions[0].leader_id == 3, || "node 3 does not lead".into())
+    });
+    until(|| ensure(site.offset(place, EARLIEST_LOCAL) == 3, || "not trimmed".into()));
+    assert_eq!(site.read(place, 3).len(), 3);
 }

@@ -29,6 +29,7 @@ mod completions;
 mod effects;
 mod listing;
 mod mirrored;
+mod missed_trims;
 mod offline;
 mod receiving;
 mod tier;

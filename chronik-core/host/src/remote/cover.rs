@@ -154,6 +154,21 @@ impl Uploaded for Remote {
         }
         joined(lost)
     }
+
+    async fn covered(&self, log: LogId, topic: &str, offsets: Range<Offset>) -> Offset {
+        let Some(pointer) = self.metadata.image().pointer(log) else { return offsets.start };
+        // The leader may know a later pointer, so the offsets above this one's floor wait.
+        let mut unread = offsets.start.max(pointer.start)..offsets.end.min(pointer.floor());
+        let mut outcome = Ok(());
+        if !unread.is_empty() {
+            outcome = self.read_back_in_turn(log, &pointer.head, &mut unread).await;
+        }
+        // A sweep deletes what the pointer no longer names.
+        if outcome.is_ok() || self.metadata.image().pointer(log) == Some(pointer) {
+            self.health.note(Activity::TrimMissed, Some((log, topic)), &outcome);
+        }
+        unread.start.min(offsets.end)
+    }
 }
 
 impl Leading {

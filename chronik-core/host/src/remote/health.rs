@@ -31,6 +31,8 @@ pub(super) enum Activity {
     Trim,
     /// The same for a deleted topic on a full disk.
     TrimDeleted,
+    /// The same for a follower that was away when its leader trimmed.
+    TrimMissed,
     Delete,
     State,
     Schemas,
@@ -46,6 +48,7 @@ impl Activity {
             Self::Retention => "retention",
             Self::Trim => "trim",
             Self::TrimDeleted => "trim-deleted",
+            Self::TrimMissed => "trim-missed",
             Self::Delete => "delete",
             Self::State => "state",
             Self::Schemas => "schemas",
@@ -54,14 +57,18 @@ impl Activity {
 
     /// Whether a failure may never be followed by another attempt.
     fn is_on_demand(self) -> bool {
-        matches!(self, Self::Read | Self::TrimDeleted)
+        matches!(self, Self::Read | Self::TrimDeleted | Self::TrimMissed)
     }
 
     /// What follows the reason of a failure, if no deletion is needed to end it.
     fn advice(self, why: &RemoteError) -> &'static str {
         match self {
             Self::Trim if why.is_loss() => ". The local records stay on the disk until they are uploaded again",
-            Self::Trim => {
+            Self::TrimMissed if why.is_loss() => {
+                ". This follower keeps what it has of these records. To upload them again, make its node the first replica with \
+                 kafka-reassign-partitions.sh, and run kafka-leader-election.sh. To give them up, run `chronik topic delete-records`"
+            }
+            Self::Trim | Self::TrimMissed => {
                 ". The local records stay on the disk until the store returns ranges of their objects. Repair or replace the store"
             }
             Self::TrimDeleted => {

@@ -85,7 +85,7 @@ impl Visit<'_> {
     async fn trim_and_save(&self, known: &mut Known, now: Now) -> Result<(), WalError> {
         let partition = &self.partition;
         if let Some(start) = partition.take_failed_trim() {
-            partition.trim(start).await.inspect_err(|_| partition.note_failed_trim())?;
+            partition.trim_after_leader(start).await.inspect_err(|_| partition.note_failed_trim())?;
         }
         let retained = retain_if_outdated((partition, &self.table.kept), &self.rules, known, now.wall).await;
         known.unsaved.note(partition.uncheckpointed_bytes(), now.monotonic);

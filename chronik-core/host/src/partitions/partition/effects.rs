@@ -75,7 +75,7 @@ impl Partition {
                 HostEffect::Trim { upto } => {
                     let partition = self.clone();
                     self.context.runtime.spawn(async move {
-                        if partition.trim(upto).await.is_err() {
+                        if partition.trim_after_leader(upto).await.is_err() {
                             // The maintenance repeats it, and reports the reason.
                             partition.note_failed_trim();
                         }

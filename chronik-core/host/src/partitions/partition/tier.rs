@@ -8,7 +8,7 @@ use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::remote::cover::Cover;
 use chronik_core::remote::{Head, Pointer};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::Notify;
 
@@ -41,6 +41,8 @@ pub(crate) struct Trims {
     pub waiting: Mutex<Option<Offset>>,
     /// Notified when `waiting` is set.
     pub asked: Notify,
+    /// A follower's task of [`Partition::trim_after_leader`] runs.
+    pub(super) reads_missed: AtomicBool,
 }
 
 /// The uploaded records of all partitions.
@@ -48,6 +50,9 @@ pub(crate) struct Trims {
 pub(crate) trait Uploaded: Send + Sync {
     /// Those of these offsets that count as uploaded, and whose objects the store does not return.
     async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Vec<Range<Offset>>;
+
+    /// The offset below which a follower may delete these local records. A failure is reported in the status.
+    async fn covered(&self, log: LogId, topic: &str, offsets: Range<Offset>) -> Offset;
 }
 
 impl Partition {

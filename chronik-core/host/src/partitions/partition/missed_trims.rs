@@ -1,0 +1,73 @@
+//! Trims a follower's log to the start of its leader's.
+//!
+//! The leader has read the objects back just before its own trim. That is no cover for a follower that was away then: the store
+//! may have lost them since. Such a follower reads them itself, and keeps the records that the store does not return.
+
+use super::Partition;
+use crate::runtime::{Runtime, lock};
+use chronik_core::ids::Offset;
+use chronik_core::time::Backoff;
+use chronik_core::wal::WalError;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// An attempt reads the manifest and what has failed. The status forgets a failure that is not repeated within two minutes.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+impl Partition {
+    pub(in crate::partitions) async fn trim_after_leader(self: &Arc<Self>, upto: Offset) -> Result<(), WalError> {
+        let (Some(pointer), Some(missed)) = (self.tier(), self.missed_trim()) else {
+            return self.trim(upto).await.map(drop);
+        };
+        if !self.trims().reads_missed.swap(true, Ordering::SeqCst) {
+            self.runtime().spawn(trim_missed(Arc::downgrade(self), self.runtime().clone()));
+        }
+        // Records below the partition's start need no object.
+        let deleted = upto.min(pointer.start);
+        if deleted > missed.start {
+            self.trim(deleted).await?;
+        }
+        Ok(())
+    }
+
+    /// The local records that the leader has uploaded and deleted while this follower was away.
+    fn missed_trim(&self) -> Option<Range<Offset>> {
+        let tier = self.tier().filter(|_| !self.is_closed())?;
+        let missed = lock(&self.driver).follower()?.missed_start()?;
+        (missed > tier.start).then(|| self.log.state().start..missed)
+    }
+}
+
+/// Does not keep a closed replica while it waits.
+async fn trim_missed(replica: Weak<Partition>, runtime: Runtime) {
+    let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+    while let Some(partition) = replica.upgrade() {
+        let Some(missed) = partition.missed_trim() else {
+            partition.trims().reads_missed.store(false, Ordering::SeqCst);
+            // The maintenance makes the trims that the leader has asked for meanwhile.
+            return partition.note_failed_trim();
+        };
+        let uploads = partition.context.totals.uploads.get().and_then(Weak::upgrade);
+        let (id, topic) = (partition.id, partition.topic().to_owned());
+        drop(partition);
+        let covered = match uploads {
+            Some(uploads) => uploads.covered(id, &topic, missed.clone()).await,
+            None => missed.start,
+        };
+        let mut has_advanced = false;
+        if let Some(partition) = replica.upgrade().filter(|_| covered > missed.start)
+            && let Some(still_missed) = partition.missed_trim()
+        {
+            let trimmed = partition.trim(covered.min(still_missed.end)).await;
+            has_advanced = trimmed.is_ok_and(|start| start > missed.start);
+        }
+        if has_advanced {
+            backoff.reset();
+        } else {
+            runtime.sleep(backoff.pause()).await;
+        }
+    }
+}

@@ -21,6 +21,8 @@
 
 mod files;
 #[doc(hidden)]
+pub mod remains;
+#[doc(hidden)]
 pub mod repair;
 
 use crate::ids::{LeaderEpoch, LogId, Offset};
@@ -540,7 +542,7 @@ pub trait WalEngine: Send + Sync {
     /// Deletes a log and its set-aside copy. An open log is closed first. Durable on return.
     async fn delete(&self, id: LogId) -> Result<(), EngineError>;
 
-    /// Like [`WalEngine::delete`], for a log that continues on another disk. Its set-aside copy may stay.
+    /// Like [`WalEngine::delete`], for a log that may continue elsewhere. What [`WalEngine::remains`] has stays.
     #[doc(hidden)]
     async fn delete_moved(&self, id: LogId) -> Result<(), EngineError> {
         self.delete(id).await
@@ -552,6 +554,12 @@ pub trait WalEngine: Send + Sync {
     /// Used for damaged logs before they are replicated again, so that the remaining data is kept.
     async fn set_aside(&self, _id: LogId) -> Result<(), EngineError> {
         Err(EngineError::CannotSetAside)
+    }
+
+    /// `None` if the engine cannot set a log aside without replacing an earlier one.
+    #[doc(hidden)]
+    fn remains(&self) -> Option<&dyn remains::RemainsStore> {
+        None
     }
 
     fn usage(&self) -> Usage;

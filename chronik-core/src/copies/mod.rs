@@ -6,12 +6,14 @@
 //! - [`mark`]: which of a replica's logs has its records.
 //! - [`choice`]: the next step for the logs of one replica.
 //! - [`cover`]: whether an in-sync replica or the store has the records of a copy.
+//! - [`remains`]: when a log that was set aside is deleted.
 
 pub mod choice;
 pub mod cover;
 #[cfg(test)]
 mod enumeration;
 pub mod mark;
+pub mod remains;
 
 use crate::disks::{DATA_DIRECTORY, Number};
 use crate::ids::{LeaderEpoch, Offset};

@@ -1,5 +1,7 @@
 //! The engine: keeps the set of logs, and opens, deletes and closes them.
 
+mod remains;
+
 use crate::callers::ABANDONED;
 use crate::descriptors::OpenLogs;
 use crate::disk::{Disk, HostDisk, TrialDisk};
@@ -8,11 +10,13 @@ use crate::log::SegmentLog;
 use crate::open_lock::{OpenLock, OpenLocks};
 use crate::options::{OptionsError, SegmentOptions};
 use crate::recover::{Effort, RecoverError, io_error, recover};
+use crate::salvage::Salvage;
 use crate::shared::Shared;
 use crate::threads::{Lane, ThreadPools, Threads};
 use async_trait::async_trait;
 use chronik_base::ids::{LogId, Offset};
 use chronik_base::pending::{Pending, Started};
+use chronik_base::wal::remains::{Name, RemainsStore};
 use chronik_base::wal::{
     Capabilities, Cause, EngineError, OpenMode, OpenOptions, Survives, Usage, Wal, WalEngine, WalError,
 };
@@ -24,9 +28,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Suffix of a log directory that is being deleted.
 const DELETED: &str = ".deleted";
-
-/// Suffix of a log directory that was set aside.
-const SET_ASIDE: &str = ".damaged";
 
 /// Path of the data directory in the [`Disk`] interface.
 const ROOT: &str = "";
@@ -65,6 +66,8 @@ struct Logs {
     /// Logs that could not be opened. A sync of their own files may have failed, so these may lack data that is durable
     /// only in the journal. Those that are not `known` could not be created, and may have an empty directory.
     untrusted: BTreeSet<LogId>,
+    /// The remains that may exist.
+    remains: BTreeSet<Name>,
 }
 
 impl Logs {
@@ -112,12 +115,14 @@ impl SegmentEngine {
     /// be valid.
     pub fn over(disk: Arc<dyn Disk>, threads: Arc<dyn Threads>, options: SegmentOptions) -> io::Result<Self> {
         let shared = Arc::new(Shared::new(disk, threads, options)?);
-        let mut known = BTreeMap::new();
+        let (mut known, mut remains) = (BTreeMap::new(), BTreeSet::new());
         for entry in shared.disk.entries(Path::new(ROOT))?.into_iter().filter(|entry| entry.is_dir) {
             if let Some(id) = log_of(&entry.name) {
                 known.insert(id, None);
-            } else if entry.name.ends_with(DELETED) {
+            } else if is_being_deleted(&entry.name) {
                 remove_later(&shared, entry.name.into());
+            } else {
+                remains.extend(Name::parse(&entry.name));
             }
         }
         if !known.is_empty() {
@@ -125,7 +130,7 @@ impl SegmentEngine {
             // synced inside that directory could be lost with it.
             shared.disk.sync_dir(Path::new(ROOT))?;
         }
-        let logs = Mutex::new(Logs { known, ..Logs::default() });
+        let logs = Mutex::new(Logs { known, remains, ..Logs::default() });
         let engine = Arc::new(Engine { shared, logs, open_locks: Arc::default(), deletions: AtomicU64::new(0) });
         let logs: Weak<Engine> = Arc::downgrade(&engine);
         // This is the only place that sets it.
@@ -220,8 +225,10 @@ fn log_of(name: &str) -> Option<LogId> {
     (id.to_string() == name).then_some(id)
 }
 
-fn set_aside_of(id: LogId) -> PathBuf {
-    PathBuf::from(format!("{id}{SET_ASIDE}"))
+/// Whether [`Engine::remove`] makes this name. Other folders may have the same suffix.
+fn is_being_deleted(name: &str) -> bool {
+    let parts = name.strip_suffix(DELETED).and_then(|stem| stem.split_once('.'));
+    parts.is_some_and(|(log, number)| log_of(log).is_some() && number.parse::<u64>().is_ok())
 }
 
 /// Deletes a directory that is no longer in use, with its contents. If this fails, the next start repeats it.
@@ -358,14 +365,14 @@ impl Engine {
         self.shared.disk.sync_dir(Path::new(ROOT))
     }
 
-    fn set_dir_aside(&self, id: LogId) -> io::Result<()> {
-        self.remove_set_aside(id)?;
-        match self.shared.disk.rename(Path::new(&id.to_string()), &set_aside_of(id)) {
+    fn set_dir_aside(&self, id: LogId) -> io::Result<Name> {
+        let name = self.new_remains(id)?;
+        match self.shared.disk.rename(Path::new(&id.to_string()), &remains::folder(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             outcome => outcome?,
         }
         self.logs().forget(id);
-        self.shared.disk.sync_dir(Path::new(ROOT))
+        self.shared.disk.sync_dir(Path::new(ROOT)).map(|()| name)
     }
 
     /// Removes the directories of a log that does not exist: its creation may have failed, or it may have been set aside.
@@ -378,7 +385,7 @@ impl Engine {
     }
 
     fn remove_set_aside(&self, id: LogId) -> io::Result<()> {
-        self.remove_if_there(id, &set_aside_of(id))
+        self.remove_if_there(id, &remains::folder(Name { log: id, number: 0 }))
     }
 
     fn remove_if_there(&self, id: LogId, dir: &Path) -> io::Result<()> {
@@ -428,16 +435,7 @@ impl WalEngine for SegmentEngine {
     }
 
     async fn salvage(&self, id: LogId, offset: Offset, truncates: bool) -> Result<bool, EngineError> {
-        let (open_lock, disk) = (self.engine.open_locks.acquire(id).await, self.engine.shared.disk.clone());
-        if self.engine.usable()?.known.get(&id).is_none_or(|log| log.as_ref().is_some_and(|log| log.is_usable())) {
-            return Ok(false);
-        }
-        let salvage = move || {
-            let _held = open_lock;
-            crate::salvage::salvage(&*disk, id, offset, truncates)
-                .map_err(|error| io_error(format!("salvaging the damaged log {id}"), error))
-        };
-        self.engine.run_for_caller(salvage).await
+        self.salvage_with(id, offset, if truncates { Salvage::Truncate } else { Salvage::PassOver }).await
     }
 
     async fn list(&self) -> Result<Vec<LogId>, EngineError> {
@@ -453,15 +451,11 @@ impl WalEngine for SegmentEngine {
     }
 
     async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
-        let open_lock = self.engine.open_locks.acquire(id).await;
-        let log = self.engine.usable()?.known.get(&id).cloned().ok_or(EngineError::NotFound(id))?;
-        let worker = self.engine.clone();
-        let set_aside = move || {
-            let outcome = worker.abandon(id, log).and_then(|()| worker.set_dir_aside(id));
-            drop(open_lock);
-            outcome.map_err(|error| io_error(format!("setting log {id} aside"), error))
-        };
-        self.engine.run_for_caller(set_aside).await
+        self.set_aside_with(id, true).await.map(drop)
+    }
+
+    fn remains(&self) -> Option<&dyn RemainsStore> {
+        Some(self)
     }
 
     fn usage(&self) -> Usage {

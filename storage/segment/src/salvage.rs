@@ -35,8 +35,19 @@ pub const STAND_IN_BYTES: u64 = HEADER_BYTES as u64 + 7;
 /// The remains that are moved, at most. They are held in memory.
 const CUT_BYTES_MAX: u64 = 64 << 20;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Salvage {
+    PassOver,
+    Truncate,
+    /// Truncate after the whole segment was copied.
+    KeepEnd,
+}
+
+/// Called with the path of the last segment before that loses bytes.
+type Keep<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
+
 /// Opening has found damage at `offset`. Returns whether anything was changed.
-pub fn salvage(disk: &dyn Disk, id: LogId, offset: Offset, truncates: bool) -> io::Result<bool> {
+pub fn salvage(disk: &dyn Disk, id: LogId, offset: Offset, how: Salvage, keep: Keep<'_>) -> io::Result<bool> {
     let dir: Arc<Path> = Path::new(&id.to_string()).into();
     let entries = crate::control::Control::load(disk, &dir).and_then(|_| disk.entries(&dir));
     let entries = match entries {
@@ -47,8 +58,8 @@ pub fn salvage(disk: &dyn Disk, id: LogId, offset: Offset, truncates: bool) -> i
         entries.iter().filter_map(|it| Some((SegmentFile::base_of(&it.name)?, it.bytes))).collect();
     let indexes = entries.iter().filter_map(|it| SegmentFile::base_of_index(&it.name)).collect();
     let log = Files { disk, id, dir, files, indexes };
-    if truncates {
-        return log.truncate(offset);
+    if how != Salvage::PassOver {
+        return log.truncate(offset, keep);
     }
     // A segment that is too short is reported with its end.
     Ok(log.pass_over(offset)? || log.cut_end(offset + 1)? || log.cut_end(offset)?)
@@ -98,7 +109,7 @@ impl Files<'_> {
     }
 
     /// Removes what follows the last valid header, if the damage is in the last segment or after it.
-    fn truncate(&self, offset: Offset) -> io::Result<bool> {
+    fn truncate(&self, offset: Offset, keep: Keep<'_>) -> io::Result<bool> {
         let (Self { disk, dir, .. }, last) = (self, self.files.last_key_value());
         let remove = |path: &Path| remove_if_there(*disk, path).and_then(|()| disk.sync_dir(dir));
         if self.indexes.contains(&offset) && last.is_none_or(|(base, _)| *base < offset) {
@@ -110,6 +121,9 @@ impl Files<'_> {
         let (end, remains) = (segment.boundary, bytes.saturating_sub(segment.boundary.data));
         if remains == 0 && summary(*disk, &segment.file)?.is_some_and(|it| it.bytes == end.header) {
             return Ok(false);
+        }
+        if !is_zeros(&*open, end.data..bytes)? {
+            keep(&segment.file.path())?;
         }
         self.keep_remains(&*open, &segment, remains.min(CUT_BYTES_MAX))?;
         if segment.is_empty() {

@@ -4,8 +4,10 @@
 //! leader fills it again, or the operator gives up the records ([`Orders::serve_copies`]). The log that serves from then on
 //! gets a number in its [`Mark`] that is higher than any in the absent engine.
 
+use super::copies::Copies;
 use super::logs::{Found, Unsynced, unmarked};
 use super::mark::{self, is_incomplete};
+use super::remains::Reason;
 use super::{Engines, LogError};
 use crate::runtime::lock;
 use bytes::Bytes;
@@ -194,7 +196,11 @@ impl Engines {
     /// Puts an empty log in the place of a copy that has missed a compaction.
     async fn replace_incomplete(&self, id: LogId, place: &Place, options: OpenOptions) -> Result<Found, LogError> {
         // It is never deleted, because it may have the only remaining records.
-        self.engine(place)?.set_aside(id).await?;
+        match Copies::of(self, id).keep(place, Reason::Uncovered).await {
+            // The operator has given its records up.
+            Err(LogError::Engine(EngineError::CannotSetAside)) => self.engine(place)?.set_aside(id).await?,
+            kept => kept?,
+        }
         tracing::warn!(
             log = %id,
             engine = %place,
@@ -207,12 +213,12 @@ impl Engines {
     /// Removes a log from its replica that has served before another one replaced it.
     pub(super) async fn supersede(&self, id: LogId, log: &Found) -> Result<(), LogError> {
         let (engine, place) = (&log.named.engine, &log.named.place);
-        match self.engine(place)?.set_aside(id).await {
+        match Copies::of(self, id).keep_spare(place).await {
             Ok(()) => tracing::warn!(log = %id, engine, "a log was set aside, because another one has replaced it"),
-            Err(EngineError::CannotSetAside) => {
+            Err(LogError::Engine(EngineError::CannotSetAside)) => {
                 tracing::warn!(log = %id, engine, "a log is not used, because another one has replaced it");
             }
-            Err(failure) => return Err(failure.into()),
+            Err(failure) => return Err(failure),
         }
         self.leave(id, &self.replica(id), place);
         Ok(())

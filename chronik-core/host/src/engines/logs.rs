@@ -5,6 +5,7 @@ use super::mark;
 use super::owner::{put_mark, read_mark};
 use super::paired_log::{NamedLog, PairedLog};
 use super::pairing::Pairing;
+use super::remains::Reason;
 use super::strays::Unnamed;
 use super::{Engines, LogError};
 use crate::runtime::{Runtime, lock};
@@ -17,7 +18,7 @@ use chronik_core::metadata::log_marks::LogMark;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Segmented, Wal, WalError};
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub(super) struct Replica {
     open: Mutex<Option<Arc<PairedLog>>>,
     /// The mark of the log that was last opened or refused.
     pub(super) mark: Mutex<Option<LogMark>>,
+    /// The replica was removed, and had other logs than the one that served.
+    pub(super) has_spares: AtomicBool,
     /// A truncation of the checkpoint log that did not end in time.
     pub(super) parts_cut: Mutex<Option<Pending<Result<(), WalError>>>>,
 }
@@ -54,7 +57,7 @@ impl Found {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Removal {
     Delete,
-    SetAside,
+    SetAside(Reason),
 }
 
 /// When the records that a crash has left unsynced become durable.
@@ -71,6 +74,15 @@ pub(super) fn unmarked(id: LogId, source: WalError) -> LogError {
         WalError::Corrupt { offset } => EngineError::Corrupt { log: id, offset, what: source.to_string() },
         _ => EngineError::Io { doing: format!("reading or writing the mark of log {id}"), source: Cause::new(source) },
     })
+}
+
+impl Copies<'_> {
+    /// Turns the logs of a replica that cannot be used into remains. `engine` is that of its topic.
+    pub async fn set_all_aside(self, engine: &str, reason: Reason) -> Result<(), LogError> {
+        let replica = self.engines.replica(self.id);
+        let _turn = replica.turn.lock().await;
+        self.engines.remove_in_turn(&replica, engine, self.id, Removal::SetAside(reason)).await
+    }
 }
 
 impl Engines {
@@ -119,7 +131,7 @@ impl Engines {
             Err(LogError::Removed) => Some(Removal::Delete),
             Err(LogError::Stray { engine, why, is_new: true }) => {
                 tracing::warn!(log = %id, engine, "a log is set aside, because a new replica needs its name: {why}");
-                Some(Removal::SetAside)
+                Some(Removal::SetAside(Reason::Uncovered))
             }
             _ => None,
         };
@@ -289,11 +301,9 @@ impl Engines {
         removed
     }
 
-    /// Moves the logs of a damaged replica aside, where an operator can inspect them.
+    /// Moves the logs of a damaged replica aside, where an operator can inspect them. Its leader must have all committed records.
     pub async fn set_aside(&self, name: &str, id: LogId) -> Result<(), LogError> {
-        let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
-        self.remove_in_turn(&replica, name, id, Removal::SetAside).await
+        Copies::of(self, id).set_all_aside(name, Reason::Replaced).await
     }
 
     /// Like [`Self::set_aside`], for the copies of a replica that its leader fills again.
@@ -302,23 +312,26 @@ impl Engines {
     }
 
     async fn remove_in_turn(&self, replica: &Replica, name: &str, id: LogId, how: Removal) -> Result<(), LogError> {
-        lock(&replica.open).take().into_iter().for_each(|open| open.retire(WalError::Closed));
+        let open = lock(&replica.open).take();
+        open.iter().for_each(|open| open.retire(WalError::Closed));
+        let (copies, serving) = (Copies::of(self, id), open.map(|open| open.serving().place));
+        replica.has_spares.fetch_or(how == Removal::Delete && copies.listed().len() > 1, Ordering::Relaxed);
         self.observer.iter().for_each(|observer| observer.removed(id));
         let mut result = Ok(());
         let own = self.places_in(name, id);
-        let others = Copies::of(self, id).listed().into_iter().filter(|place| !own.contains(place));
+        let others = copies.listed().into_iter().filter(|place| !own.contains(place));
         for place in Vec::from_iter(others.chain(own.iter().cloned())) {
-            let engine = match self.engine(&place) {
+            match self.engine(&place) {
                 // Its log is a former one if the disk returns.
                 Err(LogError::DiskOffline(_)) => {
                     self.leave(id, replica, &place);
                     continue;
                 }
-                engine => engine?,
-            };
+                engine => drop(engine?),
+            }
             let removed = match how {
-                Removal::Delete => engine.delete(id).await.map_err(LogError::from),
-                Removal::SetAside => engine.set_aside(id).await.map_err(LogError::from),
+                Removal::Delete => copies.remove_left(replica, &place, serving.as_ref() == Some(&place)).await,
+                Removal::SetAside(reason) => copies.keep(&place, reason).await,
             };
             match removed {
                 Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => self.leave(id, replica, &place),
@@ -335,6 +348,7 @@ impl Engines {
             return Err(failure.into());
         }
         lock(&replica.mark).take();
+        replica.has_spares.store(false, Ordering::Relaxed);
         self.forget_places(id, how == Removal::Delete);
         self.forget_created(id);
         lock(&self.owner.unnamed).remove(&id);

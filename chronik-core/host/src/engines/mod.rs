@@ -6,6 +6,7 @@
 //!
 //! - [`logs`]: opens and deletes the logs of replicas.
 //! - `copies`: the serving log and the spares of one replica. `spares`: deletes, sets aside and promotes them.
+//! - `remains`: the logs that were set aside.
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
 //! - [`mark`]: stores which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
@@ -34,6 +35,7 @@ pub mod notes;
 mod owner;
 pub mod paired_log;
 pub mod pairing;
+pub(crate) mod remains;
 #[doc(hidden)]
 pub mod removed_files;
 pub(crate) mod spares;
@@ -160,6 +162,8 @@ pub struct Engines {
     whole_checkpoint_bytes_max: usize,
     /// For the time limit of checkpoints. Set by the table of the replicas.
     pub(crate) runtime: std::sync::OnceLock<crate::runtime::Runtime>,
+    /// The remains that this process has added for [`remains::Reason::Replaced`].
+    remains_with_tails: Mutex<BTreeSet<(Place, chronik_core::wal::remains::Name)>>,
     owner: owner::Owner,
     absent: absent::Absent,
     created: created::Created,
@@ -239,6 +243,7 @@ impl Engines {
             checkpoint_logs: Mutex::default(),
             runtime: Default::default(),
             whole_checkpoint_bytes_max: checkpoints::WHOLE_BYTES_MAX,
+            remains_with_tails: Mutex::default(),
             owner: owner::Owner::default(),
             absent: absent::Absent::default(),
             created: Default::default(),

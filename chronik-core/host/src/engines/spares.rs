@@ -54,13 +54,11 @@ impl Copies<'_> {
 
     pub(super) async fn remove_in_turn(self, replica: &Replica, place: &Place, keeps: bool) -> Result<(), LogError> {
         let (engine, id) = (self.engines.engine(place)?, self.id);
-        match if keeps { engine.set_aside(id).await } else { engine.delete_moved(id).await } {
-            Ok(()) if keeps => {
-                tracing::warn!(log = %id, %place, "a spare log was set aside: it may have the last copy of records")
-            }
+        match if keeps { self.keep_spare(place).await } else { engine.delete_moved(id).await.map_err(Into::into) } {
+            Ok(()) if keeps => {}
             Ok(()) => tracing::info!(log = %id, "the log in {place} was deleted"),
-            Err(EngineError::NotFound(_)) => {}
-            Err(why) => return Err(why.into()),
+            Err(LogError::Engine(EngineError::NotFound(_))) => {}
+            Err(why) => return Err(why),
         }
         self.leave(replica, place);
         Ok(())

@@ -15,6 +15,7 @@ use chronik_core::partition::parts::{counterpart, is_checkpoint_log};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Nothing is appended to these logs, so the size of segments has no effect.
 const OPTIONS: OpenOptions = OpenOptions { mode: OpenMode::Existing, segment_bytes: 1 << 30 };
@@ -68,13 +69,16 @@ impl Engines {
     }
 
     fn note_unnamed(&self, id: LogId, place: &Place) {
-        let replica = self.replica(id);
+        let (replica, copies) = (self.replica(id), Copies::of(self, id));
+        let is_former = copies.former().contains(place);
         self.leave(id, &replica, place);
         lock(&replica.kept_by).insert(place.clone());
+        replica.has_spares.fetch_or(is_former || copies.listed().len() > 1, Ordering::Relaxed);
         let mut unnamed = lock(&self.owner.unnamed);
         let state = unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
         if self.orders.delete_logs.contains(&id.to_string()) {
             *state = Unnamed::Removed;
+            replica.has_spares.store(false, Ordering::Relaxed);
         }
     }
 
@@ -155,11 +159,11 @@ impl Engines {
                 }
                 Verdict::Removed => {
                     self.observer.iter().for_each(|observer| observer.removed(id));
-                    match self.engine(&place)?.delete(id).await {
-                        Ok(()) | Err(EngineError::NotFound(_)) => self.leave(id, &replica, &place),
-                        Err(failure) => return Err(failure.into()),
+                    match Copies::of(self, id).remove_left(&replica, &place, false).await {
+                        Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => self.leave(id, &replica, &place),
+                        Err(failure) => return Err(failure),
                     }
-                    tracing::info!(log = %id, engine = %place, "the log of a former replica was deleted");
+                    tracing::info!(log = %id, engine = %place, "the log of a former replica was removed");
                 }
             }
         }
@@ -182,7 +186,7 @@ impl Engines {
     }
 
     /// Opens a log, compares its mark with the metadata, and closes it if it stays.
-    async fn inspect(&self, place: &Place, id: LogId) -> Result<Verdict, LogError> {
+    pub(super) async fn inspect(&self, place: &Place, id: LogId) -> Result<Verdict, LogError> {
         let found = match self.open_marked(place, id, OPTIONS, Unsynced::Later).await {
             Err(LogError::Engine(EngineError::NotFound(_))) => return Ok(Verdict::Removed),
             Err(LogError::Engine(damage @ EngineError::Corrupt { .. })) => {

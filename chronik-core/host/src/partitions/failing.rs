@@ -260,6 +260,9 @@ impl WalEngine for FailingEngine {
             _ => self.inner.set_aside(id).await,
         }
     }
+    fn remains(&self) -> Option<&dyn chronik_core::wal::remains::RemainsStore> {
+        self.inner.remains().filter(|_| self.failures.device_bytes.load(Ordering::Relaxed) > 0)
+    }
     fn usage(&self) -> Usage {
         let usage = self.inner.usage();
         match self.failures.device_bytes.load(Ordering::Relaxed) {

@@ -81,6 +81,10 @@ impl WalEngine for SizedEngine {
         self.inner.set_aside(id).await
     }
 
+    fn remains(&self) -> Option<&dyn chronik_core::wal::remains::RemainsStore> {
+        self.inner.remains()
+    }
+
     fn abandon(&self) {
         self.inner.abandon();
     }

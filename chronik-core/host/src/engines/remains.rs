@@ -1,0 +1,165 @@
+//! Turns logs into remains, and describes those. [`chronik_core::copies::remains`] decides when they are deleted.
+
+use super::copies::{Copies, Listing};
+use super::logs::Replica;
+use super::{Engines, LogError};
+use crate::runtime::lock;
+use chronik_core::causes::with_causes;
+use chronik_core::compaction::progress;
+use chronik_core::copies::remains::Remains;
+use chronik_core::copies::{Copy, Kind, Place};
+use chronik_core::ids::Offset;
+use chronik_core::metadata::history::Standing;
+use chronik_core::metadata::log_marks::{self, LogMark, Verdict};
+use chronik_core::partition::checkpoint::{self, Checkpoint};
+use chronik_core::pending::Pending;
+use chronik_core::wal::remains::{Name, RemainsStore};
+use chronik_core::wal::{EngineError, WalEngine};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// One folder of remains.
+#[derive(Clone)]
+pub(crate) struct Folder {
+    pub place: Place,
+    pub name: Name,
+    engine: Arc<dyn WalEngine>,
+}
+
+/// The remains on the online disks, and the places that cannot be listed.
+pub(crate) async fn folders(engines: &Engines) -> (Vec<Folder>, Vec<(Place, String)>) {
+    let (mut found, mut unexamined) = (Vec::new(), Vec::new());
+    for place in engines.names().into_iter().map(Place::of_engine).chain(engines.further_places().0) {
+        let Ok(engine) = engines.engine(&place) else { continue };
+        let Some(store) = engine.remains() else { continue };
+        let folder = |name| Folder { place: place.clone(), name, engine: engine.clone() };
+        match store.names().await {
+            Ok(names) => found.extend(names.into_iter().map(folder)),
+            Err(why) => unexamined.push((place, with_causes(&why))),
+        }
+    }
+    (found, unexamined)
+}
+
+impl Folder {
+    pub fn store(&self) -> Result<&dyn RemainsStore, EngineError> {
+        self.engine.remains().ok_or(EngineError::CannotSetAside)
+    }
+
+    pub async fn describe(&self, engines: &Engines) -> Result<Remains, EngineError> {
+        let summary = self.store()?.summary(self.name).await?;
+        let owner = summary.values.get(log_marks::META_KEY).and_then(|bytes| LogMark::from_bytes(bytes));
+        let (mut is_own, mut is_topic_known) = (true, false);
+        if let Some((owner, (node, image))) = owner.zip(engines.metadata()) {
+            is_own = owner.node == node && !owner.was_newer && image.standing(&owner.mark) == Standing::Known;
+            is_topic_known = image.judge_log(node, self.name.log, Some(&owner), false) == Verdict::Removed;
+        }
+        let checkpoint = summary.values.get(checkpoint::META_KEY).and_then(|bytes| Checkpoint::decode(bytes));
+        let mut high_watermark = summary.offsets.end;
+        if lock(&engines.remains_with_tails).contains(&(self.place.clone(), self.name)) {
+            high_watermark = checkpoint.map_or(Offset::ZERO, |it| it.high_watermark);
+        }
+        let copy = Copy {
+            is_readable: summary.last_epoch.is_some() || !summary.has_unknown_end,
+            is_own,
+            start: summary.offsets.start,
+            end: summary.offsets.end,
+            last_epoch: summary.last_epoch,
+            high_watermark,
+            is_compacted: summary.values.contains_key(progress::META_KEY),
+            ..Copy::unreadable(self.place.clone(), Kind::Remains)
+        };
+        Ok(Remains { copy, bytes: summary.bytes, has_unknown_end: summary.has_unknown_end, is_topic_known })
+    }
+}
+
+/// Why a log becomes remains.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// Each of its records may have been acknowledged.
+    Uncovered,
+    /// It cannot be used, and its leader has all committed records. It may end with others, which need no cover.
+    Replaced,
+}
+
+impl Copies<'_> {
+    /// Describes the remains of the replica. Those in plug-ins are unknown.
+    pub async fn remains(self) -> Listing {
+        let (folders, unexamined) = folders(self.engines).await;
+        let mut listing = Listing { unexamined, ..Listing::default() };
+        for folder in folders.into_iter().filter(|folder| folder.name.log == self.id) {
+            match folder.describe(self.engines).await {
+                Ok(remains) => listing.copies.push(remains.copy),
+                Err(why) => listing.unexamined.push((folder.place, with_causes(&why))),
+            }
+        }
+        listing
+    }
+
+    /// Turns the log in this place into remains. A plug-in would replace what it has set aside before, and deletes that with
+    /// the replica. So it refuses an uncovered log.
+    pub(super) async fn keep(self, place: &Place, reason: Reason) -> Result<(), LogError> {
+        let (engine, id) = (self.engines.engine(place)?, self.id);
+        let Some(store) = engine.remains() else {
+            return Ok(match reason {
+                Reason::Replaced => engine.set_aside(id).await,
+                Reason::Uncovered if engine.list().await?.contains(&id) => Err(EngineError::CannotSetAside),
+                Reason::Uncovered => Err(EngineError::NotFound(id)),
+            }?);
+        };
+        let name = store.add(id).await?;
+        tracing::warn!(%place, "a log was set aside as {name}. It stays until its records were read elsewhere");
+        let mut with_tails = lock(&self.engines.remains_with_tails);
+        match reason {
+            Reason::Replaced => with_tails.insert((place.clone(), name)),
+            Reason::Uncovered => with_tails.remove(&(place.clone(), name)),
+        };
+        Ok(())
+    }
+
+    /// Like [`Self::keep`], for an uncovered spare. One that stays in a plug-in loses its mark, so that the removal of its
+    /// replica leaves it as a stray log.
+    pub(super) async fn keep_spare(self, place: &Place) -> Result<(), LogError> {
+        let kept = self.keep(place, Reason::Uncovered).await;
+        if let Err(LogError::Engine(EngineError::CannotSetAside)) = kept
+            && let Ok(found) = self.open_in_turn(place).await
+            && found.owner.is_some()
+        {
+            let unmarked =
+                Pending::start(|done| found.named.log.meta_put(vec![(log_marks::META_KEY.into(), None)], done));
+            unmarked.await.map_err(|why| super::logs::unmarked(self.id, why))?;
+        }
+        kept
+    }
+
+    /// Truncates a damaged end of the log in the built-in engine, and keeps its last segment as remains.
+    pub async fn cut_end(self, offset: Offset) -> Result<bool, EngineError> {
+        for place in self.engines.places_in(chronik_core::metadata::engines::BUILT_IN, self.id) {
+            let Ok(engine) = self.engines.engine(&place) else { continue };
+            if let Some(store) = engine.remains()
+                && store.cut_end(self.id, offset).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Removes a log of a replica that the node no longer has. The removal has only relied on the log that served, so any other
+    /// one becomes remains while the topic exists.
+    pub(super) async fn remove_left(self, replica: &Replica, place: &Place, has_served: bool) -> Result<(), LogError> {
+        let (engines, id) = (self.engines, self.id);
+        let has_topic = engines.metadata().is_some_and(|(_, image)| image.existing_or_kept(id.topic).is_some());
+        if has_topic && !has_served && replica.has_spares.load(Ordering::Relaxed) {
+            match self.keep(place, Reason::Uncovered).await {
+                Err(LogError::Engine(EngineError::CannotSetAside)) => {}
+                kept => return kept,
+            }
+            if let Verdict::Stray(why) = engines.inspect(place, id).await? {
+                tracing::warn!(log = %id, %place, "a spare log of a former replica is kept: {why}");
+                return Ok(());
+            }
+        }
+        Ok(engines.engine(place)?.delete_moved(id).await?)
+    }
+}

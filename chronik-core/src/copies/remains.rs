@@ -1,0 +1,71 @@
+//! Decides about *remains*: logs that were set aside. Only cover, their topic's erasure or an operator deletes them.
+
+use super::Copy;
+use super::cover::{Basis, END};
+use crate::ids::{LogId, NodeId};
+use crate::metadata::Image;
+
+/// One folder of remains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remains {
+    /// It has the offsets of the batches that can be found. Without any, it is not readable.
+    pub copy: Copy,
+    pub bytes: u64,
+    /// Other bytes follow those batches.
+    pub has_unknown_end: bool,
+    /// The metadata has had its topic. So it is not an older copy that merely lacks the topic.
+    pub is_topic_known: bool,
+}
+
+impl Remains {
+    /// The copy that a test compares. An unknown end needs the rest of the replica.
+    pub fn to_test(&self) -> Copy {
+        Copy { is_readable: true, end: if self.has_unknown_end { END } else { self.copy.end }, ..self.copy.clone() }
+    }
+}
+
+/// What only the node knows.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Local {
+    /// It has an open replica of the partition.
+    pub works: bool,
+    /// The disk of the remains is full, or the replica waits for a disk with room.
+    pub lacks_room: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// No test is possible now.
+    Wait,
+    /// No test will be possible. An operator decides.
+    Report,
+    /// The topic was erased.
+    Erase,
+    /// Delete the remains if this node, or else the serving log, covers them.
+    Verify(Option<NodeId>, Basis),
+}
+
+pub fn next_step(remains: &Remains, (node, log): (NodeId, LogId), image: &Image, local: Local) -> Step {
+    if !remains.copy.is_own {
+        return Step::Report;
+    }
+    let Some(topic) = image.existing_or_kept(log.topic) else {
+        return if remains.is_topic_known { Step::Erase } else { Step::Report };
+    };
+    let Some(state) = topic.partition(log.partition) else { return Step::Report };
+    let peer = match state.leader {
+        _ if image.kept_topic(log.topic).is_some() => return Step::Wait,
+        _ if local.works && state.isr.contains(&node) => None,
+        // Otherwise they stay until the replica has their records, because the others may still be lost.
+        Some(leader) if leader != node && (local.lacks_room || !state.replicas.contains(&node)) => Some(leader),
+        _ => return Step::Wait,
+    };
+    let basis = Basis {
+        leader_epoch: state.leader_epoch,
+        lossy_epoch: state.unclean_epoch.max(state.uncompared.get(&node).copied()),
+        // Nothing shows whether an only copy has lost its end.
+        is_complete: !state.is_only_copy(node),
+        compacts: topic.config.cleanup_policy.compact,
+    };
+    Step::Verify(peer, basis)
+}

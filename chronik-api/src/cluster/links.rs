@@ -226,6 +226,7 @@ impl ClusterLinks {
             transport: peer.transport,
             address: peer.address,
             why: peer.trouble,
+            is_of_tls: peer.is_trouble_of_tls,
         };
         all.filter(|(_, peer)| counts(peer)).map(unconnected).collect()
     }

@@ -77,10 +77,12 @@ fn the_registry_of_a_secure_trial_cluster_has_its_users_and_rights() {
     let url = trial.after("registry ");
     assert!(trial.after("schemas ").ends_with(&format!("{url}/subjects")));
     let login = "--ca trial/certs/ca.pem --user app --password-file trial/app.password";
+    out(dir.path(), &["cluster", "certs", "other", "--nodes", "1"]);
     for (subject, options, code, part) in [
         ("app-a-value", login, 0, "registered"),
         ("other-value", login, 1, "needs the right"),
         ("app-a-value", "--ca trial/certs/ca.pem", 1, "--registry-user"),
+        ("app-a-value", "--ca other/ca.pem", 1, "Name the authority of its certificate with --registry-ca FILE."),
     ] {
         let mut register = chronik(dir.path(), &["schema", "register", subject, "a.avsc", "--registry", &url]);
         let output = register.args(options.split(' ')).output().expect("it runs");

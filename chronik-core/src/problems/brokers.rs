@@ -4,9 +4,6 @@ use super::remedy::{Defect, Needed};
 use super::{Facts, Kind, Problem, Remedy, Unconnected};
 use crate::ids::NodeId;
 
-/// A transport appends this question to an error whose cause it does not know.
-const GUESS: &str = "; does a firewall";
-
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     for (id, broker) in facts.image.brokers() {
         let known = facts.nodes.get(id);
@@ -35,13 +32,7 @@ const MEND_TLS: &str = "Compare cluster.tls of the nodes. Each needs a valid cer
 
 /// The error of the connections to a node, if it shows that the node runs and that TLS fails.
 pub(super) fn fault_of_tls<'a>(facts: &'a Facts<'_>, node: NodeId) -> Option<&'a str> {
-    let errors = facts.unconnected.iter().filter(|peer| peer.node == node);
-    errors.filter_map(|peer| peer.why.as_deref()).find(|why| is_about_tls(why))
-}
-
-fn is_about_tls(error: &str) -> bool {
-    let known = error.split_once(GUESS).map_or(error, |(known, _)| known);
-    known.contains("certificate") || known.contains("TLS")
+    facts.unconnected.iter().find(|peer| peer.node == node && peer.is_of_tls)?.why.as_deref()
 }
 
 /// The connections that this node lacks. Those to nodes that are down are no further problem.
@@ -49,14 +40,14 @@ pub(super) fn find_unconnected(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     if !facts.has_controller() {
         return;
     }
-    for Unconnected { node, plane, transport, address, why } in &facts.unconnected {
+    for Unconnected { node, plane, transport, address, why, is_of_tls } in &facts.unconnected {
         if facts.is_down(*node) {
             continue;
         }
         let why = why.as_deref().unwrap_or("not connected yet");
         let what =
             format!("Node {} has no {plane} connection to node {node} at {address} ({transport}): {why}", facts.node);
-        let todo = if is_about_tls(why) { MEND_TLS } else { Kind::NotConnected.remedy() };
+        let todo = if *is_of_tls { MEND_TLS } else { Kind::NotConnected.remedy() };
         found.push(Problem::new(Kind::NotConnected, false, what, todo).with_command(&*facts.status_command));
     }
 }

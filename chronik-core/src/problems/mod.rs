@@ -170,6 +170,9 @@ pub struct Unconnected {
     pub transport: &'static str,
     pub address: String,
     pub why: Option<String>,
+    /// Whether `why` shows that the node runs, and that TLS fails.
+    #[doc(hidden)]
+    pub is_of_tls: bool,
 }
 
 /// A consumer group with a lag.

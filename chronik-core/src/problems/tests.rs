@@ -185,8 +185,14 @@ fn each_fact_has_its_problem() {
     assert_eq!([9, 4].map(|free| of(&device(free))), [[Kind::DiskNearlyFull], [Kind::DiskFull]]);
     let silent = |it: &mut Facts<'_>| it.nodes.get_mut(&NodeId(2)).expect("known").silent = Some("refused".into());
     assert_eq!(of(&silent), [Kind::NodeSilent]);
-    let unconnected =
-        Unconnected { node: NodeId(2), plane: "replication", transport: "quic", address: "n2:9192".into(), why: None };
+    let unconnected = Unconnected {
+        node: NodeId(2),
+        plane: "replication",
+        transport: "quic",
+        address: "n2:9192".into(),
+        why: None,
+        is_of_tls: false,
+    };
     assert_eq!(of(&|it| it.unconnected = vec![unconnected.clone()]), [Kind::NotConnected]);
     let no_room = [(Obstacle::NoRoom, "the disk with /data is full".to_owned())];
     let full = Obstacles { brokers: [(NodeId(2), no_room.into())].into(), ..Obstacles::default() };
@@ -304,20 +310,22 @@ fn an_awaited_replica_is_started_before_a_diverged_one_is_emptied() {
 #[test]
 fn a_node_that_tls_keeps_out_need_not_be_started() {
     let image = image(&[("lost", -1, &[3]), ("refuses", 1, &[1])], &[2, 3]);
-    let remedies = |why: &str| {
+    let remedies = |why: &str, is_of_tls| {
         let peer = |node| Unconnected {
             node: NodeId(node),
             plane: "raft",
             transport: "tcp",
             address: String::new(),
             why: Some(why.into()),
+            is_of_tls,
         };
         let found = find(&Facts { unconnected: vec![peer(2), peer(3)], ..healthy(&image) });
         Vec::from_iter(found.into_iter().map(|problem| problem.todo))
     };
-    let known = remedies("its certificate is not trusted");
+    let known = remedies("its certificate is not trusted", true);
     assert!(known.len() == 4 && known.iter().all(|todo| todo.to_lowercase().contains("tls")), "{known:?}");
-    let guessed = remedies("no answer in time; does a firewall or proxy let tcp through, and is TLS the same on both?");
+    let guessed =
+        remedies("no answer in time; does a firewall or proxy let tcp through, and is TLS the same on both?", false);
     assert!(guessed.len() == 4 && guessed.iter().all(|todo| todo.starts_with("Start ")), "{guessed:?}");
 }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 pub const UNKNOWN_AUTHORITY: &str = "its certificate is not signed by a known authority";
-pub const NOT_TLS: &str = "it has sent a message that is not valid TLS";
 
 /// The maximum number of a certificate's host names in a text.
 const HOSTS_SHOWN: usize = 8;
@@ -96,6 +95,12 @@ pub fn error_in(why: &io::Error) -> Option<&Error> {
     }
 }
 
+/// Whether a certificate was refused because it is an X.509 certificate of version 1 or 2.
+pub fn is_old_version(why: &CertificateError) -> bool {
+    let CertificateError::Other(OtherError(other)) = why else { return false };
+    matches!(other.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion))
+}
+
 /// The cause and the remedy of an error.
 pub fn explain(why: &Error) -> String {
     let words = match why {
@@ -106,7 +111,7 @@ pub fn explain(why: &Error) -> String {
         Error::PeerMisbehaved(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme) => {
             "it has signed the handshake with an algorithm that is not supported: let it use TLS 1.3"
         }
-        Error::InvalidMessage(_) | Error::PeerSentOversizedRecord => NOT_TLS,
+        Error::InvalidMessage(_) | Error::PeerSentOversizedRecord => "it has sent a message that is not valid TLS",
         Error::DecryptError => "a message from it cannot be decrypted: check the network and the proxies in between",
         Error::PeerMisbehaved(_) | Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => {
             "it does not follow the TLS protocol: update its TLS library, and check the proxies in between"

@@ -13,8 +13,8 @@ mod own_key;
 pub use algorithms::{KEY_TYPES, public_key, unsupported_key};
 #[doc(hidden)]
 pub use errors::{
-    Explained, NOT_TLS, UNKNOWN_AUTHORITY, error_in, explain, explain_alert, explain_io, explain_pem, explanation_in,
-    with_explanation,
+    Explained, UNKNOWN_AUTHORITY, error_in, explain, explain_alert, explain_io, explain_pem, explanation_in,
+    is_old_version, with_explanation,
 };
 #[doc(hidden)]
 pub use own_key::{KeyError, certified_key};

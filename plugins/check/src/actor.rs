@@ -5,7 +5,7 @@ use crate::step::{Shape, Step, lent};
 use crate::subject::{Subject, whole};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
-use chronik_base::wal::{Appended, LogState, OpenMode, OpenOptions, Refused, WalEngine, WalError};
+use chronik_base::wal::{Appended, EngineError, LogState, OpenMode, OpenOptions, Refused, WalEngine, WalError};
 use chronik_conformance::wal::expect::{Shown, at_least, mismatch};
 use chronik_conformance::wal::{Log, id};
 use chronik_plugin_host::PluginEngine;
@@ -23,22 +23,24 @@ pub(crate) struct Failure {
     pub why: String,
     /// An append was refused with `CK_FULL`, so the log is intact.
     pub may_retry: bool,
+    /// The engine has answered `CK_CORRUPT`.
+    pub reports_damage: bool,
 }
 
-impl<E: Shown> From<E> for Failure {
-    fn from(error: E) -> Self {
-        Self { why: error.shown(), may_retry: false }
+impl From<WalError> for Failure {
+    fn from(error: WalError) -> Self {
+        Self { reports_damage: matches!(error, WalError::Corrupt { .. }), ..failure(error.shown()) }
     }
 }
 
-impl Failure {
-    pub fn reports_damage(&self) -> bool {
-        self.why.starts_with("CK_CORRUPT")
+impl From<EngineError> for Failure {
+    fn from(error: EngineError) -> Self {
+        Self { reports_damage: matches!(error, EngineError::Corrupt { .. }), ..failure(error.shown()) }
     }
 }
 
 fn failure(why: impl Into<String>) -> Failure {
-    Failure { why: why.into(), may_retry: false }
+    Failure { why: why.into(), may_retry: false, reports_damage: false }
 }
 
 /// An engine with its open logs and pending calls.
@@ -133,7 +135,7 @@ impl Actor {
     pub fn try_to(&mut self, step: &Step) -> Result<(), Failure> {
         match step {
             Step::Order(shape) => {
-                let refused = |why: Refused| Failure { why: why.shown(), may_retry: why == Refused::Full };
+                let refused = |why: Refused| Failure { may_retry: why == Refused::Full, ..failure(why.shown()) };
                 let append = self.log()?.order_when_ready(shape.lent_run()).map_err(refused)?;
                 self.appends.push((shape.base + shape.records, append));
             }

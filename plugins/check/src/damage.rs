@@ -350,8 +350,8 @@ pub(crate) fn says_full(judge: &Judge) {
         if let Err(why @ EngineError::Io { .. }) = engine.open(id(3), open).await {
             wrong("log_open", &whole(&why));
         }
-        // An engine that has failed with accepted appends may say CK_FAILED. CK_IO has its name in the host's message.
-        let is_wrong = |why: &WalError| matches!(why, WalError::Failed(_)) && whole(why).contains("CK_IO");
+        // An engine that has failed with accepted appends may say CK_FAILED.
+        let is_wrong = |why: &WalError| matches!(why, WalError::Failed(cause) if cause.get().is::<chronik_plugin_host::FailedWithIo>());
         let value = "value".repeat(DEVICE_RUN_BYTES / 5);
         if let Err(why) = other.put(&[("one", Some(&value))]).await
             && is_wrong(&why)

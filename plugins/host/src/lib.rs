@@ -48,3 +48,5 @@ pub use recorded::{interrupted_calls, record_calls};
 #[doc(hidden)]
 pub use recorded::{keep_recent_calls, recent_calls};
 pub use stuck::watch_calls;
+#[doc(hidden)]
+pub use validate::FailedWithIo;

@@ -216,10 +216,20 @@ impl Log {
     /// Marks the log as failed, as reported by the plug-in. Returns the first failure's reason.
     #[cold]
     pub fn fail(&self, why: &str) -> Cause {
+        self.fail_with(why, Cause::new)
+    }
+
+    /// Like [`Self::fail`], after the status `CK_IO`.
+    #[cold]
+    pub fn fail_with_io(&self, why: &str) -> Cause {
+        self.fail_with(why, |text| Cause::new(crate::FailedWithIo(text)))
+    }
+
+    fn fail_with(&self, why: &str, cause_of: fn(String) -> Cause) -> Cause {
         let mut first = false;
         let cause = self.failed.get_or_init(|| {
             first = true;
-            Cause::new(format!("the storage plug-in {} {why}", self.engine_context.label))
+            cause_of(format!("the storage plug-in {} {why}", self.engine_context.label))
         });
         if first {
             tracing::error!(log = %self.id, plugin = %self.engine_context.label, "a storage plug-in {why}; the log is out of service");

@@ -29,6 +29,11 @@ fn error(op: &Op, status: i32, result: &ck_result) -> WalError {
     failure(&op.log, op.request.name(), changes, status, result)
 }
 
+/// The cause of a log's failure, if the plug-in has answered `CK_IO` where that leaves the state of the log unknown.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct FailedWithIo(pub(crate) String);
+
 /// `changes`: whether the call may have changed the log although it has failed.
 #[cold]
 fn failure(log: &Log, name: &str, changes: bool, status: i32, result: &ck_result) -> WalError {
@@ -42,7 +47,7 @@ fn failure(log: &Log, name: &str, changes: bool, status: i32, result: &ck_result
         abi::IO if !changes => WalError::Io(Cause::new(text(result))),
         abi::FAILED => WalError::Failed(log.fail(&format!("failed in `{name}`: {}", text(result)))),
         // The state of the log is unknown.
-        abi::IO => WalError::Failed(log.fail(&format!("failed in `{name}` with CK_IO: {}", text(result)))),
+        abi::IO => WalError::Failed(log.fail_with_io(&format!("failed in `{name}` with CK_IO: {}", text(result)))),
         abi::PANIC => WalError::Failed(log.distrust(&format!("panicked in `{name}`: {}", text(result)))),
         _ => WalError::Failed(log.distrust(&format!("answered `{name}` with status {status}: {}", text(result)))),
     }
@@ -98,11 +103,13 @@ pub(crate) fn refused(op: &Op, status: i32, result: &ck_result, args: &ck_append
             Refused::Failed
         }
         abi::IO => {
-            op.log.distrust(&format!(
+            let why = format!(
                 "refused an append with CK_IO: {}; it must be CK_FULL if the device is full, and CK_FAILED if the run \
                  cannot be written",
                 text(result)
-            ));
+            );
+            op.log.fail_with_io(&why);
+            op.log.distrust(&why);
             Refused::Failed
         }
         _ => {

@@ -232,6 +232,10 @@ pub enum HandshakeError {
     RefusedBy { by: NodeId, words: String },
     #[error("no answer in time")]
     TimedOut,
+    /// This node refuses a lane without TLS.
+    #[doc(hidden)]
+    #[error("{}", crate::tls::REQUIRED)]
+    Plaintext,
 }
 
 /// Sends [`Hello`] and returns the reply, including a refusal.

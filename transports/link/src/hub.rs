@@ -59,6 +59,8 @@ struct Dialled {
     endpoints: Vec<Endpoint>,
     task: AbortHandle,
     trouble: Option<String>,
+    /// Whether `trouble` shows that the peer runs, and that TLS fails.
+    is_trouble_of_tls: bool,
     /// When and why this node refused the peer when it dialled.
     refusal: Option<(Instant, String)>,
     /// The transport that is dialled: the one that has worked last.
@@ -203,7 +205,7 @@ impl Hub {
     /// Checks a new lane before anything is read from it.
     fn check_encryption(&self, lane: &Lane) -> Result<(), HandshakeError> {
         if lane.certified.is_none() && self.refuses_plaintext.load(Ordering::Acquire) {
-            return Err(HandshakeError::Refused(crate::tls::REQUIRED.into()));
+            return Err(HandshakeError::Plaintext);
         }
         Ok(())
     }
@@ -243,6 +245,7 @@ impl Hub {
                         endpoints,
                         task: task.abort_handle(),
                         trouble: None,
+                        is_trouble_of_tls: false,
                         refusal: None,
                         transport: live.or(moved).unwrap_or(self.configured),
                         failed_change: None,
@@ -292,6 +295,7 @@ impl Hub {
             transport: session.transport,
             is_encrypted: session.is_encrypted(),
             trouble: None,
+            is_trouble_of_tls: false,
             protocol_revision: Some(session.peer.protocol_revision),
             release: session.peer.release.clone(),
             commit: session.peer.commit.clone(),
@@ -310,6 +314,7 @@ impl Hub {
                     transport: dialled.transport,
                     is_encrypted: false,
                     trouble: dialled.trouble.clone(),
+                    is_trouble_of_tls: dialled.trouble.is_some() && dialled.is_trouble_of_tls,
                     protocol_revision: None,
                     release: String::new(),
                     commit: String::new(),

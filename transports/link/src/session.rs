@@ -214,6 +214,9 @@ pub struct PeerStatus {
     pub is_encrypted: bool,
     /// Why there is no session.
     pub trouble: Option<String>,
+    /// Whether that reason shows that the peer runs, and that TLS fails.
+    #[doc(hidden)]
+    pub is_trouble_of_tls: bool,
     /// The additions to the protocol that the peer knows. `None` if there is no session.
     pub protocol_revision: Option<u32>,
     /// The version of its program. Empty if there is no session, or if it names none.

@@ -156,8 +156,7 @@ pub fn failure(why: std::io::Error) -> LinkError {
 /// Whether a peer's certificate was refused because it is an X.509 certificate of version 1 or 2. `openssl x509 -req` makes
 /// them, unless it is told to add extensions.
 pub fn is_old_version(why: &CertificateError) -> bool {
-    // The type of this error belongs to a crate that rustls does not export.
-    matches!(why, CertificateError::Other(other) if other.to_string() == "UnsupportedCertVersion")
+    chronik_tls::is_old_version(why)
 }
 
 /// Alerts by which a peer refuses a certificate (RFC 8446, section 6.2).

@@ -47,10 +47,15 @@ pub(super) fn all<T>(results: Vec<OfPartition<T>>) -> Result<Vec<T>, ClientError
     values.map_err(|why| Rc::into_inner(why).unwrap_or_else(|| ClientError::not_yet("asking for the ends of logs")))
 }
 
+/// The error for a log whose leader knows no end of its own epoch.
+pub(super) fn no_epochs(led: &Led) -> ClientError {
+    not_now(format!("asking for the end of {led}"), NO_EPOCHS)
+}
+
 /// The ends of the leaders' logs, in the same order, in one attempt. ListOffsets would only give the high watermarks.
 pub(super) fn log_ends(client: &mut Client, partitions: &[Led]) -> Vec<OfPartition<i64>> {
     let known = |(led, found): (&Led, OfPartition<(i32, i64)>)| match found? {
-        (_, ..0) => Err(Rc::new(not_now(format!("asking for the end of {led}"), NO_EPOCHS))),
+        (_, ..0) => Err(Rc::new(no_epochs(led))),
         (_, end) => Ok(end),
     };
     partitions.iter().zip(epoch_ends(client, partitions, |led| led.epoch)).map(known).collect()

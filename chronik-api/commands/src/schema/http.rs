@@ -14,7 +14,9 @@ use chronik_core::causes::with_causes;
 use chronik_http::Proxy;
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use rustls::CertificateError;
 use rustls::ClientConfig;
+use rustls::Error::{InvalidCertificate, InvalidMessage, PeerSentOversizedRecord};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -171,12 +173,13 @@ impl Http {
         let HttpError::Status(status, body) = &why else {
             let text = with_causes(&why);
             let hint = match &why {
-                _ if text.contains(chronik_tls::UNKNOWN_AUTHORITY) => {
-                    format!("\n  Name the authority of its certificate with --{option}-ca FILE.")
-                }
-                HttpError::Connection(_) if text.contains(chronik_tls::NOT_TLS) => {
-                    "\n  Without TLS, write http://.".into()
-                }
+                HttpError::Connection(why) => match chronik_tls::error_in(why) {
+                    Some(InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+                        format!("\n  Name the authority of its certificate with --{option}-ca FILE.")
+                    }
+                    Some(InvalidMessage(_) | PeerSentOversizedRecord) => "\n  Without TLS, write http://.".into(),
+                    _ => String::new(),
+                },
                 HttpError::Http(_) if !self.has_answered && self.tls.is_none() => {
                     "\n  With TLS, write https://.".into()
                 }

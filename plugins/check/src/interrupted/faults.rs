@@ -111,7 +111,7 @@ pub(crate) fn in_opening(judge: &Judge) {
     });
     // A broker sets a damaged log aside, or stops serving it.
     for (cause, executed) in &executions {
-        if let Some(failure) = executed.failure.as_ref().filter(|failure| failure.reports_damage()) {
+        if let Some(failure) = executed.failure.as_ref().filter(|failure| failure.reports_damage) {
             panic!("{}\n{cause}The log is intact.", mismatch(&failure.why, "CK_IO or CK_OK", "log_open"));
         }
     }

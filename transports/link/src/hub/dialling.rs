@@ -260,6 +260,7 @@ impl Hub {
                 );
             }
             dialled.trouble = Some(words);
+            dialled.is_trouble_of_tls = is_of_tls(why);
         }
         self.owner.unreachable(peer);
         if is_gone {
@@ -299,6 +300,16 @@ fn is_refused(why: &HandshakeError) -> bool {
     matches!(why, HandshakeError::Link(LinkError::Unreachable(why)) if why.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
+/// Whether a process has answered at the address, and TLS has failed.
+fn is_of_tls(why: &HandshakeError) -> bool {
+    match why {
+        HandshakeError::Plaintext
+        | HandshakeError::Link(LinkError::Untrusted(_) | LinkError::NotTrusted(_) | LinkError::TlsOnPlaintext) => true,
+        HandshakeError::Link(LinkError::Broken(why)) => chronik_tls::error_in(why).is_some(),
+        _ => false,
+    }
+}
+
 /// A [`detail_of`] of at most this value: the transports may differ, or the node may not be running.
 const LITTLE_DETAIL: u8 = 1;
 
@@ -310,7 +321,7 @@ fn detail_of(why: &HandshakeError) -> u8 {
         HandshakeError::Link(LinkError::Untrusted(_) | LinkError::NotTrusted(_)) => 3,
         HandshakeError::Link(_) => LITTLE_DETAIL,
         // The address may belong to another node now, so an error from the right node has more detail.
-        HandshakeError::Refused(_) => 2,
+        HandshakeError::Refused(_) | HandshakeError::Plaintext => 2,
         HandshakeError::RefusedBy { .. } | HandshakeError::RefusedPeer { .. } => 3,
     }
 }

@@ -50,15 +50,17 @@ pub struct Trouble {
     is_of_storage: bool,
     /// The topic waits for the source's `cleanup.policy`.
     needs_policy: bool,
+    /// The source's log has no leader epochs, so its end is unknown.
+    pub lacks_epochs: bool,
 }
 
 impl Trouble {
     fn passing(text: String) -> Self {
-        Self { text, may_pass: true, is_of_storage: false, needs_policy: false }
+        Self { text, may_pass: true, is_of_storage: false, needs_policy: false, lacks_epochs: false }
     }
 
     pub fn here(why: &ClientError) -> Self {
-        Self { text: hints::explained(why), may_pass: why.is_transient(), is_of_storage: false, needs_policy: false }
+        Self { may_pass: why.is_transient(), ..Self::passing(hints::explained(why)) }
     }
 
     pub fn there(why: &ClientError) -> Self {
@@ -68,12 +70,7 @@ impl Trouble {
 
 impl From<Failure> for Trouble {
     fn from(failure: Failure) -> Self {
-        Self {
-            text: failure.text().to_owned(),
-            may_pass: matches!(failure, Failure::Unavailable(_)),
-            is_of_storage: false,
-            needs_policy: false,
-        }
+        Self { may_pass: matches!(failure, Failure::Unavailable(_)), ..Self::passing(failure.text().to_owned()) }
     }
 }
 

@@ -151,7 +151,7 @@ impl Watcher {
                 Err(why) => {
                     let since = self.failing_since.get(&Some(*id)).copied().unwrap_or_else(Instant::now);
                     failing_since.insert(Some(*id), since);
-                    if is_copied && why.text.contains(ends::NO_EPOCHS) {
+                    if is_copied && why.lacks_epochs {
                         summary.incomplete.insert(*id, why.text);
                     } else if trouble.is_none() && since.elapsed() >= TROUBLE_AFTER && mirror.state != State::Stopped {
                         summary.troubles.insert(why.text);
@@ -234,15 +234,23 @@ type Read = (Vec<Ends>, Option<String>);
 fn read_ends(sides: &mut Sides, routed: &Routed, progress: &BTreeMap<LogId, Progress>) -> Vec<Result<Read, Trouble>> {
     let all = routed.iter().flat_map(|(_, routes)| routes.iter().flatten());
     let (there, here): (Vec<_>, Vec<_>) = all.map(|route| (route.source.clone(), route.target.clone())).unzip();
-    let both = ends::log_ends(&mut sides.source, &there).into_iter().zip(sides.target.mirrored_ends(&here, |_| 0));
+    let source_ends = ends::epoch_ends(&mut sides.source, &there, |led| led.epoch);
+    let both = source_ends.into_iter().zip(sides.target.mirrored_ends(&here, |_| 0));
     let mut both = both.zip(sides.source.offsets_of(&there, EARLIEST, Isolation::default()));
     let of_topic = |(topic, routes): &(Mirrored, Result<Vec<Route>, Trouble>)| {
         // All results of the topic are taken, also after an error.
         let results = Vec::from_iter(routes.as_ref().map_err(Trouble::clone)?.iter().zip(both.by_ref()));
         let (mut ends, mut own, mut theirs) = (Vec::new(), Side::default(), Side::default());
         for (route, ((end, here), start)) in results {
-            let [start, end] = [start, end].map(|it| it.map_err(|why| Trouble::there(&why)));
-            let (end, start, here, id) = (end?, start?, here.map_err(|why| Trouble::here(&why))?, route.target.id);
+            let (_, end) = end.map_err(|why| Trouble::there(&why))?;
+            if end < 0 {
+                let mut trouble = Trouble::there(&ends::no_epochs(&route.source));
+                trouble.lacks_epochs = true;
+                return Err(trouble);
+            }
+            let start = start.map_err(|why| Trouble::there(&why))?;
+            let here = here.map_err(|why| Trouble::here(&why))?;
+            let id = route.target.id;
             let caught_up = progress.get(&id).and_then(|progress| progress.caught_up);
             ends.push(Ends { source: Offset(end), copied: Offset(here.high_watermark), caught_up });
             own.logs

@@ -51,6 +51,8 @@ pub use mirrors::{COPIER_SILENT_MAX, MIRROR_BEHIND_MAX, MirrorFacts, WRITES_PAUS
 pub use obstacles::{remedy, remedy_in};
 #[doc(hidden)]
 pub use remedy::{Refused, Remedy};
+#[doc(hidden)]
+pub use remote::LostObject;
 pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
 pub use transports::OtherTransport;
 pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};

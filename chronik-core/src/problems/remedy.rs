@@ -7,7 +7,8 @@
 
 use super::words::{self, quoted, shell_quoted};
 use crate::causes::JournalError;
-use crate::ids::NodeId;
+use crate::ids::{NodeId, Offset};
+use crate::remote::replace::Deletion;
 use crate::wal::Cause;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -104,6 +105,18 @@ pub enum Remedy {
     RepairStore,
     /// `chronik remote adopt`.
     AdoptStore,
+    /// `chronik remote status`, for a store that fails replication.
+    TestStore,
+    /// Change one of these keys in the node's configuration.
+    Configure { #[serde(with = "ids")] node: NodeId, keys: BTreeSet<String>, advice: String },
+    /// Set `chronik.replication.via=link`.
+    UseLinks { topics: BTreeSet<String> },
+    /// Put a missing or damaged object back into the store.
+    PutObjectBack,
+    /// `chronik remote verify`.
+    VerifyStore { topic: String },
+    /// `chronik topic delete-records`. The records from `log_start` to `first_lost` may be intact.
+    DeleteRecords { topic: String, partition: i32, log_start: i64, first_lost: i64, before: i64 },
 }
 
 impl Remedy {
@@ -113,6 +126,10 @@ impl Remedy {
 
     pub fn inspect(advice: impl Into<String>) -> Self {
         Self::Inspect { advice: advice.into() }
+    }
+
+    pub(super) fn configure(node: NodeId, keys: &[&str], advice: impl Into<String>) -> Self {
+        Self::Configure { node, keys: keys.iter().map(ToString::to_string).collect(), advice: advice.into() }
     }
 
     /// Whether records can be lost by following it.
@@ -131,7 +148,8 @@ impl Remedy {
             | Self::Unregister { .. }
             | Self::Recover
             | Self::RestoreBackup
-            | Self::AdoptStore => true,
+            | Self::AdoptStore
+            | Self::DeleteRecords { .. } => true,
             _ => false,
         }
     }
@@ -149,7 +167,7 @@ fn warning(gives_up: bool) -> &'static str {
 impl fmt::Display for Remedy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Wait { advice } | Self::Inspect { advice } | Self::MakeRoom { advice, .. } => f.write_str(advice),
+            Self::Wait { advice } | Self::Inspect { advice } | Self::MakeRoom { advice, .. } | Self::Configure { advice, .. } => f.write_str(advice),
             Self::SolveOther { nodes } => write!(
                 f,
                 "Solve the other problem of {}: its replicas cannot lead or follow until then.",
@@ -280,6 +298,29 @@ impl fmt::Display for Remedy {
             Self::RepairStore => f.write_str(super::Kind::RemoteFails.remedy()),
             Self::AdoptStore => f.write_str(
                 "If the store is lost or was taken over, see `chronik remote adopt --help`, and the manual's page on recovery.",
+            ),
+            Self::TestStore => f.write_str(
+                "Run `chronik remote status`, and check the store, the network to it, and [remote] on all nodes. No record is at \
+                 risk, and the store is tried again.",
+            ),
+            Self::UseLinks { topics } => write!(
+                f,
+                "To stay on the links, run `chronik topic configure {} chronik.replication.via=link`{}.",
+                topics.first().map_or_else(String::new, |topic| shell_quoted(topic)),
+                if topics.len() > 1 { ", likewise for the other topics" } else { "" }
+            ),
+            Self::PutObjectBack => f.write_str("Put the object back from a copy or an earlier version."),
+            Self::VerifyStore { topic } => write!(
+                f,
+                "Otherwise find the lost offsets with `chronik remote verify {} --config FILE`, and see the manual's page on \
+                 tiered storage.",
+                shell_quoted(topic)
+            ),
+            Self::DeleteRecords { topic, partition, log_start, first_lost, before } => write!(
+                f,
+                "If it is lost, run `chronik topic delete-records {} --partition {partition} --before-offset {before}`. {}.",
+                shell_quoted(topic),
+                Deletion { log_start: Offset(*log_start), first_lost: Offset(*first_lost), before: Offset(*before) }
             ),
         }
     }

@@ -82,6 +82,39 @@ fn a_failing_object_store_is_named_until_it_is_repaired() {
 }
 
 #[test]
+fn a_lost_object_is_named_until_its_records_are_deleted() {
+    let (nodes, home) = tiered("");
+    nodes.run("produce t", &records(3_000));
+    nodes.run("topic configure t local.retention.bytes=0", "");
+    let partition = || {
+        let status: Value = serde_json::from_str(&nodes.try_run("remote status t --json", "").ok()?).ok()?;
+        Some(status["partitions"][0].clone())
+    };
+    nodes.wait("only the store has the records", || partition().is_some_and(|it| it["local_start"] == 3_000));
+    let cluster = fs::read_dir(home.path().join("store")).expect("a store").flatten().next().expect("a cluster").path();
+    let manifest = cluster.join(partition().expect("a leader")["manifest"].as_str().expect("a key"));
+    let folder = manifest.ancestors().nth(2).expect("a partition").join("records");
+    let first = fs::read_dir(folder).expect("objects").flatten().map(|entry| entry.path()).min().expect("an object");
+    // The name begins with the offset after its last record.
+    let end: usize = first.file_name().expect("a name").to_string_lossy()[..20].parse().expect("an offset");
+    fs::remove_file(first).expect("removed");
+
+    let mut consume = nodes.command("consume t --from-beginning");
+    let waiting =
+        chronik_kit::broker::Process::spawn_with_log(&mut consume, &home.path().join("log")).expect("it starts");
+    let command = format!("topic delete-records t --partition 0 --before-offset {end}");
+    let problem = nodes.shows_after(REMOTE_FAILING_MAX, OTHER, Kind::RemoteFails, &command);
+    drop(waiting);
+    let deletion = serde_json::json!({
+        "remedy": "delete_records", "topic": "t", "partition": 0, "log_start": 0, "first_lost": 0, "before": end,
+    });
+    assert_eq!(problem["remedies"], serde_json::json!([{ "remedy": "put_object_back" }, deletion]));
+    nodes.run(&command, "");
+    nodes.ends(Kind::RemoteFails);
+    assert_eq!(nodes.records("t").lines().count(), 3_000 - end);
+}
+
+#[test]
 fn late_uploads_are_named_until_their_rate_is_raised() {
     let (mut nodes, _home) = tiered("remote.upload_bytes_per_second = 1");
     nodes.run("produce t", &records(3_000));

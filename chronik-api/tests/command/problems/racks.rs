@@ -2,6 +2,9 @@
 
 use super::*;
 use chronik_kit::http::Request;
+use chronik_kit::s3;
+use serde_json::json;
+use std::time::Duration;
 
 /// Running nodes in the racks `r1` and `r2`. The flags are for node 1.
 fn in_two_racks(keys: &str, flags: &[&str]) -> Nodes {
@@ -94,6 +97,36 @@ fn a_store_that_fails_replication_is_named_until_it_is_repaired() {
 }
 
 #[test]
+fn a_store_that_fails_by_its_slowness_is_named_until_the_topic_uses_the_links() {
+    let home = tempfile::tempdir().expect("a directory");
+    let credentials = home.path().join("credentials");
+    fs::write(&credentials, s3::CREDENTIALS).expect("written");
+    let store = s3::S3::listen().expect("a port");
+    let keys = format!(
+        "remote = {{ url = 's3://b/x', endpoint = 'http://{}', credentials_file = '{}' }}\nreplication.store.bytes_min = 0",
+        store.address,
+        credentials.display()
+    );
+    let nodes = in_two_racks(&keys, &[]);
+    nodes.wait("both nodes take replicas", || {
+        nodes.try_run("topic create t --replication-factor 2 --config chronik.replication.via=store", "").is_ok()
+    });
+    write_through_store(&nodes, "first\n");
+    // Each request ends within its limit of 2 s.
+    store.bucket().delay = Duration::from_millis(1_200);
+    nodes.wait("the store is called slow", || {
+        nodes.run("produce t", "next\n");
+        nodes.status(1).contains("the store is slow, and would hold producers back")
+    });
+    let command = "topic configure t chronik.replication.via=link";
+    let problem = nodes.shows(1, Kind::ReplicationStoreFails, command);
+    assert_eq!(problem["remedies"][0], json!({ "remedy": "test_store" }));
+    assert_eq!(problem["remedies"][2], json!({ "remedy": "use_links", "topics": ["t"] }));
+    nodes.run(command, "");
+    nodes.ends(Kind::ReplicationStoreFails);
+}
+
+#[test]
 fn a_node_with_neither_a_store_nor_a_rack_is_named() {
     let store = tempfile::tempdir().expect("a directory");
     let url = format!("remote.url = 'file://{}'", store.path().display());
@@ -105,6 +138,8 @@ fn a_node_with_neither_a_store_nor_a_rack_is_named() {
         nodes.try_run("topic create t --config chronik.replication.via=store", "").is_ok()
     });
     nodes.wait("node 2 is named", || nodes.status(1).contains("Node 2 replicates over the links"));
+    let problem = nodes.shows(1, Kind::ReplicationStoreFails, "Set node.rack");
+    assert_eq!(problem["remedies"][0]["keys"], json!(["node.rack"]));
     nodes.run("topic configure t chronik.replication.via=link", "");
     nodes.ends(Kind::ReplicationStoreFails);
 }

@@ -2,7 +2,7 @@
 
 pub use chronik_client::operations::reports::{RemoteFailure, RemotePartition};
 
-use chronik_core::problems::RemoteFacts;
+use chronik_core::problems::{LostObject, RemoteFacts};
 
 /// The use of the object store.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +17,9 @@ pub struct RemoteSample {
     /// `None` for a single broker.
     #[doc(hidden)]
     pub stream: Option<StreamSample>,
+    /// The cause of the longest failure, if that is a lost object.
+    #[doc(hidden)]
+    pub lost: Option<LostObject>,
 }
 
 /// Replication through the store.
@@ -39,6 +42,7 @@ impl RemoteSample {
             failure: self.failures.iter().map(|it| (it.lasts, it.why.clone())).max(),
             upload_lag: self.partitions.iter().map(|it| it.lag).max().unwrap_or_default(),
             stream_failure: self.stream.as_ref().and_then(|stream| stream.failure.clone()),
+            lost: self.lost.clone(),
         }
     }
 }

@@ -6,6 +6,8 @@ use crate::metrics::{RemoteFailure, RemotePartition, RemoteSample};
 use crate::runtime::{Runtime, lock};
 use chronik_client::operations::reports::{self, RemoteNode};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+use chronik_core::problems::LostObject;
+use chronik_core::problems::remedy::in_words;
 use chronik_core::remote::owner::{Claim, Verdict};
 use chronik_core::remote::replace::Deletion;
 use chronik_core::remote::{Pointer, plan};
@@ -60,9 +62,10 @@ impl Activity {
         matches!(self, Self::Read | Self::TrimDeleted | Self::TrimMissed)
     }
 
-    /// What follows the reason of a failure, if no deletion is needed to end it.
-    fn advice(self, why: &RemoteError) -> &'static str {
+    /// What follows the reason of a failure.
+    fn advice(self, why: &RemoteError, needs_deletion: bool) -> &'static str {
         match self {
+            Self::Trim if needs_deletion => ". The local records stay on the disk, but it lacks the earlier ones",
             Self::Trim if why.is_loss() => ". The local records stay on the disk until they are uploaded again",
             Self::TrimMissed if why.is_loss() => {
                 ". This follower keeps what it has of these records. To upload them again, make its node the first replica with \
@@ -83,6 +86,7 @@ struct Failure {
     since: Monotonic,
     last: Monotonic,
     why: String,
+    lost: Option<LostObject>,
 }
 
 #[derive(Default)]
@@ -118,21 +122,25 @@ impl Health {
         deletion: Option<Deletion>,
     ) {
         let (key, now, mut known) = ((activity, of.map(|(log, _)| log)), self.runtime.monotonic(), lock(&self.known));
+        let mut lost = None;
         let why = match (outcome, of) {
             (Err(RemoteError::Outdated), _) => return,
             // It stops all activities, and is reported once.
             (Err(RemoteError::NotOwner(_)), _) if activity != Activity::Owner => {
                 return drop(known.failures.remove(&key));
             }
-            (Err(why), Some((log, topic))) => match deletion {
-                None => format!("{topic}-{}: {why}{}", log.partition, activity.advice(why)),
-                Some(deletion) => format!(
-                    "{topic}-{partition}: {why}. The local records stay on the disk, but it lacks the earlier ones. Put the object \
-                     back, or run `chronik topic delete-records {topic} --partition {partition} --before-offset {before}`. {deletion}",
-                    partition = log.partition,
-                    before = deletion.before
-                ),
-            },
+            (Err(why), Some((log, topic))) => {
+                let cause = format!("{topic}-{}: {why}", log.partition);
+                let mut text = format!("{cause}{}", activity.advice(why, deletion.is_some()));
+                if why.is_loss() && activity != Activity::TrimDeleted {
+                    let object = LostObject { topic: topic.to_owned(), partition: log.partition, why: cause, deletion };
+                    if deletion.is_some() {
+                        text = format!("{text}. {}", in_words(&object.remedies()).trim_end_matches('.'));
+                    }
+                    lost = Some(object);
+                }
+                text
+            }
             (Err(why), None) => why.to_string(),
             (Ok(_), _) => {
                 let was_last =
@@ -150,7 +158,7 @@ impl Health {
         let waited = outcome.as_ref().err().map_or(Duration::ZERO, |why| self.objects.waited_for(why));
         let earlier = known.failures.get(&key).filter(|it| counts(activity, it, now));
         let since = earlier.map_or(Monotonic(now.0.saturating_sub(waited)), |earlier| earlier.since);
-        known.failures.insert(key, Failure { since, last: now, why });
+        known.failures.insert(key, Failure { since, last: now, why, lost });
     }
 
     /// Records up to which offset a partition is uploaded, and up to which it should be.
@@ -209,10 +217,21 @@ impl Remote {
         });
         let partitions: Vec<_> = partitions.collect();
         let mut failures = BTreeMap::<Activity, RemoteFailure>::new();
-        for ((activity, _), failure) in &lock(&self.health.known).failures {
+        let mut longest: Option<(Duration, Option<LostObject>)> = None;
+        for ((activity, log), failure) in &lock(&self.health.known).failures {
+            let deletion = failure.lost.as_ref().and_then(|lost| lost.deletion);
+            let pointer = log.and_then(|log| image.pointer(log));
+            // No further read follows the deletion of lost records.
+            let is_deleted = deletion.zip(pointer).is_some_and(|(deletion, pointer)| deletion.before <= pointer.start);
+            if is_deleted || !counts(*activity, failure, now) {
+                continue;
+            }
             // A single failure has lasted as long as its request, however long ago it was.
             let lasts = failure.last.0.saturating_sub(failure.since.0);
-            if counts(*activity, failure, now) && failures.get(activity).is_none_or(|other| other.lasts < lasts) {
+            if longest.as_ref().is_none_or(|(other, _)| *other < lasts) {
+                longest = Some((lasts, failure.lost.clone()));
+            }
+            if failures.get(activity).is_none_or(|other| other.lasts < lasts) {
                 let why = failure.why.clone();
                 failures.insert(*activity, RemoteFailure { activity: activity.name().into(), lasts, why });
             }
@@ -223,6 +242,7 @@ impl Remote {
             failures: failures.into_values().collect(),
             erased_topics: image.erased_remote_topics().count(),
             stream: self.stream.get().map(|channel| channel.sample()),
+            lost: longest.and_then(|(_, lost)| lost),
         }
     }
 

@@ -184,6 +184,16 @@ impl Index {
         Ok(places)
     }
 
+    /// The offsets of the object with this record. `None` if its manifest or page was not read.
+    pub(super) async fn offsets_of_object(&self, log: LogId, head: &Head, offset: Offset) -> Option<Range<Offset>> {
+        let manifest = self.known_manifest(log, head)?;
+        let object = match from_offset(&manifest.pages, offset).first() {
+            Some(page) => *from_offset(&self.page(log, page).await.ok()?, offset).first()?,
+            None => *from_offset(&manifest.objects, offset).first()?,
+        };
+        Some(object.base..object.end).filter(|offsets| offsets.contains(&offset))
+    }
+
     /// The first chunk that ends above `from`, and has a timestamp of at least `time` if that is given.
     pub async fn find(
         &self,

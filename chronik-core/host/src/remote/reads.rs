@@ -22,6 +22,7 @@ use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::remote::Head;
 use chronik_core::remote::manifest::Manifest;
 use chronik_core::remote::object::Batches;
+use chronik_core::remote::replace::Deletion;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{Chunk, ReadRange};
 use futures_util::FutureExt;
@@ -206,7 +207,13 @@ impl Reads {
             };
             // A download that found no room says nothing about the store.
             if kind == Kind::Download && outcome != Ok(false) && !partition.is_closed() {
-                reads.health.note(Activity::Read, Some((log, partition.topic())), &outcome);
+                let mut deletion = None;
+                if outcome.as_ref().is_err_and(RemoteError::is_loss)
+                    && let Some(lost) = reads.index.offsets_of_object(log, &head, from).await
+                {
+                    deletion = Deletion::of(&lost, partition.status().log_start, partition.log_state().start);
+                }
+                reads.health.note_with(Activity::Read, Some((log, partition.topic())), &outcome, deletion);
             }
             if let Err(why) = outcome {
                 lock(&reads.tasks).insert((log, from, kind), Some(why));

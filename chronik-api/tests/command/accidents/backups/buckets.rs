@@ -303,6 +303,20 @@ fn a_run_recognises_its_own_writes_and_replaces_lost_objects() {
 }
 
 #[test]
+fn verify_names_a_missing_object_once() {
+    let (site, s3) = started();
+    site.admin("topic create many --partitions 5");
+    (0..5).for_each(|partition| write(&site, ("many", partition), 777_777..777_778));
+    create(&site, BUCKET);
+    let copies = |bytes: &[u8]| bytes.windows(6).filter(|it| it == b"777777").count();
+    let shared = s3.bucket().objects.iter().find(|(_, (bytes, _))| copies(bytes) >= 5).map(|(key, _)| key.clone());
+    let shared = shared.expect("the files of all partitions share an object");
+    s3.bucket().objects.remove(&shared);
+    let said = site.refused(&format!("backup verify {BUCKET}"), "it is missing");
+    assert_eq!(said.matches(&shared).count(), 1, "{said}");
+}
+
+#[test]
 fn a_backup_that_has_lost_its_oldest_objects_is_continued() {
     let (mut site, s3) = started();
     create(&site, BUCKET);

@@ -34,7 +34,7 @@ const SIMULATED: &[&str] = &[
 ];
 const ACCIDENTS: &[&str] = &["repairs", "problems", "backup-accidents", "store-accidents"];
 const BACKUPS: &[&str] =
-    &["backup", "backup-accidents", "sequences", "random-sequences", "tiers", "tutorial", "upgrade"];
+    &["backup", "backup-accidents", "sequences", "random-sequences", "tiers", "other-stores", "tutorial", "upgrade"];
 const CLUSTERS: &[&str] = &["cluster", "chaos", "impaired-nodes", "random-impaired-seeds", "failover", "upgrade"];
 const CLIENTS: &[&str] = &["clients", "main-job", "kafka-tools", "fuzzing", "properties"];
 const COMMANDS: &[&str] = &["commands-on-kafka", "sequences", "terminal", "mistakes", "tutorial"];
@@ -60,7 +60,7 @@ const STARTS: &[&str] = &["cluster", "procedures", "mistakes", "sequences", "tut
 const STATUS: &[&str] = &["browser", "monitoring", "repairs", "problems", "impaired-nodes", "tutorial", "upgrade"];
 const STORED: &[&str] =
     &["disks", "drives", "compaction", "repairs", "backup", "backup-accidents", "main-job", "fuzzing"];
-const TIERS: &[&str] = &["tiers", "store-accidents", "sequences", "via-store", "via-store-counters"];
+const TIERS: &[&str] = &["tiers", "other-stores", "store-accidents", "sequences", "via-store", "via-store-counters"];
 const TRANSACTIONS: &[&str] = &["transactions", "streams", "applications", "repairs"];
 
 /// The parts that test each folder or file. The longest path that matches counts. A file that none matches selects everything.
@@ -200,11 +200,12 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("tests/e2e/tests/e2e/monitoring.rs", &[&["browser"]]),
     ("tests/e2e/tests/e2e/restarts.rs", &[&["large", "upgrade"]]),
     ("tests/e2e/tests/e2e/several_disks/mod.rs", &[&["upgrade"]]),
+    ("tests/e2e/tests/e2e/tiers/mod.rs", &[&["other-stores"]]),
     ("tests/e2e/tests/e2e/tiers/proxy.rs", &[&["large", "via-store", "via-store-counters"]]),
-    ("tests/e2e/tests/e2e/tiers/records.rs", &[&["via-store-counters"]]),
-    ("tests/e2e/tests/e2e/tiers/store.rs", &[&["large", "upgrade", "via-store", "via-store-counters"]]),
+    ("tests/e2e/tests/e2e/tiers/records.rs", &[&["other-stores", "via-store-counters"]]),
+    ("tests/e2e/tests/e2e/tiers/store.rs", &[&["large", "other-stores", "upgrade", "via-store", "via-store-counters"]]),
     ("tests/e2e/tests/e2e/transactions.rs", &[&["via-store"]]),
-    ("tests/e2e/tests/e2e/via_store/mod.rs", &[&["upgrade"]]),
+    ("tests/e2e/tests/e2e/via_store/mod.rs", &[&["other-stores", "upgrade"]]),
     ("tests/fuzz", &[&["fuzzing"]]),
     ("tests/kit", &[ALL]),
     ("tests/released", &[]),

@@ -300,6 +300,7 @@ pub const PARTS: &[Part] = &[
     real("procedures", Full, 2, Tests(e2e!["procedures::"])),
     real("backup", Full, 2, Tests(e2e!["backup::"])),
     Part { needs: &["seaweedfs"], reads: &["chronik-api/docs/tiered-storage.md"], ..real("tiers", Full, 2, Tests(e2e!["tiers::"])) },
+    Part { needs: &["minio", "azurite"], ..real("other-stores", Full, 1, Tests(e2e!["other_stores::"])) },
     Part { needs: &["seaweedfs"], ..real("via-store", Full, 1, Tests(e2e!["via_store::writers_", "via_store::a_compacted_", "via_store::transactions_"])) },
     real("main-job", Full, 1, Tests(e2e!["main_job::"])),
     Part { needs: &["prometheus", "helm"], reads: &[CHART], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },

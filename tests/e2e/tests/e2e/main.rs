@@ -40,6 +40,7 @@ mod metrics;
 mod mirror;
 mod mistakes;
 mod monitoring;
+mod other_stores;
 mod packages;
 mod plugins;
 mod power_cuts;

@@ -34,12 +34,12 @@ const SETTINGS: &[&str] = &[
 ];
 
 /// Runs a command that must succeed, as a client of the cluster.
-fn run(cluster: &Cluster, line: &str) -> String {
+pub fn run(cluster: &Cluster, line: &str) -> String {
     chronik(&cluster.bootstrap(), &format!("{line} --timeout 60").split(' ').collect::<Vec<_>>(), "")
 }
 
 /// Runs a command of `chronik remote` with the configuration of node 1.
-fn on_store(cluster: &Cluster, line: &str) -> (bool, String) {
+pub fn on_store(cluster: &Cluster, line: &str) -> (bool, String) {
     cluster.run(&format!("remote {line} --config {}", cluster.config_path(1).display()).split(' ').collect::<Vec<_>>())
 }
 
@@ -51,7 +51,7 @@ fn status(cluster: &Cluster, field: &str) -> Option<[i64; PARTITIONS as usize]> 
 }
 
 /// Waits until `holds` for this field of all partitions, and returns its values.
-fn until_all(cluster: &Cluster, field: &str, holds: impl Fn(i64) -> bool) -> [i64; PARTITIONS as usize] {
+pub fn until_all(cluster: &Cluster, field: &str, holds: impl Fn(i64) -> bool) -> [i64; PARTITIONS as usize] {
     Wait::at_most(TIMEOUT).pause_ms(200).until(field, || match status(cluster, field) {
         Some(values) if values.iter().all(|value| holds(*value)) => Ok(values),
         other => Err(format!("it is {other:?}")),

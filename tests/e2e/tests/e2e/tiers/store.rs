@@ -1,11 +1,16 @@
-//! The object stores of the tests: SeaweedFS as an S3 server, and a directory.
+//! The object stores of the tests: SeaweedFS and MinIO as S3 servers, Azurite as Azure Blob Storage, and a directory.
 
 use super::proxy::Proxy;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use chronik_core::remote::store::RemoteStore;
 use chronik_e2e::broker::free_port;
 use chronik_e2e::client::{self, TIMEOUT};
+use chronik_kit::http::Request;
+use chronik_kit::wait::Wait;
 use chronik_storage_remote::{Credentials, Options};
 use futures::executor::block_on;
+use ring::hmac;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -16,6 +21,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
+
+const AZURE_ACCOUNT: &str = "testaccount";
+/// "test-key-of-azurite" in Base64.
+const AZURE_KEY: &str = "dGVzdC1rZXktb2YtYXp1cml0ZQ==";
 
 /// Kills a process when it is dropped.
 pub struct Process(pub Child);
@@ -49,6 +58,25 @@ fn confine(process: u32, processors: &[usize]) {
         let outcome = sched_setaffinity(Pid::from_raw(id), &set);
         assert!(matches!(outcome, Ok(()) | Err(Errno::SRCH)), "{outcome:?}");
     }
+}
+
+/// Starts a server in this directory. Its errors go to the file `log` there.
+fn serve(command: &mut Command, home: &Path) -> Process {
+    command.current_dir(home).stdout(Stdio::null()).stderr(fs::File::create(home.join("log")).expect("a file"));
+    Process(command.spawn().expect("./tests/run has installed the server"))
+}
+
+/// The request that creates the container `bucket`, signed with the account's key.
+fn create_container() -> Request {
+    // Azurite does not compare the date with its clock.
+    let headers = ["x-ms-date:Thu, 01 Jan 2026 00:00:00 GMT", "x-ms-version:2025-01-05"];
+    // The eleven standard headers are empty. The account is named twice, because the path begins with it.
+    let resource = format!("/{AZURE_ACCOUNT}/{AZURE_ACCOUNT}/bucket\nrestype:container");
+    let signed = format!("PUT\n{}{}\n{resource}", "\n".repeat(11), headers.join("\n"));
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &STANDARD.decode(AZURE_KEY).expect("Base64"));
+    let signature = STANDARD.encode(hmac::sign(&key, signed.as_bytes()));
+    let lines = format!("{}\nauthorization: SharedKey {AZURE_ACCOUNT}:{signature}", headers.join("\n"));
+    Request::new(&format!("PUT /{AZURE_ACCOUNT}/bucket?restype=container")).headers(&lines).body("")
 }
 
 pub struct Store {
@@ -95,18 +123,66 @@ impl Store {
             .args(words.split(' '))
             .args(ports.map(|name| format!("-{name}={}", free_port())))
             .arg(format!("-s3.port={port}"));
-        let log = home.path().join("log");
-        command.current_dir(&home).stdout(Stdio::null()).stderr(fs::File::create(&log).expect("a file"));
-        let server = Process(command.spawn().expect("./tests/run has installed SeaweedFS"));
+        let server = serve(&mut command, home.path());
         let store =
             Self::new("s3://bucket/some/prefix".into(), Some(format!("http://127.0.0.1:{port}")), Some(server), home);
         // The first write creates the bucket.
-        let began = Instant::now();
-        while let Err(why) = block_on(store.client.put("first", "x".into())) {
-            assert!(began.elapsed() < TIMEOUT, "{why}\n{}", fs::read_to_string(&log).unwrap_or_default());
+        Some(store.when_writable())
+    }
+
+    /// `None` if this machine lacks the server.
+    pub fn minio() -> Option<Self> {
+        if client::is_missing("minio") {
+            return None;
         }
-        block_on(store.client.delete("first")).expect("deleted");
-        Some(store)
+        let home = tempfile::tempdir().expect("a directory");
+        let address = format!("127.0.0.1:{}", free_port());
+        fs::write(home.path().join("credentials"), "AWS_ACCESS_KEY_ID=testkey\nAWS_SECRET_ACCESS_KEY=testsecret\n")
+            .expect("written");
+        // MinIO takes each folder for a bucket.
+        fs::create_dir_all(home.path().join("data/bucket")).expect("created");
+        let mut command = Command::new(client::cache().join("minio/bin/minio"));
+        command.args(["server", "data", "--certs-dir", "certs", "--address", &address]);
+        command.env_clear().env("HOME", home.path());
+        command.envs([("MINIO_ROOT_USER", "testkey"), ("MINIO_ROOT_PASSWORD", "testsecret")]);
+        command.envs(["MINIO_UPDATE", "MINIO_CALLHOME_ENABLE", "MINIO_BROWSER"].map(|name| (name, "off")));
+        let server = serve(&mut command, home.path());
+        let url = "s3://bucket/some/prefix".into();
+        Some(Self::new(url, Some(format!("http://{address}")), Some(server), home).when_writable())
+    }
+
+    /// `None` if this machine lacks the server.
+    pub fn azurite() -> Option<Self> {
+        if client::is_missing("azurite") {
+            return None;
+        }
+        let home = tempfile::tempdir().expect("a directory");
+        let port = free_port();
+        fs::write(home.path().join("credentials"), format!("AZURE_STORAGE_ACCOUNT_KEY={AZURE_KEY}\n"))
+            .expect("written");
+        let mut command = Command::new(client::cache().join("node-22/bin/node"));
+        command.arg(client::cache().join("azurite/node_modules/azurite/dist/src/blob/main.js"));
+        command.args(["--disableTelemetry", "--silent", "--location", ".", "--blobHost", "127.0.0.1"]);
+        command.args(["--blobPort", &port.to_string()]);
+        command.env_clear().env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{AZURE_KEY}"));
+        let server = serve(&mut command, home.path());
+        let created = Wait::at_most(TIMEOUT).until("Azurite answers", || {
+            let log = || fs::read_to_string(home.path().join("log")).unwrap_or_default();
+            create_container().send(("127.0.0.1", port)).map_err(|why| format!("{why}\n{}", log()))
+        });
+        assert_eq!(created.status, 201, "{}", created.body);
+        let endpoint = format!("http://127.0.0.1:{port}/{AZURE_ACCOUNT}");
+        Some(Self::new("az://bucket/some/prefix".into(), Some(endpoint), Some(server), home).when_writable())
+    }
+
+    fn when_writable(self) -> Self {
+        let began = Instant::now();
+        while let Err(why) = block_on(self.client.put("first", "x".into())) {
+            let log = fs::read_to_string(self.home.path().join("log")).unwrap_or_default();
+            assert!(began.elapsed() < TIMEOUT, "{why}\n{log}");
+        }
+        block_on(self.client.delete("first")).expect("deleted");
+        self
     }
 
     /// Like [`Store::s3`]. Its settings lead through the proxy, and its client does not.
@@ -124,6 +200,8 @@ impl Store {
             settings
                 .extend([format!("remote.endpoint={endpoint}"), format!("remote.credentials_file={}", file.display())]);
         }
+        let account = url.starts_with("az://").then(|| AZURE_ACCOUNT.to_owned());
+        settings.extend(account.iter().map(|account| format!("remote.account={account}")));
         let tls = rustls::ClientConfig::builder()
             .with_root_certificates(rustls::RootCertStore::empty())
             .with_no_client_auth();
@@ -131,7 +209,7 @@ impl Store {
         let options = Options {
             url,
             region: None,
-            account: None,
+            account,
             endpoint,
             credentials,
             tls,

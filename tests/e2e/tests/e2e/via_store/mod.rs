@@ -45,7 +45,7 @@ fn set_fault(proxy: &Proxy, fault: Option<Fault>) {
     proxy.spoil(if let Some(Fault::Spoils(how)) = fault { Some(how) } else { None });
 }
 
-fn start(store: &Store, further: &[&str]) -> Cluster {
+pub fn start(store: &Store, further: &[&str]) -> Cluster {
     Cluster::start_with(3, |id| {
         let mut settings = store.settings.clone();
         settings.extend([format!("node.rack=zone-{id}"), SWEEP.to_owned()]);
@@ -60,7 +60,7 @@ fn replicate_via(cluster: &Cluster, topic: &str, way: &str) {
 }
 
 /// The sum of a metric's series on all nodes.
-fn total(cluster: &Cluster, metric: &str) -> f64 {
+pub fn total(cluster: &Cluster, metric: &str) -> f64 {
     let metrics: String = cluster.ids().map(|id| cluster.http(id, "/metrics").expect("the node answers")).collect();
     let values = metrics.lines().filter_map(|line| line.strip_prefix(metric)?.rsplit_once(' '));
     values.map(|(_, value)| value.parse::<f64>().expect("a number")).sum()

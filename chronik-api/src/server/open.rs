@@ -185,6 +185,7 @@ async fn open_engines(
         engines.set_disks(disks);
     }
     engines.orders = bound.options.orders.clone();
+    engines.replaces_directory = bound.options.replace;
     engines.notes = notes.map(|notes| Arc::new(notes) as _);
     if let Some(program) = &bound.options.program {
         engines.shadows = Some(Box::new(ShadowProcesses::with(program.clone(), plugins.clone())));

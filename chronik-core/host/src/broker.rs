@@ -12,6 +12,7 @@ use crate::schemas::Registry;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use async_trait::async_trait;
+use chronik_core::copies::inventory::Order;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller::Lost;
@@ -196,7 +197,7 @@ impl ReplicaManager {
         };
         let mut damaged: BTreeSet<_> = all.iter().filter(is_volatile).map(|assignment| assignment.id).collect();
         let engines = self.partitions.engines();
-        engines.expect_replicas(self.node, image);
+        self.expect_replicas(image).await;
         self.assign(all).await;
         let mut missing = self.partitions.missing();
         damaged.extend(self.partitions.damaged());
@@ -210,6 +211,19 @@ impl ReplicaManager {
             }
         }
         Lost { damaged: damaged.into_iter().collect(), missing, ..Lost::NOTHING }
+    }
+
+    /// Call it before the logs are opened. It also logs what the options of this start give up.
+    async fn expect_replicas(&self, image: &Image) {
+        let (engines, node) = (self.partitions.engines(), self.node.0);
+        engines.expect_replicas(self.node, image);
+        if !engines.orders.serve_copies.is_empty() {
+            let order = Order::ServeCopy { node, topics: engines.orders.serve_copies.clone() };
+            self.partitions.log_loss(self.node, image, &order).await;
+        }
+        if engines.replaces_directory && image.broker(self.node).is_some() {
+            self.partitions.log_loss(self.node, image, &Order::ReplaceNode { node }).await;
+        }
     }
 
     fn set_known_offline(&self, image: &Image) {
@@ -283,7 +297,7 @@ impl MetadataListener for ReplicaManager {
         let engines = self.partitions.engines();
         engines.follow(self.node, image);
         match self.is_alone {
-            true => engines.expect_replicas(self.node, image),
+            true => self.expect_replicas(image).await,
             // The controller must know of each loss.
             false => engines.give_up_only(&self.partitions.missing()),
         }

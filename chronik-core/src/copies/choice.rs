@@ -208,7 +208,7 @@ impl Facts {
     }
 
     /// `None` unless a spare is the best log.
-    fn promotion(&self) -> Option<Step> {
+    pub(super) fn promotion(&self) -> Option<Step> {
         // A damaged log may open after it was salvaged.
         let damaged = || self.copies.iter().find(|copy| !copy.is_readable);
         let copy = best(&self.copies).or_else(damaged).filter(|copy| copy.kind == Kind::Spare)?;

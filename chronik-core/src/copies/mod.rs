@@ -7,11 +7,14 @@
 //! - [`choice`]: the next step for the logs of one replica.
 //! - [`cover`]: whether an in-sync replica or the store has the records of a copy.
 //! - [`remains`]: when a log that was set aside is deleted.
+//! - [`inventory`] and [`loss`]: which copies exist before an operator accepts a loss, and what is lost.
 
 pub mod choice;
 pub mod cover;
 #[cfg(test)]
 mod enumeration;
+pub mod inventory;
+pub mod loss;
 pub mod mark;
 pub mod remains;
 
@@ -70,7 +73,7 @@ impl fmt::Display for Place {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Kind {
     /// The log that the list of disks and the marks name.
     Serving,

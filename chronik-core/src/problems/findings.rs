@@ -48,6 +48,8 @@ pub enum Unrepaired {
     NeedsElection(NodeId),
     #[error("The log must be filled again from node {0}, and too few replicas would be in sync meanwhile.")]
     TooFewInSync(NodeId),
+    #[error("No replica has a usable copy, and the disk {1} of node {0} is offline. It may have a spare log.")]
+    DiskOffline(NodeId, String),
     #[error("No replica has a usable copy.")]
     NoCopy,
     #[error("The storage plug-in cannot serve this log, and no in-sync replica is wholly intact.")]
@@ -89,7 +91,12 @@ impl Unrepaired {
             Self::TooFewInSync(_) => {
                 vec![Remedy::wait("Wait until all are in sync."), Remedy::LowerMinInSync { topics }]
             }
-            Self::NoCopy => vec![put_back, Remedy::GiveUp { topic: topic.to_owned() }],
+            Self::DiskOffline(other, ref path) => vec![
+                Remedy::Mount { node: other, path: path.clone() },
+                put_back,
+                Remedy::GiveUp { topic: topic.to_owned(), ignores_offline_disks: true },
+            ],
+            Self::NoCopy => vec![put_back, Remedy::GiveUp { topic: topic.to_owned(), ignores_offline_disks: false }],
             Self::NoIntactLog => {
                 vec![Remedy::inspect("Repair the other replicas first."), put_back, Remedy::RestoreBackup]
             }

@@ -92,7 +92,7 @@ pub enum Remedy {
     /// `chronik serve --serve-copy`.
     ServeCopy { #[serde(with = "ids")] node: NodeId, topics: BTreeSet<String> },
     /// `chronik cluster scrub --give-up`.
-    GiveUp { topic: String },
+    GiveUp { topic: String, ignores_offline_disks: bool },
     /// `chronik log discard`.
     Discard { #[serde(with = "ids")] node: NodeId, log: String, directory: String },
     /// `chronik serve --delete-log`.
@@ -276,8 +276,9 @@ impl fmt::Display for Remedy {
                 "If no other copy is left, start node {node} once with `chronik serve {}`. That gives up what its logs lack.",
                 Vec::from_iter(topics.iter().map(|topic| format!("--serve-copy={topic}"))).join(" ")
             ),
-            Self::GiveUp { topic } => {
-                write!(f, "Otherwise give the records up with `chronik cluster scrub {topic} --give-up`.")
+            Self::GiveUp { topic, ignores_offline_disks } => {
+                let option = if *ignores_offline_disks { " --ignore-offline-disks" } else { "" };
+                write!(f, "Otherwise give the records up with `chronik cluster scrub {topic} --give-up{option}`.")
             }
             Self::Discard { node, log, directory } => write!(
                 f,

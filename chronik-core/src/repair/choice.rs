@@ -61,6 +61,8 @@ pub struct Facts {
     pub has_other_replicas: bool,
     /// A replica that has not answered in this attempt.
     pub away: Option<NodeId>,
+    /// A disk of a replica's node that may have a spare, and cannot be read. `None` if the operator does not wait for it.
+    pub offline_disk: Option<(NodeId, String)>,
     /// One of the other [`electable_out_of_sync`] replicas whose log is not offline.
     pub joining: Option<NodeId>,
     /// One of the other replicas that [`need_unclean_election`], whose log is not offline.
@@ -221,8 +223,11 @@ fn without_copy(facts: &Facts) -> Step {
         (Some(node), _) => Unrepaired::NodeAway(node),
         _ if facts.is_unreadable => Unrepaired::Unreadable,
         _ if facts.is_indispensable => Unrepaired::Indispensable,
-        (_, Condition::Online) if facts.may_give_up => return Step::GiveUp,
-        (_, Condition::Online) => Unrepaired::NoCopy,
+        (_, Condition::Online) => match facts.offline_disk.clone() {
+            Some((node, path)) => Unrepaired::DiskOffline(node, path),
+            None if facts.may_give_up => return Step::GiveUp,
+            None => Unrepaired::NoCopy,
+        },
         _ if facts.replaces_ranges => Unrepaired::Offline,
         _ => Unrepaired::NoIntactLog,
     })

@@ -17,6 +17,8 @@ pub mod reports;
 pub mod store_test;
 
 use crate::{Client, ClientError, To, check, schemas};
+use chronik_core::copies::inventory::{Holding, Order};
+use chronik_core::copies::loss::Loss;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::features::OPERATIONS;
 use chronik_core::metadata::mirror::{MirrorChange, Mirrored, NewMirror, NewSourceEpochs, Seen};
@@ -126,6 +128,18 @@ operations! {
     /// Lets this node give up the known damaged records of a topic, as far as no replica has a usable copy.
     #[doc(hidden)]
     GiveUpDamage { topic: String } => (), Node, [Cluster(Alter), Topic(Delete, topic)];
+    /// Like [`GiveUpDamage`], also if a node with a replica has an offline disk.
+    #[doc(hidden)]
+    GiveUpDamageNow { topic: String } => (), Node, [Cluster(Alter), Topic(Delete, topic)];
+    /// Says what an order would lose, after asking the nodes of all replicas. For a disk, ask its node. It changes nothing.
+    #[doc(hidden)]
+    DescribeLoss { order: Order } => Loss, Any, [Cluster(Alter)], takes 10;
+    /// Lists this node's copies of these partitions, in their order.
+    #[doc(hidden)]
+    ListCopies { logs: Vec<repair::Position> } => Vec<Holding>, Node, [Cluster(ClusterAction)], takes 5;
+    /// Like [`ReadCopy`], for one of the spares of this node's replica. They are numbered from 0.
+    #[doc(hidden)]
+    ReadSpare { from: repair::Position, upto: i64, number: usize } => repair::SpareOffer, Node, [Cluster(ClusterAction)];
     /// Checks the records of this node's replica from a position on. With `upto`, also returns them.
     #[doc(hidden)]
     ReadCopy { from: repair::Position, upto: Option<i64> } => repair::Offer, Node, [Cluster(ClusterAction)];

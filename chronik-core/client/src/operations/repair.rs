@@ -54,6 +54,15 @@ reports! {
         pub records: String,
     }
 
+    /// What a spare has from an offset on.
+    pub struct SpareOffer {
+        /// Empty if the replica has fewer spares.
+        pub offer: Offer,
+        pub spares: usize,
+        /// The path of a disk of the node that may have another spare, and cannot be read.
+        pub offline_disk: Option<String>,
+    }
+
     /// The intact replica that should lead a partition.
     pub struct Successor {
         pub topic_id: Text<TopicId>,

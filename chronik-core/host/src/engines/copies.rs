@@ -10,6 +10,7 @@ use chronik_core::compaction::progress;
 use chronik_core::copies::mark::{Candidate, choose};
 use chronik_core::copies::{Copy, Kind, Place};
 use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::log_marks::Verdict;
 use chronik_core::partition::checkpoint::{self, Checkpoint};
 use chronik_core::pending::Pending;
@@ -66,7 +67,11 @@ impl<'a> Copies<'a> {
     pub async fn list(self) -> Listing {
         let replica = self.engines.replica(self.id);
         let _turn = replica.turn.lock().await;
-        let (listed, serving) = (self.listed(), self.serving());
+        let (mut listed, serving) = (self.listed(), self.serving());
+        // Without further disks, a log of the built-in engine is listed only once it has been opened.
+        if listed.is_empty() && self.engines.disk_state().is_none() && self.engines.stored(BUILT_IN).is_some() {
+            listed.push(Place::of_engine(BUILT_IN));
+        }
         let (mut listing, mut logs) = (Listing::default(), Vec::new());
         for place in listed.iter().chain(self.former().iter().filter(|place| !listed.contains(place))) {
             let is_listed = listed.contains(place);

@@ -405,23 +405,6 @@ impl Engines {
         Ok(copy)
     }
 
-    /// The copies that moves have made of an open log, as far as they can be opened.
-    pub(crate) async fn copies(&self, id: LogId, segment_bytes: u64) -> Vec<Arc<dyn Wal>> {
-        let mut copies = Vec::new();
-        let Some(serving) = self.paired_log(id).map(|log| log.serving().place) else { return copies };
-        for place in Copies::of(self, id).listed().into_iter().filter(|place| *place != serving) {
-            let replica = self.replica(id);
-            let _turn = replica.turn.lock().await;
-            let options = OpenOptions { mode: OpenMode::Existing, segment_bytes };
-            if let Ok(Found { named, mark: Mark::Copy, .. }) =
-                self.open_marked(&place, id, options, Unsynced::BeforeOpening).await
-            {
-                copies.push(named.log);
-            }
-        }
-        copies
-    }
-
     /// Lets the second log serve, after [`PairedLog::converge`]. [`super::mark`] lists the steps.
     /// `limit` bounds each wait for a mark of the new log.
     pub async fn hand_over(

@@ -174,6 +174,9 @@ pub struct Engines {
     #[doc(hidden)]
     pub notes: Option<Arc<dyn notes::Notes>>,
     pub orders: Orders,
+    /// `--replace`. It only lets the node log what is lost.
+    #[doc(hidden)]
+    pub replaces_directory: bool,
     /// `None` without a data directory.
     #[doc(hidden)]
     pub removed_files: Option<Arc<dyn removed_files::RemovedFiles>>,
@@ -251,6 +254,7 @@ impl Engines {
             damaged_notes: Mutex::default(),
             notes: None,
             orders: Orders::default(),
+            replaces_directory: false,
             removed_files: None,
             shadows: None,
             observer: None,

@@ -122,7 +122,7 @@ impl Covers {
     /// Also returns whether damage is certain, and not only an error of the device.
     async fn read(&self, id: LogId, log: Arc<dyn Wal>, from: Offset) -> Result<(Piece, bool), String> {
         let (runtime, engines) = (self.runtime.clone(), self.engines.clone());
-        let stored = Stored { id, log, runtime, engines, is_background: false };
+        let stored = Stored { id, log, runtime, engines, is_background: false, is_spare: false };
         let failed = |why: WalError| format!("a log cannot be read: {}", with_causes(&why));
         let (mut piece, mut is_corrupt) = (Piece::default(), false);
         match stored.next(&mut (from..END)).await.map_err(failed)? {

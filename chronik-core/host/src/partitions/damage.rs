@@ -62,6 +62,8 @@ pub(crate) struct Entry {
     pub successor: Option<NodeId>,
     /// The operator gives up these ranges in the next attempt.
     pub given_up: Vec<Range<Offset>>,
+    /// That order does not wait for offline disks.
+    pub ignores_offline_disks: bool,
     /// The number of attempts, and the time of the next one. `None`: at once.
     pub attempts: u32,
     pub retry_at: Option<Monotonic>,

@@ -33,6 +33,8 @@ pub(crate) struct Stored {
     pub engines: Arc<Engines>,
     /// The check gets only the processor time that everything else leaves.
     pub is_background: bool,
+    /// The log is not on the disk of the serving one. The caller limits the time of its calls.
+    pub is_spare: bool,
 }
 
 /// Plug-ins report the causes of their errors as text.
@@ -47,7 +49,8 @@ impl Stored {
         &self,
         job: impl FnOnce() -> Result<T, WalError> + Send + 'static,
     ) -> Result<T, WalError> {
-        self.engines.unless_disk_fails(self.id, self.runtime.blocking(job)).await?
+        let job = self.runtime.blocking(job);
+        if self.is_spare { job.await } else { self.engines.unless_disk_fails(self.id, job).await? }
     }
 
     /// `None` if the log was never compacted.

@@ -31,6 +31,7 @@ pub mod disks;
 pub(crate) mod failing;
 pub(crate) mod gathering;
 pub(crate) mod inspecting;
+pub(crate) mod inventory;
 mod lists;
 pub mod maintenance;
 pub mod partition;

@@ -207,11 +207,16 @@ impl<'a> Attempt<'a> {
             stops_follower: self.known.stops_follower && state.leader == Some(own),
             has_other_replicas: !sources.nodes.is_empty(),
             away: sources.away.first().copied(),
+            offline_disk: self.awaited_disk(sources),
             joining,
             fallback,
             attempts: self.known.attempts,
             last_result: self.known.state.clone(),
         })
+    }
+
+    fn awaited_disk(&self, sources: &Sources<'_>) -> Option<(NodeId, String)> {
+        sources.offline_disk.clone().filter(|_| !self.known.ignores_offline_disks)
     }
 
     /// Lets clients read the records below `end` from the object store. `None` if that has lost some.
@@ -320,12 +325,13 @@ impl<'a> Attempt<'a> {
             repairs,
             own,
             nodes,
-            moved: Vec::new(),
             epochs,
             compacted_to: None,
             skipped: None,
             is_last_resort: false,
             away: Default::default(),
+            without_spares: Default::default(),
+            offline_disk: None,
             log_start: Offset::ZERO,
         }
     }
@@ -447,6 +453,9 @@ impl<'a> Attempt<'a> {
             let substitutes = substitutes(sources, partition, &lost).await?;
             if let Some(node) = sources.away.first() {
                 return Ok(Some(Unrepaired::NodeAway(*node)));
+            }
+            if let Some((node, path)) = self.awaited_disk(sources) {
+                return Ok(Some(Unrepaired::DiskOffline(node, path)));
             }
             if replaces_ranges {
                 rewrite(sources, Some(partition), lost[0].start, &substitutes).await?;

@@ -4,11 +4,13 @@
 //! - [`attempt`]: repairs one replica. [`rewriting`]: writes a segment or a log again.
 //! - [`sources`]: the copies of other replicas. [`handing_over`]: lets them lead while a repair waits.
 //! - [`elsewhere`]: reads other replicas and the store for tests of cover.
+//! - [`inventory`]: asks all nodes for their copies before an operator accepts a loss.
 //! - [`removals`]: keeps reassignments from deleting those copies.
 
 mod attempt;
 mod elsewhere;
 pub(crate) mod handing_over;
+mod inventory;
 pub(crate) mod removals;
 mod rewriting;
 pub(crate) mod scrub;
@@ -63,7 +65,7 @@ impl Stored {
     pub fn of(repairs: &Repairs, id: LogId) -> Option<Self> {
         let log = repairs.partitions.engines().paired_log(id).filter(|_| repairs.partitions.is_assigned(id))?;
         let engines = repairs.partitions.engines().clone();
-        Some(Self { id, log, runtime: repairs.runtime.clone(), engines, is_background: false })
+        Some(Self { id, log, runtime: repairs.runtime.clone(), engines, is_background: false, is_spare: false })
     }
 }
 
@@ -135,8 +137,12 @@ impl Repairs {
         all
     }
 
-    pub(crate) fn give_up(&self, topic: &str) {
-        self.each_entry(Some(topic), |log, entry| (entry.given_up, entry.retry_at) = (log.ranges, None));
+    pub(crate) fn give_up(&self, topic: &str, ignores_offline_disks: bool) {
+        self.each_entry(Some(topic), |log, entry| {
+            entry.given_up = log.ranges;
+            entry.ignores_offline_disks = ignores_offline_disks;
+            entry.retry_at = None;
+        });
     }
 }
 
@@ -160,6 +166,7 @@ pub(crate) async fn run(repairs: Arc<Repairs>) {
                 (entry.is_running, entry.retry_at) = (true, Some(now));
                 attempts.push(Box::pin(attempt::run(&repairs, *id, entry.clone())));
                 entry.given_up.clear();
+                entry.ignores_offline_disks = false;
             }
             (entries.is_empty(), entries.values().any(|entry| entry.has_read_errors))
         };

@@ -1,44 +1,87 @@
-//! The copies that other replicas have of a damaged range. They travel as operations, on the connection for metadata.
+//! The copies that other replicas and spares have of a damaged range. They travel as operations, on the connection for metadata.
 
 use super::Repairs;
+use crate::engines::copies::{Copies, Listing};
 use crate::engines::is_incomplete;
 use crate::partitions::inspecting::Stored;
-use chronik_client::operations::ReadCopy;
-use chronik_client::operations::repair::{Offer, Position};
+use chronik_client::operations::repair::{Offer, Position, SpareOffer};
+use chronik_client::operations::{ReadCopy, ReadSpare};
 use chronik_core::batch::{Batch, batches};
+use chronik_core::copies::{Kind, Place};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::payload::Payload;
 use chronik_core::repair::{last_resort, usable};
 use chronik_core::wal::repair::{Damage, Inspected, Remains};
-use chronik_core::wal::{Cause, Wal, WalError};
+use chronik_core::wal::{Cause, WalError};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a node checks records for one request, and how long its answer may take.
 const CHECK_FOR: Duration = Duration::from_secs(1);
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// With Base64, this fits into an answer. A log with a larger damaged batch is filled again.
-const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
+pub(crate) const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
 
 pub(crate) async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) -> Result<Offer, WalError> {
     let stored = Stored::of(repairs, from.log()).ok_or(WalError::Closed)?;
+    offer_from(repairs, &stored, Offset(from.offset), upto.map(Offset), RECORDS_BYTES_MAX).await
+}
+
+/// Also works while the replica has no serving log.
+pub(crate) async fn offer_spare(
+    repairs: &Repairs,
+    ReadSpare { from, upto, number }: &ReadSpare,
+    bytes_max: usize,
+) -> Result<SpareOffer, WalError> {
+    let (id, engines) = (from.log(), repairs.partitions.engines().clone());
+    let logs = Copies::of(&engines, id);
+    let has_spares = repairs.partitions.is_assigned(id) && logs.listed().len() + logs.former().len() > 1;
+    let Listing { copies, unexamined } = if has_spares { logs.list().await } else { Listing::default() };
+    let spares = Vec::from_iter(copies.iter().filter(|it| it.kind == Kind::Spare && it.is_readable && it.is_own));
+    let serving = logs.serving().map(|log| log.place);
+    let has_failed = |place| Some(&place) != serving.as_ref() && unexamined.iter().any(|(other, _)| *other == place);
+    let offline_disk = engines.disk_state().and_then(|state| {
+        let disk =
+            state.disks.keys().copied().find(|disk| !state.is_online(*disk) || has_failed(Place::Disk(*disk)))?;
+        state.path(disk).map(str::to_owned)
+    });
+    let mut offer = Offer::default();
+    if let Some(spare) = spares.get(*number) {
+        let log = logs.open_spare(&spare.place).await.map_err(|why| WalError::Io(Cause::new(why)))?;
+        let runtime = repairs.runtime.clone();
+        let stored = Stored { id, log, runtime, engines: engines.clone(), is_background: false, is_spare: true };
+        offer = offer_from(repairs, &stored, Offset(from.offset), Some(Offset(*upto)), bytes_max).await?;
+        // The first compaction has no progress until it ends.
+        if is_incomplete(&*stored.log).await? {
+            offer.compacted_to = Some(i64::MAX);
+        }
+    }
+    Ok(SpareOffer { offer, spares: spares.len(), offline_disk })
+}
+
+async fn offer_from(
+    repairs: &Repairs,
+    stored: &Stored,
+    from: Offset,
+    upto: Option<Offset>,
+    bytes_max: usize,
+) -> Result<Offer, WalError> {
     let (state, until) = (stored.log.state(), repairs.runtime.monotonic() + CHECK_FOR);
-    let (mut offer, mut left) = (Offer::default(), Offset(from.offset)..upto.map_or(state.written_end, Offset));
+    let (mut offer, mut left) = (Offer::default(), from..upto.unwrap_or(state.written_end));
     while let Some(piece) = stored.next(&mut left).await? {
         match piece {
             Inspected::Damaged(damage) => {
-                repairs.list().report(stored.id, damage.offsets.start, damage.remains != Remains::Unreadable);
+                if !stored.is_spare {
+                    repairs.list().report(stored.id, damage.offsets.start, damage.remains != Remains::Unreadable);
+                }
                 (offer.is_damaged, offer.is_unreadable) = (true, damage.remains == Remains::Unreadable);
             }
             Inspected::Intact(_) if upto.is_none() && repairs.runtime.monotonic() < until => continue,
             Inspected::Intact(_) if upto.is_none() => {}
-            Inspected::Intact(chunk) if chunk.bytes.len() <= RECORDS_BYTES_MAX => {
-                offer.set_records(&chunk.bytes.to_bytes())
-            }
+            Inspected::Intact(chunk) if chunk.bytes.len() <= bytes_max => offer.set_records(&chunk.bytes.to_bytes()),
             Inspected::Intact(_) => return Err(WalError::Io(Cause::new("a batch is too large to be sent"))),
         }
         offer.next = Some(left.start.0);
@@ -82,8 +125,6 @@ pub(super) struct Sources<'a> {
     pub repairs: &'a Repairs,
     pub own: &'a Stored,
     pub nodes: Vec<NodeId>,
-    /// The logs of this replica in other engines, from a move.
-    pub moved: Vec<Arc<dyn Wal>>,
     /// `None` if the replica is not open.
     pub epochs: Option<Epochs>,
     /// How far any log of the partition may be compacted.
@@ -94,6 +135,10 @@ pub(super) struct Sources<'a> {
     pub is_last_resort: bool,
     /// Those that have not answered. They are not asked again.
     pub away: BTreeSet<NodeId>,
+    /// The nodes that have no spares, or have not answered for them. They are not asked for spares again.
+    pub without_spares: BTreeSet<NodeId>,
+    /// A disk that may have a spare, and cannot be read. It is known once a range has had no copy.
+    pub offline_disk: Option<(NodeId, String)>,
     /// The highest start of their logs.
     pub log_start: Offset,
 }
@@ -111,7 +156,7 @@ impl Sources<'_> {
         Some(offer)
     }
 
-    /// Learns whether another log was compacted. This one may have been copied from it. Also opens the logs from a move.
+    /// Learns whether another log was compacted. This one may have been copied from it.
     pub async fn greet(&mut self) {
         for node in self.nodes.clone() {
             self.ask(node, Offset::ZERO, Some(Offset::ZERO)).await;
@@ -121,12 +166,32 @@ impl Sources<'_> {
         if !self.away.is_empty() && topic.config.cleanup_policy.compact {
             self.compacted_to = Some(Offset(i64::MAX));
         }
-        if self.skipped.is_none() {
-            let moved = self.repairs.partitions.engines().copies(self.own.id, topic.config.segment_bytes);
-            self.moved = self.repairs.runtime.timeout(ANSWER_WITHIN, moved).await.unwrap_or_default();
-        }
     }
 
+    /// `None` after the last spare of the node.
+    async fn ask_spare(&mut self, node: NodeId, number: usize, offsets: &Range<Offset>) -> Option<Offer> {
+        let repairs = self.repairs;
+        let is_own = node == repairs.node;
+        if self.without_spares.contains(&node) || !is_own && !repairs.can_list_copies(node) {
+            return None;
+        }
+        let request = ReadSpare { from: Position::new(self.own.id, offsets.start), upto: offsets.end.0, number };
+        let answer = if is_own {
+            let read = repairs.runtime.timeout(ANSWER_WITHIN, offer_spare(repairs, &request, usize::MAX));
+            read.await.ok().and_then(Result::ok)
+        } else {
+            repairs.peers.operate(node, &request, ANSWER_WITHIN).await
+        };
+        if answer.as_ref().is_none_or(|answer| answer.spares == 0) {
+            self.without_spares.insert(node);
+        }
+        self.away.extend(answer.is_none().then_some(node));
+        let SpareOffer { offer, spares, offline_disk } = answer?;
+        self.offline_disk = self.offline_disk.take().or(offline_disk.map(|path| (node, path)));
+        (number < spares).then_some(offer)
+    }
+
+    /// Asks the serving logs first, since they may have given the range up.
     pub async fn find(&mut self, damage: &Damage) -> Found {
         let (from, mut end) = (damage.offsets.start, damage.offsets.end);
         // The memory of this node, or a deleted file that is still open, may have the records.
@@ -135,54 +200,55 @@ impl Sources<'_> {
         if !own.is_empty() {
             return Found::Batches(own);
         }
-        for log in &self.moved {
-            let copy = Stored { log: log.clone(), ..self.own.clone() };
-            let read = async {
-                // The first compaction has no progress until it ends.
-                let has_missed_compaction = is_incomplete(&**log).await?;
-                Ok::<_, WalError>((has_missed_compaction, copy.read(from..end.min(log.state().end)).await?))
-            };
-            let Ok(Ok((has_missed_compaction, chunk))) = self.repairs.runtime.timeout(ANSWER_WITHIN, read).await else {
-                continue;
-            };
-            let epochs = self.epochs.as_ref().filter(|_| self.compacted_to.is_none() && !has_missed_compaction);
-            let found = usable(damage, &chunk.bytes, epochs);
-            if !found.is_empty() {
-                return Found::Batches(found);
-            }
-        }
         for node in self.nodes.clone() {
             let Some(offer) = self.ask(node, from, Some(damage.offsets.end)).await else { continue };
             self.away.extend((offer.is_unreadable && self.is_last_resort).then_some(node));
-            if offer.log_start > from.0 {
-                end = end.min(Offset(offer.log_start));
-                continue;
+            match self.take(damage, &offer, Kind::Serving) {
+                Found::Nothing(next) => end = end.min(next),
+                found => return found,
             }
-            let offered = Payload::from(bytes::Bytes::from(offer.records().unwrap_or_default()));
-            let mut found = usable(damage, &offered, self.epochs.as_ref().filter(|_| self.compacted_to.is_none()));
-            if let (Some(upto), Some(epochs), true) =
-                (self.compacted_to, &self.epochs, self.is_last_resort && found.is_empty())
-            {
-                found = last_resort(damage, &offered, epochs, upto);
+        }
+        for node in [&[self.repairs.node], &self.nodes[..]].concat() {
+            for number in 0.. {
+                let Some(offer) = self.ask_spare(node, number, &damage.offsets).await else { break };
+                match self.take(damage, &offer, Kind::Spare) {
+                    Found::Nothing(next) => end = end.min(next),
+                    found => return found,
+                }
             }
-            let is_unknown = |Batch { header, .. }: &Batch| {
-                header.attributes.is_transactional()
-                    && self.skipped.as_ref().is_some_and(|it| it.contains(&header.base_offset))
-            };
-            found.truncate(found.iter().position(is_unknown).unwrap_or(found.len()));
-            if self.is_last_resort {
-                // The batch after a refused one may be usable.
-                let next =
-                    batches(&offered).map_while(Result::ok).map(|it| it.header.next_offset()).find(|it| *it > from);
-                end = end.min(next.unwrap_or(end));
-            }
-            if !found.is_empty() {
-                return Found::Batches(found);
-            }
-            end =
-                offer.next.filter(|next| offer.is_damaged && *next > from.0).map_or(end, |next| end.min(Offset(next)));
         }
         Found::Nothing(end)
+    }
+
+    /// What an offer has for the beginning of a damaged range.
+    fn take(&self, damage: &Damage, offer: &Offer, kind: Kind) -> Found {
+        let (from, mut end) = (damage.offsets.start, damage.offsets.end);
+        if offer.log_start > from.0 {
+            return Found::Nothing(end.min(Offset(offer.log_start)));
+        }
+        let offered = Payload::from(bytes::Bytes::from(offer.records().unwrap_or_default()));
+        let is_compacted = self.compacted_to.is_some() || offer.compacted_to.is_some();
+        let mut found = usable(damage, &offered, self.epochs.as_ref().filter(|_| !is_compacted));
+        // A spare may be so old that it would bring back many deleted keys.
+        let takes_other_forms = self.is_last_resort && kind == Kind::Serving && found.is_empty();
+        if let (Some(upto), Some(epochs), true) = (self.compacted_to, &self.epochs, takes_other_forms) {
+            found = last_resort(damage, &offered, epochs, upto);
+        }
+        let is_unknown = |Batch { header, .. }: &Batch| {
+            header.attributes.is_transactional()
+                && self.skipped.as_ref().is_some_and(|it| it.contains(&header.base_offset))
+        };
+        found.truncate(found.iter().position(is_unknown).unwrap_or(found.len()));
+        if !found.is_empty() {
+            return Found::Batches(found);
+        }
+        if self.is_last_resort {
+            // The batch after a refused one may be usable.
+            let next = batches(&offered).map_while(Result::ok).map(|it| it.header.next_offset()).find(|it| *it > from);
+            end = end.min(next.unwrap_or(end));
+        }
+        let after_damage = offer.next.filter(|next| offer.is_damaged && *next > from.0);
+        Found::Nothing(after_damage.map_or(end, |next| end.min(Offset(next))))
     }
 
     /// Lets a node check its whole log. One of an earlier release cannot, and is trusted, as that release does.

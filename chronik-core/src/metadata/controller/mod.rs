@@ -23,6 +23,7 @@ mod draft;
 mod elect_leaders;
 mod election;
 mod first_user;
+pub(crate) mod forecast;
 mod given_up_logs;
 mod invariants;
 mod lacking_leaders;

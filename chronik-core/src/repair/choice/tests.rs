@@ -25,6 +25,7 @@ fn attempt(words: &[&str]) -> Vec<Step> {
             "stops-follower" => facts.stops_follower = true,
             "alone" => facts.has_other_replicas = false,
             "away" => facts.away = Some(AWAY),
+            "disk-offline" => facts.offline_disk = Some((AWAY, "/b".into())),
             "joining" => facts.joining = Some(JOINING),
             "fallback" => facts.fallback = Some(JOINING),
             "had-intact" => facts.last_result = TooFewInSync(INTACT),
@@ -58,6 +59,8 @@ fn each_case_takes_its_steps() {
     let failed = || Failed("why".into());
     let too_few = || TooFewInSync(INTACT);
     let cases: &[(&str, &[Step])] = &[
+        ("disk-offline", &[Copy, FindIntact, Wait(DiskOffline(AWAY, "/b".into()))]),
+        ("disk-offline ordered", &[Copy, Wait(DiskOffline(AWAY, "/b".into()))]),
         ("", &[Copy, FindIntact, Wait(NoCopy)]),
         ("intact", &[Copy, FindIntact, Refill]),
         ("intact away", &[Copy, Wait(NodeAway(AWAY))]),

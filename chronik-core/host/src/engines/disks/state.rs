@@ -93,7 +93,7 @@ impl Disk {
 /// A configured directory.
 pub(crate) struct Row {
     pub path: String,
-    pub(super) found: Found,
+    pub found: Found,
     pub verdict: Verdict,
 }
 

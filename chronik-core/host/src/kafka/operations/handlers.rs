@@ -12,9 +12,10 @@ use crate::metrics::{ShareSample, shares};
 use crate::repair;
 use async_trait::async_trait;
 use chronik_client::operations::CompleteTransaction;
-use chronik_client::operations::repair::{Offer, Step};
+use chronik_client::operations::repair::{Offer, Position, SpareOffer, Step};
 use chronik_client::operations::*;
 use chronik_core::causes::with_causes;
+use chronik_core::copies::inventory::Holding;
 use chronik_core::ids::{NodeId, Offset, TopicId};
 use chronik_core::metadata::apply::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration, balance};
@@ -59,7 +60,11 @@ impl Default for Operations {
         all.serve(read_copy);
         all.serve(scrub);
         all.serve(|call, request: DescribeDamage| async move { Ok(call.broker.repairs.describe(&request)) });
-        all.serve(give_up_damage);
+        all.serve(read_spare);
+        all.serve(|call, GiveUpDamage { topic }| give_up_damage(call, topic, false));
+        all.serve(|call, GiveUpDamageNow { topic }| give_up_damage(call, topic, true));
+        all.serve(|call, DescribeLoss { order }| async move { Ok(call.broker.repairs.loss(&order).await) });
+        all.serve(list_copies);
         all.serve(hand_over_damaged);
         all.serve(|call, CompleteTransaction { id }| async move {
             Ok(call.broker.transactions.sender.stuck.force(&id, call.broker.runtime.monotonic()))
@@ -152,13 +157,22 @@ async fn read_copy(call: Call, request: ReadCopy) -> Outcome<Offer> {
     offer.map_err(|why| with_message(ErrorCode::KAFKA_STORAGE_ERROR, with_causes(&why)))
 }
 
+async fn read_spare(call: Call, request: ReadSpare) -> Outcome<SpareOffer> {
+    let offer = repair::sources::offer_spare(&call.broker.repairs, &request, repair::sources::RECORDS_BYTES_MAX).await;
+    offer.map_err(|why| with_message(ErrorCode::KAFKA_STORAGE_ERROR, with_causes(&why)))
+}
+
+async fn list_copies(call: Call, ListCopies { logs }: ListCopies) -> Outcome<Vec<Holding>> {
+    Ok(call.broker.partitions.holdings(&Vec::from_iter(logs.iter().map(Position::log))).await)
+}
+
 async fn scrub(call: Call, Scrub { topic, from }: Scrub) -> Outcome<Step> {
     let topic = topic.map(|name| of_topic(&call, &name, |topic| topic.id)).transpose()?;
     Ok(repair::scrub::step(&call.broker.repairs, topic, from).await)
 }
 
-async fn give_up_damage(call: Call, GiveUpDamage { topic }: GiveUpDamage) -> Outcome<()> {
-    call.broker.repairs.give_up(&topic);
+async fn give_up_damage(call: Call, topic: String, ignores_offline_disks: bool) -> Outcome<()> {
+    call.broker.repairs.give_up(&topic, ignores_offline_disks);
     Ok(())
 }
 

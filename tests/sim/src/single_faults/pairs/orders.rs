@@ -7,7 +7,7 @@ use crate::check::Violation;
 use crate::clients::PATIENCE;
 use crate::disk::SimDisk;
 use crate::node::mount_point::path_of;
-use chronik_client::operations::{GiveUpDamage, Operation};
+use chronik_client::operations::{GiveUpDamage, GiveUpDamageNow, Operation};
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Remedy;
 use chronik_host::runtime::lock;
@@ -34,10 +34,14 @@ impl Pair {
                 self.give_up_disk(*node, *gives_up, false).await
             }
             Remedy::ForgetDisk { node, gives_up, .. } => self.give_up_disk(*node, *gives_up, true).await,
-            Remedy::GiveUp { topic } => {
+            Remedy::GiveUp { topic, ignores_offline_disks } => {
                 self.name_all_of(|name| name == topic);
                 for node in NODES {
-                    let request = GiveUpDamage { topic: topic.clone() }.encode();
+                    let topic = topic.clone();
+                    let request = match ignores_offline_disks {
+                        true => GiveUpDamageNow { topic }.encode(),
+                        false => GiveUpDamage { topic }.encode(),
+                    };
                     self.client.call(node, 0, &request, PATIENCE).await;
                 }
                 "remedy: give up"

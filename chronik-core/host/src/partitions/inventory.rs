@@ -1,0 +1,75 @@
+//! This node's part of an inventory: see [`chronik_core::copies::inventory`].
+
+use super::PartitionTable;
+use crate::runtime::lock;
+use chronik_core::copies::inventory::{Extent, Holding, Inventory, Order, Unexamined};
+use chronik_core::copies::loss::loss;
+use chronik_core::copies::{Kind, Place};
+use chronik_core::disks::identity::Found;
+use chronik_core::ids::{LogId, NodeId};
+use chronik_core::metadata::Image;
+use futures_util::stream::{self, StreamExt};
+use std::time::Duration;
+
+/// The time for all replicas of one request. A disk that hangs must not keep an operator from giving it up.
+const EXAMINE_WITHIN: Duration = Duration::from_secs(5);
+/// Replicas that are examined at a time. Each may open a few files.
+const EXAMINING_MAX: usize = 16;
+
+impl PartitionTable {
+    /// In the order of `logs`.
+    pub(crate) async fn holdings(&self, logs: &[LogId]) -> Vec<Holding> {
+        let until = self.runtime().monotonic() + EXAMINE_WITHIN;
+        let examine = |id| async move {
+            let left = until.0.saturating_sub(self.runtime().monotonic().0);
+            let holding = self.runtime().timeout(left, self.holding(id)).await;
+            holding.unwrap_or_else(|_| Holding::unknown("its storage has not answered in time"))
+        };
+        stream::iter(logs.to_vec()).map(examine).buffered(EXAMINING_MAX).collect().await
+    }
+
+    async fn holding(&self, id: LogId) -> Holding {
+        let Some(facts) = self.spares.facts(id).await else { return Holding::default() };
+        let mut holding = Holding::of(&facts, |place| self.name_of(place));
+        let replica = self.get(id.topic, id.partition);
+        let high_watermark = replica.map_or(0, |replica| replica.stored_status().high_watermark.0);
+        if let Some(serving) = holding.copies.iter_mut().find(|copy| copy.kind == Kind::Serving) {
+            serving.extent.iter_mut().for_each(|it| it.high_watermark = it.high_watermark.max(high_watermark));
+            let damage = lock(&self.totals().damage.entries);
+            let ranges = damage.get(&id).into_iter().flat_map(|entry| &entry.ranges);
+            serving.damaged = ranges.map(|range| range.start.0..range.end.0).collect();
+        }
+        // A log that has failed with its disk still knows its offsets.
+        let failed = self.engines().paired_log(id).filter(|_| !facts.works).map(|log| log.serving());
+        let had = |place: Place| {
+            let state = failed.as_ref().filter(|log| log.place == place)?.log.state();
+            let last_epoch = (state.start < state.end).then_some(state.last_epoch.0);
+            Some(Extent { start: state.start.0, end: state.end.0, last_epoch, high_watermark })
+        };
+        let Some(state) = self.engines().disk_state() else { return holding };
+        for number in state.disks.keys().copied().filter(|number| !state.is_online(*number)) {
+            let found = state.row_of(number).map(|row| &row.found);
+            holding.unexamined.push(Unexamined {
+                place: state.path(number).map(str::to_owned),
+                why: "the disk is offline".into(),
+                had: had(Place::Disk(number)),
+                has_logs: matches!(found, Some(Found::Unidentified | Found::Disk { has_logs: true, .. })),
+            });
+        }
+        holding
+    }
+
+    fn name_of(&self, place: &Place) -> String {
+        let Some(number) = place.disk() else { return format!("engine {place}") };
+        let path = self.engines().disk_state().and_then(|state| state.path(number).map(str::to_owned));
+        path.unwrap_or_else(|| "data directory".into())
+    }
+
+    /// Logs this node's part of the inventory for an option of `chronik serve`. Call it before the order takes effect.
+    pub(crate) async fn log_loss(&self, node: NodeId, image: &Image, order: &Order) {
+        let mut inventory = Inventory::without_nodes(image, order, "it is not asked during a start");
+        let logs = Vec::from_iter(inventory.partitions.keys().copied());
+        inventory.add(node, &logs, self.holdings(&logs).await);
+        tracing::warn!("{}", loss(&inventory).lines().join("\n"));
+    }
+}

@@ -1,0 +1,130 @@
+//! The text of a [`Loss`].
+
+use super::{Continues, Loss, OPEN, PartitionLoss};
+use crate::copies::Kind;
+use crate::copies::inventory::Extent;
+use std::ops::Range;
+
+/// So many partitions are shown with their copies, and so many more with one line each. The others are counted.
+const DETAILED_MAX: usize = 10;
+const BRIEF_MAX: usize = 40;
+/// The ranges in one line.
+const RANGES_MAX: usize = 5;
+
+impl Loss {
+    /// Their number does not depend on the number of partitions.
+    pub fn lines(&self) -> Vec<String> {
+        let harmed = Vec::from_iter(self.partitions.iter().filter(|it| !it.is_harmless()));
+        if harmed.is_empty() {
+            return vec!["Inventory: no partition loses records.".into()];
+        }
+        let mut lines = vec![format!("Inventory: {}.", total(&harmed))];
+        let (detailed, rest) = harmed.split_at(harmed.len().min(DETAILED_MAX));
+        let (brief, rest) = rest.split_at(rest.len().min(BRIEF_MAX));
+        for partition in detailed {
+            lines.push(partition.name.clone());
+            for (label, text) in [partition.places(), partition.result()].concat() {
+                lines.push(format!("  {label:<14}{text}"));
+            }
+        }
+        for partition in brief {
+            let parts = Vec::from_iter(partition.result().into_iter().map(|(label, text)| format!("{label} {text}")));
+            lines.push(format!("{}: {}", partition.name, parts.join("; ")));
+        }
+        if !rest.is_empty() {
+            lines.push(format!("Not shown: {}.", total(rest)));
+        }
+        lines
+    }
+}
+
+fn total(partitions: &[&PartitionLoss]) -> String {
+    let count = |holds: fn(&PartitionLoss) -> bool| partitions.iter().filter(|it| holds(it)).count();
+    let offsets = partitions.iter().map(|it| it.lost_offsets()).fold(0, i64::saturating_add);
+    let counts = [
+        (count(|it| !it.lost.is_empty()), format!("{offsets} offsets are lost")),
+        (count(|it| !it.doubtful.is_empty()), "unknown records may be lost".to_owned()),
+        (count(|it| it.deleted_can_return), "deleted records can return".to_owned()),
+    ];
+    let parts = counts.into_iter().filter(|(count, _)| *count > 0);
+    let parts = parts.map(|(count, what)| format!("{what} in {count} partition{}", if count == 1 { "" } else { "s" }));
+    Vec::from_iter(parts).join(", ")
+}
+
+fn offsets(ranges: &[Range<i64>]) -> String {
+    let one = |range: &Range<i64>| match range.end {
+        OPEN => format!("from {} on", range.start),
+        end => format!("{} to {}", range.start, end - 1),
+    };
+    let others = (ranges.len() > RANGES_MAX).then(|| format!("and {} more ranges", ranges.len() - RANGES_MAX));
+    format!("offsets {}", Vec::from_iter(ranges.iter().take(RANGES_MAX).map(one).chain(others)).join(", "))
+}
+
+fn content(extent: Extent) -> String {
+    if extent.start >= extent.end {
+        return format!("no records, next offset {}", extent.end);
+    }
+    let epoch = extent.last_epoch.map(|epoch| format!(", last epoch {epoch}")).unwrap_or_default();
+    format!("offsets {} to {}{epoch}", extent.start, extent.end - 1)
+}
+
+fn word(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Serving => "serving log",
+        Kind::Spare => "spare",
+        Kind::Upload => "upload",
+        Kind::Remains => "remains",
+    }
+}
+
+impl PartitionLoss {
+    fn places(&self) -> Vec<(&'static str, String)> {
+        let (mut lines, mut unexamined) = (Vec::new(), Vec::new());
+        for (node, holding) in &self.holdings {
+            for copy in &holding.copies {
+                let mut has = copy.extent.map_or("unknown offsets".to_owned(), content);
+                if !copy.damaged.is_empty() {
+                    has += &format!(", damaged at {}", offsets(&copy.damaged));
+                }
+                lines.push((word(copy.kind), format!("node {node}, {}: {has}", copy.place)));
+            }
+            for it in &holding.unexamined {
+                let place = it.place.as_ref().map(|place| format!(", {place}")).unwrap_or_default();
+                let had = it.had.map(|extent| format!(". It had {}", content(extent))).unwrap_or_default();
+                unexamined.push(format!("node {node}{place}: {}{had}", it.why));
+            }
+        }
+        if let Some((extent, failure)) = &self.upload {
+            lines.push((word(Kind::Upload), format!("object store: {}", content(*extent))));
+            unexamined.extend(failure.iter().map(|why| format!("object store: {why}")));
+        }
+        lines.extend(unexamined.into_iter().map(|text| ("not examined", text)));
+        lines
+    }
+
+    fn result(&self) -> Vec<(&'static str, String)> {
+        let mut continues = match &self.continues {
+            Continues::Undecided => "no copy yet: a later election decides".to_owned(),
+            Continues::Copy { node, place, kind } => format!("the {} on node {node}, {place}", word(*kind)),
+            Continues::Empty { node } => format!("an empty log on node {node}"),
+            Continues::Unexamined { node } => format!("the log of node {node}"),
+        };
+        if self.is_uncertain {
+            continues += ", unless a log that was not examined is better";
+        }
+        let mut lines = vec![("continues", continues)];
+        if !self.lost.is_empty() || self.doubtful.is_empty() {
+            lines.push(("lost", if self.lost.is_empty() { "nothing".into() } else { offsets(&self.lost) }));
+        }
+        if !self.doubtful.is_empty() {
+            lines.push(("may be lost", offsets(&self.doubtful)));
+        }
+        if self.reuses_offsets {
+            lines.push(("warning", "new records get offsets that were used before".into()));
+        }
+        if self.deleted_can_return {
+            lines.push(("warning", "deleted keys and records can return".into()));
+        }
+        lines
+    }
+}

@@ -3,7 +3,11 @@
 
 use super::ClientArgs;
 use super::output::{self, Failure, counted, printable};
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, Topic};
+use chronik_client::operations::DescribeLoss;
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic};
+use chronik_core::causes::with_causes;
+use chronik_core::copies::inventory::Order;
+use chronik_core::copies::loss::Loss;
 use clap::Args;
 use serde_json::Value;
 
@@ -41,6 +45,22 @@ impl DryRun {
         objects.iter_mut().for_each(|object| object["dry_run"] = self.is_on.into());
         if args.json { output::json(result) } else { Ok(()) }
     }
+}
+
+/// Prints the copies of the partitions that an order can harm, and what is lost. It never fails, so that nothing keeps an operator
+/// from giving the order.
+#[doc(hidden)]
+pub fn inventory(client: &mut Client, order: Order) {
+    let to = if let Order::GiveUpDisk { node, .. } = order { To::Node(node) } else { To::Any };
+    match client.operate_at(to, &DescribeLoss { order }, "listing the copies") {
+        Ok(loss) => print_loss(&loss),
+        Err(why) => output::note(&printable(&format!("Inventory: nothing was examined. {}", with_causes(&why)))),
+    }
+}
+
+#[doc(hidden)]
+pub fn print_loss(loss: &Loss) {
+    loss.lines().iter().for_each(|line| output::note(&printable(line)));
 }
 
 /// How much a topic has, like "3 partitions and 120 offsets".

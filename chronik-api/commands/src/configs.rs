@@ -1,10 +1,11 @@
 //! The configurations of topics, groups and brokers, as commands read and change them.
 
-use super::announce::DryRun;
+use super::announce::{DryRun, inventory};
 use super::output::{self, Failure, Table, printable};
 use super::{ClientArgs, values};
 use chronik_client::operations::Place;
 use chronik_client::{Client, ClientError, Retries, Role, To, check};
+use chronik_core::copies::inventory::{Order, UNCLEAN_ELECTIONS};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use chronik_proto_kafka::api::incremental_alter_configs::{
@@ -191,6 +192,13 @@ pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> R
     }
     let mut client = args.connect()?;
     let doing = format!("changing the configuration of {owner}");
+    let allows_loss = |(name, value): &(&str, Option<&str>)| {
+        *name == UNCLEAN_ELECTIONS && value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    };
+    if all.iter().any(allows_loss) {
+        let topic = if let Owner::Topic(name) = owner { Some(name.to_owned()) } else { None };
+        inventory(&mut client, Order::ElectUnclean { topic });
+    }
     // Some values delete records, like a lower retention.
     DryRun { is_on: changes.dry_run }.announce(&mut client, &format!("change {} of {owner}", names.join(", ")))?;
     let operations: Vec<_> = all.iter().map(|(name, value)| (*name, Operation::to(*value))).collect();

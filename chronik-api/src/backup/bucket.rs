@@ -140,14 +140,14 @@ impl Adoption {
         Ok(Self { claims: objects.claims().await?, objects })
     }
 
-    /// What the store lacks of these manifests. Each has the name of its partition.
-    pub async fn lacks(&self, manifests: &[(String, LogId, Name)]) -> Result<Vec<String>, BackupError> {
+    /// What the store lacks of these manifests. Each has the name of its partition, and so has each result.
+    pub async fn lacks(&self, manifests: &[(String, LogId, Name)]) -> Result<Vec<(String, RemoteError)>, BackupError> {
         let lost = stream::iter(manifests).map(async |(partition, log, name)| {
             let lost = match if_intact(self.objects.manifest_or_later(*log, *name).await)? {
                 Ok(manifest) => self.objects.lost(*log, &manifest).await?,
                 Err(why) => vec![why],
             };
-            Ok::<Vec<_>, RemoteError>(lost.iter().map(|why| format!("{partition}, {why}")).collect())
+            Ok::<Vec<_>, RemoteError>(lost.into_iter().map(|why| (partition.clone(), why)).collect())
         });
         Ok(lost.buffered(CONCURRENT).try_concat().await?)
     }

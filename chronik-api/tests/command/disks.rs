@@ -248,6 +248,9 @@ fn a_clone_is_refused_and_its_original_continues() {
 fn a_survivor_continues_alone_and_grows_again() {
     let mut cluster = Cluster::start();
     cluster.client(&["topic", "create", "single", "--partitions", "3", "--replication-factor", "1"], "");
+    for partition in ["0", "1", "2"] {
+        cluster.client(&["produce", "single", "--partition", partition], "only-there\n");
+    }
     cluster.write(0..100);
     cluster.wait_until_whole();
     assert!(cluster.recover(1, &[]).1.contains("stop the node first"));
@@ -261,7 +264,10 @@ fn a_survivor_continues_alone_and_grows_again() {
     (1..=2).for_each(|node| cluster.stop(node));
     assert!(cluster.recover(2, &[]).1.contains("it has no metadata of a cluster"));
 
-    let plan: Value = serde_json::from_str(&cluster.recover(1, &["--json"]).1).expect("JSON");
+    let (_, text) = cluster.recover(1, &["--json"]);
+    let (json, inventory) = text.split_once("Inventory: ").expect("standard error has it");
+    assert_eq!(inventory.matches("  continues     an empty log on node 1\n").count(), 2, "{inventory}");
+    let plan: Value = serde_json::from_str(json).expect("JSON");
     let counts = |topic: &Value| ["complete", "behind", "absent"].map(|it| topic[it].as_array().map_or(0, Vec::len));
     assert_eq!([counts(&plan["topics"][0]), counts(&plan["topics"][1])], [[1, 0, 2], [6, 0, 0]], "{plan}");
     let confirm = ["--confirm", plan["directory_id"].as_str().expect("an id")];
@@ -281,6 +287,8 @@ fn a_survivor_continues_alone_and_grows_again() {
     cluster.write(100..200);
     cluster.wait("the former node is refused", |cluster| cluster.get(2, "/readyz").contains("or to an empty one"));
     cluster.stop(2);
+    let kept = crate::repairs::find(&cluster.path("data", 2), "only-there");
+    assert!(kept.is_some(), "the recovery has left the only copy of a partition on the former node");
     fs::remove_dir_all(cluster.path("data", 2)).expect("it exists");
     cluster.launch(2, &[]);
     cluster.wait_until_whole();

@@ -269,6 +269,9 @@ fn another_store_and_an_older_copy_are_refused_and_a_whole_copy_is_used() {
 
     let new = home.site("data", "new").start();
     new.until_reports("is not the one");
+    new.fails("remote adopt", "  lost          offsets 0 to 249\n");
+    new.run("remote adopt --allow-loss --dry-run");
+    assert_eq!(files(&home.path("new")).len(), 0);
     assert!(new.run("remote adopt --allow-loss").contains("not readable: t-0"));
     new.run("topic delete-records t --before-offset 250");
     new.upload("t", 250..300);

@@ -1,7 +1,7 @@
 //! What nodes tell each other about their copies before an operator accepts a loss. Offsets and epochs are numbers, as in the JSON.
 
 use super::choice::{Facts, Step};
-use super::{Kind, Place};
+use super::{Copy, Kind, Place};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::metadata::log_comparison::LogEnd;
 use crate::metadata::{ConfigResource, Image, Partition, Topic};
@@ -94,6 +94,15 @@ pub struct Extent {
 }
 
 impl Extent {
+    pub fn of(copy: &Copy) -> Option<Self> {
+        (copy.is_readable && copy.is_own).then(|| Self {
+            start: copy.start.0,
+            end: copy.end.0,
+            last_epoch: copy.last_epoch.map(|epoch| epoch.0),
+            high_watermark: copy.high_watermark.0,
+        })
+    }
+
     pub fn log_end(self) -> LogEnd {
         LogEnd { last_epoch: self.last_epoch.map(LeaderEpoch), offset: Offset(self.end) }
     }
@@ -147,16 +156,10 @@ impl Holding {
         let mut holding = Self { lossy_epoch: facts.replica.lossy_epoch.map(|epoch| epoch.0), ..Self::default() };
         let promotion = facts.promotion();
         for copy in &facts.copies {
-            let extent = (copy.is_readable && copy.is_own).then(|| Extent {
-                start: copy.start.0,
-                end: copy.end.0,
-                last_epoch: copy.last_epoch.map(|epoch| epoch.0),
-                high_watermark: copy.high_watermark.0,
-            });
             holding.copies.push(Examined {
                 is_promotable: matches!(promotion, Some(Step::Promote(disk, _)) if copy.place == Place::Disk(disk)),
                 is_servable_copy: copy.kind == Kind::Spare && copy.is_listed && copy.may_serve(),
-                ..Examined::new(name(&copy.place), copy.kind, extent)
+                ..Examined::new(name(&copy.place), copy.kind, Extent::of(copy))
             });
         }
         if let Some((place, why)) = &facts.unexamined {

@@ -8,6 +8,7 @@ use super::remedy::{self, Defect, Needed};
 use super::tasks::FailingTask;
 use super::words::shell_quoted;
 use super::{Kind, Problem, Remedy};
+use crate::copies::loss::PartitionLoss;
 use crate::ids::{LogId, NodeId, Offset};
 use crate::repair::in_words;
 use crate::share::waits::WaitingPartition;
@@ -238,6 +239,8 @@ pub struct Findings {
     pub removed: Vec<RemovedRecords>,
     pub diverged: Vec<DivergedReplica>,
     pub damaged: Vec<DamagedLog>,
+    /// The only copies whose storage has lost acknowledged records.
+    pub lost: Vec<PartitionLoss>,
     pub files: Vec<DamagedFile>,
     pub queues: Vec<WaitingPartition>,
     pub tasks: Vec<FailingTask>,
@@ -305,6 +308,7 @@ impl Findings {
             found.push(Problem { todo: state.todo(node, topic), ..problem }.with_command(command));
         }
         found.extend(self.data_directory.iter().map(|(path, fault)| data_directory::problem(node, path, fault)));
+        found.extend(super::lacking::of_lost_records(node, &self.lost));
         found.extend(self.files.iter().map(|file| file.problem(node)));
         found.extend(self.diverged.iter().take(NAMED_MAX).map(|replica| replica.problem(node)));
         found.extend(self.removed.iter().take(NAMED_MAX).map(|removed| removed.problem(node)));

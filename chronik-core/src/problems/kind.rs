@@ -264,4 +264,8 @@ kinds! {
     DataDirectoryUnwritable: "data_directory_unwritable", Some("ChronikDataDirectoryUnwritable"),
         "A test write to the data directory of a node fails, or finds no room.",
         "Make room on its disk, or repair that. After errors for 30 s, the node stops.";
+    #[doc(hidden)]
+    RecordsLost: "records_lost", Some("ChronikRecordsLost"),
+        "The storage of a partition's only copy has lost acknowledged records, and new records get their offsets.",
+        "Check the disk, and produce again what is needed. Then check all records with `chronik cluster scrub`, which ends the report.";
 }

@@ -1,9 +1,10 @@
 //! The problem of partitions whose elections wait, because replicas [lack](crate::metadata::log_comparison::Comparison::lacking)
-//! committed records.
+//! committed records, and that of only copies which continue without some.
 
 use super::remedy::{Needed, TOPICS_MAX};
 use super::words::{have, nodes};
 use super::{Facts, Kind, Problem, Remedy};
+use crate::copies::loss::PartitionLoss;
 use crate::ids::NodeId;
 use std::collections::BTreeSet;
 
@@ -45,4 +46,19 @@ impl Waiting {
         let remedies = [first_step, Remedy::ElectUnclean { topics: self.topics.clone() }];
         Some(Problem::with_remedies(Kind::NoLeader, true, what, remedies).with_command(&*facts.status_command))
     }
+}
+
+/// One problem for all such partitions of a node. Its log names each.
+pub(super) fn of_lost_records(node: NodeId, all: &[PartitionLoss]) -> Option<Problem> {
+    let first = all.first()?;
+    let names = Vec::from_iter(all.iter().map(|loss| loss.name.clone()));
+    let what = format!(
+        "{} lost acknowledged records in the storage of node {node}, which has the only copy. {}.",
+        have(&names),
+        first.in_one_line()
+    );
+    let advice = "Check that disk. The node's log has the offsets for each partition. If you find the missing files, keep them: \
+                  `chronik log dump --records` reads them. Produce again what is needed, and reset the groups that had read further.";
+    let remedies = [Remedy::inspect(advice), Remedy::Scrub];
+    Some(Problem::with_remedies(Kind::RecordsLost, false, what, remedies).with_command("chronik cluster scrub"))
 }

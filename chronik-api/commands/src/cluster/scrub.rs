@@ -1,11 +1,12 @@
 //! `chronik cluster scrub`: lets all nodes check their records, and waits for the repairs.
 
-use crate::announce::DryRun;
+use crate::announce::{DryRun, inventory};
 use crate::output::{self, Failure, Table, printable, size};
 use crate::{ClientArgs, broker};
 use chronik_client::operations::repair::Damaged;
-use chronik_client::operations::{DescribeDamage, GiveUpDamage, Operation, Scrub};
+use chronik_client::operations::{DescribeDamage, GiveUpDamage, GiveUpDamageNow, Operation, Scrub};
 use chronik_client::{Client, To};
+use chronik_core::copies::inventory::Order;
 use chronik_core::repair::in_words;
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
@@ -25,6 +26,12 @@ pub struct ScrubArgs {
     /// Give up the damaged records of which no replica has a usable copy, so that consumers skip them. It cannot be undone
     #[arg(long, requires = "topic")]
     give_up: bool,
+    /// Do not wait for offline disks of the replicas' nodes, although they may have the records
+    #[arg(long, requires = "give_up")]
+    ignore_offline_disks: bool,
+    /// Check and repair as usual, and only show what --give-up would lose
+    #[arg(long, requires = "give_up")]
+    dry_run: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -97,12 +104,20 @@ impl Node {
         }
     }
 
-    fn give_up(&mut self, client: &mut Client, topic: &str) -> Result<(), Failure> {
+    fn give_up(&mut self, client: &mut Client, topic: &str, args: &ScrubArgs) -> Result<(), Failure> {
         for log in &self.left {
-            DryRun { is_on: false }.announce(client, &format!("give up {}, on node {}", named(log), self.id))?;
+            DryRun { is_on: args.dry_run }.announce(client, &format!("give up {}, on node {}", named(log), self.id))?;
+        }
+        if args.dry_run {
+            return Ok(());
         }
         self.given_up = self.left.clone();
-        self.ask(client, &GiveUpDamage { topic: topic.to_owned() })?;
+        let now = args.ignore_offline_disks.then(|| self.ask(client, &GiveUpDamageNow { topic: topic.to_owned() }));
+        match now {
+            // An earlier release does not wait for disks.
+            Some(done) if !self.is_too_old => done?,
+            _ => self.ask(client, &GiveUpDamage { topic: topic.to_owned() })?,
+        }
         self.await_repairs(client, Some(topic))?;
         self.given_up.retain(|log| !self.left.iter().any(|left| left.partition == log.partition));
         Ok(())
@@ -156,8 +171,9 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     let mut nodes = check_all(&mut client, &args.client, args.topic.as_deref())?;
     // One after the other, so that later replicas can copy the result.
     if let Some(topic) = args.topic.as_ref().filter(|_| args.give_up) {
+        inventory(&mut client, Order::GiveUpDamage { topic: topic.clone() });
         for node in nodes.iter_mut().filter(|node| !node.left.is_empty()) {
-            node.give_up(&mut client, topic)?;
+            node.give_up(&mut client, topic, args)?;
         }
     }
     let count = |logs: &[Damaged]| logs.iter().map(|log| log.offsets.len()).sum::<usize>();
@@ -181,5 +197,10 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
         }));
     }
     args.client.show(rows.into(), &table)?;
+    if args.dry_run {
+        // The damage is expected. Its remedy says whether the order would have to wait.
+        nodes.iter().flat_map(Node::failures).for_each(|failure| output::note(&failure));
+        return Ok(());
+    }
     Failure::all(nodes.iter().flat_map(Node::failures).collect())
 }

@@ -2,8 +2,10 @@
 
 use super::status::joined;
 use crate::ClientArgs;
+use crate::announce::{DryRun, inventory};
 use crate::output::{self, Failure};
 use chronik_client::{Client, ClientError, RAFT, Role, To, check};
+use chronik_core::copies::inventory::Order;
 use chronik_core::metadata::names::CLUSTER_METADATA;
 use chronik_proto_kafka::api::add_raft_voter::{AddRaftVoterRequest, Listener};
 use chronik_proto_kafka::api::describe_quorum::{DescribeQuorumRequest, Node, PartitionData, ReplicaState, TopicData};
@@ -21,6 +23,14 @@ pub struct VoterArgs {
     node: i32,
     #[command(flatten)]
     client: ClientArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct UnregisterArgs {
+    #[command(flatten)]
+    voter: VoterArgs,
+    #[command(flatten)]
+    dry_run: DryRun,
 }
 
 /// The voters and observers of the metadata quorum.
@@ -103,12 +113,22 @@ pub(super) fn remove(args: &VoterArgs) -> Result<(), Failure> {
 }
 
 /// Removes a node permanently.
-pub(super) fn unregister(args: &VoterArgs) -> Result<(), Failure> {
+pub(super) fn unregister(UnregisterArgs { voter: args, dry_run }: &UnregisterArgs) -> Result<(), Failure> {
     let (node, mut client) = (args.node, args.client.connect()?);
     if Quorum::fetch(&mut client)?.voter(node).is_some() {
         return Err(Failure::failed(format!(
             "node {node} votes on the metadata\n  Run `chronik cluster remove-voter {node}` first."
         )));
+    }
+    inventory(&mut client, Order::Unregister { node });
+    if dry_run.is_on {
+        if !crate::broker::all(&mut client)?.iter().any(|broker| broker.broker_id == node) {
+            return Err(Failure::failed(format!(
+                "node {node} is not registered. `chronik broker list` shows all nodes"
+            )));
+        }
+        dry_run.announce(&mut client, &format!("unregister node {node}"))?;
+        return dry_run.print(&args.client, json!({ "node": node }));
     }
     let request = UnregisterBrokerRequest { broker_id: node };
     let answer = client.ask(To::Any, &request)?;

@@ -1,15 +1,17 @@
 //! `chronik disk replace|forget`: a node continues without the logs of a disk.
 
 use super::{DiskArgs, Left, wait};
-use crate::announce::DryRun;
+use crate::announce::{DryRun, inventory};
 use crate::output::{self, Failure, counted};
 use chronik_client::To;
 use chronik_client::operations::{ForgetDisk, Operation, ReplaceDisk};
+use chronik_core::copies::inventory::Order;
 use clap::Args;
 use serde_json::json;
 
 /// The number of partitions that a line names. `--json` has all.
 const NAMED_MAX: usize = 20;
+const REPLACE: &str = "replace";
 
 #[derive(Args, Debug)]
 pub struct LostArgs {
@@ -26,7 +28,7 @@ pub struct LostArgs {
 }
 
 pub(super) fn replace(args: &LostArgs) -> Result<(), Failure> {
-    run(args, "replace", "replaced", |path, dry_run| ReplaceDisk { path, gives_up: args.give_up, dry_run })?;
+    run(args, REPLACE, "replaced", |path, dry_run| ReplaceDisk { path, gives_up: args.give_up, dry_run })?;
     if let Ok((_, disk)) = args.disk.connect()
         && let Some(other) = disk.same_file_system_as
     {
@@ -55,6 +57,9 @@ where
     let mut only_copies =
         client.retry(|it| it.operate_at(To::Node(node), &request(disk.path.clone(), true), &doing))?;
     let mut what = format!("{verb} the {name}, which has {}", counted(disk.replicas, "replica"));
+    if args.give_up || !only_copies.is_empty() {
+        inventory(&mut client, Order::GiveUpDisk { node, path: disk.path.clone(), is_replaced: verb == REPLACE });
+    }
     if !only_copies.is_empty() {
         let partitions = named(&only_copies);
         if !args.give_up && !args.dry_run.is_on {

@@ -8,6 +8,7 @@ use crate::{ClientArgs, acl};
 use chronik_client::operations::reports::{Kept, Text};
 use chronik_client::operations::{ListKept, Undo};
 use chronik_client::{Client, ClientError};
+use chronik_core::copies::inventory::Order;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::undo::{Command, Restore};
 use clap::Args;
@@ -119,6 +120,9 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         if kept.is_topic() { None } else { crate::mirror::among(&mut client, std::slice::from_ref(name)).pop() };
     let is_copy = mirrored.as_ref().is_some_and(|topic| topic.mirror.state.is_before_switch());
     let what = if is_copy { format!("only the former retention of topic {name}") } else { with_amount(&kept) };
+    if args.allow_loss && kept.is_topic() {
+        crate::announce::inventory(&mut client, Order::Restore { topic_id: kept.key.0.0 });
+    }
     args.dry_run.announce(&mut client, &format!("restore {what}{replaces}"))?;
     if is_copy {
         output::note(&format!(

@@ -149,6 +149,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found {{ $value }} damaged files in its data directory"
           action: "`chronik cluster status` names them; check the disk, and run `chronik cluster scrub`"
+      - alert: ChronikRecordsLost
+        expr: chronik_partitions_with_lost_records > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions have lost acknowledged records on {{ $labels.instance }}"
+          action: "`chronik cluster status` names the offsets; check the disk, and run `chronik cluster scrub`"
       - alert: ChronikRecordsRemoved
         expr: chronik_partitions_with_removed_records > 0
         for: 1m

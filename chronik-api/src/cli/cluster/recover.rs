@@ -6,6 +6,7 @@ use crate::cli::broker_user::become_owner;
 use crate::cli::{ConfigArgs, runtime};
 use crate::cluster::recovery::{RecoverError, StoppedNode};
 use crate::config::Config;
+use chronik_commands::announce::print_loss;
 use chronik_commands::output::{Failure, Table, print_json};
 use chronik_core::causes::with_causes;
 use chronik_core::metadata::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
@@ -25,6 +26,9 @@ pub(in crate::cli) struct RecoverArgs {
     /// Recover the node. The value is the id of its data directory, which the command shows without this option
     #[arg(long, value_name = "DIRECTORY_ID", allow_hyphen_values = true)]
     confirm: Option<Uuid>,
+    /// Change nothing, also with --confirm
+    #[arg(long)]
+    dry_run: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -42,7 +46,7 @@ pub(super) fn run(args: RecoverArgs) -> Result<(), Failure> {
     let config = args.source.clone().load()?.config;
     // The broker must be able to use the new files.
     become_owner(&config.node.data_dir).map_err(|why| failed(&config, &why))?;
-    runtime()?.block_on(recover(&config, args.confirm, args.json))
+    runtime()?.block_on(recover(&config, args.confirm.filter(|_| !args.dry_run), args.json))
 }
 
 /// `chronik serve --recover`. The option may stay in a command line: it acts only on the directory with this id. Returns
@@ -75,6 +79,7 @@ fn failed(config: &Config, why: &dyn Error) -> Failure {
 async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(), Failure> {
     let stopped = StoppedNode::open(config, Purpose::Trial).await.map_err(|why| failed(config, &why))?;
     let running = stopped.running_nodes().await.map_err(|why| failed(config, &why))?;
+    print_loss(&stopped.loss().await);
     let (image, node) = (&stopped.remains.image, config.node.id);
     let (directory, topics) = (Uuid(stopped.remains.directory_id), plan(&stopped));
     let running: Vec<i32> = running.iter().map(|node| node.0).collect();

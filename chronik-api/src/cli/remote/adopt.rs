@@ -7,12 +7,16 @@ use crate::cli::{ConfigArgs, runtime};
 use crate::config::Config;
 use chronik_client::operations::reports::RemoteNode;
 use chronik_commands::ClientArgs;
+use chronik_commands::announce::{DryRun, inventory};
 use chronik_commands::follow::follow;
 use chronik_commands::output::{self, Failure, printable};
+use chronik_core::copies::inventory::Order;
 use chronik_core::remote::keys::Name;
 use chronik_core::remote::owner::Claim;
+use chronik_host::remote::RemoteError;
 use clap::Args;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -27,13 +31,15 @@ pub(in crate::cli) struct AdoptArgs {
     #[arg(long)]
     allow_loss: bool,
     #[command(flatten)]
+    dry_run: DryRun,
+    #[command(flatten)]
     pub source: ConfigArgs,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 pub(super) fn run(
-    AdoptArgs { old_cluster_is_gone, allow_loss, source, client: args }: AdoptArgs,
+    AdoptArgs { old_cluster_is_gone, allow_loss, dry_run, source, client: args }: AdoptArgs,
 ) -> Result<(), Failure> {
     let (config, mut client) = (source.load()?.config, args.connect()?);
     let before = reports(&mut client)?;
@@ -43,26 +49,39 @@ pub(super) fn run(
         Some((format!("{}-{}", printable(&it.topic), log.partition), log, name))
     });
     let (manifests, cluster_id) = (manifests.collect::<Vec<_>>(), printable(&node.cluster_id));
-    let (generation, lacks) = runtime()?.block_on(async {
-        let store = Adoption::open(&config, &cluster_id).await?;
-        let own = node.claim.as_deref().and_then(Claim::parse);
-        if let Some(other) = store.claims.iter().max().filter(|last| Some(**last) > own && !old_cluster_is_gone) {
-            return Err(Failure::failed(format!(
-                "another cluster or a later state of this one has written to the store: {}.\n  This cluster does not serve what \
-                 only that one has uploaded. If that one is not used any more, add --old-cluster-is-gone.",
-                other.history
-            )));
-        }
-        let lacks = store.lacks(&manifests).await?;
-        if !lacks.is_empty() && !allow_loss {
-            return Err(Failure::failed(format!(
-                "the store lacks objects of this cluster:\n  {}\n  Correct remote.url, or copy them. If they are lost, add \
-                 --allow-loss.",
-                some_of(&lacks, "\n  ")
-            )));
-        }
-        Ok((store.grant(grant).await?, lacks))
-    })?;
+    let runtime = runtime()?;
+    let store = runtime.block_on(Adoption::open(&config, &cluster_id))?;
+    let own = node.claim.as_deref().and_then(Claim::parse);
+    let other = store.claims.iter().max().filter(|last| Some(**last) > own);
+    if let Some(other) = other.filter(|_| !old_cluster_is_gone) {
+        return Err(Failure::failed(format!(
+            "another cluster or a later state of this one has written to the store: {}.\n  This cluster does not serve what \
+             only that one has uploaded. If that one is not used any more, add --old-cluster-is-gone.",
+            other.history
+        )));
+    }
+    let lost = runtime.block_on(store.lacks(&manifests))?;
+    inventory(&mut client, order(&before, &lost));
+    if let Some(other) = other {
+        output::note(&format!(
+            "Not examined: what only {} has uploaded. This cluster does not serve it.",
+            other.history
+        ));
+    }
+    let lacks = Vec::from_iter(lost.iter().map(|(partition, why)| format!("{partition}, {why}")));
+    if !lacks.is_empty() && !allow_loss {
+        return Err(Failure::failed(format!(
+            "the store lacks objects of this cluster:\n  {}\n  Correct remote.url, or copy them. If they are lost, add \
+             --allow-loss.",
+            some_of(&lacks, "\n  ")
+        )));
+    }
+    let url = printable(node.url.as_deref().unwrap_or_default());
+    if dry_run.is_on {
+        dry_run.announce(&mut client, &format!("adopt {url}"))?;
+        return dry_run.print(&args, json!({ "cluster_id": cluster_id, "damage": lacks }));
+    }
+    let generation = runtime.block_on(store.grant(grant))?;
     let owns = |node: &RemoteNode| node.generation == generation && node.owner == Some(true);
     follow(POLL_EVERY, |waiting| match reports(&mut client)?.nodes.iter().all(owns) {
         false if waiting.elapsed() > client.timeout() => Err(Failure::failed(
@@ -74,7 +93,6 @@ pub(super) fn run(
     if args.json {
         return output::json(json!({ "cluster_id": cluster_id, "generation": generation, "damage": lacks }));
     }
-    let url = printable(node.url.as_deref().unwrap_or_default());
     writeln!(out, "Cluster {cluster_id} owns {url} now, in generation {generation}.")?;
     if !lacks.is_empty() {
         writeln!(out, "Warning: not readable: {}.", some_of(&lacks, "; "))?;
@@ -86,6 +104,21 @@ pub(super) fn run(
         )?;
     }
     Ok(())
+}
+
+/// Without its manifest, the store lacks all uploads of a partition.
+fn order(reports: &Reports, lost: &[(String, RemoteError)]) -> Order {
+    let mut lacking = BTreeMap::new();
+    for partition in &reports.partitions {
+        let name = format!("{}-{}", partition.topic, partition.partition);
+        let offsets = |(_, why): &(String, RemoteError)| match why {
+            RemoteError::Lost { offsets, .. } => offsets.start.0.max(partition.start)..offsets.end.0,
+            _ => partition.start..partition.remote_end,
+        };
+        let ranges = Vec::from_iter(lost.iter().filter(|(of, _)| *of == name).map(offsets));
+        lacking.extend((!ranges.is_empty()).then_some((name, ranges)));
+    }
+    Order::AdoptStore { lacking }
 }
 
 /// The report of a node with its grant, if all nodes have the store of the configuration and refuse it.

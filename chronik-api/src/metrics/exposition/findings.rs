@@ -20,6 +20,11 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
             findings.data_directory.iter().len(),
         ),
         ("chronik_damaged_partitions", "Replicas with records that cannot be read", findings.damaged.len()),
+        (
+            "chronik_partitions_with_lost_records",
+            "Only copies that have lost acknowledged records",
+            findings.lost.len(),
+        ),
         ("chronik_transactions_stuck", "Transactions whose markers keep failing", findings.markers.len()),
         (
             "chronik_partitions_with_removed_records",

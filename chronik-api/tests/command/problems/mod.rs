@@ -7,6 +7,7 @@ mod clients;
 mod data_directory;
 mod disks;
 mod internal_topics;
+mod inventory;
 // They load a library into the processes, or change their limits.
 #[cfg(target_os = "linux")]
 mod lasting;

@@ -196,6 +196,7 @@ impl Broker {
             diverged: self.partitions.all().iter().filter_map(|it| it.diverged(&image)).collect(),
             markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
             damaged: self.repairs.damaged_logs(),
+            lost: self.partitions.lost_records(self.node, &image),
             files: self.partitions.engines().damaged_notes(),
             queues: self.shares.waiting(None),
             tasks: self.runtime.tasks().failing(),

@@ -1,14 +1,23 @@
 //! This node's part of an inventory: see [`chronik_core::copies::inventory`].
 
 use super::PartitionTable;
+use crate::engines::Engines;
+use crate::engines::copies::Copies;
+use crate::engines::remains::{Folder, folders};
 use crate::runtime::lock;
-use chronik_core::copies::inventory::{Extent, Holding, Inventory, Order, Unexamined};
-use chronik_core::copies::loss::loss;
-use chronik_core::copies::{Kind, Place};
+use chronik_core::copies::choice::Facts;
+use chronik_core::copies::inventory::{Examined, Extent, Holding, Inventory, Order, Unexamined};
+use chronik_core::copies::loss::{Loss, loss};
+use chronik_core::copies::mark::Mark;
+use chronik_core::copies::{Copy, Kind, Place};
 use chronik_core::disks::identity::Found;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::wal::WalEngine;
 use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The time for all replicas of one request. A disk that hangs must not keep an operator from giving it up.
@@ -20,17 +29,24 @@ impl PartitionTable {
     /// In the order of `logs`.
     pub(crate) async fn holdings(&self, logs: &[LogId]) -> Vec<Holding> {
         let until = self.runtime().monotonic() + EXAMINE_WITHIN;
+        let remains = self.runtime().timeout(EXAMINE_WITHIN / 2, folders(self.engines())).await;
+        let remains = &remains.map(|(folders, _)| folders).unwrap_or_default();
         let examine = |id| async move {
             let left = until.0.saturating_sub(self.runtime().monotonic().0);
-            let holding = self.runtime().timeout(left, self.holding(id)).await;
+            let holding = self.runtime().timeout(left, self.holding(id, remains)).await;
             holding.unwrap_or_else(|_| Holding::unknown("its storage has not answered in time"))
         };
         stream::iter(logs.to_vec()).map(examine).buffered(EXAMINING_MAX).collect().await
     }
 
-    async fn holding(&self, id: LogId) -> Holding {
+    async fn holding(&self, id: LogId, remains: &[Folder]) -> Holding {
         let Some(facts) = self.spares.facts(id).await else { return Holding::default() };
         let mut holding = Holding::of(&facts, |place| self.name_of(place));
+        for folder in remains.iter().filter(|folder| folder.name.log == id) {
+            let extent = folder.describe(self.engines()).await.ok().and_then(|it| Extent::of(&it.copy));
+            let place = format!("{}, folder {}", self.name_of(&folder.place), folder.name);
+            holding.copies.push(Examined::new(place, Kind::Remains, extent));
+        }
         let replica = self.get(id.topic, id.partition);
         let high_watermark = replica.map_or(0, |replica| replica.stored_status().high_watermark.0);
         if let Some(serving) = holding.copies.iter_mut().find(|copy| copy.kind == Kind::Serving) {
@@ -59,7 +75,7 @@ impl PartitionTable {
         holding
     }
 
-    fn name_of(&self, place: &Place) -> String {
+    pub(super) fn name_of(&self, place: &Place) -> String {
         let Some(number) = place.disk() else { return format!("engine {place}") };
         let path = self.engines().disk_state().and_then(|state| state.path(number).map(str::to_owned));
         path.unwrap_or_else(|| "data directory".into())
@@ -72,4 +88,54 @@ impl PartitionTable {
         inventory.add(node, &logs, self.holdings(&logs).await);
         tracing::warn!("{}", loss(&inventory).lines().join("\n"));
     }
+}
+
+/// An online disk of a node that does not run.
+pub struct StoppedDisk {
+    pub path: String,
+    /// It must keep its changes in memory.
+    pub engine: Arc<dyn WalEngine>,
+    /// The logs that are not former ones.
+    pub listed: BTreeSet<LogId>,
+}
+
+/// What `chronik cluster recover` loses. `offline` has the paths of the other disks, each with the reason.
+pub async fn loss_of_recovery(
+    image: &Image,
+    node: NodeId,
+    disks: Vec<StoppedDisk>,
+    offline: &[(String, String)],
+) -> Loss {
+    let order = Order::Recover { node: node.0 };
+    let mut inventory = Inventory::without_nodes(image, &order, "keep its disks, and run this command there");
+    let disks = Vec::from_iter(disks.iter().map(|disk| (disk, Engines::only(BUILT_IN, disk.engine.clone()))));
+    for (id, holdings) in &mut inventory.partitions {
+        let mut facts = Facts::default();
+        let mut unexamined = offline.to_vec();
+        for (number, (disk, engines)) in (0..).zip(&disks) {
+            let listing = Copies::of(engines, *id).list().await;
+            unexamined.extend(listing.unexamined.into_iter().map(|(_, why)| (disk.path.clone(), why)));
+            let (place, is_listed) = (Place::Disk(number), disk.listed.contains(id));
+            let on_disk = |copy| Copy { place: place.clone(), kind: Kind::Spare, is_listed, ..copy };
+            facts.copies.extend(listing.copies.into_iter().map(on_disk));
+        }
+        let listed = facts.copies.iter_mut().filter(|copy| copy.is_listed);
+        if let Some(serving) = listed.max_by_key(|copy| (copy.mark != Mark::Copy, copy.mark.number())) {
+            serving.kind = Kind::Serving;
+        }
+        let path = |place: &Place| (0..).zip(&disks).find(|(number, _)| Place::Disk(*number) == *place);
+        let mut holding = Holding::of(&facts, |place| path(place).map(|(_, it)| it.0.path.clone()).unwrap_or_default());
+        let unexamined = unexamined.into_iter();
+        holding.unexamined.extend(unexamined.map(|(path, why)| Unexamined {
+            place: Some(path),
+            why,
+            ..Default::default()
+        }));
+        let storage = image.existing_or_kept(id.topic).map(|topic| topic.config.storage.as_str());
+        if holdings.contains_key(&node) && storage.is_some_and(|name| ![BUILT_IN, "memory"].contains(&name)) {
+            holding = Holding::unknown("its log is in a storage plug-in");
+        }
+        holdings.insert(node, holding);
+    }
+    loss(&inventory)
 }

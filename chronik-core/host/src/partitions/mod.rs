@@ -31,8 +31,10 @@ pub mod disks;
 pub(crate) mod failing;
 pub(crate) mod gathering;
 pub(crate) mod inspecting;
-pub(crate) mod inventory;
+#[doc(hidden)]
+pub mod inventory;
 mod lists;
+mod lost_records;
 pub mod maintenance;
 pub mod partition;
 pub mod recovery;

@@ -340,7 +340,8 @@ impl PartitionTable {
 
     /// Adds a replica with its opened log, and closes the replica whose log had failed.
     fn add_opened(&self, id: LogId, opened: Opened) {
-        let Opened { wanted, log, mut recovered, replayed_bytes, skipped, mut offline_until } = opened;
+        let Opened { wanted, log, mut recovered, replayed_bytes, skipped, mut offline_until, lost } = opened;
+        lock(&self.totals().lost_records).extend(lost.map(|lost| (id, lost)));
         if lock(&self.retries).refilling.contains(&id) {
             // The leader may still expect the records of the log on the offline disk.
             offline_until = Some(OfflineUntil::Attached);
@@ -488,6 +489,7 @@ impl PartitionTable {
         self.totals().refusing.remove(id);
         self.totals().hiding.remove(id);
         self.totals().watermarks.forget(id);
+        lock(&self.totals().lost_records).remove(&id);
         self.totals().damage.forget(id);
     }
 

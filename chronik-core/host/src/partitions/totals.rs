@@ -10,7 +10,10 @@ use super::watermarks::Watermarks;
 use crate::engines::Engines;
 use crate::metrics::racks::RackTraffic;
 use chronik_config::Config;
+use chronik_core::ids::{LogId, Offset};
 use chronik_core::time::Timestamp;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -34,6 +37,8 @@ pub struct Totals {
     pub(crate) refusing: List,
     pub(crate) failures: Failures,
     pub(crate) damage: DamageList,
+    /// See [`super::lost_records`].
+    pub(super) lost_records: Mutex<BTreeMap<LogId, Range<Offset>>>,
     pub(crate) removed: Removed,
     pub(super) watermarks: Watermarks,
     pub(super) racks: RackTraffic,
@@ -63,6 +68,7 @@ impl Totals {
             refusing: List::default(),
             failures: Failures::default(),
             damage: DamageList::default(),
+            lost_records: Mutex::default(),
             // Half, so that a disk that takes no more records can still keep some.
             removed: Removed::new(config.storage.segment.free_bytes_min.as_u64() / 2),
             watermarks: Watermarks::default(),

@@ -134,6 +134,7 @@ impl Case<'_> {
                 let promotes = is_asked && self.state.leader.is_none() && !self.is_eligible(node);
                 promotable().filter(|_| promotes).or(holding.serving())
             }
+            Order::Unregister { node: own } if node.0 == *own => None,
             Order::ServeCopy { .. } => {
                 let copies = holding.copies.iter().filter(|copy| copy.is_servable_copy);
                 holding.serving().or(copies.max_by_key(|copy| copy.extent.map(|it| it.end)))

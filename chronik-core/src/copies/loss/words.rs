@@ -27,10 +27,7 @@ impl Loss {
                 lines.push(format!("  {label:<14}{text}"));
             }
         }
-        for partition in brief {
-            let parts = Vec::from_iter(partition.result().into_iter().map(|(label, text)| format!("{label} {text}")));
-            lines.push(format!("{}: {}", partition.name, parts.join("; ")));
-        }
+        lines.extend(brief.iter().map(|partition| partition.in_one_line()));
         if !rest.is_empty() {
             lines.push(format!("Not shown: {}.", total(rest)));
         }
@@ -78,6 +75,12 @@ fn word(kind: Kind) -> &'static str {
 }
 
 impl PartitionLoss {
+    /// Without the copies that do not continue.
+    pub fn in_one_line(&self) -> String {
+        let parts = Vec::from_iter(self.result().into_iter().map(|(label, text)| format!("{label}: {text}")));
+        format!("{} {}", self.name, parts.join("; "))
+    }
+
     fn places(&self) -> Vec<(&'static str, String)> {
         let (mut lines, mut unexamined) = (Vec::new(), Vec::new());
         for (node, holding) in &self.holdings {

@@ -12,6 +12,7 @@ mod health;
 mod in_sync;
 mod leader_racks;
 mod log_marks;
+mod loss;
 mod mirrors;
 mod moves;
 mod obstacles;

@@ -14,6 +14,7 @@ tests:
       - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_data_directory_unwritable{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_partitions_with_lost_records{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 1+0x30 }
@@ -93,6 +94,7 @@ tests:
           - { labels: '{alertname="ChronikReadErrors"}', value: 1 }
           - { labels: '{alertname="ChronikDataDirectoryUnwritable"}', value: 1 }
           - { labels: '{alertname="ChronikFileDamaged"}', value: 1 }
+          - { labels: '{alertname="ChronikRecordsLost"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsRemoved"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsDamaged"}', value: 1 }
           - { labels: '{alertname="ChronikMarkerNotWritten"}', value: 1 }
@@ -153,6 +155,7 @@ tests:
       - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_data_directory_unwritable{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_partitions_with_lost_records{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 0+0x30 }

@@ -22,7 +22,7 @@ use crate::error_codes::{CodeAndMessage, with_message};
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_client::operations::{BeginRestore, ChangeMirrors, CreateMirrors, ReportMirrors, StoreSourceEpochs};
-use chronik_client::operations::{Operation, Place, Right, Schemas};
+use chronik_client::operations::{DescribeLoss, Operation, Place, Right, Schemas};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::Answer;
 use chronik_core::security::Resource;
@@ -40,7 +40,8 @@ pub use handlers::share_samples;
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The same for a schema of 1 MiB with its escapes, references and metadata, and for thousands of mirrored topics.
 const LARGE_BYTES_MAX: usize = 4 << 20;
-const LARGE: [&str; 6] = [
+const LARGE: [&str; 7] = [
+    DescribeLoss::NAME,
     Schemas::NAME,
     CreateMirrors::NAME,
     ChangeMirrors::NAME,

@@ -7,6 +7,7 @@ use crate::engines::checkpoints::Saved;
 use crate::engines::notes::{CREATED_LOGS, LOST_ENDS};
 use crate::engines::{Engines, LogError, LostEnd, Unsynced};
 use crate::partitions::damage::{PLACES_MAX, is_indispensable, note_skipped};
+use crate::partitions::lost_records;
 use crate::partitions::recovery::{self, RecoverError};
 use chronik_core::batch::{Batch, batches};
 use chronik_core::compaction::gaps::is_filler;
@@ -23,6 +24,7 @@ use chronik_core::repair::giving_up::lost_end;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, ReadRange, Run, Wal, WalError};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes that are read to learn whether records follow a lost end. The markers of 13,000 transactions are fewer.
@@ -47,6 +49,8 @@ pub(super) struct Opened {
     /// Where the recovery has skipped damaged records.
     pub skipped: Vec<Offset>,
     pub offline_until: Option<OfflineUntil>,
+    /// See [`lost_records`].
+    pub lost: Option<Range<Offset>>,
 }
 
 /// Opens a log. A damaged log is moved aside and replaced by an empty one if the assignment allows it. With `awaits_repair`, damaged
@@ -253,6 +257,8 @@ async fn settle_lost_end(
 }
 
 pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
+    // The inventory has named the loss of a log that was given up.
+    let reports_loss = wanted.is_only_copy && !engines.is_given_up(wanted.id);
     let (log, is_truncated) = open_in_engine(engines, &wanted).await?;
     let (topic, index) = (&wanted.topic, wanted.id.partition);
     let (is_final, is_ordered) = (wanted.is_final(), engines.orders.serve_copies.contains(topic));
@@ -287,5 +293,7 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
     settle_lost_end(engines, &wanted, &recovered, now).await?;
     // The leader may still expect the truncated records.
     let offline_until = (is_truncated && wanted.is_replaceable).then_some(OfflineUntil::Attached);
-    Ok(Opened { wanted, log, recovered, replayed_bytes, skipped: skipping.skipped, offline_until })
+    let missing = recovered.log.end..recovered.checkpoint.high_watermark;
+    let lost = if reports_loss { lost_records::with_stored(&*log, missing).await } else { None };
+    Ok(Opened { wanted, log, recovered, replayed_bytes, skipped: skipping.skipped, offline_until, lost })
 }

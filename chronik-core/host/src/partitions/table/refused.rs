@@ -33,8 +33,9 @@ impl OpenError {
 impl PartitionTable {
     /// The replicas in this range that no retry can open, with the reasons.
     fn refused(&self, range: impl RangeBounds<LogId>) -> Vec<(Assignment, (Unusable, String))> {
-        let refused: Vec<_> =
-            lock(&self.unopened).range(range).filter_map(|(id, why)| Some((*id, why.clone()?))).collect();
+        let mut refused = lock(&self.retries).refused.clone();
+        refused.retain(|id, _| range.contains(id));
+        refused.extend(lock(&self.unopened).range(range).filter_map(|(id, why)| Some((*id, why.clone()?))));
         refused.into_iter().filter_map(|(id, why)| Some((lock(&self.wanted).get(&id)?.clone(), why))).collect()
     }
 

@@ -13,6 +13,7 @@ use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::checkpoints::Saved;
 use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
+use crate::partitions::lost_records;
 use crate::partitions::second_logs::Patches;
 use crate::runtime::lock;
 use chronik_core::driver::Part;
@@ -20,6 +21,7 @@ use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::controller;
 use chronik_core::pending::Pending;
+use chronik_core::problems::Unusable;
 use chronik_core::time::{Backoff, Monotonic, Timestamp};
 use chronik_core::wal::{EngineError, Survives, Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +45,8 @@ pub struct Retries {
     lacking: BTreeSet<LogId>,
     /// Logs whose engine or disk was missing at the start, with the engine's name. The registration has not reported whether they are lost.
     unreported: BTreeMap<LogId, String>,
+    /// Only copies that have failed, and whose logs cannot be opened again until an operator acts.
+    pub(super) refused: BTreeMap<LogId, (Unusable, String)>,
     /// Replicas that get new logs in the place of those on offline disks.
     pub(super) refilling: BTreeSet<LogId>,
 }
@@ -63,6 +67,7 @@ impl Retries {
         self.lacking.remove(&id);
         self.unreported.remove(&id);
         self.refilling.remove(&id);
+        self.refused.remove(&id);
     }
 
     pub(super) fn awaits_engine(&self, id: LogId) -> bool {
@@ -88,6 +93,7 @@ impl Reopen {
         // Such an engine has no logs after its process has ended.
         let is_volatile = engines.stored(&wanted.storage).is_some_and(|it| it.survives == Survives::Nothing);
         let may_create = wanted.may_create && (is_volatile || engines.is_given_up(wanted.id));
+        let reports_loss = self.others == Others::None && !is_volatile && !engines.is_given_up(wanted.id);
         let existing = Assignment { may_create, ..wanted.clone() };
         let mut opened = open_existing(engines, existing.clone(), now).await?;
         if Arc::ptr_eq(&opened.log, &self.log) {
@@ -106,7 +112,10 @@ impl Reopen {
         let Some(Resumed { recovered, first, offline_until, lost_from }) = resumed else {
             return Err(OpenError::Lost { topic, index });
         };
-        if lost_from.is_some() {
+        if let Some(from) = lost_from {
+            if reports_loss {
+                opened.lost = lost_records::with_stored(&*opened.log, from..promised).await;
+            }
             // The stored checkpoint has a higher watermark, and would report the loss again at the next start.
             let saved = Saved { log: &*opened.log, of: Some((engines, wanted.id)) }
                 .store(&recovered.checkpoint, Vec::new())
@@ -146,6 +155,12 @@ impl OpenError {
 impl PartitionTable {
     pub(super) fn record_failure(&self, id: LogId, failure: &OpenError) {
         let open = self.get(id.topic, id.partition);
+        let is_only_copy = lock(&self.wanted).get(&id).is_some_and(|wanted| wanted.is_only_copy);
+        // The repair reports damaged records.
+        let is_refused = !failure.is_retriable() && !matches!(failure, OpenError::Log { .. });
+        if open.is_some() && is_only_copy && is_refused {
+            lock(&self.retries).refused.insert(id, failure.as_refusal());
+        }
         match open {
             None => drop(lock(&self.unopened).insert(id, (!failure.is_retriable()).then(|| failure.as_refusal()))),
             Some(open) if failure.is_damage() && !matches!(failure, OpenError::Lost { .. }) => open.set_damaged(),

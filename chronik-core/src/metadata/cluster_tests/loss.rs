@@ -1,0 +1,176 @@
+//! The loss that is printed before an order.
+
+use super::*;
+use crate::copies::Kind::{self, Serving, Spare};
+use crate::copies::inventory::{Examined, Extent, Holding, Inventory, Order, Unexamined};
+use crate::copies::loss::{Continues, Loss, OPEN, PartitionLoss, loss};
+use crate::metadata::features::{RELEASE, RELEASE_0_5};
+
+fn extent(end: i64, epoch: i32) -> Extent {
+    Extent { start: 0, end, last_epoch: Some(epoch), high_watermark: end }
+}
+
+/// Each log with its end and last epoch. A spare is the best log of its node.
+fn logs(logs: &[(Kind, i64, i32)]) -> Holding {
+    let copy = |&(kind, end, epoch): &(Kind, i64, i32)| Examined {
+        is_promotable: kind == Spare,
+        ..Examined::new(if kind == Spare { "/b" } else { "/a" }.into(), kind, Some(extent(end, epoch)))
+    };
+    Holding { copies: logs.iter().map(copy).collect(), ..Holding::default() }
+}
+
+fn without_disk(had: Option<Extent>, holding: Holding) -> Holding {
+    let disk = Unexamined { place: Some("/a".into()), why: "the disk is offline".into(), had, has_logs: false };
+    Holding { unexamined: vec![disk], ..holding }
+}
+
+fn give_up() -> Order {
+    Order::GiveUpDisk { node: 1, path: "/a".into(), is_replaced: true }
+}
+
+fn on(node: i32, kind: Kind) -> Continues {
+    Continues::Copy { node, place: if kind == Spare { "/b" } else { "/a" }.into(), kind }
+}
+
+fn bounds(ranges: &[std::ops::Range<i64>]) -> Vec<(i64, i64)> {
+    ranges.iter().map(|range| (range.start, range.end)).collect()
+}
+
+impl Cluster {
+    /// Node 1 was the last one in sync when its disk failed. The others run.
+    fn after_failed_disk(replicas: &[i32], configs: &[(&str, &str)], level: i16) -> Self {
+        let mut cluster = Cluster::with_undo(&[1, 2, 3]);
+        if cluster.image.feature_level(RELEASE) < level {
+            cluster.set_level(RELEASE, level, UpdateKind::Upgrade).expect("supported");
+        }
+        let log = cluster.one(replicas, configs);
+        cluster.fence(&[2, 3]);
+        let verdict = Verdict { offline: vec![(cluster.at(1), vec![log])], ..Verdict::default() };
+        cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+        cluster.unfence(&[2, 3]);
+        cluster
+    }
+
+    /// `holdings` are those of the nodes from 1 on, in each partition.
+    fn losses(&self, order: &Order, holdings: &[Holding]) -> Loss {
+        let mut inventory = Inventory::without_nodes(&self.image, order, "the node is down");
+        let all = Vec::from_iter(inventory.partitions.keys().copied());
+        for (node, holding) in (1..).zip(holdings) {
+            inventory.add(NodeId(node), &all, vec![holding.clone(); all.len()]);
+        }
+        loss(&inventory)
+    }
+
+    fn loss(&self, order: &Order, holdings: &[Holding]) -> PartitionLoss {
+        self.losses(order, holdings).partitions.remove(0)
+    }
+}
+
+#[test]
+fn the_best_spare_continues_when_a_disk_is_given_up() {
+    let cluster = Cluster::after_failed_disk(&[1, 2, 3], &[], RELEASE_0_5);
+    let holdings = [
+        without_disk(Some(extent(10_000, 0)), logs(&[])),
+        logs(&[(Serving, 100, 0), (Spare, 9_000, 0)]),
+        logs(&[(Serving, 500, 0)]),
+    ];
+    let lines = [
+        "Inventory: 1000 offsets are lost in 1 partition, deleted records can return in 1 partition.",
+        "t0-0",
+        "  serving log   node 2, /a: offsets 0 to 99, last epoch 0",
+        "  spare         node 2, /b: offsets 0 to 8999, last epoch 0",
+        "  serving log   node 3, /a: offsets 0 to 499, last epoch 0",
+        "  not examined  node 1, /a: the disk is offline. It had offsets 0 to 9999, last epoch 0",
+        "  continues     the spare on node 2, /b",
+        "  lost          offsets 9000 to 9999",
+        "  warning       new records get offsets that were used before",
+        "  warning       deleted keys and records can return",
+    ];
+    assert_eq!(cluster.losses(&give_up(), &holdings).lines(), lines);
+
+    // The configuration promotes nothing.
+    let elected = cluster.loss(&Order::ElectUnclean { topic: Some("t0".into()) }, &holdings);
+    assert_eq!((&elected.continues, bounds(&elected.lost)), (&on(3, Serving), vec![(500, 10_000)]));
+    assert!(elected.doubtful.is_empty() && elected.reuses_offsets && !elected.deleted_can_return);
+}
+
+#[test]
+fn what_only_an_unexamined_place_can_show_may_be_lost() {
+    let cluster = Cluster::after_failed_disk(&[1, 2, 3], &[("cleanup.policy", "compact")], RELEASE_0_5);
+    let mut behind = logs(&[(Serving, 100, 0)]);
+    behind.copies[0].extent = Some(Extent { high_watermark: 90, ..extent(100, 0) });
+    let holdings = [without_disk(None, logs(&[])), behind, logs(&[(Serving, 50, 0)])];
+    let found = cluster.loss(&give_up(), &holdings);
+    assert_eq!((&found.continues, bounds(&found.doubtful)), (&on(2, Serving), vec![(90, OPEN)]));
+    assert!(found.lost.is_empty() && !found.is_uncertain && found.deleted_can_return);
+
+    // Node 3 runs, and may win.
+    let holdings = [without_disk(Some(extent(200, 0)), logs(&[])), logs(&[(Serving, 100, 0)])];
+    let found = cluster.loss(&give_up(), &holdings);
+    assert_eq!((bounds(&found.lost), bounds(&found.doubtful), found.is_uncertain), (vec![], vec![(100, 200)], true));
+}
+
+#[test]
+fn an_only_copy_continues_with_its_spare_or_an_empty_log() {
+    let cluster = Cluster::after_failed_disk(&[1], &[], 0);
+    let had = Some(extent(30, 0));
+    let empty = cluster.loss(&give_up(), &[without_disk(had, logs(&[]))]);
+    assert_eq!((&empty.continues, bounds(&empty.lost)), (&Continues::Empty { node: 1 }, vec![(0, 30)]));
+    let spare = cluster.loss(&give_up(), &[without_disk(None, logs(&[(Spare, 20, 0)]))]);
+    assert_eq!((&spare.continues, bounds(&spare.doubtful)), (&on(1, Spare), vec![(20, OPEN)]));
+
+    let mut older_disk = without_disk(had, logs(&[]));
+    older_disk.unexamined[0].has_logs = true;
+    let mounted = cluster.loss(&give_up(), &[older_disk]);
+    assert_eq!((bounds(&mounted.lost), bounds(&mounted.doubtful)), (vec![], vec![(0, 30)]));
+    assert!(mounted.is_uncertain && mounted.deleted_can_return);
+}
+
+#[test]
+fn a_stopped_replica_with_all_records_keeps_an_order_harmless() {
+    let mut cluster = Cluster::after_failed_disk(&[1, 2], MIN_2, RELEASE_0_5);
+    assert!(cluster.losses(&give_up(), &[]).partitions.is_empty(), "node 2 leads");
+    cluster.fence(&[2]);
+    let holdings = [without_disk(None, logs(&[]))];
+    assert_eq!(cluster.losses(&give_up(), &holdings).lines(), ["Inventory: no partition loses records."]);
+    let unregistered = cluster.loss(&Order::Unregister { node: 2 }, &holdings);
+    assert_eq!((&unregistered.continues, bounds(&unregistered.doubtful)), (&Continues::Undecided, vec![(0, OPEN)]));
+}
+
+#[test]
+fn damage_is_lost_unless_another_log_may_have_it() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    cluster.one(&[1, 2], &[]);
+    let mut holdings = [logs(&[(Serving, 100, 0)]), logs(&[(Serving, 100, 0)])];
+    holdings[0].copies[0].damaged = vec![10..20, 50..60];
+    holdings[1].copies[0].damaged.push(10..20);
+    let found = cluster.loss(&Order::GiveUpDamage { topic: "t0".into() }, &holdings);
+    assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![(10, 20)], vec![(50, 60)]));
+    assert!(!found.reuses_offsets && !found.deleted_can_return);
+}
+
+#[test]
+fn the_store_loses_only_what_the_leader_lacks() {
+    let mut cluster = Cluster::of(&[1]);
+    cluster.one(&[1], &[]);
+    let mut holding = logs(&[(Serving, 100, 0)]);
+    holding.copies[0].extent = Some(Extent { start: 40, ..extent(100, 0) });
+    let order = Order::AdoptStore { lacking: [("t0-0".into(), vec![10..20, 30..50, 60..70])].into() };
+    assert_eq!(bounds(&cluster.loss(&order, &[holding]).lost), [(10, 20), (30, 40)]);
+}
+
+#[test]
+fn the_text_is_short_for_thousands_of_partitions() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    let topic = cluster.topic("t", &vec![&[1, 2][..]; 4_000], &[]);
+    cluster.fence(&[2]);
+    let offline = Vec::from_iter((0..4_000).map(|partition| LogId { topic, partition }));
+    let verdict = Verdict { offline: vec![(cluster.at(1), offline)], ..Verdict::default() };
+    cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    cluster.unfence(&[2]);
+    let holdings = [without_disk(Some(extent(30, 0)), logs(&[])), logs(&[(Serving, 20, 0)])];
+    let lines = cluster.losses(&give_up(), &holdings).lines();
+    assert_eq!(lines[0], "Inventory: 40000 offsets are lost in 4000 partitions.");
+    assert_eq!(lines.last().expect("there are lines"), "Not shown: 39500 offsets are lost in 3950 partitions.");
+    assert_eq!(lines.len(), 102);
+}

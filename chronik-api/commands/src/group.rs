@@ -128,7 +128,7 @@ pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: 
     let partitions = partitions_in(topic, described);
     let mut missing = 0;
     for (partition, end) in partitions.iter().zip(client.offsets_of(&partitions, LATEST, Isolation::default())) {
-        // A single broker stays the leader of a partition that it cannot open.
+        // A single broker of release 0.4.0 stays the leader of a partition that it cannot open.
         let has_failed = end.is_err_and(|why| why.code() == Some(ErrorCode::KAFKA_STORAGE_ERROR));
         if partition.leader < 0 || has_failed {
             missing += 1;

@@ -172,6 +172,18 @@ fn a_new_leader_whose_truncation_failed_refuses_appends() {
 }
 
 #[test]
+fn without_syncs_a_new_leader_has_promised_the_records_of_earlier_epochs() {
+    let mut test = LeaderTest::new();
+    test.append();
+    let (epoch, durability) = (LeaderEpoch(1), Durability::Replicated);
+    let next = RoleChange { epoch, durability, flush: Flush::default(), throttled: false, part: lead() };
+    test.write(1);
+    test.deliver_reports();
+    test.driver.become_role(next, NOW);
+    assert_eq!((test.driver.status().high_watermark, test.driver.promised().end), (Offset(0), Offset(1)));
+}
+
+#[test]
 fn a_leader_goes_offline_when_its_log_refuses_an_append() {
     let mut driver = driver_over(TestLog::default(), lead(), 0, NOW);
     let refused = driver.append(batch(), Acks::All, Some(()), NOW);

@@ -7,8 +7,9 @@
 //!   already have in the same epoch, and no check could detect the difference. Until a new epoch begins, the replica
 //!   has no role and is offline.
 //! - **If the log lacks records that the replica had confirmed**, the replica stays offline until the controller has
-//!   removed it from the in-sync set and the eligible leader replicas. Then it follows, and stays offline until its
-//!   leader has accepted it. An only copy continues with the remaining records.
+//!   removed it from the in-sync set and the eligible leader replicas. The host reports the loss for that. Then it
+//!   follows, and stays offline until its leader has accepted it. Without a leader, only an unclean election can choose it.
+//!   An only copy continues with the remaining records.
 
 use super::{Part, PartitionDriver, Role, RoleChange};
 use crate::ids::{LeaderEpoch, Offset};
@@ -33,7 +34,7 @@ pub enum Others {
     None,
     /// This replica is in the in-sync set or eligible, or the controller may not know yet that it is offline.
     DependOnIt,
-    /// Another replica leads, the controller knows that this one is offline, and it is neither in sync nor eligible.
+    /// The controller knows that this replica is offline, and it is neither in sync nor eligible.
     Replace,
 }
 
@@ -93,8 +94,9 @@ impl<K> PartitionDriver<K> {
     pub fn promised(&self) -> ConfirmedState {
         match &self.role {
             Role::Leader(leader) => {
-                let (end, epoch) = (leader.high_watermark(), leader.epoch());
-                ConfirmedState { end, high_watermark: end, agreed_epoch: Some(epoch), leads: Some(epoch) }
+                let epoch = Some(leader.epoch());
+                let high_watermark = leader.high_watermark();
+                ConfirmedState { end: leader.confirmed_end(), high_watermark, agreed_epoch: epoch, leads: epoch }
             }
             Role::Follower(follower, _) => {
                 let (end, agreed_epoch) = follower.promised();

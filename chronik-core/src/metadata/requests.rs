@@ -21,7 +21,7 @@ mod wire;
 pub use decide::Outcome;
 
 use super::controller::{
-    AlterPartitions, AlterPartitionsReply, Heartbeat, HeartbeatAnswer, ProducerIdBlock, Registration,
+    AlterPartitions, AlterPartitionsReply, Heartbeat, HeartbeatAnswer, ProducerIdBlock, Registration, ShortenedLog,
 };
 use super::log_comparison::ReportedEnd;
 use super::raft::{VoterChange, VoterStep};
@@ -71,6 +71,9 @@ pub enum Request {
     /// Several commits like [`Request::Remote`]. It needs the release level of 0.4.0.
     #[doc(hidden)]
     RemoteBatch(Vec<Commit>),
+    /// These offline logs of the sender have lost records since its registration. It needs the release level of 0.5.0.
+    #[doc(hidden)]
+    ShortenedLogs { broker_epoch: Offset, logs: Vec<ShortenedLog> },
 }
 
 /// The client of a forwarded request, as the node that forwards it has authenticated it. The controller authorizes the
@@ -230,6 +233,18 @@ mod tests {
             Request::LogEnds { broker_epoch: Offset(5), ends: vec![end(None), end(Some(LeaderEpoch(0)))] },
             Request::AlterPartitions(AlterPartitions { broker_epoch: Offset(5), seq: 1, partitions: vec![wanted] }),
             Request::AllocateProducerIds { broker_epoch: Offset(0) },
+            Request::ShortenedLogs {
+                broker_epoch: Offset(5),
+                logs: vec![
+                    ShortenedLog { log: LOG, leader_epoch: LeaderEpoch(4), is_whole: true, stored: None },
+                    ShortenedLog {
+                        log: LOG,
+                        leader_epoch: LeaderEpoch(0),
+                        is_whole: false,
+                        stored: Some(StoredWatermark { offset: Offset(20), epoch: LeaderEpoch(3) }),
+                    },
+                ],
+            },
             Request::Remote(Commit { log: LOG, epoch: LeaderEpoch(2), start: Offset(7), head: None }),
             Request::Remote(Commit {
                 log: LOG,

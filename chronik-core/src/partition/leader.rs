@@ -468,6 +468,15 @@ impl<K> Leader<K> {
         self.high_watermark >= self.replicas.epoch_start()
     }
 
+    /// The offset below which committed records may be missing after a failure of the log. Without syncs, that includes those
+    /// that an earlier leader has committed.
+    pub(crate) fn confirmed_end(&self) -> Offset {
+        match self.durability {
+            Durability::Fsync => self.high_watermark,
+            Durability::Replicated => self.high_watermark.max(self.replicas.epoch_start()),
+        }
+    }
+
     /// Applies a change of the partition's metadata.
     pub fn applied(&mut self, membership: Membership, now: Monotonic) {
         self.replicas.applied(membership, now);

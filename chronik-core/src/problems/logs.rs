@@ -28,6 +28,9 @@ pub struct LogFacts {
     /// What decides the remedies of `refused`, in the same order.
     #[doc(hidden)]
     pub refusals: Vec<RefusedLog>,
+    /// Eligible replicas that have lost records, while the feature level keeps the node from reporting that.
+    #[doc(hidden)]
+    pub shortened: Vec<String>,
 }
 
 /// Why no retry can open a log.
@@ -145,7 +148,7 @@ pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Prob
 }
 
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
-    let (node, LogFacts { refused, strays, plugins, unmaintained, refuses_producers, refusals }) =
+    let (node, LogFacts { refused, strays, plugins, unmaintained, refuses_producers, refusals, shortened }) =
         (facts.node, &facts.logs);
     if let Some((_, why)) = unmaintained.first() {
         let names: Vec<String> = unmaintained.iter().map(|(name, _)| name.clone()).collect();
@@ -175,6 +178,14 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let names: Vec<String> = refused.iter().map(|(name, _)| name.clone()).collect();
         let what = format!("{} no usable log on node {node}: {why}.", have(&names));
         found.push(Problem::with_remedies(Kind::LogsFailed, true, what, remedies_for_refused(facts, refusals)));
+    }
+    if !shortened.is_empty() {
+        let what = format!(
+            "{} lost records on node {node}. Until the upgrade is finalized, the node reports that only when it starts.",
+            have(shortened)
+        );
+        let remedies = [Remedy::inspect(format!("Stop node {node}, and look at its disks.")), Remedy::Restart];
+        found.push(Problem::with_remedies(Kind::LogsFailed, true, what, remedies));
     }
     if let Some((id, why)) = strays.first() {
         let what = match strays.len() {

@@ -4,8 +4,9 @@ use super::fetch_sessions::TopicRef;
 use super::handler::Call;
 use super::resolve;
 use chronik_core::ids::{LogId, NodeId};
-use chronik_core::metadata::{Broker, Image};
+use chronik_core::metadata::{Broker, Image, Partition};
 use chronik_proto_kafka::{ErrorCode, Str};
+use std::borrow::Cow;
 
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,11 +27,25 @@ pub fn is_alive(call: &Call, image: &Image, node: NodeId) -> bool {
     image.broker(node).is_some_and(|broker| !broker.fenced && is_reachable(call, broker))
 }
 
+/// Whether this is a single broker that lacks the log. Unlike the metadata of a cluster, its own does not show that.
+fn lacks_only_log(call: &Call, log: LogId) -> bool {
+    call.broker.cluster.is_none() && call.broker.partitions.has_no_log(log)
+}
+
+/// The state of a partition for clients. If a single broker lacks the log, it is that which a controller would decide.
+pub(super) fn shown_state<'a>(call: &Call, log: LogId, state: &'a Partition) -> Cow<'a, Partition> {
+    if !lacks_only_log(call, log) {
+        return Cow::Borrowed(state);
+    }
+    Cow::Owned(Partition { leader: None, isr: Vec::new(), elr: state.isr.clone(), ..state.clone() })
+}
+
 /// Replicas that clients cannot read from: the broker is fenced, has no listener with the caller's listener name, or
 /// has lost the log.
 pub fn offline(call: &Call, image: &Image, log: LogId, replicas: &[NodeId]) -> Vec<i32> {
+    let has_log = !lacks_only_log(call, log);
     let serves = |node: &NodeId| {
-        let broker = image.broker(*node).filter(|broker| broker.serves(log));
+        let broker = image.broker(*node).filter(|broker| has_log && broker.serves(log));
         broker.is_some_and(|broker| is_reachable(call, broker))
     };
     replicas.iter().filter(|node| !serves(node)).map(|node| node.0).collect()

@@ -17,6 +17,7 @@ mod open_replicas;
 mod opening;
 mod refused;
 pub mod reopening;
+mod shortened;
 pub(crate) mod waits;
 
 use self::open_replicas::OpenReplicas;
@@ -458,6 +459,14 @@ impl PartitionTable {
             self.may_be_offline().iter().filter(|partition| partition.is_offline()).map(|partition| partition.id()),
         );
         offline.into_iter().collect()
+    }
+
+    /// Whether no record of the replica can be read or written. A log that has only failed still serves reads.
+    pub(crate) fn has_no_log(&self, id: LogId) -> bool {
+        match self.get(id.topic, id.partition) {
+            Some(partition) => partition.may_be_offline() && self.engines.waits_for_disk(id),
+            None => lock(&self.unopened).contains_key(&id),
+        }
     }
 
     /// Replaces the set of logs that the controller has recorded as offline on this broker.

@@ -1,5 +1,6 @@
 //! Starts the background tasks of a broker. [`crate::runtime::tasks`] describes what happens if one panics.
 
+use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::heartbeat::{HeartbeatTask, RegistrationError};
 use crate::cluster::obstacles::{OwnObstacles, watch_room};
 use crate::cluster::{alter_partition, log_ends};
@@ -12,6 +13,7 @@ use crate::remote::stream;
 use crate::repair::{self, scrub};
 use crate::runtime::TaskHandle;
 use chronik_config::{Config, Engine};
+use chronik_core::ids::Offset;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::metadata::requests::Request;
 use chronik_core::room::Room;
@@ -21,6 +23,8 @@ use tokio::sync::{Notify, oneshot};
 
 /// Moves between disks wait for so long if the controller does not answer.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the node looks for logs that have lost records. Their partitions may have no leader meanwhile.
+const LOSSES_EVERY: Duration = Duration::from_millis(500);
 
 /// Starts a task, and starts it again after each panic.
 pub(super) fn restarting<F: Future<Output = ()> + Send + 'static>(
@@ -89,6 +93,17 @@ async fn tend_disks(broker: Arc<Broker>) {
     }
 }
 
+/// Tells the controller which logs have lost records since the registration, until the metadata shows it.
+async fn report_losses(broker: Arc<Broker>, client: Arc<ControllerClient>, broker_epoch: Offset) {
+    loop {
+        broker.runtime.sleep(LOSSES_EVERY).await;
+        let logs = broker.partitions.losses_to_report(&broker.metadata.image());
+        if !logs.is_empty() {
+            let _is_repeated = client.send(&Request::ShortenedLogs { broker_epoch, logs }, GIVE_UP_TIMEOUT).await;
+        }
+    }
+}
+
 async fn maintain(broker: Arc<Broker>) {
     let retention_every = broker.config.topics.retention_check_interval_ms.duration();
     let rules = |log| broker.remote.local_rules(log);
@@ -129,6 +144,8 @@ pub(super) fn of_cluster_node(
     tasks.push(restarting(broker, "log ends", move |it| {
         log_ends::run(it.node, epoch, reporting.clone(), it.metadata.clone(), it.partitions.clone())
     }));
+    let reporting = client.clone();
+    tasks.push(restarting(broker, "shortened logs", move |it| report_losses(it, reporting.clone(), epoch)));
     // A new run would not know the outcome of the last request, and leaders would wait for it forever.
     let Broker { node, metadata, partitions, metrics, .. } = &**broker;
     let altering = alter_partition::run(*node, epoch, client, metadata.clone(), partitions.clone(), metrics.clone());

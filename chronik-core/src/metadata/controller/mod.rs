@@ -40,6 +40,7 @@ mod reassign;
 mod registry_topic;
 mod removals;
 mod scram_credentials;
+mod shortened_logs;
 mod topic_restore;
 mod undo;
 mod unfinalized;
@@ -99,6 +100,8 @@ pub use removals::{DueRemoval, complete_removals, due_removals};
 pub use scram_credentials::{
     AlterScramError, AlterScramReply, OLD_PASSWORD_MAX, ScramAlteration, alter_scram_credentials, remove_old_passwords,
 };
+pub use shortened_logs::ShortenedLog;
+pub(crate) use shortened_logs::note_shortened_logs;
 #[doc(hidden)]
 pub use topic_restore::{begin_restore, end_restore};
 pub use undo::{

@@ -64,6 +64,10 @@ impl Request {
                 let records = controller::give_up_logs(image, from, logs).records;
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
             }
+            Request::ShortenedLogs { broker_epoch, logs } => {
+                let records = controller::note_shortened_logs(image, from, *broker_epoch, logs).records;
+                Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
+            }
             Request::Heartbeat(_) | Request::Forward { .. } | Request::Voter(_) | Request::LogEnds { .. } => None,
         }
     }

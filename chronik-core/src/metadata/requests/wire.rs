@@ -8,7 +8,7 @@ pub(super) use answers::AnswerEnvelope;
 
 use super::{FORWARD_BYTES_MAX, ForwardedClient, NotARequest, REQUEST_BYTES_MAX, Request};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
-use crate::metadata::controller::{AlterPartitions, Heartbeat, Lost, Registration, WantedInSync};
+use crate::metadata::controller::{AlterPartitions, Heartbeat, Lost, Registration, ShortenedLog, WantedInSync};
 use crate::metadata::image::Listener;
 use crate::metadata::log_comparison::{LogEnd, ReportedEnd, WatermarkRecord};
 use crate::metadata::obstacles::{BrokerObstacles, Obstacle};
@@ -23,7 +23,7 @@ use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestEnvelope {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 15")]
+    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15")]
     ask: Option<Ask>,
 }
 
@@ -49,8 +49,50 @@ enum Ask {
     GiveUpLogs(LeadersAsk),
     #[prost(message, tag = "10")]
     RemoteBatch(RemoteBatchAsk),
+    #[prost(message, tag = "14")]
+    ShortenedLogs(ShortenedLogsAsk),
     #[prost(message, tag = "15")]
     LeadersLack(LeadersAsk),
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ShortenedLogsAsk {
+    #[prost(int64, tag = "1")]
+    broker_epoch: i64,
+    #[prost(message, repeated, tag = "2")]
+    logs: Vec<ShortenedLogAsk>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ShortenedLogAsk {
+    #[prost(message, optional, tag = "1")]
+    log: Option<LogRecord>,
+    #[prost(int32, tag = "2")]
+    leader_epoch: i32,
+    #[prost(bool, tag = "3")]
+    is_whole: bool,
+    #[prost(message, optional, tag = "4")]
+    stored: Option<WatermarkRecord>,
+}
+
+impl ShortenedLogAsk {
+    fn of(shortened: &ShortenedLog) -> Self {
+        Self {
+            log: Some(log_record(&shortened.log)),
+            leader_epoch: shortened.leader_epoch.0,
+            is_whole: shortened.is_whole,
+            stored: shortened.stored.map(WatermarkRecord::of),
+        }
+    }
+
+    fn to_shortened(&self) -> Result<ShortenedLog, NotARequest> {
+        Ok(ShortenedLog {
+            log: named_log(self.log.as_ref())?,
+            leader_epoch: LeaderEpoch(self.leader_epoch),
+            is_whole: self.is_whole,
+            stored: self.stored.map(WatermarkRecord::to_watermark),
+        })
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -353,6 +395,10 @@ impl From<&Request> for RequestEnvelope {
                 };
                 Ask::LogEnds(LogEndsAsk { broker_epoch: broker_epoch.0, ends: ends.iter().map(one).collect() })
             }
+            Request::ShortenedLogs { broker_epoch, logs } => Ask::ShortenedLogs(ShortenedLogsAsk {
+                broker_epoch: broker_epoch.0,
+                logs: logs.iter().map(ShortenedLogAsk::of).collect(),
+            }),
             Request::Remote(commit) => Ask::Remote(commit.into()),
             Request::RemoteBatch(commits) => {
                 Ask::RemoteBatch(RemoteBatchAsk { commits: commits.iter().map(RemoteRecord::from).collect() })
@@ -389,6 +435,10 @@ impl TryFrom<RequestEnvelope> for Request {
                 seq: asked.seq,
                 partitions: asked.partitions.into_iter().map(WantedInSync::try_from).collect::<Result<_, _>>()?,
             }),
+            Ask::ShortenedLogs(asked) => Request::ShortenedLogs {
+                broker_epoch: Offset(asked.broker_epoch),
+                logs: asked.logs.iter().map(ShortenedLogAsk::to_shortened).collect::<Result<_, _>>()?,
+            },
             Ask::LeadersLack(asked) => Request::LeadersLack(asked.epochs()?),
             Ask::GiveUpLogs(asked) => Request::GiveUpLogs(asked.epochs()?),
             Ask::LogEnds(asked) => {

@@ -1,5 +1,7 @@
 //! Scripted runs of three nodes, each with a data directory and two further disks. The rules of all runs check the records.
 
+mod lost_caches;
+
 use super::Layout;
 use crate::clients::connection::Client;
 use crate::disk::SimDisk;

@@ -353,6 +353,7 @@ impl Node {
             Request::Register(_)
             | Request::AlterPartitions(_)
             | Request::AllocateProducerIds { .. }
+            | Request::ShortenedLogs { .. }
             | Request::LeadersLack(_)
             | Request::GiveUpLogs(_) => {
                 let proposal = self.proposal(from, request, reply);

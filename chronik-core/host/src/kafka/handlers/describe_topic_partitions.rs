@@ -81,6 +81,7 @@ fn unknown(name: Str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
 /// Partitions carry no errors. A leader that the client cannot reach is −1.
 fn partition(call: &Call, image: &Image, log: LogId, state: &Partition) -> DescribeTopicPartitionsResponsePartition {
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+    let state = nodes::shown_state(call, log, state);
     let leader = state.leader.and_then(|leader| image.broker(leader));
     let reachable = leader.filter(|leader| nodes::is_reachable(call, leader));
     DescribeTopicPartitionsResponsePartition {

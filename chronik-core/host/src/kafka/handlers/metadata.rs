@@ -176,6 +176,7 @@ fn describe(topic: &Arc<Topic>, image: &Image, call: &Call, with_operations: boo
 
 /// The leader is reported only if the client can reach it.
 fn describe_partition(log: LogId, partition: &Partition, image: &Image, call: &Call) -> MetadataResponsePartition {
+    let partition = nodes::shown_state(call, log, partition);
     let leader = partition.leader.and_then(|leader| image.broker(leader));
     let reachable = leader.filter(|leader| nodes::is_reachable(call, leader));
     // Version 0 lists only replicas that the client can reach, and reports an error if some are missing.

@@ -37,6 +37,8 @@ pub(super) enum Opening {
     Replace,
     /// The log has failed in this process and is reopened.
     Reopen(Reopen),
+    /// The log lacks committed records, and the controller knows that.
+    Shortened,
 }
 
 /// An open log with its recovered state.
@@ -68,6 +70,10 @@ pub(super) async fn open_log(
     let found = match how {
         Opening::Replace => None,
         Opening::Reopen(reopen) => return reopen.open(&engines, wanted, now).await,
+        Opening::Shortened => {
+            let opened = open_existing(&engines, wanted, now).await?;
+            return if opened.recovered.is_damaged() { follow_from_end(&engines, opened).await } else { Ok(opened) };
+        }
         Opening::Existing => Some(match kept {
             Some(kept) => kept.open(&engines, wanted.clone(), now).await,
             None => open_existing(&engines, wanted.clone(), now).await,

@@ -64,6 +64,7 @@ impl PartitionTable {
         LogFacts {
             refused,
             refusals,
+            shortened: self.unreportable_losses(),
             strays: strays.collect(),
             plugins: plugins.into_values().collect(),
             unmaintained: self.totals().failures.lasting(self.runtime().monotonic()),

@@ -42,7 +42,7 @@ const EPOCHS_PAUSE: Duration = Duration::from_secs(3);
 pub struct Retries {
     at: BTreeMap<LogId, (Monotonic, Backoff)>,
     /// Logs that were reopened without records that other replicas rely on.
-    lacking: BTreeSet<LogId>,
+    pub(super) lacking: BTreeSet<LogId>,
     /// Logs whose engine or disk was missing at the start, with the engine's name. The registration has not reported whether they are lost.
     unreported: BTreeMap<LogId, String>,
     /// Only copies that have failed, and whose logs cannot be opened again until an operator acts.
@@ -241,14 +241,18 @@ impl PartitionTable {
     fn opening(&self, id: LogId) -> Option<(Assignment, Opening)> {
         let wanted = lock(&self.wanted).get(&id).cloned()?;
         let is_replaced = self.is_replaced(&wanted);
+        let is_loss_known = self.is_loss_known(&wanted);
         let Some(open) = self.get(id.topic, id.partition) else {
+            if is_loss_known && !is_replaced {
+                return Some((wanted, Opening::Shortened));
+            }
             let is_permanent = lock(&self.unopened).get(&id)?.is_some();
             return (!is_permanent || is_replaced).then_some((wanted, Opening::Existing));
         };
         if !open.has_failed() || open.is_closed() {
             return None;
         }
-        let others = match (wanted.is_only_copy, is_replaced) {
+        let others = match (wanted.is_only_copy, is_replaced || is_loss_known) {
             (true, _) => Others::None,
             (false, true) => Others::Replace,
             (false, false) => Others::DependOnIt,

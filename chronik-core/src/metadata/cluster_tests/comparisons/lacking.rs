@@ -1,6 +1,7 @@
 //! Elections with replicas that know that they lack committed records.
 
 use super::*;
+use crate::metadata::controller::{ShortenedLog, note_shortened_logs};
 use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use crate::metadata::records::FeatureLevelRecord;
 use crate::partition::watermark::StoredWatermark;
@@ -339,5 +340,45 @@ fn no_reported_value_leaves_a_partition_without_a_leader_when_all_nodes_run() {
         }
         story.cluster.unfence(&[1, 2, 3]);
         assert!(story.answer(&ends, 2).is_some(), "seed {seed}: {:?}", story.state());
+    }
+}
+
+/// The log of node 1 has gone offline, and then node 2 has crashed and returned. Node 3 was behind.
+fn with_offline_log(configs: &[(&str, &str)]) -> (Story, ShortenedLog) {
+    let (mut cluster, log) = finalized(configs);
+    cluster.fence(&[3]);
+    let verdict = Verdict { offline: vec![(cluster.at(1), vec![log])], ..Verdict::default() };
+    cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    cluster.fence(&[2]);
+    cluster.up(2, CRASHED);
+    let leader_epoch = cluster.state(log).leader_epoch;
+    let story = Story { cluster, log, comparisons: Comparisons::new(TIMEOUT), now: START };
+    (story, ShortenedLog { log, leader_epoch, is_whole: false, stored: Some(STORED) })
+}
+
+#[test]
+fn a_running_broker_that_reports_a_shortened_log_is_no_longer_waited_for() {
+    let (Story { mut cluster, log, .. }, shortened) =
+        with_offline_log(&[("min.insync.replicas", "2"), ("chronik.durability", "replicated")]);
+    assert_eq!((cluster.state(log).leader, &cluster.state(log).elr), (None, &vec![NodeId(1)]));
+    let (node, epoch) = cluster.at(1);
+    let report = |epoch, shortened| note_shortened_logs(&cluster.image, node, epoch, &[shortened]).records;
+    assert_eq!(report(epoch + 1, shortened), [], "another process has sent it");
+    assert_eq!(report(epoch, ShortenedLog { leader_epoch: LeaderEpoch(0), ..shortened }), [], "it is late");
+    cluster.carry_out(note_shortened_logs(&cluster.image, node, epoch, &[shortened]));
+    let is = cluster.state(log);
+    assert_eq!((is.leader, is.unclean_epoch), (Some(NodeId(2)), Some(is.leader_epoch)));
+    assert!(is.elr.is_empty());
+}
+
+#[test]
+fn the_other_eligible_log_must_reach_the_watermark_of_a_shortened_one() {
+    for (end, is_clean) in [(100, true), (99, false)] {
+        let (mut story, shortened) = with_offline_log(MIN_2);
+        let (node, epoch) = story.cluster.at(1);
+        story.cluster.carry_out(note_shortened_logs(&story.cluster.image, node, epoch, &[shortened]));
+        assert_eq!(story.state().leader, None);
+        assert_eq!(story.answer(&[(2, 0, end)], 20), Some(2));
+        assert_eq!(story.state().unclean_epoch.is_none(), is_clean, "{end}");
     }
 }

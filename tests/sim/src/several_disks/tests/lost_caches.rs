@@ -1,0 +1,75 @@
+//! A disk returns to its running node without the records that it had not synced.
+
+use super::*;
+use chronik_core::metadata::controller::{AlterOp, AlterResource, ResourceAlteration, SuperUsers};
+use chronik_core::metadata::features::RELEASE_0_4;
+
+const OTHER: NodeId = OTHERS[0];
+
+fn never_refill(scenario: &mut Scenario) {
+    scenario.node.several_disks.refill_after = Millis(3_600_000);
+}
+
+impl Script {
+    /// Pulls the disk of a partition that needs both its replicas, and does not sync its records. [`OTHER`] then leads.
+    async fn lose_cache(&self) -> LogId {
+        let log = self.create_on(0, "unsynced", &[NODE, OTHER]).await;
+        let resource = AlterResource { kind: 2, name: "unsynced".into() };
+        let configs = vec![("chronik.durability".into(), AlterOp::Set(Some("replicated".into())))];
+        let change = [ResourceAlteration { resource, configs }];
+        let node = self.simulation.controller().expect("all nodes run");
+        self.simulation.decide(&node, move |image| controller::alter_configs(image, &change, SuperUsers::Any), drop);
+        self.until("the topic is not synced", || self.state(log).unsynced).await;
+        let lacks_sync = || {
+            let state = self.simulation.node(NODE)?.broker()?.partitions.get(log.topic, 0)?.log().state();
+            Some(state.durable_end < state.end)
+        };
+        while lacks_sync() != Some(true) {
+            self.write(log, 1).await;
+        }
+        self.simulation.mount_point(NODE, 0).pull(|disk| disk.if_power_cut(None));
+        self.until("the replica is eligible", || self.state(log).elr == [NODE]).await;
+        log
+    }
+
+    fn shortened(&self) -> Vec<String> {
+        let broker = self.simulation.node(NODE).and_then(|node| node.broker());
+        broker.map(|broker| broker.partitions.facts().shortened).unwrap_or_default()
+    }
+}
+
+#[test]
+fn the_replica_rejoins_and_a_crashed_one_leads() {
+    for has_other_crashed in [false, true] {
+        run_with(never_refill, async move |script| {
+            let log = script.lose_cache().await;
+            if has_other_crashed {
+                script.simulation.end(OTHER, false, false, false);
+                script.until("there is no leader", || script.state(log).leader.is_none()).await;
+                script.simulation.start(OTHER);
+            }
+            script.simulation.mount_point(NODE, 0).put_back();
+            script.until_in_sync(log).await;
+            assert_eq!(script.state(log).leader, Some(OTHER));
+            script.write(log, 1).await;
+        });
+    }
+}
+
+#[test]
+fn before_the_upgrade_is_finalized_the_loss_is_named_until_a_restart() {
+    let set_up = |scenario: &mut Scenario| {
+        never_refill(scenario);
+        scenario.node.release_max = Some(RELEASE_0_4);
+    };
+    run_with(set_up, async |script| {
+        let log = script.lose_cache().await;
+        script.simulation.mount_point(NODE, 0).put_back();
+        script.until("the loss is named", || script.shortened() == ["unsynced-0"]).await;
+        script.sleep(Duration::from_secs(2)).await;
+        assert_eq!(script.state(log).elr, [NODE]);
+        script.restart().await;
+        script.until_in_sync(log).await;
+        assert!(script.shortened().is_empty());
+    });
+}

@@ -25,7 +25,7 @@ use chronik_storage_segment::disk::HostDisk;
 use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError, SyncFilesystem, SyncPolicy};
 use std::net::{IpAddr, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The directory of the segment engine in the data directory.
@@ -58,15 +58,22 @@ fn segment_engine_with(
 ) -> Result<SegmentEngine, StartError> {
     match purpose {
         Purpose::Serve => {
-            let threads = adapt(ThreadPools::new(options.read_threads, options.sync.threads))
-                .reporting_with(|report| complete_together(report, |task| Box::pin(in_place::scope(task))));
-            let engine = SegmentEngine::start_with(threads, directory.clone(), options)?;
-            for warning in engine.start_warnings() {
-                tracing::warn!(directory = %directory.display(), "{warning}");
-            }
+            let engine = SegmentEngine::start_with(adapt(segment_threads(&options)), directory.clone(), options)?;
+            log_start_warnings(&engine, &directory);
             Ok(engine)
         }
         Purpose::Trial => SegmentEngine::try_out(directory, options),
+    }
+}
+
+fn segment_threads(options: &SegmentOptions) -> ThreadPools {
+    ThreadPools::new(options.read_threads, options.sync.threads)
+        .reporting_with(|report| complete_together(report, |task| Box::pin(in_place::scope(task))))
+}
+
+fn log_start_warnings(engine: &SegmentEngine, directory: &Path) {
+    for warning in engine.start_warnings() {
+        tracing::warn!(directory = %directory.display(), "{warning}");
     }
 }
 

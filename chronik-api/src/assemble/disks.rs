@@ -4,23 +4,21 @@ mod names;
 
 pub(crate) use names::{forget_mistaken_disk, without_second_names};
 
-use super::notes::{NoteFiles, replace};
-use super::{LOGS_DIRECTORY, Purpose, engines_on_disks, segment_engine_with, segment_options};
+use super::notes::NoteFiles;
+use super::{LOGS_DIRECTORY, engines_on_disks, log_start_warnings, segment_options, segment_threads};
 use crate::config::Config;
 use chronik_core::causes::with_causes;
-use chronik_core::disks::DiskState;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Refused;
 use chronik_core::wal::WalEngine;
 use chronik_host::engines::disks::past;
-use chronik_host::engines::disks::{self, Directory, Examined, IDENTITY_FILE, Setup};
+use chronik_host::engines::disks::{self, Directory, Examined, Folder, IDENTITY_FILE, Setup};
 use chronik_host::engines::notes::{self, Content, DISK_COUNTERS, DISKS, MARKED_LOGS};
 use chronik_host::metadata::METADATA_LOG;
 use chronik_host::metadata::settings::absolute;
 use chronik_host::runtime::lock;
-use chronik_storage_segment::SegmentOptions;
-use chronik_storage_segment::disk::HostDisk;
-use chronik_storage_segment::threads::ThreadPools;
+use chronik_storage_segment::disk::{self, Disk, Durable, HostDisk};
+use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -29,6 +27,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+#[derive(Clone)]
 struct HostDirectory {
     path: String,
     /// The directory of the engine.
@@ -36,7 +35,12 @@ struct HostDirectory {
     options: SegmentOptions,
     engines: usize,
     /// The logs that had files at the last stop. Taken by the first start of the engine.
-    marked: Mutex<Option<Arc<[String]>>>,
+    marked: Arc<Mutex<Option<Arc<[String]>>>>,
+}
+
+struct HostFolder {
+    directory: HostDirectory,
+    disk: HostDisk,
 }
 
 /// The results of a job for each disk. Each runs on a thread of its own, and has no result if it takes longer than `limit`.
@@ -76,17 +80,29 @@ impl Directory for HostDirectory {
         }
     }
 
-    fn write_identity(&self, content: &[u8]) -> io::Result<()> {
-        replace(&self.logs.join(IDENTITY_FILE), content)
+    fn open(&self) -> io::Result<Box<dyn Folder>> {
+        Ok(Box::new(HostFolder { directory: self.clone(), disk: HostDisk::pin(self.logs.clone())? }))
     }
 
-    fn create(&self) -> io::Result<()> {
+    fn create(&self) -> io::Result<Box<dyn Folder>> {
+        let top = match HostDisk::pin(PathBuf::from(&self.path)) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => {
+                create_durably(Path::new(&self.path))?;
+                HostDisk::pin(PathBuf::from(&self.path))?
+            }
+            pinned => pinned?,
+        };
         if HostDisk::is_in_use(&self.logs) {
             return Err(io::Error::other("this node uses it under another name, or another process uses it"));
         }
-        let missing = Vec::from_iter(self.logs.ancestors().take_while(|directory| !directory.is_dir()));
-        fs::create_dir_all(&self.logs)?;
-        missing.into_iter().filter_map(Path::parent).try_for_each(|parent| File::open(parent)?.sync_all())
+        match top.create_dir(Path::new(LOGS_DIRECTORY)) {
+            Err(why) if why.kind() == io::ErrorKind::AlreadyExists => {}
+            created => created?,
+        }
+        let folder = self.open()?;
+        // This also fails if the folder is on a disk that was mounted meanwhile.
+        top.sync_dir(Path::new(""))?;
+        Ok(folder)
     }
 
     fn folders(&self) -> io::Result<Vec<String>> {
@@ -111,21 +127,32 @@ impl Directory for HostDirectory {
     fn volume(&self) -> Option<u64> {
         fs::metadata(&self.logs).ok().map(|metadata| metadata.dev())
     }
+}
 
-    fn start_engine(&self) -> Result<Arc<dyn WalEngine>, String> {
-        // The engine would create the directory on an empty mount point.
-        if !self.logs.is_dir() {
-            return Err(DiskState::Absent.meaning().into());
+fn create_durably(directory: &Path) -> io::Result<()> {
+    let missing = Vec::from_iter(directory.ancestors().take_while(|directory| !directory.is_dir()));
+    fs::create_dir_all(directory)?;
+    missing.into_iter().filter_map(Path::parent).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+impl Folder for HostFolder {
+    fn write_identity(&self, content: &[u8]) -> io::Result<()> {
+        disk::replace(&self.disk, Path::new(""), IDENTITY_FILE, content, Durable::Now)
+    }
+
+    fn start_engine(self: Box<Self>) -> Result<Arc<dyn WalEngine>, String> {
+        let Self { directory, disk } = *self;
+        let marked = lock(&directory.marked).take();
+        for log in marked.iter().flat_map(|marked| marked.iter()) {
+            if disk.remove_dir(Path::new(log)).is_ok() {
+                super::notes::report_emptied(&directory.logs.join(log));
+            }
         }
-        let marked = lock(&self.marked).take();
-        marked
-            .iter()
-            .flat_map(|marked| marked.iter())
-            .for_each(|log| super::notes::remove_if_empty(&self.logs.join(log)));
         // A write that hangs must not stop a task that also serves other disks.
-        let threads = |all: ThreadPools| all.one_of(self.engines).sparing_callers();
-        let engine = segment_engine_with(threads, self.logs.clone(), self.options.clone(), Purpose::Serve);
-        Ok(Arc::new(engine.map_err(|why| with_causes(&why))?))
+        let threads = segment_threads(&directory.options).one_of(directory.engines).sparing_callers();
+        let engine = SegmentEngine::start_on(threads, disk, directory.options).map_err(|why| with_causes(&why))?;
+        log_start_warnings(&engine, &directory.logs);
+        Ok(Arc::new(engine))
     }
 }
 
@@ -136,7 +163,7 @@ fn directories(config: &Config, marked: Option<Arc<[String]>>) -> Vec<Arc<dyn Di
             logs: path.join(LOGS_DIRECTORY),
             options: segment_options(config),
             engines: engines_on_disks(config),
-            marked: Mutex::new(marked.clone()),
+            marked: Arc::new(Mutex::new(marked.clone())),
         })
     };
     config.further_disks().into_iter().map(directory).collect()
@@ -187,6 +214,12 @@ pub(crate) fn have_logs(config: &Config) -> Result<bool, String> {
         Some(has_replicas) => Ok(has_replicas),
         None => Ok(examine(config).map_err(|why| why.to_string())?.iter().any(|disk| !disk.logs.is_empty())),
     }
+}
+
+/// Whether each disk answers a read soon. Otherwise [`examine`] may never return.
+pub(crate) fn all_answer(config: &Config) -> bool {
+    let found = on_each(directories(config, None), short_limit(config), |directory| past::look(&*directory));
+    found.iter().all(Option::is_some)
 }
 
 /// What a start would find. It blocks, writes nothing and takes no lock. The error says why the start would be refused.

@@ -42,10 +42,14 @@ fn sync_directory_of(path: &Path) -> io::Result<()> {
 }
 
 /// Removes the directory of a log that has had files.
-pub(super) fn remove_if_empty(directory: &Path) {
+fn remove_if_empty(directory: &Path) {
     if fs::remove_dir(directory).is_ok() {
-        tracing::error!(log = %directory.display(), "all files of a log are missing");
+        report_emptied(directory);
     }
+}
+
+pub(super) fn report_emptied(directory: &Path) {
+    tracing::error!(log = %directory.display(), "all files of a log are missing");
 }
 
 /// The directory of the files.

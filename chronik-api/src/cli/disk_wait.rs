@@ -1,6 +1,6 @@
 //! `chronik serve --wait-for-disks`: gives the system time to mount the disks of a node when the machine starts.
 
-use crate::assemble::disks::examine;
+use crate::assemble::disks::{all_answer, examine};
 use crate::config::Config;
 use chronik_core::disks::DiskState;
 use chronik_core::problems::Remedy;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Returns when no disk that the node has used is absent, including that of the data directory of a single broker, or after
-/// `limit`. The start reports all other faults of disks.
+/// `limit`. A disk that hangs ends the wait. The start reports all faults of disks.
 pub(super) fn wait(config: &Config, limit: Duration) {
     if config.further_disks().is_empty() {
         return;
@@ -38,6 +38,9 @@ pub(super) fn wait(config: &Config, limit: Duration) {
 }
 
 fn first_absent(config: &Config) -> Option<String> {
+    if !all_answer(config) {
+        return None;
+    }
     let absent = match examine(config) {
         Ok(disks) => disks.into_iter().find(|disk| disk.state == DiskState::Absent)?.path,
         Err(refused) if refused.remedies.contains(&Remedy::MountDataDirectory) => config.node.data_dir.clone(),

@@ -46,6 +46,15 @@ pub enum StartError {
     Io { dir: PathBuf, source: Cause },
 }
 
+impl StartError {
+    fn of(dir: &Path, error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::WouldBlock => Self::InUse { dir: dir.to_owned() },
+            _ => Self::Io { dir: dir.to_owned(), source: Cause::new(error) },
+        }
+    }
+}
+
 /// Logs in segment files under one directory.
 pub struct SegmentEngine {
     engine: Arc<Engine>,
@@ -89,16 +98,22 @@ impl SegmentEngine {
     /// Like [`Self::start`], with thread pools that the caller provides.
     pub fn start_with(threads: ThreadPools, dir: PathBuf, options: SegmentOptions) -> Result<Self, StartError> {
         options.validate()?;
-        let failed = |error: io::Error| match error.kind() {
-            io::ErrorKind::WouldBlock => StartError::InUse { dir: dir.clone() },
-            _ => StartError::Io { dir: dir.clone(), source: Cause::new(error) },
-        };
+        let failed = |error| StartError::of(&dir, error);
         let mut disk = HostDisk::take(dir.clone()).map_err(failed)?;
         // The process outlives such a disk, so another one may be mounted at its path.
         if threads.spares_callers() {
             disk = disk.pinned().map_err(failed)?;
         }
         Self::over(Arc::new(disk), Arc::new(threads), options).map_err(failed)
+    }
+
+    /// Like [`Self::start_with`], in a directory from [`HostDisk::pin`].
+    #[doc(hidden)]
+    pub fn start_on(threads: ThreadPools, disk: HostDisk, options: SegmentOptions) -> Result<Self, StartError> {
+        options.validate()?;
+        let dir = disk.root().to_owned();
+        let engine = disk.locked().and_then(|disk| Self::over(Arc::new(disk), Arc::new(threads), options));
+        engine.map_err(|error| StartError::of(&dir, error))
     }
 
     /// Like [`Self::start`], without changing anything in the directory: all changes stay in memory. Another process may

@@ -6,6 +6,7 @@ mod absent_nodes;
 mod clients;
 mod data_directory;
 mod disks;
+mod hanging_disks;
 mod internal_topics;
 mod inventory;
 // They load a library into the processes, or change their limits.

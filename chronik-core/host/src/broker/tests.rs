@@ -2,6 +2,7 @@
 
 mod disks;
 mod disks_kept;
+mod disks_late;
 mod mounts;
 
 use super::*;
@@ -35,6 +36,8 @@ struct Cluster {
     home: tempfile::TempDir,
     failures: Arc<Failures>,
     starts: u8,
+    /// For the next start with several disks.
+    stall: Option<Arc<mounts::Stall>>,
 }
 
 impl Cluster {
@@ -45,7 +48,7 @@ impl Cluster {
     fn with_id(id: u8, replicas: &[i32]) -> Self {
         let image = Image::empty(ClusterDefaults::default());
         let home = tempfile::tempdir().expect("a directory");
-        let mut cluster = Self { image, home, failures: Arc::default(), starts: 0 };
+        let mut cluster = Self { image, home, failures: Arc::default(), starts: 0, stall: None };
         cluster.apply(controller::bootstrap(&cluster.image, FirstStart { cluster_id: [id; 16] }).records);
         [1, 2].into_iter().for_each(|node| cluster.register(NodeId(node)));
         let assignments = (0..2).map(|number| (number, replicas.iter().copied().map(NodeId).collect())).collect();

@@ -1,16 +1,16 @@
 //! [`Disk`] on the file system of the operating system.
 
 use super::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, Wait, platform};
-use rustix::fs::FlockOperation;
+use rustix::fs::{AtFlags, CWD, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::SystemTime;
 
 /// Maximum number of slices of one `pwritev` call. POSIX allows systems to differ; Linux and macOS have this value.
@@ -19,7 +19,11 @@ const IOV_MAX: usize = 1024;
 /// Name of the file whose lock shows that a process uses the directory.
 const LOCK_FILE: &str = "LOCK";
 
-/// The files under one directory. This process has exclusive use of the directory while this value exists.
+/// The permissions of new files and directories, before the umask.
+const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
+const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o777);
+
+/// The files under one directory. After [`Self::take`], this process has exclusive use of the directory while this value exists.
 #[derive(Debug)]
 pub struct HostDisk {
     root: PathBuf,
@@ -27,7 +31,7 @@ pub struct HostDisk {
     held: Mutex<Option<Arc<Held>>>,
     owns_filesystem: bool,
     sync_filesystem_reports_errors: bool,
-    /// The device and the inode of the directory. See [`Self::pinned`].
+    /// The device and the inode of the directory. See [`Self::pin`].
     pinned_to: Option<(u64, u64)>,
 }
 
@@ -36,7 +40,7 @@ struct Held {
     /// Open since before the first write, because the kernel reports a failed writeback of the file system only to
     /// descriptors that were open when it happened.
     root_dir: File,
-    lock: File,
+    lock: OnceLock<File>,
 }
 
 impl HostDisk {
@@ -50,13 +54,33 @@ impl HostDisk {
             let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
             File::open(parent)?.sync_all()?;
         }
-        let lock = OpenOptions::new().create(true).truncate(false).write(true).open(root.join(LOCK_FILE))?;
+        Self::unlocked(root)?.locked()
+    }
+
+    /// Opens an existing directory without locking it. Another disk may later be mounted at its path, or none. All calls with a
+    /// path then fail, and one that has already begun changes only this directory.
+    #[doc(hidden)]
+    pub fn pin(root: PathBuf) -> io::Result<Self> {
+        Self::unlocked(root)?.pinned()
+    }
+
+    fn unlocked(root: PathBuf) -> io::Result<Self> {
+        let held = Mutex::new(Some(Arc::new(Held { root_dir: File::open(&root)?, lock: OnceLock::new() })));
+        Ok(Self { root, held, owns_filesystem: false, sync_filesystem_reports_errors: false, pinned_to: None })
+    }
+
+    /// Takes the lock, and finds out what the file system offers to an engine.
+    pub(crate) fn locked(self) -> io::Result<Self> {
+        let lock = self.open_file(Path::new(LOCK_FILE), OFlags::WRONLY | OFlags::CREATE)?;
         rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
-        let root_dir = File::open(&root)?;
-        let owns_filesystem = platform::is_own_filesystem(&root);
-        let sync_filesystem_reports_errors = platform::can_sync_filesystem(&root);
-        let held = Mutex::new(Some(Arc::new(Held { root_dir, lock })));
-        Ok(Self { root, held, owns_filesystem, sync_filesystem_reports_errors, pinned_to: None })
+        self.held()?.lock.get_or_init(|| lock);
+        let owns_filesystem = platform::is_own_filesystem(&self.root);
+        let sync_filesystem_reports_errors = platform::can_sync_filesystem(&self.root);
+        Ok(Self { owns_filesystem, sync_filesystem_reports_errors, ..self })
+    }
+
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
     }
 
     fn held(&self) -> io::Result<Arc<Held>> {
@@ -76,13 +100,35 @@ impl HostDisk {
         platform::filesystem_device(directory).or_else(|| Some(fs::metadata(directory).ok()?.dev()))
     }
 
-    /// Lets all calls with a path fail once the directory's path leads elsewhere. Another disk may be mounted there, or none.
+    /// See [`Self::pin`].
     pub(crate) fn pinned(self) -> io::Result<Self> {
         let directory = self.held()?.root_dir.metadata()?;
         Ok(Self { pinned_to: Some((directory.dev(), directory.ino())), ..self })
     }
 
+    /// The path for a call that only reads.
     fn at(&self, path: &Path) -> io::Result<PathBuf> {
+        self.check_mounted()?;
+        Ok(self.root.join(path))
+    }
+
+    /// Makes a call that may change something. It gets a descriptor, and the path from that to the directory.
+    fn within<T>(&self, call: impl Fn(BorrowedFd<'_>, &Path) -> rustix::io::Result<T>) -> io::Result<T> {
+        if self.pinned_to.is_none() {
+            return Ok(rustix::io::retry_on_intr(|| call(CWD, &self.root))?);
+        }
+        self.check_mounted()?;
+        // The check may have hung while another disk was mounted, so the path is not used again.
+        let held = self.held()?;
+        Ok(rustix::io::retry_on_intr(|| call(held.root_dir.as_fd(), Path::new(".")))?)
+    }
+
+    fn open_file(&self, path: &Path, flags: OFlags) -> io::Result<File> {
+        let flags = flags | OFlags::CLOEXEC;
+        self.within(|start, root| rustix::fs::openat(start, root.join(path), flags, FILE_MODE)).map(File::from)
+    }
+
+    fn check_mounted(&self) -> io::Result<()> {
         if let Some(pinned_to) = self.pinned_to {
             let found = match fs::metadata(&self.root) {
                 Ok(directory) => Some((directory.dev(), directory.ino())),
@@ -93,23 +139,21 @@ impl HostDisk {
                 return Err(io::Error::other(format!("the disk of {} is no longer mounted", self.root.display())));
             }
         }
-        Ok(self.root.join(path))
+        Ok(())
     }
 }
 
 impl Disk for HostDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).open(self.at(path)?)?;
-        Ok(Arc::new(HostFile::new(file)))
+        Ok(Arc::new(HostFile::new(self.open_file(path, OFlags::RDWR)?)))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).create_new(true).open(self.at(path)?)?;
-        Ok(Arc::new(HostFile::new(file)))
+        Ok(Arc::new(HostFile::new(self.open_file(path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?)))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir(self.at(path)?)
+        self.within(|start, root| rustix::fs::mkdirat(start, root.join(path), DIRECTORY_MODE))
     }
 
     fn entries(&self, path: &Path) -> io::Result<Vec<DiskEntry>> {
@@ -130,19 +174,19 @@ impl Disk for HostDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(self.at(from)?, self.at(to)?)
+        self.within(|start, root| rustix::fs::renameat(start, root.join(from), start, root.join(to)))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(self.at(path)?)
+        self.within(|start, root| rustix::fs::unlinkat(start, root.join(path), AtFlags::empty()))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir(self.at(path)?)
+        self.within(|start, root| rustix::fs::unlinkat(start, root.join(path), AtFlags::REMOVEDIR))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(self.at(path)?)?.sync_all()
+        self.open_file(path, OFlags::RDONLY)?.sync_all()
     }
 
     fn sync_filesystem(&self) -> io::Result<()> {
@@ -169,8 +213,10 @@ impl Disk for HostDisk {
 
     fn release(&self) {
         let Ok(held) = self.held() else { return };
-        // Closing the file when the last log is dropped has the same effect.
-        let _ = rustix::fs::flock(&held.lock, FlockOperation::Unlock);
+        if let Some(lock) = held.lock.get() {
+            // Closing the file when the last log is dropped has the same effect.
+            let _ = rustix::fs::flock(lock, FlockOperation::Unlock);
+        }
         if self.pinned_to.is_some() {
             // Offline replicas keep their logs. Open files would keep the disk from being unmounted and mounted again.
             *self.held.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -273,5 +319,25 @@ impl DiskFile for HostFile {
 impl AsFd for HostFile {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.file.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_that_has_passed_the_check_changes_only_the_pinned_directory() {
+        let home = tempfile::tempdir().expect("a directory");
+        let (path, unmounted) = (home.path().join("logs"), home.path().join("unmounted"));
+        fs::create_dir(&path).expect("created");
+        let disk = HostDisk::pin(path.clone()).expect("it exists");
+        let late = disk.within(|start, root| {
+            fs::rename(&path, &unmounted).and_then(|()| fs::create_dir(&path)).expect("exchanged");
+            rustix::fs::mkdirat(start, root.join("late"), DIRECTORY_MODE)
+        });
+        late.expect("created");
+        assert!(unmounted.join("late").exists() && !path.join("late").exists());
+        assert!(disk.create_dir(Path::new("later")).is_err_and(|why| why.to_string().contains("no longer mounted")));
     }
 }

@@ -7,7 +7,7 @@ use crate::facts::Fact;
 use crate::rt::Lanes;
 use crate::single_faults::Setup;
 use chronik_core::wal::WalEngine;
-use chronik_host::engines::disks::{Directory, IDENTITY_FILE};
+use chronik_host::engines::disks::{Directory, Folder, IDENTITY_FILE};
 use chronik_host::runtime::lock;
 use chronik_storage_segment::disk::{self, Disk, Durable};
 use chronik_storage_segment::threads::{Job, Lane, Threads};
@@ -210,6 +210,7 @@ impl Threads for DiskLanes {
 }
 
 /// A mount point, for the host of one process.
+#[derive(Clone)]
 pub struct SimDirectory {
     pub index: usize,
     pub path: String,
@@ -257,13 +258,15 @@ impl Directory for SimDirectory {
         disk::read_small(&*disk, Path::new(IDENTITY_FILE), IDENTITY_BYTES_MAX)
     }
 
-    fn write_identity(&self, content: &[u8]) -> io::Result<()> {
-        disk::replace(&*self.changed("writes an identity")?, Path::new(""), IDENTITY_FILE, content, Durable::Now)
+    fn open(&self) -> io::Result<Box<dyn Folder>> {
+        self.lanes.point.content().mounted.ok_or(io::ErrorKind::NotFound)?;
+        Ok(Box::new(self.clone()))
     }
 
     /// The root of a simulated disk is its folder for logs, so there is nothing to create.
-    fn create(&self) -> io::Result<()> {
-        self.changed("creates a disk").map(drop).inspect_err(|_| self.report_wrong("creates a disk without a mount"))
+    fn create(&self) -> io::Result<Box<dyn Folder>> {
+        self.changed("creates a disk").inspect_err(|_| self.report_wrong("creates a disk without a mount"))?;
+        self.open()
     }
 
     fn folders(&self) -> io::Result<Vec<String>> {
@@ -276,8 +279,15 @@ impl Directory for SimDirectory {
         let content = self.lanes.point.content();
         content.mounted.map(|_| (content.mounts << 8) | self.index as u64)
     }
+}
 
-    fn start_engine(&self) -> Result<Arc<dyn WalEngine>, String> {
+/// A job runs at once or is kept back as a whole, so no disk is mounted between its calls.
+impl Folder for SimDirectory {
+    fn write_identity(&self, content: &[u8]) -> io::Result<()> {
+        disk::replace(&*self.changed("writes an identity")?, Path::new(""), IDENTITY_FILE, content, Durable::Now)
+    }
+
+    fn start_engine(self: Box<Self>) -> Result<Arc<dyn WalEngine>, String> {
         let disk = self.changed("starts an engine").map_err(|why| why.to_string())?;
         let engine = SegmentEngine::over(disk, self.lanes.clone(), self.options.clone());
         let inner: Arc<dyn WalEngine> = Arc::new(engine.map_err(|why| why.to_string())?);

@@ -14,10 +14,10 @@ use std::fs;
 use std::path::Path;
 
 const OTHER: LogId = LogId { topic: TOPIC, partition: 1 };
-const BOTH: &[&str] = &["a", "b"];
+pub(super) const BOTH: &[&str] = &["a", "b"];
 
 /// A running node with one record in [`LOG`].
-async fn running(replicas: &[i32]) -> (Cluster, Node) {
+pub(super) async fn running(replicas: &[i32]) -> (Cluster, Node) {
     let mut cluster = Cluster::new(replicas);
     let mut node = cluster.start_on(BOTH).await;
     if cluster.holders(LOG) == ["b"] {
@@ -30,7 +30,7 @@ async fn running(replicas: &[i32]) -> (Cluster, Node) {
     (cluster, node)
 }
 
-async fn stopped(replicas: &[i32]) -> Cluster {
+pub(super) async fn stopped(replicas: &[i32]) -> Cluster {
     let (cluster, node) = running(replicas).await;
     node.stop().await;
     cluster

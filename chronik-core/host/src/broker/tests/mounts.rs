@@ -1,7 +1,7 @@
 //! Node 1 with two further disks, `a` and `b`. They are folders, which a test renames to mount them.
 
 use super::*;
-use crate::engines::disks::{Directory, IDENTITY_FILE, Setup};
+use crate::engines::disks::{Directory, Folder, IDENTITY_FILE, Setup};
 use crate::engines::notes::Notes;
 use crate::partitions::disks::{DiskReport, Disks};
 use crate::partitions::table::reopening;
@@ -21,6 +21,29 @@ pub struct Mount {
     pub is_broken: AtomicBool,
     /// While this is set, it gets the jobs.
     pub hung: Mutex<Option<Vec<Job>>>,
+    /// Its jobs run on threads, and stop at this call.
+    stall: Option<Arc<Stall>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Call {
+    WriteIdentity,
+    StartEngine,
+}
+
+/// A call that returns when the test releases it.
+pub struct Stall {
+    pub disk: &'static str,
+    pub call: Call,
+    pub is_released: AtomicBool,
+}
+
+impl Stall {
+    fn wait_at(&self, call: Call) {
+        while call == self.call && !self.is_released.load(Ordering::Relaxed) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
 }
 
 impl Mount {
@@ -50,6 +73,7 @@ impl Directory for Mount {
     fn run(&self, job: Job) {
         match &mut *lock(&self.hung) {
             Some(jobs) => jobs.push(job),
+            None if self.stall.is_some() => drop(std::thread::spawn(job)),
             None => job(),
         }
     }
@@ -58,15 +82,15 @@ impl Directory for Mount {
         if_found(fs::read(self.logs().join(IDENTITY_FILE)))
     }
 
-    fn write_identity(&self, content: &[u8]) -> io::Result<()> {
-        if self.is_broken.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the disk is on fire"));
-        }
-        fs::write(self.logs().join(IDENTITY_FILE), content)
+    fn open(&self) -> io::Result<Box<dyn Folder>> {
+        fs::metadata(self.logs())?;
+        let is_broken = self.is_broken.load(Ordering::Relaxed);
+        Ok(Box::new(Logs { path: self.logs(), failures: self.failures.clone(), is_broken, stall: self.stall.clone() }))
     }
 
-    fn create(&self) -> io::Result<()> {
-        fs::create_dir_all(self.logs())
+    fn create(&self) -> io::Result<Box<dyn Folder>> {
+        fs::create_dir_all(self.logs())?;
+        self.open()
     }
 
     fn folders(&self) -> io::Result<Vec<String>> {
@@ -77,9 +101,27 @@ impl Directory for Mount {
     fn file_system(&self) -> Option<u64> {
         None
     }
+}
 
-    fn start_engine(&self) -> Result<Arc<dyn WalEngine>, String> {
-        engine(self.logs(), &self.failures)
+struct Logs {
+    path: PathBuf,
+    failures: Arc<Failures>,
+    is_broken: bool,
+    stall: Option<Arc<Stall>>,
+}
+
+impl Folder for Logs {
+    fn write_identity(&self, content: &[u8]) -> io::Result<()> {
+        self.stall.iter().for_each(|stall| stall.wait_at(Call::WriteIdentity));
+        if self.is_broken {
+            return Err(io::Error::other("the disk is on fire"));
+        }
+        fs::write(self.path.join(IDENTITY_FILE), content)
+    }
+
+    fn start_engine(self: Box<Self>) -> Result<Arc<dyn WalEngine>, String> {
+        self.stall.iter().for_each(|stall| stall.wait_at(Call::StartEngine));
+        engine(self.path, &self.failures)
     }
 }
 
@@ -141,6 +183,7 @@ impl Cluster {
             failures: self.failures.clone(),
             is_broken: AtomicBool::new(false),
             hung: Mutex::default(),
+            stall: self.stall.clone().filter(|stall| stall.disk == *disk),
         };
         let mounts = Vec::from_iter(disks.iter().filter(|disk| **disk != "data").map(mount).map(Arc::new));
         let mut engines = Engines::only("segment", engine(config.node.data_dir.join("logs"), &self.failures)?);

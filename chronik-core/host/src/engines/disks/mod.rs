@@ -8,11 +8,14 @@
 //!
 //! - `state`: what is known about the disks. `list`: the notes that store it.
 //! - `start`: the start and the stop of the node. `past`: the checks before the start.
-//! - `watch`: tests the disks, takes them offline, and takes them into use.
+//! - `watch`: tests the disks, takes them offline, and takes them into use. `replace`: puts a new disk in the place of one.
+//! - `jobs`: the calls to a directory, which may hang.
 //! - `replicas`: the disk of each replica, and the logs that a replica has left behind.
 
+mod jobs;
 mod list;
 pub mod past;
+mod replace;
 mod replicas;
 mod start;
 pub(crate) mod state;
@@ -40,14 +43,14 @@ pub const IDENTITY_FILE: &str = "disk.json";
 /// A configured path other than the data directory. Any disk may be mounted there, or none.
 pub trait Directory: Send + Sync {
     fn path(&self) -> &str;
-    /// Runs a job that may block for ever. The calls below are made in such jobs, one job at a time.
+    /// Runs a job that may block for ever. The calls below are made in such jobs.
     fn run(&self, job: Box<dyn FnOnce() + Send>);
     /// `None` if the file or its directory is missing.
     fn read_identity(&self) -> io::Result<Option<Vec<u8>>>;
-    /// Atomic, and durable on return. It creates no directory, so it fails on an empty mount point.
-    fn write_identity(&self, content: &[u8]) -> io::Result<()>;
+    /// Opens the directory of the engine. On an empty mount point, it returns [`io::ErrorKind::NotFound`].
+    fn open(&self) -> io::Result<Box<dyn Folder>>;
     /// Creates the directory of the engine. Durable on return. It fails if an engine uses the directory, under any name.
-    fn create(&self) -> io::Result<()>;
+    fn create(&self) -> io::Result<Box<dyn Folder>>;
     /// The names of the directories in that of the engine. Empty if that is missing.
     fn folders(&self) -> io::Result<Vec<String>>;
     /// Equal for two directories on one file system.
@@ -56,8 +59,16 @@ pub trait Directory: Send + Sync {
     fn volume(&self) -> Option<u64> {
         self.file_system()
     }
+}
+
+/// The directory of the engine, on the disk that was mounted when it was opened. It never changes another disk at that path.
+///
+/// Any call may return after its disk was replaced. So a job that writes opens this before its first other call.
+pub trait Folder {
+    /// Atomic, and durable on return.
+    fn write_identity(&self, content: &[u8]) -> io::Result<()>;
     /// Called each time that the disk is taken into use, after its last engine was closed.
-    fn start_engine(&self) -> Result<Arc<dyn WalEngine>, String>;
+    fn start_engine(self: Box<Self>) -> Result<Arc<dyn WalEngine>, String>;
 }
 
 /// The configured disks.
@@ -73,6 +84,8 @@ pub(super) struct DiskSet {
     directories: Vec<Arc<dyn Directory>>,
     /// One for each directory. Held while that is visited.
     turns: Vec<Arc<tokio::sync::Mutex<()>>>,
+    /// One for each directory.
+    jobs: Vec<Arc<jobs::Jobs>>,
     /// No other lock is taken while this one is held, and no disk is called.
     state: Mutex<State>,
     /// Held while the list, and while the counters are written.
@@ -95,6 +108,7 @@ impl Engines {
     pub fn set_disks(&mut self, setup: Setup) {
         self.disks = Some(DiskSet {
             turns: setup.directories.iter().map(|_| Arc::default()).collect(),
+            jobs: setup.directories.iter().map(|_| Arc::default()).collect(),
             state: Mutex::new(State::new(&setup, self.metadata.clone())),
             directories: setup.directories,
             writing_list: Default::default(),

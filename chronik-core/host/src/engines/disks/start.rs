@@ -11,11 +11,11 @@
 //! **Several logs and a lost list.** The marks then choose among the logs, and can choose a former one. So the node reports
 //! to the controller that the replica may lack records, unless it is the only copy. The other logs are set aside.
 
-use super::Directory;
 use super::list::{Entry, StoredCounters, StoredList};
 use super::replicas::is_of_replica;
 use super::state::{Disk, Move, ROUNDS_PER_TIMEOUT, START_TIMEOUTS, State};
-use super::watch::{log_of, look};
+use super::watch::{log_of, look, no_write_for};
+use super::{Directory, DiskSet};
 use crate::engines::Engines;
 use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
 use crate::runtime::{Runtime, lock};
@@ -35,6 +35,8 @@ use std::io;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The two notes, as they were read.
 pub(super) struct Recorded {
@@ -226,6 +228,29 @@ impl State {
     }
 }
 
+impl DiskSet {
+    /// Waits for the disks that have completed their test writes in the first `timeout` of the start. The other late ones hang.
+    async fn await_engines(&self, timeout: Duration) {
+        let mut starting = Vec::new();
+        for (row, turn) in self.turns.iter().enumerate().filter(|(_, turn)| turn.try_lock().is_err()) {
+            let mut state = lock(&self.state);
+            if self.jobs[row].is_starting_engine.load(Ordering::Relaxed) {
+                starting.push(turn.lock());
+            } else if state.online_at(row).is_none() {
+                match state.rows[row].verdict {
+                    Verdict::Own(number) => {
+                        state.disks.entry(number).and_modify(|disk| disk.failure = Some(no_write_for(timeout)));
+                    }
+                    Verdict::New => state.rows[row].found = Found::Unreadable(no_write_for(timeout)),
+                    Verdict::Offline(..) => {}
+                }
+                state.judge();
+            }
+        }
+        join_all(starting).await;
+    }
+}
+
 impl Engines {
     /// Takes the disks into use, unless that was done. Call it before the logs are opened, with metadata that names the cluster.
     pub(crate) async fn start_disks(
@@ -245,8 +270,10 @@ impl Engines {
         let _others_are_offline = runtime.timeout(timeout, self.in_each_directory(None, runtime)).await;
         let is_rebuilt = self.take_over(recorded, (node, image), storage, runtime)?;
         let may_add = image.feature_level(RELEASE) >= RELEASE_0_4;
-        let _others_join_later =
-            runtime.timeout(timeout * START_TIMEOUTS, self.in_each_directory(Some(may_add), runtime)).await;
+        if runtime.timeout(timeout, self.in_each_directory(Some(may_add), runtime)).await.is_err() {
+            let _others_join_later =
+                runtime.timeout(timeout * (START_TIMEOUTS - 1), disks.await_engines(timeout)).await;
+        }
 
         let engines: Vec<(Number, Option<Arc<dyn WalEngine>>)> =
             lock(&disks.state).disks.iter().map(|(number, disk)| (*number, disk.engine.clone())).collect();
@@ -310,7 +337,7 @@ impl Engines {
             let (engines, own_runtime) = (self.clone(), runtime.clone());
             visits.push(runtime.spawn_with_result(async move {
                 match (&engines.disks, may_add) {
-                    (Some(disks), None) => disks.look(row).await,
+                    (Some(disks), None) => _ = disks.look(row).await,
                     (_, may_add) => engines.take_into_use(row, may_add == Some(true), &own_runtime).await,
                 }
                 drop(turn);

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 /// Each disk is tested so often in `storage.disk_timeout_ms`.
 pub(crate) const ROUNDS_PER_TIMEOUT: u32 = 4;
-/// The node waits so many time-outs for the engine of a disk, which may read its journal. A later one still joins.
+/// The node waits so many time-outs for the engine of a disk that accepts writes. It may read its journal. A later one still joins.
 pub(super) const START_TIMEOUTS: u32 = 8;
 
 /// A disk that the node has.

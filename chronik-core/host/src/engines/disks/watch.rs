@@ -6,9 +6,10 @@
 //!
 //! The engine of an offline disk is abandoned, as if its process had crashed. A returning disk gets a new one.
 
+use super::jobs::NoResult;
 use super::list::{decode_identity, encode_identity};
 use super::state::{Disk, ROUNDS_PER_TIMEOUT, Row};
-use super::{Directory, DiskSet};
+use super::{Directory, DiskSet, Folder};
 use crate::engines::Engines;
 use crate::engines::paired_log::PairedLog;
 use crate::runtime::{Runtime, lock};
@@ -21,6 +22,7 @@ use chronik_core::wal::{Cause, Usage, Wal, WalError};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -61,8 +63,18 @@ pub(super) fn look(directory: &dyn Directory) -> Found {
     }
 }
 
+/// `None` if a shortage has prevented it.
+fn open(directory: &dyn Directory) -> Result<Option<Box<dyn Folder>>, String> {
+    match directory.open() {
+        Ok(folder) => Ok(Some(folder)),
+        Err(why) if why.kind() == io::ErrorKind::NotFound => Err(DiskState::Absent.meaning().into()),
+        Err(why) if is_shortage(&why) => Ok(None),
+        Err(why) => Err(format!("it cannot be read: {why}")),
+    }
+}
+
 /// Checks that the directory still has this disk, and raises its counter. Returns the counter, unless a shortage has prevented that.
-fn raise(directory: &dyn Directory, known: &Known, own: Identity) -> Result<Option<u64>, String> {
+fn raise(directory: &dyn Directory, folder: &dyn Folder, known: &Known, own: Identity) -> Result<Option<u64>, String> {
     let found = match directory.read_identity() {
         Ok(Some(bytes)) => decode_identity(bytes).ok_or(DiskState::Unidentified.meaning())?,
         Ok(None) => return Err(DiskState::Absent.meaning().into()),
@@ -76,11 +88,16 @@ fn raise(directory: &dyn Directory, known: &Known, own: Identity) -> Result<Opti
         return Err("it is newer than the data directory, which must be an older copy: restart the node".into());
     }
     let counter = known.next_counter(&found);
-    match encode_identity(Identity { counter, ..own }).and_then(|bytes| directory.write_identity(&bytes)) {
+    match encode_identity(Identity { counter, ..own }).and_then(|bytes| folder.write_identity(&bytes)) {
         Ok(()) => Ok(Some(counter)),
         Err(why) if is_shortage(&why) => Ok(None),
         Err(why) => Err(format!("it cannot be written: {why}")),
     }
+}
+
+/// Why a disk counts as hanging.
+pub(super) fn no_write_for(timeout: Duration) -> String {
+    format!("it has completed no write for {:.1} s", timeout.as_secs_f32())
 }
 
 fn set_aside(directory: &dyn Directory) -> Option<Vec<String>> {
@@ -90,18 +107,6 @@ fn set_aside(directory: &dyn Directory) -> Option<Vec<String>> {
 }
 
 impl DiskSet {
-    /// `None` if the job could not be run. The caller has the directory's turn.
-    async fn run<T: Send + 'static>(
-        &self,
-        row: usize,
-        job: impl FnOnce(&dyn Directory) -> T + Send + 'static,
-    ) -> Option<T> {
-        let (sender, receiver) = oneshot::channel();
-        let directory = self.directories[row].clone();
-        self.directories[row].run(Box::new(move || drop(sender.send(job(&*directory)))));
-        receiver.await.ok()
-    }
-
     /// What the node knows of a disk, and what that should store.
     fn expected(&self, number: Number) -> Option<(Known, Identity)> {
         let state = lock(&self.state);
@@ -111,11 +116,15 @@ impl DiskSet {
         Some((known, own))
     }
 
-    pub(super) async fn look(&self, row: usize) {
-        let Some(found) = self.run(row, look).await else { return };
+    /// Notes what the directory has, unless its disk has gone online meanwhile.
+    pub(super) async fn look(&self, row: usize) -> Result<(), NoResult> {
+        let found = self.run(row, look).await?;
         let mut state = lock(&self.state);
-        state.rows[row].found = found;
-        state.judge();
+        if state.online_at(row).is_none() {
+            state.rows[row].found = found;
+            state.judge();
+        }
+        Ok(())
     }
 
     /// Makes the directory a new disk, in the place of the one that is expected there.
@@ -124,15 +133,12 @@ impl DiskSet {
     /// |---|---|
     /// | 1. The directory gets an identity with a new id | A new path is new again. Another one is not used, as before |
     /// | 2. The list names it, and no longer the former disk | The disk is used. No log was put there before |
-    async fn add(&self, row: usize, runtime: &Runtime) -> Result<(), String> {
+    pub(super) async fn add(&self, row: usize, runtime: &Runtime) -> Result<(), String> {
         let (cluster, node) = lock(&self.state).owner.clone().ok_or("the node has not started")?;
         let identity = Identity { cluster, node, id: TopicId(runtime.identity()).to_string(), counter: 0 };
         let stored = identity.clone();
-        let write = move |directory: &dyn Directory| {
-            directory.create()?;
-            directory.write_identity(&encode_identity(stored)?)
-        };
-        let written = self.run(row, write).await.ok_or("no thread can be started")?;
+        let write = move |directory: &dyn Directory| directory.create()?.write_identity(&encode_identity(stored)?);
+        let written = self.run(row, write).await.map_err(|why| why.to_string())?;
         written.map_err(|why| format!("it cannot be written: {why}"))?;
         let mut state = lock(&self.state);
         if let Some(former) = state.rows[row].verdict.number().filter(|former| !state.is_online(*former)) {
@@ -258,10 +264,10 @@ impl Engines {
             );
             state.remove(number);
         }
-        let seconds = (state.round * ROUNDS_PER_TIMEOUT).as_secs_f32();
+        let timeout = state.round * ROUNDS_PER_TIMEOUT;
         drop(guard);
         for number in hung {
-            self.take_offline(number, format!("it has completed no write for {seconds:.1} s"), runtime);
+            self.take_offline(number, no_write_for(timeout), runtime);
         }
         has_changed
     }
@@ -275,8 +281,7 @@ impl Engines {
         };
         if let Some(number) = online {
             self.test(disks, row, number, runtime).await;
-        } else if !is_closing {
-            disks.look(row).await;
+        } else if !is_closing && disks.look(row).await.is_ok() {
             self.take_into_use(row, self.has_release(RELEASE_0_4), runtime).await;
         }
     }
@@ -286,14 +291,18 @@ impl Engines {
         let Ok(engine) = self.engine(&Place::Disk(number)) else { return };
         let mounted = lock(&disks.state).disks.get(&number).and_then(|disk| disk.volume);
         let test = move |directory: &dyn Directory| {
+            let folder = open(directory)?;
             // The engine still has its journal and its lock on the former mount.
             if mounted.zip(directory.volume()).is_some_and(|(before, now)| before != now) {
                 return Err("it was mounted again while it was in use".to_owned());
             }
-            let counter = raise(directory, &known, own)?;
+            let counter = match folder {
+                Some(folder) => raise(directory, &*folder, &known, own)?,
+                None => None,
+            };
             Ok((counter, engine.usage(), set_aside(directory)))
         };
-        let outcome: Option<Result<(Option<u64>, Usage, _), String>> = disks.run(row, test).await;
+        let outcome: Option<Result<(Option<u64>, Usage, _), String>> = disks.run(row, test).await.ok();
         match outcome {
             None => {}
             Some(Err(why)) => self.take_offline(number, why, runtime),
@@ -346,14 +355,18 @@ impl Engines {
         let Some((known, own)) = disks.expected(number) else { return Ok(()) };
         // No copy of a disk is newer than the one in use.
         let in_use = Found::Disk { identity: Identity { counter: u64::MAX, ..own.clone() }, has_logs: true };
+        let jobs = disks.jobs[row].clone();
         let start = move |directory: &dyn Directory| {
-            let counter = raise(directory, &known, own)?;
-            let engine = directory.start_engine()?;
+            let folder = open(directory)?.ok_or("the node lacks file descriptors or memory")?;
+            let counter = raise(directory, &*folder, &known, own)?;
+            jobs.is_starting_engine.store(true, Ordering::Relaxed);
+            let engine = folder.start_engine()?;
             let mount = (directory.file_system(), directory.volume());
             Ok::<_, String>((counter, engine.usage(), mount, set_aside(directory), engine))
         };
-        let started = disks.run(row, start).await.ok_or("no thread can be started")?;
-        let (counter, usage, (file_system, volume), folders, engine) = started?;
+        let started = disks.run(row, start).await;
+        disks.jobs[row].is_starting_engine.store(false, Ordering::Relaxed);
+        let (counter, usage, (file_system, volume), folders, engine) = started.map_err(|why| why.to_string())??;
         let logs = engine.list().await.map_err(|why| format!("its logs cannot be listed: {why}"));
         let named = {
             let mut guard = lock(&disks.state);
@@ -437,44 +450,5 @@ impl Engines {
             let _its_logs_have_failed = engine.close().await;
             drop(has_closed);
         });
-    }
-
-    /// Makes a directory a new disk, in the place of the offline disk that is `expected` there. The logs in it count as former ones.
-    pub(crate) async fn replace_disk(
-        &self,
-        row: usize,
-        expected: Option<Number>,
-        runtime: &Runtime,
-    ) -> Result<(), String> {
-        let Some(disks) = &self.disks else { return Ok(()) };
-        let limit = lock(&disks.state).round * ROUNDS_PER_TIMEOUT;
-        let Ok(_turn) = runtime.timeout(limit, disks.turns[row].lock()).await else {
-            return Err("a call to it still hangs. Restart the node with the new disk mounted, and repeat this".into());
-        };
-        disks.look(row).await;
-        {
-            let state = lock(&disks.state);
-            let (found, verdict) = (&state.rows[row].found, state.rows[row].verdict);
-            match (found, verdict) {
-                (_, Verdict::Own(_)) => {
-                    return Err(
-                        "it has a current disk of this node, which is used as soon as it works. To give up its logs, \
-                                move its folder `logs` away first"
-                            .into(),
-                    );
-                }
-                _ if verdict.number() != expected => {
-                    return Err("the mounts have just changed. Check them, and repeat this".into());
-                }
-                (Found::Unreadable(why), _) => return Err(format!("{why}. Mount a working disk there first")),
-                (Found::Disk { has_logs: true, .. }, Verdict::Offline(DiskState::Foreign, _)) => {
-                    return Err("it has logs of another node or cluster. Move its folder `logs` away first".into());
-                }
-                _ => {}
-            }
-        }
-        disks.add(row, runtime).await?;
-        self.take_into_use(row, false, runtime).await;
-        Ok(())
     }
 }

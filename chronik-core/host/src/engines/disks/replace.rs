@@ -1,0 +1,63 @@
+//! Puts a new disk in the place of an offline one, also while calls to that one hang.
+
+use super::state::{ROUNDS_PER_TIMEOUT, State};
+use crate::engines::Engines;
+use crate::runtime::{Runtime, lock};
+use chronik_core::disks::identity::{Found, Verdict};
+use chronik_core::disks::{DiskState, Number};
+
+const STILL_HANGS: &str =
+    "it does not answer. Unmount it with `umount --lazy`, mount an empty disk there, and repeat this";
+
+impl State {
+    /// Whether what a directory has may replace the disk that is `expected` there.
+    fn check_replacement(&self, row: usize, expected: Option<Number>) -> Result<(), String> {
+        let verdict = self.rows[row].verdict;
+        match (&self.rows[row].found, verdict) {
+            (_, Verdict::Own(_)) => {
+                Err("it has a current disk of this node, which is used as soon as it works. To give up \
+                                         its logs, mount an empty disk in its place, or move its folder `logs` away"
+                    .into())
+            }
+            _ if verdict.number() != expected => {
+                Err("the mounts have just changed. Check them, and repeat this".into())
+            }
+            (Found::Unreadable(why), _) => Err(format!("{why}. Mount a working disk there first")),
+            (Found::Disk { has_logs: true, .. }, Verdict::Offline(DiskState::Foreign, _)) => {
+                Err("it has logs of another node or cluster. Move its folder `logs` away first".into())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Engines {
+    /// Makes a directory a new disk, in the place of the offline disk that is `expected` there. The logs in it count as former ones.
+    pub(crate) async fn replace_disk(
+        &self,
+        row: usize,
+        expected: Option<Number>,
+        runtime: &Runtime,
+    ) -> Result<(), String> {
+        let Some(disks) = &self.disks else { return Ok(()) };
+        let round = lock(&disks.state).round;
+        let timeout = round * ROUNDS_PER_TIMEOUT;
+        let check = || async move {
+            disks.look(row).await.map_err(|why| why.to_string())?;
+            lock(&disks.state).check_replacement(row, expected)
+        };
+        let _turn = match runtime.timeout(round, disks.turns[row].lock()).await {
+            Ok(turn) => turn,
+            Err(_) => {
+                // The job is given up only for another disk. On the same one, it could overwrite a later counter.
+                runtime.timeout(timeout, check()).await.or(Err(STILL_HANGS))??;
+                disks.jobs[row].given_up.notify_waiters();
+                runtime.timeout(timeout, disks.turns[row].lock()).await.or(Err(STILL_HANGS))?
+            }
+        };
+        check().await?;
+        disks.add(row, runtime).await?;
+        self.take_into_use(row, false, runtime).await;
+        Ok(())
+    }
+}

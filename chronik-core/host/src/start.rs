@@ -224,7 +224,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             handles = Some(cluster.handles);
         }
         engines
-            .start_disks(node, &config.storage, &metadata.image(), &runtime)
+            .start_disks(node, replicas.is_alone, &config.storage, &metadata.image(), &runtime)
             .await
             .map_err(StartError::DisksRefused)?;
         let own_schemas = metadata.image().schemas_log().filter(|_| replicas.is_alone);
@@ -289,7 +289,10 @@ async fn find_losses(
     let (engines, runtime) = (replicas.partitions.engines(), replicas.partitions.runtime());
     // Metadata without the cluster's id has no replicas yet, and cannot tell whose a disk is.
     if !image.cluster_id().is_empty() {
-        engines.start_disks(replicas.node, &config.storage, image, runtime).await.map_err(StartError::DisksRefused)?;
+        engines
+            .start_disks(replicas.node, replicas.is_alone, &config.storage, image, runtime)
+            .await
+            .map_err(StartError::DisksRefused)?;
     }
     let mut lost = replicas.open_without_role(image).await;
     let are_disks_clean = engines.were_disks_clean();

@@ -23,6 +23,9 @@ pub const DIRECTORY: &str = "removed-records";
 pub const NODE_BYTES_MAX: u64 = 1 << 30;
 /// The bytes that it keeps of one partition, so that a long log leaves room for the others.
 pub const PARTITION_BYTES_MAX: u64 = NODE_BYTES_MAX / 4;
+/// Records that an object store probably has are kept only while the node keeps less. The rest is for last copies.
+#[doc(hidden)]
+pub const UNEXAMINED_BYTES_MAX: u64 = NODE_BYTES_MAX / 2;
 /// The files of a node, which are listed in memory: several for each of 4,000 partitions.
 pub const FILES_MAX: usize = 20_000;
 pub const HEADER_BYTES: usize = 12;
@@ -102,7 +105,7 @@ pub fn check(content: &[u8]) -> Result<(), InvalidFile> {
 pub enum OverLimit {
     #[error("a node keeps at most {} MiB of one partition", PARTITION_BYTES_MAX >> 20)]
     Partition,
-    #[error("a node keeps at most {} MiB", NODE_BYTES_MAX >> 20)]
+    #[error("a node keeps at most {} MiB, and half of that while the object store cannot be examined", NODE_BYTES_MAX >> 20)]
     Node,
     #[error("a node keeps at most {FILES_MAX} files")]
     Files,
@@ -115,6 +118,12 @@ pub struct Inventory(pub BTreeMap<RemovedRange, u64>);
 impl Inventory {
     /// Adds a file if the limits allow it. Earlier files are never given up for it.
     pub fn add(&mut self, range: RemovedRange, bytes: u64) -> Result<(), OverLimit> {
+        self.add_within(range, bytes, NODE_BYTES_MAX)
+    }
+
+    /// Like [`Inventory::add`], with a lower limit for the node.
+    #[doc(hidden)]
+    pub fn add_within(&mut self, range: RemovedRange, bytes: u64, node_bytes_max: u64) -> Result<(), OverLimit> {
         let of_partition: u64 = self.0.iter().filter(|(it, _)| it.log == range.log).map(|(_, bytes)| bytes).sum();
         if self.0.len() >= FILES_MAX {
             return Err(OverLimit::Files);
@@ -122,7 +131,7 @@ impl Inventory {
         if range.is_kept && of_partition + bytes > PARTITION_BYTES_MAX {
             return Err(OverLimit::Partition);
         }
-        if range.is_kept && self.0.values().sum::<u64>() + bytes > NODE_BYTES_MAX {
+        if range.is_kept && self.0.values().sum::<u64>() + bytes > node_bytes_max {
             return Err(OverLimit::Node);
         }
         self.0.insert(range, bytes);
@@ -152,6 +161,14 @@ mod tests {
             is_kept: true,
             has_markers: false,
         }
+    }
+
+    #[test]
+    fn unexamined_records_leave_room_for_last_copies() {
+        let mut inventory = Inventory::default();
+        let added = [0, 1, 2].map(|it| inventory.add_within(range(it, 0), PARTITION_BYTES_MAX, UNEXAMINED_BYTES_MAX));
+        assert_eq!(added, [Ok(()), Ok(()), Err(OverLimit::Node)]);
+        assert_eq!(inventory.add(range(2, 0), PARTITION_BYTES_MAX), Ok(()));
     }
 
     #[test]

@@ -44,8 +44,10 @@ pub struct Search {
     /// The log start when it began. `None` between searches.
     began_with: Option<Offset>,
     has_left_loss: bool,
-    /// No search begins before this time, unless the log start is another one.
-    pause: Option<(Monotonic, Offset)>,
+    /// The store has lost new objects at once. Another log start does not change that.
+    is_store_damaging: bool,
+    /// No search begins before this time, unless there is a log start here, and the present one differs.
+    pause: Option<(Monotonic, Option<Offset>)>,
     /// The time and the first offset of the last replacement.
     replaced: Option<(Monotonic, Offset)>,
     /// The objects below it were read or skipped.
@@ -61,7 +63,7 @@ impl Search {
             *self = Self { generation: Some(facts.generation), is_wanted: facts.is_inherited, ..Self::default() };
         }
         self.is_wanted |= facts.has_met_loss;
-        self.pause.take_if(|(until, log_start)| *until <= now || *log_start != facts.log_start);
+        self.pause.take_if(|(until, log_start)| *until <= now || log_start.is_some_and(|it| it != facts.log_start));
         let is_due = self.is_wanted && self.pause.is_none();
         if is_due {
             self.began_with.get_or_insert(facts.log_start);
@@ -93,6 +95,13 @@ impl Search {
         self.read_below = end;
     }
 
+    /// Like [`Search::leave`], if the store has lost the new objects, too.
+    pub fn leave_lost_again(&mut self, end: Offset) {
+        self.written.clear();
+        self.is_store_damaging = true;
+        self.leave(end);
+    }
+
     /// Notes a committed replacement.
     pub fn note_replaced(&mut self, offsets: &Range<Offset>, now: Monotonic) {
         self.replaced = Some((now, offsets.start));
@@ -103,7 +112,7 @@ impl Search {
         *self = Self {
             generation: self.generation,
             is_wanted: self.has_left_loss,
-            pause: self.began_with.filter(|_| self.has_left_loss).map(|log_start| (now + PAUSE, log_start)),
+            pause: self.has_left_loss.then(|| (now + PAUSE, self.began_with.filter(|_| !self.is_store_damaging))),
             replaced: self.replaced,
             ..Self::default()
         };
@@ -250,5 +259,16 @@ mod tests {
                 search.end(at(now));
             }
         }
+    }
+
+    #[test]
+    fn retention_does_not_end_the_pause_for_a_store_that_damages_objects() {
+        let facts = |start| Facts { has_met_loss: true, log_start: Offset(start), ..Facts::default() };
+        let (mut search, now) = (Search::default(), Monotonic::default());
+        assert!(search.is_due(facts(0), now));
+        search.leave_lost_again(Offset(10));
+        search.end(now);
+        assert!(!search.is_due(facts(5), now));
+        assert!(search.is_due(facts(5), now + PAUSE));
     }
 }

@@ -169,6 +169,32 @@ fn an_older_data_directory_is_refused_until_it_is_accepted_and_then_takes_record
 }
 
 #[test]
+fn starts_without_the_disk_do_not_make_newer_logs_count_as_deleted() {
+    let mut nodes = single_with_disk();
+    succeeds(Command::new("cp").arg("-R").args(["data", "snapshot"].map(|name| nodes.path(1, name))));
+    nodes.start_first();
+    nodes.run("produce later", "1\n");
+    nodes.stop(1);
+    rename(&nodes, "data", "lost");
+    rename(&nodes, "snapshot", "data");
+    rename(&nodes, "a", "unmounted");
+    nodes.start_first();
+    (1..12).for_each(|days| drop(nodes.run(&format!("topic configure t retention.ms={days}000000000"), "")));
+    nodes.stop(1);
+    rename(&nodes, "unmounted", "a");
+    assert_refused(&mut nodes, "move disks.json out of the data directory");
+    rename(&nodes, "data/disks.json", "disks.json");
+    for _ in 0..2 {
+        nodes.start_first();
+        let problem = nodes.shows(1, Kind::StrayLogs, "");
+        assert!(problem["what"].to_string().contains("it is newer than the metadata"), "{problem}");
+        nodes.stop(1);
+    }
+    let list = fs::read_to_string(nodes.path(1, "data/disks.json")).expect("a list");
+    assert!(!list.contains("doubts_metadata"), "{list}");
+}
+
+#[test]
 fn second_names_are_ignored_and_reported() {
     let mut nodes = Nodes::pair("");
     fs::create_dir(nodes.path(1, "first")).expect("created");

@@ -67,7 +67,10 @@ impl Engines {
     }
 
     pub(super) fn judge(&self, id: LogId, mark: Option<&LogMark>, log: &dyn Wal) -> Verdict {
-        self.metadata().map_or(Verdict::Own, |(node, image)| image.judge_log(node, id, mark, is_empty(log)))
+        let Some((node, image)) = self.metadata() else { return Verdict::Own };
+        let verdict = image.judge_log(node, id, mark, is_empty(log));
+        let may_be_newer = || !is_empty(log) && self.disk_state().is_some_and(|state| state.doubts_metadata);
+        if verdict == Verdict::Removed && may_be_newer() { Verdict::Stray(Stray::Newer) } else { verdict }
     }
 
     /// Whether the open log still belongs to the replica. It may have been opened before the registration, or its replica may

@@ -50,10 +50,14 @@ pub async fn watch(
         let own_test = test.clone();
         let outcome = runtime.blocking(move || own_test()).await;
         *lock(&state.running_since) = None;
+        if outcome.as_ref().is_err_and(proves_nothing) {
+            runtime.sleep(pause).await;
+            continue;
+        }
         let is_in_doubt = {
             let mut tests = lock(&state.tests);
             let was_reported = tests.fault().is_some();
-            tests.ended(runtime.monotonic(), outcome.err().and_then(|why| fault_of(&why)));
+            tests.ended(runtime.monotonic(), outcome.err().map(|why| fault_of(&why)));
             match (was_reported, tests.fault()) {
                 (false, Some(Fault::Full)) => tracing::error!("the data directory is full"),
                 (false, Some(Fault::Failing(why))) => tracing::error!("the data directory cannot be written: {why}"),
@@ -69,12 +73,15 @@ pub async fn watch(
     }
 }
 
-/// `None` if the process lacks something else, or if the storage is only late.
-fn fault_of(why: &io::Error) -> Option<Fault> {
+/// The process lacks something else, or the storage is only late.
+fn proves_nothing(why: &io::Error) -> bool {
+    let is_late_or_short = why.kind() == io::ErrorKind::TimedOut || crate::engines::disks::is_shortage(why);
+    is_late_or_short && fault_of(why) != Fault::Full
+}
+
+fn fault_of(why: &io::Error) -> Fault {
     match why.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Some(Fault::Full),
-        io::ErrorKind::TimedOut => None,
-        _ if crate::engines::disks::is_shortage(why) => None,
-        _ => Some(Fault::Failing(why.to_string())),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Fault::Full,
+        _ => Fault::Failing(why.to_string()),
     }
 }

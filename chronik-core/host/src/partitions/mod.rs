@@ -51,7 +51,7 @@ pub(crate) mod watch;
 pub(crate) mod watermarks;
 
 pub use partition::Partition;
-pub(crate) use partition::Uploaded;
+pub(crate) use partition::{Unreadable, Uploaded};
 pub use table::PartitionTable;
 
 /// The replication channel of a single broker.

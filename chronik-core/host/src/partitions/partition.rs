@@ -41,7 +41,7 @@ pub use self::appending::AppendOptions;
 #[doc(hidden)]
 pub use self::completions::complete_together;
 pub use self::tier::Source;
-pub(crate) use self::tier::Uploaded;
+pub(crate) use self::tier::{Unreadable, Uploaded};
 
 use self::completions::{Completions, DurableInbox, ReadInbox, WrittenInbox};
 use self::turns::Turns;

@@ -16,7 +16,9 @@ use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::partition::removed::{DIRECTORY, Inventory, OverLimit, RemovedRange, encode, has_markers};
+use chronik_core::partition::removed::{
+    DIRECTORY, Inventory, NODE_BYTES_MAX, OverLimit, RemovedRange, encode, has_markers,
+};
 use chronik_core::problems::findings::RemovedRecords;
 use chronik_core::repair::{in_words, joined};
 use chronik_core::wal::{Wal, WalError};
@@ -109,12 +111,24 @@ pub(super) struct Keeper<'a> {
     engines: &'a Engines,
     files: &'a Arc<dyn RemovedFiles>,
     runtime: &'a Runtime,
+    node_bytes_max: u64,
 }
 
 impl<'a> Keeper<'a> {
     /// `None` without a data directory.
     pub fn new(removed: &'a Removed, engines: &'a Engines) -> Option<Self> {
-        Some(Self { removed, engines, files: engines.removed_files.as_ref()?, runtime: engines.runtime.get()? })
+        Some(Self {
+            removed,
+            engines,
+            files: engines.removed_files.as_ref()?,
+            runtime: engines.runtime.get()?,
+            node_bytes_max: NODE_BYTES_MAX,
+        })
+    }
+
+    /// Keeps records only while all files of the node have at most this size.
+    pub fn within(self, node_bytes_max: u64) -> Self {
+        Self { node_bytes_max, ..self }
     }
 
     /// Returns when each of these records is kept, or named as lost. After an error, the log must not be truncated.
@@ -177,7 +191,7 @@ impl<'a> Keeper<'a> {
         if free_bytes.is_some_and(|free| free < self.removed.free_bytes_min + bytes) {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
-        lock(&self.removed.inventory).add(file, bytes)?;
+        lock(&self.removed.inventory).add_within(file, bytes, self.node_bytes_max)?;
         if let Err(why) = self.write(file, content).await {
             lock(&self.removed.inventory).0.remove(&file);
             return Err(why.into());

@@ -5,7 +5,7 @@
 use super::health::Activity;
 use super::leader::Leading;
 use super::{PAUSE, Remote, RemoteError};
-use crate::partitions::{Partition, Uploaded};
+use crate::partitions::{Partition, Unreadable, Uploaded};
 use crate::runtime::lock;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::remote::cover::{Cover, Term, with_offsets};
@@ -120,15 +120,17 @@ impl Remote {
 
 #[async_trait::async_trait]
 impl Uploaded for Remote {
-    async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Vec<Range<Offset>> {
-        let (mut lost, mut from, mut waited) = (Vec::new(), offsets.start, Duration::ZERO);
+    async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Unreadable {
+        let mut found = Unreadable::default();
+        let mut from = offsets.start;
+        let mut waited = Duration::ZERO;
         while let Some(pointer) = self.metadata.image().pointer(log) {
             let mut unread = from.max(pointer.start)..offsets.end.min(pointer.floor());
             if unread.is_empty() {
                 break;
             }
             if waited >= RESET_WAIT_MAX || !self.objects.has_store() {
-                lost.push(unread);
+                found.unexamined = Some(unread);
                 break;
             }
             let count = self.read_back_count.get();
@@ -139,20 +141,22 @@ impl Uploaded for Remote {
                 Ok(Ok(())) => {}
                 // A sweep deletes what the pointer no longer names.
                 Ok(Err(_)) if self.metadata.image().pointer(log) != Some(pointer) => {}
+                // Another store lacks all objects.
+                Ok(Err(RemoteError::Lost { .. })) if self.check_owns().await.is_err() => waited = RESET_WAIT_MAX,
                 Ok(Err(RemoteError::Lost { offsets, .. })) => {
                     from = offsets.end.min(unread.end);
-                    lost.push(unread.start..from);
+                    found.lost.push(unread.start..from);
                 }
                 Ok(Err(_)) => {
                     self.runtime.sleep(PAUSE).await;
                     waited += PAUSE;
                 }
                 // The store works, and other partitions had the turns.
-                Err(_) if self.read_back_count.get() > count => waited += PAUSE,
+                Err(_) if self.read_back_count.get() > count => {}
                 Err(_) => waited += RESET_WAIT_MAX,
             }
         }
-        joined(lost)
+        Unreadable { lost: joined(found.lost), ..found }
     }
 
     async fn covered(&self, log: LogId, topic: &str, offsets: Range<Offset>) -> Offset {
@@ -162,6 +166,10 @@ impl Uploaded for Remote {
         let mut outcome = Ok(());
         if !unread.is_empty() {
             outcome = self.read_back_in_turn(log, &pointer.head, &mut unread).await;
+        }
+        // Another store lacks all objects.
+        if outcome.as_ref().is_err_and(RemoteError::is_loss) {
+            outcome = self.check_owns().await.and(outcome);
         }
         // A sweep deletes what the pointer no longer names.
         if outcome.is_ok() || self.metadata.image().pointer(log) == Some(pointer) {

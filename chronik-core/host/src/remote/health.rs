@@ -69,7 +69,8 @@ impl Activity {
             Self::Trim if why.is_loss() => ". The local records stay on the disk until they are uploaded again",
             Self::TrimMissed if why.is_loss() => {
                 ". This follower keeps what it has of these records. To upload them again, make its node the first replica with \
-                 kafka-reassign-partitions.sh, and run kafka-leader-election.sh. To give them up, run `chronik topic delete-records`"
+                 kafka-reassign-partitions.sh, and run kafka-leader-election.sh. To give them up, run `chronik topic delete-records`, \
+                 which also deletes all earlier records"
             }
             Self::Trim | Self::TrimMissed => {
                 ". The local records stay on the disk until the store returns ranges of their objects. Repair or replace the store"

@@ -121,9 +121,14 @@ impl Leading {
             }
         }
         let uploads = !is_read_only && tiering.is_some_and(|tiering| tiering.uploads);
-        if uploads && self.replace_lost(&partition, &pointer, version, search).await? {
-            return Ok(true);
+        let mut searched = Ok(false);
+        if uploads {
+            searched = self.replace_lost(&partition, &pointer, version, search).await;
         }
+        if matches!(searched, Ok(true) | Err(RemoteError::Outdated | RemoteError::NotOwner(_))) {
+            return searched;
+        }
+        // Any other failure of the search is reported when nothing is due: new records need their uploads, too.
         inheritance?;
         let start = pointer.start.max(local_start);
         let begins_again = pointer.head.stamp.version == 0 || !pointer.has_records() && start > pointer.head.start;
@@ -139,7 +144,7 @@ impl Leading {
             if tiering.uploads { plan::due(&local, stable, &tiering.lag, self.remote.runtime.wall()) } else { &[] };
         self.remote.health.note_due(self.log, pointer.floor(), due.last().map(|last| last.end));
         if due.is_empty() && pointer.start == pointer.head.start {
-            return Ok(false);
+            return searched;
         }
         self.remote.check_owns().await?;
         let uploaded = self.upload(&partition, &pointer, stamp(), due).await;

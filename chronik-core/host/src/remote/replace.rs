@@ -36,8 +36,7 @@ impl Leading {
             match Box::pin(self.upload_again(partition, pointer, version, &offsets, search)).await {
                 // The store has lost the new objects, too.
                 Err(why) if why.is_loss() => {
-                    search.written.clear();
-                    search.leave(offsets.end);
+                    search.leave_lost_again(offsets.end);
                     continue;
                 }
                 outcome => outcome?,

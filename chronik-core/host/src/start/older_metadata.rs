@@ -1,6 +1,5 @@
 //! Lets a single broker take records although its metadata is older than its logs.
 
-use crate::engines::notes::DISKS;
 use crate::metadata::MetadataLog;
 use crate::partitions::PartitionTable;
 use chronik_core::metadata::controller::skip_lost_numbers;
@@ -9,9 +8,19 @@ use std::convert::Infallible;
 
 /// Call it when the logs are open, and before clients are served. Fails if the metadata cannot be written.
 pub async fn skip_numbers(metadata: &MetadataLog, table: &PartitionTable) -> Result<(), String> {
+    // An operator accepts an older data directory by moving the list of disks away.
+    let is_suspected = table.engines().disk_state().is_some_and(|state| state.doubts_metadata);
+    skip(metadata, table, is_suspected).await?;
+    // Kept logs get a mark, which also protects them at later starts. After a failure, the next start repeats all this.
+    if is_suspected && table.settle_unnamed().await {
+        table.engines().disk_state().into_iter().for_each(|mut state| state.trust_metadata());
+        let _is_repeated = table.engines().record_disks(None).await;
+    }
+    Ok(())
+}
+
+async fn skip(metadata: &MetadataLog, table: &PartitionTable, is_suspected: bool) -> Result<(), String> {
     let last_epochs = BTreeMap::from_iter(table.all().iter().map(|it| (it.id(), it.log_state().last_epoch)));
-    // An operator accepts an older data directory by moving this list away.
-    let is_suspected = table.engines().damaged_notes().iter().any(|file| file.name == DISKS);
     if !skip_lost_numbers(&metadata.image(), &last_epochs, is_suspected).reply {
         return Ok(());
     }

@@ -202,7 +202,7 @@ impl Cluster {
         let replicas = manager(engines);
         let table = replicas.partitions.clone();
         let engines = table.engines();
-        if let Err(why) = engines.start_disks(ME, &config.storage, &self.image, table.runtime()).await {
+        if let Err(why) = engines.start_disks(ME, false, &config.storage, &self.image, table.runtime()).await {
             engines.close().await.expect("closed");
             return Err(why.to_string());
         }

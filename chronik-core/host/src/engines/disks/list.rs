@@ -77,6 +77,9 @@ pub(super) struct StoredList {
     pub used_paths: BTreeSet<String>,
     /// By the id of the topic, and the partition.
     pub replicas: BTreeMap<String, BTreeMap<i32, Entry>>,
+    /// See [`State::doubts_metadata`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub doubts_metadata: bool,
 }
 
 impl StoredList {
@@ -230,6 +233,7 @@ impl State {
             disks: self.disks.values().map(|disk| stored(disk.known.clone())).collect(),
             last_number: self.last_number,
             used_paths: self.used_paths.clone(),
+            doubts_metadata: self.doubts_metadata,
             replicas: replicas.into_iter().map(|(topic, all)| (topic.to_string(), all)).collect(),
         }
     }

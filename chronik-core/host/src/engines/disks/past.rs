@@ -1,12 +1,13 @@
 //! Compares the data directory with the further disks, before a start changes anything.
 //!
 //! A node of a cluster gets missing metadata from the others. A single broker has no other source, so it does not start if its
-//! disks prove that its data directory is missing or older. It must not even register: repeated starts would bring older metadata
-//! past the marks of newer logs, which then count as deleted.
+//! disks prove that its data directory is missing or older. Starts without these disks can bring older metadata
+//! past the marks of newer logs. So the start that accepts it keeps all logs that it does not name.
 
 use super::Directory;
 use super::list::StoredList;
 use super::start::Recorded;
+use super::state::State;
 use crate::engines::notes::{self, DISKS, Notes};
 use chronik_core::disks::Number;
 use chronik_core::disks::identity::{Found, Known};
@@ -38,8 +39,7 @@ pub fn check_single(
             return Err(Refused::new(why, [Remedy::MountDataDirectory, Remedy::MoveLogsOfDisksAway]));
         }
         if known.iter().any(|disk| disk.is_outdated_by(identity)) {
-            let why = format!("the data directory is an older copy: the disk {path} was used after it");
-            return Err(Refused::new(why, [Remedy::MountDataDirectory, Remedy::AcceptOlderDataDirectory]));
+            return Err(older_copy(&format!("the disk {path}")));
         }
     }
     // Without a list, only the cluster's id tells whether the disks are those of this broker.
@@ -47,6 +47,19 @@ pub fn check_single(
         recorded.decide(None, node, &answers)?;
     }
     Ok(())
+}
+
+pub(super) fn older_copy(disk: &str) -> Refused {
+    let why = format!("the data directory is an older copy: {disk} was used after it");
+    Refused::new(why, [Remedy::MountDataDirectory, Remedy::AcceptOlderDataDirectory])
+}
+
+impl State {
+    /// Ends [`State::doubts_metadata`] with the next list that is written.
+    pub(crate) fn trust_metadata(&mut self) {
+        self.doubts_metadata = false;
+        self.places.note_change();
+    }
 }
 
 /// The paths at which the node has recorded a disk. `None` if it had a list, and that is lost.

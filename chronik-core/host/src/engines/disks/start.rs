@@ -256,6 +256,7 @@ impl Engines {
     pub(crate) async fn start_disks(
         self: &Arc<Self>,
         node: NodeId,
+        is_alone: bool,
         storage: &Storage,
         image: &Image,
         runtime: &Runtime,
@@ -268,7 +269,7 @@ impl Engines {
         let recorded = runtime.blocking(move || Recorded::read(&*notes)).await;
         let recorded = recorded.map_err(|why| Refused::of(&why))?;
         let _others_are_offline = runtime.timeout(timeout, self.in_each_directory(None, runtime)).await;
-        let is_rebuilt = self.take_over(recorded, (node, image), storage, runtime)?;
+        let is_rebuilt = self.take_over(recorded, (node, image), is_alone, storage, runtime)?;
         let may_add = image.feature_level(RELEASE) >= RELEASE_0_4;
         if runtime.timeout(timeout, self.in_each_directory(Some(may_add), runtime)).await.is_err() {
             let _others_join_later =
@@ -351,9 +352,10 @@ impl Engines {
         &self,
         recorded: Recorded,
         (node, image): (NodeId, &Image),
+        is_alone: bool,
         storage: &Storage,
         runtime: &Runtime,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Refused> {
         let Some(mut guard) = self.disk_state() else { return Ok(false) };
         let state = &mut *guard;
         let has_list = recorded.list.is_some();
@@ -361,6 +363,11 @@ impl Engines {
         let was_unclean = recorded.counters.as_ref().is_some_and(|stored| stored.is_unclean);
         let rows = Vec::from_iter(state.rows.iter().map(|row| (row.path.as_str(), &row.found)));
         let Decided { mut list, known, is_rebuilt } = recorded.decide(Some(image.cluster_id()), node, &rows)?;
+        // The disk has answered too late for the check before the start.
+        if is_alone && has_list && is_rebuilt {
+            return Err(super::past::older_copy("a disk"));
+        }
+        state.doubts_metadata = is_alone && (is_rebuilt || list.doubts_metadata);
         state.owner = Some((image.cluster_id().to_owned(), node));
         state.round = storage.disk_timeout_ms.duration() / ROUNDS_PER_TIMEOUT;
         state.reserved_bytes = storage.segment.free_bytes_min.as_u64();

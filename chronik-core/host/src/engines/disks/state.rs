@@ -135,6 +135,9 @@ pub(crate) struct State {
     pub(super) has_list: bool,
     /// A disk may have lost unsynced records before this start, and the controller has not been told.
     pub(super) was_unclean: bool,
+    /// A single broker has lost its list, so its metadata may be older than its logs. Until the start has dealt with that, the
+    /// metadata proves no deletion.
+    pub(crate) doubts_metadata: bool,
     /// A disk has failed since this start.
     pub(super) has_failed: bool,
     pub(super) is_closing: bool,

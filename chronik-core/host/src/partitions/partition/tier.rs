@@ -45,20 +45,30 @@ pub(crate) struct Trims {
     pub(super) reads_missed: AtomicBool,
 }
 
+/// Local records that count as uploaded, but may have no other copy.
+#[derive(Default)]
+pub(crate) struct Unreadable {
+    /// Their objects are missing or damaged.
+    pub lost: Vec<Range<Offset>>,
+    /// The store fails, or is not that of the cluster.
+    pub unexamined: Option<Range<Offset>>,
+}
+
 /// The uploaded records of all partitions.
 #[async_trait::async_trait]
 pub(crate) trait Uploaded: Send + Sync {
     /// Those of these offsets that count as uploaded, and whose objects the store does not return.
-    async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Vec<Range<Offset>>;
+    async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Unreadable;
 
     /// The offset below which a follower may delete these local records. A failure is reported in the status.
     async fn covered(&self, log: LogId, topic: &str, offsets: Range<Offset>) -> Offset;
 }
 
 impl Partition {
-    /// The local records below `upto` that count as uploaded, but may have no other copy.
-    pub(super) async fn uncovered_below(&self, upto: Offset) -> Vec<Range<Offset>> {
-        let Some(uploads) = self.context.totals.uploads.get().and_then(Weak::upgrade) else { return Vec::new() };
+    pub(super) async fn uncovered_below(&self, upto: Offset) -> Unreadable {
+        let Some(uploads) = self.context.totals.uploads.get().and_then(Weak::upgrade) else {
+            return Unreadable::default();
+        };
         let state = self.log.state();
         uploads.unreadable(self.id, state.start..state.end.min(upto)).await
     }

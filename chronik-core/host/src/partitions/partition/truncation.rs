@@ -1,6 +1,6 @@
 //! Truncating, trimming and rolling a partition's log, and the checkpoints that go with it.
 
-use super::Partition;
+use super::{Partition, Unreadable};
 use crate::engines::Engines;
 use crate::engines::checkpoints::Saved;
 use crate::partitions::recovery::{self, RecoverError};
@@ -13,7 +13,7 @@ use chronik_core::ids::Offset;
 use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::partition::checkpoint::Checkpoint;
 use chronik_core::partition::recovery::Recovered;
-use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
+use chronik_core::partition::removed::{DIRECTORY, NODE_BYTES_MAX, RemovedRange, UNEXAMINED_BYTES_MAX};
 use chronik_core::pending::Pending;
 use chronik_core::repair::in_words;
 use chronik_core::wal::{Cause, ReadRange, WalError};
@@ -80,19 +80,25 @@ impl Partition {
         };
         if let Cut::All { start, .. } = cut {
             let upto = offsets.as_ref().map_or(*start, |kept| kept.start);
-            for uncovered in self.uncovered_below(upto).await {
-                self.copy_aside(uncovered, "the leader lacks them, and the object store does not return them").await?;
+            let Unreadable { lost, unexamined } = self.uncovered_below(upto).await;
+            for offsets in lost {
+                self.copy_aside(offsets, "the leader lacks them, and the object store has lost them", NODE_BYTES_MAX)
+                    .await?;
+            }
+            if let Some(offsets) = unexamined {
+                let reason = "the leader lacks them, and the object store cannot be examined";
+                self.copy_aside(offsets, reason, UNEXAMINED_BYTES_MAX).await?;
             }
         }
         let Some(offsets) = offsets else { return Ok(()) };
-        self.copy_aside(offsets.clone(), "the leader lacks them").await?;
+        self.copy_aside(offsets.clone(), "the leader lacks them", NODE_BYTES_MAX).await?;
         if let Some(observer) = &self.observer {
             observer.kept_aside(offsets);
         }
         Ok(())
     }
 
-    async fn copy_aside(&self, offsets: Range<Offset>, reason: &str) -> Result<(), WalError> {
+    async fn copy_aside(&self, offsets: Range<Offset>, reason: &str, node_bytes_max: u64) -> Result<(), WalError> {
         let epoch = self.log.state().last_epoch;
         let range = RemovedRange {
             log: self.id,
@@ -116,7 +122,7 @@ impl Partition {
             in_words(&[range.offsets()])
         );
         if let Some(keeper) = keeper {
-            keeper.keep(&*self.log, range).await?;
+            keeper.within(node_bytes_max).keep(&*self.log, range).await?;
         }
         Ok(())
     }

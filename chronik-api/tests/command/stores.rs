@@ -299,6 +299,24 @@ fn records_on_the_disk_are_uploaded_again_after_the_store_is_lost() {
 }
 
 #[test]
+fn no_deletion_is_advised_for_the_objects_of_a_store_that_is_not_mounted() {
+    let home = Home::new();
+    let site = with_records(&home).stop();
+    // A node that runs when its store disappears still knows the manifest.
+    for object in [home.objects("/owners/"), home.objects("/records/")].concat() {
+        fs::remove_file(object).expect("removed");
+    }
+    let site = site.start();
+    site.until_reports("is not the one");
+    let mut consume = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    consume.args(["consume", "t", "--from-beginning", "--bootstrap", &site.address]);
+    let _waiting = Process::spawn_with_log(&mut consume, &home.path("consumer")).expect("it starts");
+    site.until_reports("node 1, read, for ");
+    let said = site.try_with("remote status t", "").expect_err("it fails");
+    assert!(!said.contains("delete-records t"), "{said}");
+}
+
+#[test]
 fn an_adopted_copy_gets_the_objects_that_it_lacks_from_the_disk_at_once() {
     let home = Home::new();
     let site = with_records(&home);

@@ -123,6 +123,9 @@ impl Health {
         deletion: Option<Deletion>,
     ) {
         let (key, now, mut known) = ((activity, of.map(|(log, _)| log)), self.runtime.monotonic(), lock(&self.known));
+        // A store that is not mounted, or is another one, lacks objects that are not lost.
+        let is_own_store = !known.failures.contains_key(&(Activity::Owner, None));
+        let deletion = deletion.filter(|_| is_own_store);
         let mut lost = None;
         let why = match (outcome, of) {
             (Err(RemoteError::Outdated), _) => return,
@@ -133,7 +136,7 @@ impl Health {
             (Err(why), Some((log, topic))) => {
                 let cause = format!("{topic}-{}: {why}", log.partition);
                 let mut text = format!("{cause}{}", activity.advice(why, deletion.is_some()));
-                if why.is_loss() && activity != Activity::TrimDeleted {
+                if why.is_loss() && is_own_store && activity != Activity::TrimDeleted {
                     let object = LostObject { topic: topic.to_owned(), partition: log.partition, why: cause, deletion };
                     if deletion.is_some() {
                         text = format!("{text}. {}", in_words(&object.remedies()).trim_end_matches('.'));

@@ -80,7 +80,9 @@ fn use_all_features(store: &Store) {
     run(&cluster, &format!("topic delete {TOPIC} --now"));
     cluster.wait("the objects of the topic are deleted", |_| store.keys("/topics/").is_empty());
 
-    lose_all_disks(&mut cluster, |cluster| backup(cluster, store, "restore", ""));
+    lose_all_disks(&mut cluster, |cluster| {
+        backup(cluster, store, "restore", &format!("--data-dir {}", cluster.data(1).display()))
+    });
     records::read(workload::client(&cluster), TOPIC, [end; _]);
 }
 

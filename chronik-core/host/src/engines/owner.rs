@@ -15,6 +15,7 @@ use chronik_core::metadata::log_marks::{LogMark, META_KEY, Stray, Verdict};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
@@ -26,6 +27,8 @@ pub(super) struct Owner {
     /// Open logs whose marks may be missing or outdated.
     pub to_mark: Mutex<BTreeSet<LogId>>,
     pub unnamed: Mutex<BTreeMap<LogId, Unnamed>>,
+    /// The search for unnamed logs has listed all places, and none of them has gone offline since.
+    pub knows_all_unnamed: AtomicBool,
     /// Notified when there may be a log to mark or to delete.
     pub has_work: Notify,
 }

@@ -60,6 +60,7 @@ impl Engines {
         // A crash has left these after their replicas' logs were deleted, unless an absent engine has those.
         let mut left = lock(&self.checkpoint_logs).clone();
         left.retain(|id| image.replica_of(node, *id).is_none() && !lock(&self.owner.unnamed).contains_key(id));
+        self.owner.knows_all_unnamed.store(knows_all, Ordering::SeqCst);
         if knows_all {
             lock(&self.owner.unnamed).extend(left.into_iter().map(|id| (id, Unnamed::Removed)));
         }
@@ -97,12 +98,20 @@ impl Engines {
 
     /// Forgets the unnamed logs on a disk that is no longer online. They are found again if it returns.
     pub(crate) fn forget_strays_in(&self, place: &Place) {
+        self.owner.knows_all_unnamed.store(false, Ordering::SeqCst);
         let unnamed = Vec::from_iter(lock(&self.owner.unnamed).keys().copied());
         for id in unnamed.into_iter().filter(|id| Copies::of(self, *id).listed().contains(place)) {
             self.leave(id, &self.replica(id), place);
             if Copies::of(self, id).listed().is_empty() {
                 lock(&self.owner.unnamed).remove(&id);
             }
+        }
+    }
+
+    /// Ends the doubt in the metadata of a single broker, unless a place may have newer logs that were not marked as such.
+    pub(crate) fn trust_metadata(&self) {
+        if self.owner.knows_all_unnamed.load(Ordering::SeqCst) {
+            self.disk_state().into_iter().for_each(|mut state| state.trust_metadata());
         }
     }
 

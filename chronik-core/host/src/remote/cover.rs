@@ -68,6 +68,14 @@ impl Remote {
         self.read_back(log, head, unread).await
     }
 
+    /// A loss counts only in the store of this cluster. Another one lacks all objects.
+    async fn unless_foreign(&self, outcome: Result<(), RemoteError>) -> Result<(), RemoteError> {
+        if outcome.as_ref().is_err_and(RemoteError::is_loss) {
+            self.check_owns().await?;
+        }
+        outcome
+    }
+
     /// Returns the number of objects that it has read.
     async fn read_footers(
         &self,
@@ -134,26 +142,36 @@ impl Uploaded for Remote {
                 break;
             }
             let count = self.read_back_count.get();
-            let reads = self.read_back_in_turn(log, &pointer.head, &mut unread);
-            let outcome = self.runtime.timeout(RESET_WAIT_MAX, reads).await;
+            let Ok(turn) = self.runtime.timeout(RESET_WAIT_MAX, self.read_backs.acquire()).await else {
+                // The wait for a turn counts only if the store has answered no other partition either.
+                if self.read_back_count.get() == count {
+                    waited = RESET_WAIT_MAX;
+                }
+                continue;
+            };
+            let first = unread.start;
+            let outcome = self.runtime.timeout(RESET_WAIT_MAX, self.read_back(log, &pointer.head, &mut unread)).await;
+            drop(turn);
             from = unread.start;
-            match outcome {
-                Ok(Ok(())) => {}
+            let Ok(outcome) = outcome else {
+                if from == first {
+                    waited = RESET_WAIT_MAX;
+                }
+                continue;
+            };
+            match self.unless_foreign(outcome).await {
+                Ok(()) => {}
                 // A sweep deletes what the pointer no longer names.
-                Ok(Err(_)) if self.metadata.image().pointer(log) != Some(pointer) => {}
-                // Another store lacks all objects.
-                Ok(Err(RemoteError::Lost { .. })) if self.check_owns().await.is_err() => waited = RESET_WAIT_MAX,
-                Ok(Err(RemoteError::Lost { offsets, .. })) => {
+                Err(_) if self.metadata.image().pointer(log) != Some(pointer) => {}
+                Err(RemoteError::NotOwner(_)) => waited = RESET_WAIT_MAX,
+                Err(RemoteError::Lost { offsets, .. }) => {
                     from = offsets.end.min(unread.end);
                     found.lost.push(unread.start..from);
                 }
-                Ok(Err(_)) => {
+                Err(_) => {
                     self.runtime.sleep(PAUSE).await;
                     waited += PAUSE;
                 }
-                // The store works, and other partitions had the turns.
-                Err(_) if self.read_back_count.get() > count => {}
-                Err(_) => waited += RESET_WAIT_MAX,
             }
         }
         Unreadable { lost: joined(found.lost), ..found }
@@ -167,10 +185,7 @@ impl Uploaded for Remote {
         if !unread.is_empty() {
             outcome = self.read_back_in_turn(log, &pointer.head, &mut unread).await;
         }
-        // Another store lacks all objects.
-        if outcome.as_ref().is_err_and(RemoteError::is_loss) {
-            outcome = self.check_owns().await.and(outcome);
-        }
+        let outcome = self.unless_foreign(outcome).await;
         // A sweep deletes what the pointer no longer names.
         if outcome.is_ok() || self.metadata.image().pointer(log) == Some(pointer) {
             self.health.note(Activity::TrimMissed, Some((log, topic)), &outcome);

@@ -13,7 +13,7 @@ pub async fn skip_numbers(metadata: &MetadataLog, table: &PartitionTable) -> Res
     skip(metadata, table, is_suspected).await?;
     // Kept logs get a mark, which also protects them at later starts. After a failure, the next start repeats all this.
     if is_suspected && table.settle_unnamed().await {
-        table.engines().disk_state().into_iter().for_each(|mut state| state.trust_metadata());
+        table.engines().trust_metadata();
         let _is_repeated = table.engines().record_disks(None).await;
     }
     Ok(())

@@ -64,6 +64,10 @@ pub enum Unrepaired {
     Indispensable,
     #[error("Records can be given up only when they are committed, and the transactions before them have ended.")]
     NotStable,
+    #[error(
+        "No replica has a usable copy. Records can be given up only when they are committed, and too few replicas are in sync."
+    )]
+    NotCommitted,
     #[error("The storage keeps returning errors for reads, so other replicas lead.")]
     ReadErrors,
     #[error("The storage returns errors for reads, and no other replica has a copy.")]
@@ -103,6 +107,7 @@ impl Unrepaired {
             }
             Self::Offline => vec![put_back, Remedy::ServeCopy { node, topics }, Remedy::RestoreBackup],
             Self::Indispensable => vec![put_back, Remedy::RestoreBackup],
+            Self::NotCommitted => vec![put_back, Remedy::LowerMinInSync { topics }],
             Self::NotStable => vec![Remedy::wait("Try again later.")],
             Self::ReadErrors => vec![
                 Remedy::inspect("Repair the storage."),

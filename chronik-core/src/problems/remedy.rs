@@ -261,7 +261,7 @@ impl fmt::Display for Remedy {
             Self::Scrub => f.write_str("Then check all records with `chronik cluster scrub`, which ends the report."),
             Self::LowerMinInSync { topics } => write!(
                 f,
-                "If the other replicas of {} are in sync, lower min.insync.replicas for the repair.",
+                "If no further replica of {} can get in sync, lower min.insync.replicas for the repair.",
                 Vec::from_iter(topics.iter().map(String::as_str)).join(", ")
             ),
             Self::ElectUnclean { topics } => write!(

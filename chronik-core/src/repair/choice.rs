@@ -58,6 +58,8 @@ pub struct Facts {
     pub is_needed_for_writes: bool,
     /// It leads, and a follower waits at the damage.
     pub stops_follower: bool,
+    /// It leads, too few replicas are in sync, and damaged records are not committed. No follower gets past them.
+    pub cannot_commit: bool,
     pub has_other_replicas: bool,
     /// A replica that has not answered in this attempt.
     pub away: Option<NodeId>,
@@ -223,6 +225,7 @@ fn without_copy(facts: &Facts) -> Step {
         (Some(node), _) => Unrepaired::NodeAway(node),
         _ if facts.is_unreadable => Unrepaired::Unreadable,
         _ if facts.is_indispensable => Unrepaired::Indispensable,
+        (_, Condition::Online) if facts.cannot_commit => Unrepaired::NotCommitted,
         (_, Condition::Online) => match facts.offline_disk.clone() {
             Some((node, path)) => Unrepaired::DiskOffline(node, path),
             None if facts.may_give_up => return Step::GiveUp,

@@ -187,6 +187,9 @@ impl<'a> Attempt<'a> {
             let status = partition.stored_status();
             status.leads && partition.tier().is_some_and(|tier| first_end <= tier.floor().min(status.high_watermark))
         });
+        let last_end = damage.last()?.offsets.end;
+        let is_uncommitted = self.partition.as_ref().is_some_and(|it| it.stored_status().high_watermark < last_end);
+        let has_too_few = state.leader == Some(own) && state.isr.len() < state.in_sync_min(&topic.config);
         let has_open_log =
             |node: NodeId| image.broker(node).is_some_and(|it| it.offline.binary_search(&self.stored.id).is_err());
         let joining = electable_out_of_sync(state).find(|node| *node != own && has_open_log(*node));
@@ -205,6 +208,7 @@ impl<'a> Attempt<'a> {
                 || topic.config.leader_racks.preferred(&image, state).any(|node| node == own),
             is_needed_for_writes: state.depends_on(own) && others_in_sync < state.in_sync_min(&topic.config),
             stops_follower: self.known.stops_follower && state.leader == Some(own),
+            cannot_commit: is_uncommitted && has_too_few,
             has_other_replicas: !sources.nodes.is_empty(),
             away: sources.away.first().copied(),
             offline_disk: self.awaited_disk(sources),

@@ -33,7 +33,7 @@ pub struct PartitionLoss {
     /// What the metadata names in the object store, and why that cannot be used now.
     pub upload: Option<(Extent, Option<String>)>,
     pub continues: Continues,
-    /// A place that was not examined takes part, so another copy may continue.
+    /// A log with unknown offsets takes part, so another copy may continue.
     pub is_uncertain: bool,
     pub lost: Vec<Range<i64>>,
     /// Offsets at which acknowledged records may be lost, too. Only a place that was not examined could show that.
@@ -250,8 +250,9 @@ impl Case<'_> {
         }
         let has_mounted_logs = self.has_mounted_logs();
         let cannot_be_opened = log.is_some_and(|log| log.extent.is_none());
-        loss.is_uncertain = leader.is_some() && (has_mounted_logs || self.has_unexamined_candidate());
-        let is_certain = leader.is_some() && !loss.is_uncertain && !cannot_be_opened;
+        loss.is_uncertain =
+            leader.is_some() && (has_mounted_logs || cannot_be_opened || self.has_unexamined_candidate());
+        let is_certain = leader.is_some() && !loss.is_uncertain;
 
         // A log that ends below the uploads continues after them.
         let uploaded_end = loss.upload.as_ref().map_or(0, |(upload, _)| upload.end);

@@ -113,7 +113,7 @@ impl PartitionLoss {
             Continues::Unexamined { node } => format!("the log of node {node}"),
         };
         if self.is_uncertain {
-            continues += ", unless a log that was not examined is better";
+            continues += ", or another one: not all offsets are known";
         }
         let mut lines = vec![("continues", continues)];
         if !self.lost.is_empty() || self.doubtful.is_empty() {

@@ -26,6 +26,7 @@ fn attempt(words: &[&str]) -> Vec<Step> {
             "alone" => facts.has_other_replicas = false,
             "away" => facts.away = Some(AWAY),
             "disk-offline" => facts.offline_disk = Some((AWAY, "/b".into())),
+            "uncommitted" => facts.cannot_commit = true,
             "joining" => facts.joining = Some(JOINING),
             "fallback" => facts.fallback = Some(JOINING),
             "had-intact" => facts.last_result = TooFewInSync(INTACT),
@@ -59,6 +60,7 @@ fn each_case_takes_its_steps() {
     let failed = || Failed("why".into());
     let too_few = || TooFewInSync(INTACT);
     let cases: &[(&str, &[Step])] = &[
+        ("uncommitted", &[Copy, FindIntact, Wait(NotCommitted)]),
         ("disk-offline", &[Copy, FindIntact, Wait(DiskOffline(AWAY, "/b".into()))]),
         ("disk-offline ordered", &[Copy, Wait(DiskOffline(AWAY, "/b".into()))]),
         ("", &[Copy, FindIntact, Wait(NoCopy)]),

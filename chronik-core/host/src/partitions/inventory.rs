@@ -86,7 +86,11 @@ impl PartitionTable {
         let mut inventory = Inventory::without_nodes(image, order, "it is not asked during a start");
         let logs = Vec::from_iter(inventory.partitions.keys().copied());
         inventory.add(node, &logs, self.holdings(&logs).await);
-        tracing::warn!("{}", loss(&inventory).lines().join("\n"));
+        let text = loss(&inventory).lines().join("\n");
+        // A start looks at its logs again whenever the metadata has changed.
+        if std::mem::replace(&mut *lock(&self.totals().logged_loss), text.clone()) != text {
+            tracing::warn!("{text}");
+        }
     }
 }
 

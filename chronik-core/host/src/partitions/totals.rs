@@ -39,6 +39,8 @@ pub struct Totals {
     pub(crate) damage: DamageList,
     /// See [`super::lost_records`].
     pub(super) lost_records: Mutex<BTreeMap<LogId, Range<Offset>>>,
+    /// The last inventory in the log of this start.
+    pub(super) logged_loss: Mutex<String>,
     pub(crate) removed: Removed,
     pub(super) watermarks: Watermarks,
     pub(super) racks: RackTraffic,
@@ -69,6 +71,7 @@ impl Totals {
             failures: Failures::default(),
             damage: DamageList::default(),
             lost_records: Mutex::default(),
+            logged_loss: Mutex::default(),
             // Half, so that a disk that takes no more records can still keep some.
             removed: Removed::new(config.storage.segment.free_bytes_min.as_u64() / 2),
             watermarks: Watermarks::default(),

@@ -123,7 +123,8 @@ impl PartitionLoss {
             lines.push(("may be lost", offsets(&self.doubtful)));
         }
         if self.reuses_offsets {
-            lines.push(("warning", "new records get offsets that were used before".into()));
+            let get = if self.lost.is_empty() { "may get" } else { "get" };
+            lines.push(("warning", format!("new records {get} offsets that were used before")));
         }
         if self.deleted_can_return {
             lines.push(("warning", "deleted keys and records can return".into()));

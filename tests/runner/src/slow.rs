@@ -28,6 +28,7 @@ pub const SLOW: &[(&str, &[&str])] = &[
     ("chronik problems::absent_nodes::", &["a_node_that_is_down"]),
     ("chronik problems::data_directory::a_hanging", &[]),
     ("chronik problems::data_directory::an_idle_broker_stops", &[]),
+    ("chronik problems::inventory::each_command", &[]),
     ("chronik problems::lasting::", &["an_upgrade_is_named"]),
     ("chronik problems::mirrors::", &["a_stopped_mirror"]),
     ("chronik problems::racks::a_store_that_fails", &[]),

@@ -86,11 +86,17 @@ impl PartitionTable {
         let mut inventory = Inventory::without_nodes(image, order, "it is not asked during a start");
         let logs = Vec::from_iter(inventory.partitions.keys().copied());
         inventory.add(node, &logs, self.holdings(&logs).await);
-        let text = loss(&inventory).lines().join("\n");
+        let loss = loss(&inventory);
         // A start looks at its logs again whenever the metadata has changed.
-        if std::mem::replace(&mut *lock(&self.totals().logged_loss), text.clone()) != text {
-            tracing::warn!("{text}");
+        if lock(&self.totals().logged_loss).replace(loss.clone()).as_ref() != Some(&loss) {
+            tracing::warn!("{}", loss.lines().join("\n"));
         }
+    }
+
+    /// The last inventory in the log of this start.
+    #[doc(hidden)]
+    pub fn logged_loss(&self) -> Option<Loss> {
+        lock(&self.totals().logged_loss).clone()
     }
 }
 

@@ -10,6 +10,7 @@ use super::watermarks::Watermarks;
 use crate::engines::Engines;
 use crate::metrics::racks::RackTraffic;
 use chronik_config::Config;
+use chronik_core::copies::loss::Loss;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::time::Timestamp;
 use std::collections::BTreeMap;
@@ -39,8 +40,7 @@ pub struct Totals {
     pub(crate) damage: DamageList,
     /// See [`super::lost_records`].
     pub(super) lost_records: Mutex<BTreeMap<LogId, Range<Offset>>>,
-    /// The last inventory in the log of this start.
-    pub(super) logged_loss: Mutex<String>,
+    pub(super) logged_loss: Mutex<Option<Loss>>,
     pub(crate) removed: Removed,
     pub(super) watermarks: Watermarks,
     pub(super) racks: RackTraffic,

@@ -175,7 +175,7 @@ struct ServeArgs {
     /// an empty log for a missing one. The other records are lost
     #[arg(long, value_name = "TOPIC")]
     serve_copy: Vec<String>,
-    /// Delete this log, which the broker keeps although the metadata does not name it
+    /// Delete this log, which the broker keeps although the metadata does not name it, or its uncovered spare in a plug-in
     #[arg(long, value_name = "ID")]
     delete_log: Vec<String>,
     /// Before the start, wait at most this long for disks of storage.disks that are not mounted, like 30s. The broker then starts

@@ -451,6 +451,8 @@ async fn a_damaged_log_is_replaced_when_it_is_not_needed_and_its_files_are_kept(
     assert_eq!(cluster.nodes[&NodeId(2)].offline(), []);
     let remains = segment.with_file_name("00000000000000000002.log.cut");
     assert_eq!(std::fs::read(remains).expect("kept"), damaged[damaged.len() / 3 * 2..]);
+    let copy = home.path().join(format!("{LOG}.damaged/00000000000000000000.log"));
+    assert_eq!(std::fs::read(copy).expect("kept"), damaged, "the whole segment outlives the replica");
 }
 
 #[tokio::test(flavor = "multi_thread")]

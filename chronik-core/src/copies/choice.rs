@@ -141,18 +141,13 @@ pub enum Wait {
     MayBeAhead,
     #[error("fits on no other disk: each is offline, cordoned, or would be fuller than chronik.move.disk.percent")]
     NoRoom,
-    #[error(
-        "fits on no other disk, and its spare log in {0} has records that its leader lacks. Make room, or give them up with \
-         `chronik log discard`"
-    )]
-    NoRoomBeside(Place),
     #[error("keeps its spare log in {0} until it is in sync")]
     NotInSync(Place),
     #[error("keeps its spare log in {0} until the damage of the partition is repaired")]
     Repair(Place),
     #[error(
-        "has a spare log in {0} with records that the partition lacks, and that engine cannot set it aside. Give them up \
-         with `chronik log discard`"
+        "has a spare log in {0} with records that the partition lacks, and that engine cannot set it aside. To give them up, \
+         start the node with --delete-log and the id of that log"
     )]
     CannotSetAside(Place),
     #[error("has a log in {0} that cannot be used: {1}")]
@@ -280,10 +275,7 @@ fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, targ
         None if needs_target && target.is_none() => Step::Wait(Wait::NoRoom),
         _ if !replica.is_only_copy && replica.is_counted_on => Step::Leave(replica.leader_epoch),
         Some(copy) if replica.is_only_copy => Step::SetAside(copy.place.clone()),
-        Some(copy) => match removal(facts, tried, copy, copy.start) {
-            Step::SetAside(place) if target.is_none() => Step::Wait(Wait::NoRoomBeside(place)),
-            step => step,
-        },
+        Some(copy) => removal(facts, tried, copy, copy.start),
         None if disks.is_empty() && !is_in_other_engine => Step::Refill(Vec::from_iter(target)),
         None => Step::Refill(disks),
     }
@@ -347,7 +339,8 @@ fn removal(facts: &Facts, tried: &Tried, copy: &Copy, from: Offset) -> Step {
         Some(Ok(covered)) if covered.holds(copy, replica.leader_epoch) => Step::Delete(covered.clone()),
         None | Some(Ok(_)) => Step::Verify(test),
         Some(Err(uncovered)) if uncovered.awaits_repair && !replica.is_kept => Step::Wait(Wait::Repair(place)),
-        Some(Err(_)) if !has_own_cover && facts.lost.is_none() => Step::Wait(Wait::NotInSync(place)),
+        // An operator can discard remains, and so make room.
+        Some(Err(_)) if !has_own_cover && facts.lost.is_none() && peer.is_none() => Step::Wait(Wait::NotInSync(place)),
         Some(Err(_)) if has_remains => Step::SetAside(place),
         Some(Err(_)) => Step::Wait(Wait::CannotSetAside(place)),
     }

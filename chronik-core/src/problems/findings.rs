@@ -4,6 +4,7 @@ use super::coordinators::{HangingTransaction, MissingTopic};
 use super::data_directory;
 use super::disks::DiskFacts;
 use super::queues::{DeletedJobs, MissingState};
+use super::remains::{self, KeptRemains};
 use super::remedy::{self, Defect, Needed};
 use super::tasks::FailingTask;
 use super::words::shell_quoted;
@@ -242,6 +243,7 @@ pub struct Findings {
     pub storage_wait: Option<(String, Duration)>,
     pub markers: Vec<StuckMarker>,
     pub removed: Vec<RemovedRecords>,
+    pub remains: Vec<KeptRemains>,
     pub diverged: Vec<DivergedReplica>,
     pub damaged: Vec<DamagedLog>,
     /// The only copies whose storage has lost acknowledged records.
@@ -327,6 +329,7 @@ impl Findings {
             let todo = format!("On that node, `chronik log dump {}` names all offsets.", shell_quoted(&next.directory));
             found.push(Problem::new(Kind::RecordsRemoved, false, what, todo));
         }
+        found.extend(remains::problems(node, &self.remains, NAMED_MAX));
         let full = self.queues.iter().filter(|queue| queue.waiting.full > 0);
         for WaitingPartition { group, topic, partition, waiting } in full.take(NAMED_MAX) {
             let what = format!(

@@ -205,6 +205,10 @@ kinds! {
         "A replica has removed records that may have been acknowledged, because its leader lacks them.",
         "Read them with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
     #[doc(hidden)]
+    RemainsKept: "remains_kept", Some("ChronikRemainsKept"),
+        "A node has set a log aside that may have the last copy of records.",
+        "Read it with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
+    #[doc(hidden)]
     TaskFails: "task_fails", Some("ChronikTaskFails"),
         "A background task has panicked, which is a bug. If the node repeats its work, the report ends after 10 minutes without a \
          panic.",

@@ -5,6 +5,7 @@ use super::words::have;
 use super::{Facts, Kind, Problem, Remedy};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::engines::BUILT_IN;
+use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -43,6 +44,10 @@ pub enum Unusable {
     /// It is not the log of this replica.
     Stray,
     Damaged,
+    /// The log of its leader is damaged, too, so it is not filled again.
+    DamagedLikeLeader,
+    /// It may have the last copy of records, and its engine cannot keep it beside a new log.
+    CannotSetAside,
     Other,
 }
 
@@ -65,7 +70,10 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
         let has_log = |other: &NodeId| *other != node && !facts.is_offline(*other, it.log);
         let needs_election = state.is_some_and(|state| state.leader.is_none() && state.replicas.iter().any(has_log));
         let has_leader = state.and_then(|state| state.leader).is_some_and(|leader| leader != node);
-        let is_counted_on = state.is_some_and(|state| state.depends_on(node));
+        // Otherwise the node lets the controller stop counting on it.
+        let cannot_leave = matches!(it.why, Unusable::Missing | Unusable::LacksEngine)
+            || facts.image.feature_level(RELEASE) < RELEASE_0_4;
+        let is_counted_on = cannot_leave && state.is_some_and(|state| state.depends_on(node));
         (it.why, it.can_give_up_end, needs_election, has_leader, is_counted_on)
     };
     let Some(first) = all.first() else { return vec![Remedy::inspect(Kind::LogsFailed.remedy())] };
@@ -78,6 +86,7 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
     }
     let mut remedies = vec![match why {
         Unusable::LacksEngine => Remedy::ConfigurePlugin { node },
+        Unusable::CannotSetAside => return vec![Remedy::MoveLogAway { node, log: first.log.to_string() }],
         Unusable::Other => return vec![Remedy::inspect(Kind::LogsFailed.remedy())],
         _ => Remedy::PutFilesBack { node },
     }];
@@ -85,13 +94,19 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
         remedies
             .push(Remedy::wait("Otherwise the node fills the log again when min.insync.replicas others are in sync."));
         remedies.push(Remedy::LowerMinInSync { topics: topics.clone() });
+    } else if has_leader && why == Unusable::DamagedLikeLeader {
+        remedies.push(Remedy::wait(
+            "The log of its leader is damaged, too. The node fills this one when that is repaired.",
+        ));
     } else if has_leader {
         remedies.push(Remedy::wait("Otherwise the node fills the log again from an intact leader."));
     } else if needs_election {
         remedies.push(Remedy::ElectUnclean { topics: topics.clone() });
     }
     match why {
-        Unusable::Stray => remedies.push(Remedy::MoveLogAway { node, log: first.log.to_string() }),
+        Unusable::Stray | Unusable::DamagedLikeLeader => {
+            remedies.push(Remedy::MoveLogAway { node, log: first.log.to_string() })
+        }
         _ if has_leader => {}
         Unusable::Damaged if can_give_up_end => {
             remedies.extend([Remedy::ServeCopy { node, topics }, Remedy::RestoreBackup]);

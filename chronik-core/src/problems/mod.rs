@@ -32,6 +32,8 @@ mod partitions;
 pub mod queues;
 mod racks;
 #[doc(hidden)]
+pub mod remains;
+#[doc(hidden)]
 pub mod remedy;
 mod remote;
 pub(crate) mod retained;

@@ -192,7 +192,8 @@ fn refill(facts: &Facts, tried: &Tried) -> Option<Step> {
     let Some(intact) = tried.intact else { return Some(Step::FindIntact) };
     let intact = intact?;
     let must_go_offline = facts.stops_follower && facts.attempts >= ATTEMPTS_TO_HAND_OVER;
-    if facts.is_needed_for_writes && !must_go_offline {
+    // A replica that could not be recovered takes no writes anyway.
+    if facts.is_needed_for_writes && !must_go_offline && facts.condition != Condition::Unrecovered {
         return Some(wait(facts, tried, Unrepaired::TooFewInSync(intact)));
     }
     Some(Step::Refill)

@@ -1,6 +1,6 @@
 //! The engine: keeps the set of logs, and opens, deletes and closes them.
 
-mod remains;
+pub(crate) mod remains;
 
 use crate::callers::ABANDONED;
 use crate::descriptors::OpenLogs;

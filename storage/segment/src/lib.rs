@@ -56,5 +56,7 @@ mod tail;
 pub mod threads;
 mod unsynced;
 
+#[doc(hidden)]
+pub use engine::remains::summarize_remains;
 pub use engine::{SegmentEngine, StartError};
 pub use options::{OptionsError, SegmentOptions, SyncFilesystem, SyncPolicy};

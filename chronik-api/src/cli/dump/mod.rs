@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 pub(super) enum LogCommand {
     /// Print the batches of a log directory or a segment file, or the list of logs in a data directory
     Dump(DumpArgs),
-    /// Delete records that a replica has kept aside, which ends the problem records_removed
+    /// Delete records or logs that a node has kept aside, which ends the problems records_removed and remains_kept
     Discard(removed::DiscardArgs),
 }
 
@@ -87,7 +87,7 @@ fn log_of(args: &DumpArgs, dir: Option<&Path>) -> Result<LogId, Failure> {
         Some(name) => name.clone(),
         None => dir.and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned()).unwrap_or_default(),
     };
-    parse_log(&name)
+    chronik_core::wal::remains::Name::parse(&name).map_or_else(|| parse_log(&name), |remains| Ok(remains.log))
 }
 
 fn parse_log(name: &str) -> Result<LogId, Failure> {

@@ -1,12 +1,15 @@
-//! Prints and deletes the records that replicas have kept aside ([`chronik_core::partition::removed`]).
+//! Prints and deletes the records that replicas have kept aside ([`chronik_core::partition::removed`]). Also deletes remains.
 
 use super::show::Show;
 use super::{DumpArgs, cannot, kafka_id, parse_log};
+use crate::assemble::LOGS_DIRECTORY;
 use bytes::Bytes;
 use chronik_commands::output::{self, Failure};
 use chronik_core::batch::Batch;
 use chronik_core::partition::removed::{self, DIRECTORY, HEADER_BYTES, InvalidFile, RemovedRange};
 use chronik_core::repair::in_words;
+use chronik_core::wal::remains::{Name, Summary};
+use chronik_storage_segment::summarize_remains;
 use clap::Args;
 use serde_json::json;
 use std::fs;
@@ -15,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct DiscardArgs {
-    /// The directory removed-records of a node, or one of its files
+    /// A folder of remains (*.damaged), the folder logs of a disk for all its remains, the directory removed-records, or one of its files
     pub path: PathBuf,
     /// Only the records of this log, as TOPICID-PARTITION
     #[arg(long, value_name = "LOG")]
@@ -110,22 +113,61 @@ fn heading(show: &mut Show<impl Write>, range: &RemovedRange, path: &Path) -> io
     writeln!(show.out, "{}: topic id {topic}, partition {partition}, removed {offsets}{remark}", path.display())
 }
 
+/// The folders of remains at this path in order, of all logs or of one. `None` if the path is something else.
+fn remains_at(path: &Path, log: Option<&str>) -> Result<Option<Vec<PathBuf>>, Failure> {
+    let named = |path: PathBuf| Some((Name::parse(path.file_name()?.to_str()?)?, path)).filter(|(_, it)| it.is_dir());
+    let mut folders = Vec::from_iter(named(path.to_owned()));
+    if path.ends_with(LOGS_DIRECTORY) {
+        for entry in fs::read_dir(path).map_err(cannot("read", path))? {
+            folders.extend(named(entry.map_err(cannot("read", path))?.path()));
+        }
+    } else if folders.is_empty() {
+        return Ok(None);
+    }
+    if let Some(log) = log.map(parse_log).transpose()? {
+        folders.retain(|(name, _)| name.log == log);
+    }
+    if folders.is_empty() {
+        writeln!(io::stderr(), "{} has no such remains.", path.display())?;
+    }
+    folders.sort();
+    for (name, folder) in &folders {
+        let offsets = match summarize_remains(folder.parent().unwrap_or(path), *name) {
+            Ok(Summary { last_epoch: None, has_unknown_end: false, .. }) => "no records".to_owned(),
+            Ok(Summary { last_epoch: None, .. }) | Err(_) => "unknown offsets".to_owned(),
+            Ok(Summary { offsets, has_unknown_end: true, .. }) => in_words(&[offsets]) + ", and an unknown end",
+            Ok(Summary { offsets, .. }) => in_words(&[offsets]),
+        };
+        writeln!(io::stderr(), "{name} has {offsets}.")?;
+    }
+    Ok(Some(folders.into_iter().map(|(_, folder)| folder).collect()))
+}
+
+/// It needs no free space, and the node may run.
 pub(super) fn discard(args: &DiscardArgs) -> Result<(), Failure> {
-    let Some(files) = files_at(&args.path, args.log.as_deref())? else {
-        let path = args.path.display();
-        return Err(Failure::usage(format!("{path} has no removed records: name {DIRECTORY} in the data directory")));
+    let paths = match remains_at(&args.path, args.log.as_deref())? {
+        Some(folders) => Some(folders),
+        None => files_at(&args.path, args.log.as_deref())?.map(|files| files.into_iter().map(|(_, it)| it).collect()),
+    };
+    let Some(paths) = paths else {
+        return Err(Failure::usage(format!(
+            "{} has no removed records and no remains: name {DIRECTORY} in the data directory, or a folder *.damaged. A spare log \
+             becomes such a folder when its disk is needed",
+            args.path.display()
+        )));
     };
     let action = if args.dry_run { "Would delete" } else { "Deleted" };
-    for (_, path) in &files {
+    for path in &paths {
         if !args.dry_run {
-            fs::remove_file(path).map_err(cannot("delete", path))?;
+            let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+            removed.map_err(cannot("delete", path))?;
         }
         if !args.json {
             writeln!(io::stdout(), "{action} {}", path.display())?;
         }
     }
     if args.json {
-        let paths = Vec::from_iter(files.iter().map(|(_, path)| path.to_string_lossy()));
+        let paths = Vec::from_iter(paths.iter().map(|path| path.to_string_lossy()));
         output::json(json!({ "deleted": paths, "dry_run": args.dry_run }))?;
     }
     Ok(())

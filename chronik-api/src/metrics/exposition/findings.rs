@@ -31,6 +31,11 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
             "Replicas that have removed records which may have been acknowledged",
             findings.removed.len(),
         ),
+        (
+            "chronik_remains_kept",
+            "Logs that were set aside and may have the last copy of records",
+            findings.remains.iter().filter(|remains| remains.stays.is_some()).count(),
+        ),
         ("chronik_clock_in_doubt", "1 if the clock has jumped, or differs from others", findings.clock.iter().len()),
         ("chronik_tasks_failing", "Background tasks that have panicked", findings.tasks.len()),
         (

@@ -48,6 +48,17 @@ pub(super) async fn until_alone_in_sync(nodes: &Nodes, node: usize) {
     }
 }
 
+/// Runs the commands of a problem. The first one prints the records that the partition lacks.
+fn read_and_discard(problem: &str) {
+    let mut outputs = Vec::new();
+    for command in problem.split('`').filter_map(|part| part.strip_prefix("chronik ")) {
+        let output = Command::new("sh").args(["-c", &format!("\"$0\" {command}"), PROGRAM]).output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        outputs.push(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    assert!(outputs[0].contains("\"paid\"") && outputs[0].contains("\"sent\""), "{outputs:?}");
+}
+
 #[tokio::test]
 async fn every_node_names_the_removed_records_of_a_plugin_until_the_remedy_is_followed() {
     let mut nodes = started(1);
@@ -65,13 +76,7 @@ async fn every_node_names_the_removed_records_of_a_plugin_until_the_remedy_is_fo
     healthy(&nodes);
 
     let problem = nodes.shows(second, Kind::RecordsRemoved, "chronik log discard").to_string();
-    let mut outputs = Vec::new();
-    for command in problem.split('`').filter_map(|part| part.strip_prefix("chronik ")) {
-        let output = Command::new("sh").args(["-c", &format!("\"$0\" {command}"), PROGRAM]).output().expect("it runs");
-        assert!(output.status.success(), "{output:?}");
-        outputs.push(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    assert!(outputs[0].contains("\"paid\"") && outputs[0].contains("\"sent\""), "{outputs:?}");
+    read_and_discard(&problem);
     nodes.ends(Kind::RecordsRemoved);
 }
 
@@ -91,6 +96,11 @@ async fn committed_records_are_named_if_only_a_damaged_log_had_them() {
     nodes.start(first);
     nodes.wait("the offsets are named", || nodes.status(second).contains("could not keep offsets 1 to 2"));
     nodes.wait_for_log(first, "a directory with the suffix .damaged");
+
+    let problem = nodes.shows(second, Kind::RemainsKept, "chronik log discard").to_string();
+    assert!(problem.contains("the last copy of offsets 1 to 2."), "{problem}");
+    read_and_discard(&problem);
+    nodes.ends(Kind::RemainsKept);
 }
 
 #[tokio::test]

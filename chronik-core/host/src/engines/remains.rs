@@ -52,7 +52,11 @@ impl Folder {
         let (mut is_own, mut is_topic_known) = (true, false);
         if let Some((owner, (node, image))) = owner.zip(engines.metadata()) {
             is_own = owner.node == node && !owner.was_newer && image.standing(&owner.mark) == Standing::Known;
-            is_topic_known = image.judge_log(node, self.name.log, Some(&owner), false) == Verdict::Removed;
+            // A single broker may continue with older metadata, and remains are not marked as newer than that.
+            let is_in_cluster = image.brokers().count() > 1;
+            let has_stray = lock(&engines.owner.unnamed).contains_key(&self.name.log);
+            let is_removed = image.judge_log(node, self.name.log, Some(&owner), false) == Verdict::Removed;
+            is_topic_known = is_removed && is_in_cluster && !has_stray;
         }
         let checkpoint = summary.values.get(checkpoint::META_KEY).and_then(|bytes| Checkpoint::decode(bytes));
         let mut high_watermark = summary.offsets.end;

@@ -65,7 +65,9 @@ impl Engines {
             lock(&self.owner.unnamed).extend(left.into_iter().map(|id| (id, Unnamed::Removed)));
         }
         for id in to_delete {
-            tracing::warn!("--delete-log {id} has no effect: there is no such log, or a replica uses it");
+            tracing::warn!(
+                "--delete-log {id} has no effect, except on a spare in a plug-in: there is no such log, or a replica uses it"
+            );
         }
     }
 

@@ -193,6 +193,7 @@ impl Broker {
             clock: self.runtime.clocks().trouble,
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
             removed: self.partitions.totals().removed.findings(&image, &self.config.node.data_dir),
+            remains: self.partitions.kept_remains(&self.config.node.data_dir),
             diverged: self.partitions.all().iter().filter_map(|it| it.diverged(&image)).collect(),
             markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
             damaged: self.repairs.damaged_logs(),

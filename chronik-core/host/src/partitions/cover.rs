@@ -3,6 +3,7 @@
 use super::inspecting::Stored;
 use super::totals::Totals;
 use crate::engines::Engines;
+use crate::engines::remains::Folder;
 use crate::runtime::Runtime;
 use async_trait::async_trait;
 use chronik_core::batch::batches;
@@ -12,6 +13,7 @@ use chronik_core::copies::cover::{Basis, Content, Cover, Covered, END, Side, Spa
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::payload::Payload;
 use chronik_core::remote::Head;
+use chronik_core::wal::remains::{Cursor, Portion};
 use chronik_core::wal::repair::{Inspected, Remains};
 use chronik_core::wal::{Wal, WalError};
 use std::sync::{Arc, OnceLock, Weak};
@@ -51,6 +53,14 @@ impl Piece {
     }
 }
 
+async fn read_remains(remains: Option<&Folder>, from: Offset, cursor: &mut Cursor) -> Result<Piece, String> {
+    let Some(folder) = remains else { return Ok(Piece::default()) };
+    let read = async { folder.store()?.read(folder.name, from, *cursor).await };
+    let Portion { damaged_to, runs, next } = read.await.map_err(|why| with_causes(&why))?;
+    *cursor = next;
+    Ok(Piece { batches: bytes::Bytes::from(runs).into(), damaged_to, ..Piece::default() })
+}
+
 /// The copies outside this node. The layers that reach them implement it.
 #[async_trait]
 pub(crate) trait Elsewhere: Send + Sync {
@@ -88,7 +98,17 @@ impl Covers {
     /// Reads at the rate of moves, so it may take long, and may be dropped. Damage of the replica is reported for its repair.
     /// The outer error says why something could not be read. A later test may succeed.
     pub async fn test(&self, asked: Question<'_>) -> Result<Result<Covered, Uncovered>, String> {
+        self.test_from(asked, None).await
+    }
+
+    /// Like [`Self::test`]. Without a log, the copy is read from these remains.
+    pub async fn test_from(
+        &self,
+        asked: Question<'_>,
+        remains: Option<&Folder>,
+    ) -> Result<Result<Covered, Uncovered>, String> {
         let mut cover = Cover::new(asked.copy, asked.from, asked.basis);
+        let mut cursor = Cursor::default();
         let (mut unpaid_bytes, mut began) = (0, self.runtime.monotonic());
         while let Some((side, from)) = cover.next() {
             if unpaid_bytes > 0 {
@@ -102,7 +122,7 @@ impl Covers {
             let read = async {
                 match (side, &asked.log) {
                     (Side::Copy, Some(log)) => Ok((self.read(asked.id, log.clone(), from).await?.0, None)),
-                    (Side::Copy, None) => Ok((Piece::default(), None)),
+                    (Side::Copy, None) => Ok((read_remains(remains, from, &mut cursor).await?, None)),
                     (Side::Replica, _) => self.read_replica(asked.id, asked.peer, from).await,
                 }
             };

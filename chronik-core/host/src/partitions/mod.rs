@@ -38,6 +38,7 @@ mod lost_records;
 pub mod maintenance;
 pub mod partition;
 pub mod recovery;
+pub(crate) mod remains;
 pub(crate) mod removed;
 pub mod second_logs;
 mod send_budget;

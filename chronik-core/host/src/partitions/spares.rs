@@ -126,7 +126,13 @@ impl Spares {
     /// Returns the next step. It has begun a [`Step::Verify`], and has done a [`Step::Unlist`], [`Step::Delete`] or
     /// [`Step::SetAside`]. The caller carries out the others.
     pub(super) async fn advance(self: &Arc<Self>, id: LogId, facts: &Facts) -> Step {
-        let step = next_step(facts, &self.tried(id, facts.has_damage));
+        let mut step = next_step(facts, &self.tried(id, facts.has_damage));
+        if let Step::Wait(Wait::CannotSetAside(place)) = &step
+            && let Some(copy) = facts.copies.iter().find(|copy| copy.place == *place)
+            && self.engines.orders.delete_logs.contains(&id.to_string())
+        {
+            step = Step::Delete(Covered::by_comparison(copy, facts.replica.leader_epoch));
+        }
         let place = match &step {
             Step::Verify(Test { place, .. }) | Step::SetAside(place) | Step::Unlist(place) => place,
             Step::Delete(covered) => covered.place(),

@@ -15,7 +15,7 @@ pub mod kept;
 pub mod marking;
 mod open_replicas;
 mod opening;
-mod refused;
+pub(crate) mod refused;
 pub mod reopening;
 mod shortened;
 pub(crate) mod waits;
@@ -46,7 +46,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use kept::Kept;
-use opening::{Opened, Opening, open_log};
+use opening::{Opened, Opening, Terms, open_log};
 use reopening::Retries;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -122,6 +122,7 @@ pub struct PartitionTable {
     pub kept: Kept,
     pub(crate) covers: Arc<Covers>,
     pub(super) spares: Arc<Spares>,
+    pub(crate) remains: super::remains::KnownRemains,
     context: PartitionContext,
     replicas: RwLock<OpenReplicas>,
     /// Logs that were opened without records that had been committed.
@@ -160,6 +161,7 @@ impl PartitionTable {
             second_logs: SecondLogs::new(engines.clone(), context.runtime.clone(), spares.clone()),
             covers,
             spares,
+            remains: Default::default(),
             engines,
             kept: Kept::default(),
             context,
@@ -293,14 +295,20 @@ impl PartitionTable {
                 wanted.may_create &= !self.may_hide_loss(&wanted);
                 wanted.is_replaceable &= !self.totals().damage.holds(wanted.id);
                 let (id, engines) = (wanted.id, self.engines.clone());
+                let terms = Terms {
+                    may_lack_records: self.may_lack_records(&wanted),
+                    awaits_repair: self.totals().damage.would_hold(id),
+                    has_intact_leader: self.has_intact_leader(&wanted),
+                    reason: self.reason_to_set_aside(&wanted),
+                };
                 if let Opening::Replace = how {
+                    if !terms.has_intact_leader {
+                        continue;
+                    }
                     self.remove(id);
                 }
-                let (may_lack_records, now) = (self.may_lack_records(&wanted), self.context.runtime.wall());
-                let (kept, awaits_repair) = (self.kept.get(id), self.totals().damage.would_hold(id));
-                let open = async move {
-                    (id, open_log(engines, wanted, how, kept, may_lack_records, awaits_repair, now).await)
-                };
+                let (kept, now) = (self.kept.get(id), self.context.runtime.wall());
+                let open = async move { (id, open_log(engines, wanted, how, kept, terms, now).await) };
                 opening.push(self.context.runtime.spawn_with_result(open));
             }
             let now = self.context.runtime.monotonic();

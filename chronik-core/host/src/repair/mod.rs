@@ -5,6 +5,7 @@
 //! - [`sources`]: the copies of other replicas. [`handing_over`]: lets them lead while a repair waits.
 //! - [`elsewhere`]: reads other replicas and the store for tests of cover.
 //! - [`inventory`]: asks all nodes for their copies before an operator accepts a loss.
+//! - [`unopened`]: lets leaders fill the logs that cannot be opened.
 //! - [`removals`]: keeps reassignments from deleting those copies.
 
 mod attempt;
@@ -15,6 +16,7 @@ pub(crate) mod removals;
 mod rewriting;
 pub(crate) mod scrub;
 pub(crate) mod sources;
+pub(crate) mod unopened;
 
 use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::forward::Peers;

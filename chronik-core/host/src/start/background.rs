@@ -47,6 +47,10 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         }),
         restarting(broker, "logs of deleted topics", |it| kept::run(it.partitions.clone())),
         restarting(broker, "removed records", |it| removed::run(it.partitions.clone())),
+        restarting(broker, "remains", |it| {
+            crate::partitions::remains::run(it.partitions.clone(), it.config.storage.segment.free_bytes_min.as_u64())
+        }),
+        restarting(broker, "logs that cannot be opened", |it| repair::unopened::run(it.repairs.clone())),
         restarting(broker, "marking of logs", |it| marking::run(it.partitions.clone())),
         restarting(broker, "undo", undo::task::run),
         restarting(broker, repair::TASK, |it| repair::run(it.repairs.clone())),

@@ -90,6 +90,7 @@ fn each_case_takes_its_steps() {
         ("ordered indispensable", &[Copy, Wait(Indispensable)]),
         ("ordered unrecovered", &[Copy, Wait(Offline)]),
         ("unrecovered intact", &[Copy, FindIntact, Refill]),
+        ("unrecovered intact needed", &[Copy, FindIntact, Refill]),
         ("joining", &[Copy, FindIntact, Wait(NotInSyncYet(JOINING))]),
         ("joining unrecovered", &[Copy, FindIntact, Wait(NotInSyncYet(JOINING))]),
         ("joining indispensable", &[Copy, FindIntact, Wait(NotInSyncYet(JOINING))]),

@@ -3,7 +3,7 @@
 
 use super::{Engine, ROOT, SegmentEngine};
 use crate::control::Control;
-use crate::disk::{Disk, DiskFile, Wait, read_full, write_all};
+use crate::disk::{Disk, DiskFile, TrialDisk, Wait, read_full, write_all};
 use crate::frame::{self, FrameHeader};
 use crate::log::find_frame;
 use crate::recover::{io_error, summary};
@@ -57,6 +57,11 @@ fn each_frame(
         }
     }
     Ok(())
+}
+
+/// Describes remains in the directory of an engine, which another process may use.
+pub fn summarize_remains(dir: &Path, name: Name) -> io::Result<Summary> {
+    summarize(&TrialDisk::new(dir.to_owned())?, name)
 }
 
 fn summarize(disk: &dyn Disk, name: Name) -> io::Result<Summary> {

@@ -5,6 +5,7 @@ use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};
 use chronik_base::payload::Payload;
 use chronik_base::pending::Pending;
 use chronik_base::time::Timestamp;
+use chronik_base::wal::remains::{Cursor, Name};
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, Run, Wal, WalEngine};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
@@ -85,4 +86,67 @@ fn deleting_a_log_removes_its_copy_that_was_set_aside() {
     block_on(engine.set_aside(LOG)).expect("set aside");
     assert!(matches!(block_on(engine.delete(LOG)), Err(EngineError::NotFound(LOG))));
     assert_eq!(directories(home.path()), Vec::<String>::new());
+}
+
+/// Three runs, of which the one with this text gets a wrong bit, and a damaged control file.
+fn damaged_log(engine: &SegmentEngine, home: &Path, text: &[u8]) {
+    let log = block_on(engine.open(LOG, NEW)).expect("it is new");
+    for (base, bytes) in (0..).zip(["first", "second", "third"]) {
+        let (epoch, max_timestamp, bytes) = (LeaderEpoch(4), Timestamp(1), Bytes::from(bytes).into());
+        let run = Run { base: Offset(base), next_offset: Offset(base + 1), epoch, max_timestamp, bytes };
+        log.append(run, chronik_base::pending::Done::ignored()).expect("ordered");
+    }
+    block_on(Pending::start(|done| log.close(done))).expect("closed");
+    let segment = home.join(format!("{LOG}/00000000000000000000.log"));
+    let mut bytes = std::fs::read(&segment).expect("a segment");
+    let at = bytes.windows(text.len()).position(|window| window == text).expect("it has the text");
+    bytes[at] ^= 1;
+    std::fs::write(&segment, bytes).expect("written");
+    std::fs::write(segment.with_file_name("control"), "damaged").expect("written");
+}
+
+#[test]
+fn remains_are_never_replaced_and_show_their_intact_runs() {
+    let home = tempfile::tempdir().expect("a directory");
+    let start = || SegmentEngine::start(home.path().to_owned(), SegmentOptions::default()).expect("starts");
+    let names = [0, 1].map(|number| Name { log: LOG, number });
+    let engine = start();
+    for (name, text) in names.into_iter().zip([&b"second"[..], b"third"]) {
+        damaged_log(&engine, home.path(), text);
+        assert_eq!(block_on(engine.remains().expect("it has them").add(LOG)).expect("set aside"), name);
+    }
+    assert!(matches!(block_on(engine.delete_moved(LOG)), Err(EngineError::NotFound(LOG))));
+    block_on(engine.close()).expect("closed");
+    drop(engine);
+
+    let engine = start();
+    let store = engine.remains().expect("it has them");
+    assert_eq!(block_on(store.names()).expect("listed"), names);
+    let summaries = names.map(|name| block_on(store.summary(name)).expect("readable"));
+    let ends = summaries.map(|it| (it.offsets.end, it.last_epoch, it.has_unknown_end));
+    assert_eq!(ends, [(Offset(3), Some(LeaderEpoch(4)), false), (Offset(2), Some(LeaderEpoch(4)), true)]);
+    let mut cursor = Cursor::default();
+    for (from, damaged_to, runs) in [(0, None, "first"), (1, Some(Offset(2)), "third"), (3, None, "")] {
+        let portion = block_on(store.read(names[0], Offset(from), cursor)).expect("readable");
+        assert_eq!((portion.damaged_to, &portion.runs[..]), (damaged_to, runs.as_bytes()));
+        cursor = portion.next;
+    }
+    block_on(store.discard(names[0])).expect("deleted");
+    assert_eq!(block_on(store.names()).expect("listed"), [names[1]]);
+}
+
+#[test]
+fn a_start_deletes_only_the_folders_that_the_engine_has_renamed() {
+    let home = tempfile::tempdir().expect("a directory");
+    let folders = ["photos.deleted".to_owned(), format!("{LOG}.deleted"), format!("{LOG}.7.deleted")];
+    let folders = folders.map(|name| home.path().join(name));
+    folders.iter().for_each(|folder| std::fs::create_dir(folder).expect("created"));
+    let engine = SegmentEngine::start(home.path().to_owned(), SegmentOptions::default()).expect("starts");
+    let began = std::time::Instant::now();
+    while folders[2].exists() {
+        assert!(began.elapsed().as_secs() < 60, "an unfinished deletion is repeated");
+        std::thread::sleep(std::time::Duration::from_millis(5));
+    }
+    block_on(engine.close()).expect("closed");
+    assert!(folders[0].exists() && folders[1].exists());
 }

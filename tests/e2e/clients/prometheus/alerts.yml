@@ -16,6 +16,7 @@ tests:
       - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_partitions_with_lost_records{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_remains_kept{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_tasks_failing{job="chronik",instance="a"}', values: 1+0x30 }
@@ -96,6 +97,7 @@ tests:
           - { labels: '{alertname="ChronikFileDamaged"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsLost"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsRemoved"}', value: 1 }
+          - { labels: '{alertname="ChronikRemainsKept"}', value: 1 }
           - { labels: '{alertname="ChronikRecordsDamaged"}', value: 1 }
           - { labels: '{alertname="ChronikMarkerNotWritten"}', value: 1 }
           - { labels: '{alertname="ChronikTaskFails"}', value: 1 }
@@ -157,6 +159,7 @@ tests:
       - { series: 'chronik_damaged_files{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_partitions_with_lost_records{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_partitions_with_removed_records{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_remains_kept{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 0+0x30 }

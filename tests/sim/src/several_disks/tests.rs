@@ -22,6 +22,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+mod remains;
+
 const THREE_DISKS: Layout = Layout { further: 2, lists_data_dir: true, adds_last: false };
 /// The node whose disks have faults.
 const NODE: NodeId = NodeId(1);

@@ -12,7 +12,7 @@ mod files;
 mod further_disk;
 mod injection;
 mod late_copy;
-mod operator;
+pub(crate) mod operator;
 pub(crate) mod pairs;
 mod setup;
 #[cfg(test)]

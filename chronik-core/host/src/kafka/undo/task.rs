@@ -32,6 +32,7 @@ const TRIMS_MAX: Duration = Duration::from_secs(5);
 /// Runs forever, on every node.
 pub async fn run(broker: Arc<Broker>) {
     let mut has_kept = false;
+    let mut freeing = BTreeSet::new();
     loop {
         hide(&broker).await;
         let image = broker.metadata.image();
@@ -40,7 +41,7 @@ pub async fn run(broker: Arc<Broker>) {
         if has_kept {
             let refused = refusing_engines(&broker, &image);
             // Refusals from before anything was kept may be old. If the lack of room lasts, clients repeat their requests.
-            pause = make_room(&broker, &image, if had_kept { refused } else { BTreeSet::new() }).await;
+            pause = make_room(&broker, &image, if had_kept { refused } else { BTreeSet::new() }, &mut freeing).await;
             erase_expired(&broker, &image).await;
             erase_missing(&broker, &image).await;
         }
@@ -126,8 +127,14 @@ fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<Place> {
 
 /// Erases the oldest kept data of each storage engine that lacks room. Returns the time until the next check.
 ///
+/// Covered spares and remains go first, and others stay. `freeing` has the places in which such ones are being tested.
 /// Topics with records in the object store are not erased. If they are deleted, the local copies of these records go first.
-async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<Place>) -> Duration {
+async fn make_room(
+    broker: &Broker,
+    image: &Image,
+    refusing: BTreeSet<Place>,
+    freeing: &mut BTreeSet<Place>,
+) -> Duration {
     let (mut pause, mut erased, mut has_trimmed) = (PAUSE_MAX, Vec::new(), false);
     for (engine, bytes) in broker.partitions.kept_bytes_by_place() {
         let mut needed = 0;
@@ -144,7 +151,12 @@ async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<Place>) ->
             pause = pause.min(Duration::from_secs_f64(left as f64 / FILL_BYTES_PER_SECOND));
         }
         needed = needed.max(u64::from(refusing.contains(&engine)));
-        if needed > 0 && trim_uploaded(broker, image, &kept).await {
+        // After the last deletion, the free space is measured once more.
+        let has_freed = freeing.remove(&engine);
+        if needed > 0 && broker.disks.frees_room(&engine).await {
+            freeing.insert(engine.clone());
+        }
+        if needed > 0 && (has_freed || freeing.contains(&engine) || trim_uploaded(broker, image, &kept).await) {
             has_trimmed = true;
             continue;
         }

@@ -75,6 +75,20 @@ impl Disks {
         Some(step)
     }
 
+    /// Deletes the covered former logs in a place, or begins their tests. Returns whether room may be freed without a loss.
+    pub(crate) async fn frees_room(&self, place: &Place) -> bool {
+        let former = self.engines().disk_state().map(|state| state.former.clone()).unwrap_or_default();
+        let mut frees_room = self.table.remains.may_free_room(place);
+        for (id, _) in former.into_iter().filter(|(_, number)| place.disk() == Some(*number)).take(VISITS_MAX) {
+            frees_room |= match self.advance(id, None, None).await {
+                Some(Step::Verify(test)) => test.place == *place,
+                Some(Step::Delete(covered)) => covered.place() == place,
+                _ => false,
+            };
+        }
+        frees_room
+    }
+
     /// The highest start that the logs of a replica know.
     pub(crate) async fn known_start(&self, id: LogId) -> Offset {
         self.table.spares.facts(id).await.map_or(Offset::ZERO, |facts| facts.start())
@@ -131,6 +145,10 @@ impl Disks {
                 continue;
             };
             match self.advance(id, Some(lost), None).await {
+                Some(Step::Wait(why @ Wait::NoRoom)) => {
+                    let remains = || self.table.remains_in_words(self.data_dir.as_ref());
+                    stuck.entry(disk).or_insert_with(|| format!("{}-{} {why}{}", topic.name, id.partition, remains()));
+                }
                 Some(Step::Wait(why)) => {
                     stuck.entry(disk).or_insert_with(|| format!("{}-{} {why}", topic.name, id.partition));
                 }

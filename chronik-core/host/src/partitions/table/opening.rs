@@ -4,7 +4,9 @@ use super::kept::KeptLog;
 use super::reopening::Reopen;
 use super::{Assignment, OpenError};
 use crate::engines::checkpoints::Saved;
+use crate::engines::copies::Copies;
 use crate::engines::notes::{CREATED_LOGS, LOST_ENDS};
+use crate::engines::remains::Reason;
 use crate::engines::{Engines, LogError, LostEnd, Unsynced};
 use crate::partitions::damage::{PLACES_MAX, is_indispensable, note_skipped};
 use crate::partitions::lost_records;
@@ -55,15 +57,23 @@ pub(super) struct Opened {
     pub lost: Option<Range<Offset>>,
 }
 
-/// Opens a log. A damaged log is moved aside and replaced by an empty one if the assignment allows it. With `awaits_repair`, damaged
-/// records are left to the repair.
+/// What the table knows about a replica beyond its assignment.
+pub(super) struct Terms {
+    pub may_lack_records: bool,
+    /// Damaged records are left to the repair.
+    pub awaits_repair: bool,
+    /// An in-sync replica has just verified its whole log.
+    pub has_intact_leader: bool,
+    pub reason: Reason,
+}
+
+/// Opens a log. A damaged log becomes remains and is replaced by an empty one, if the assignment allows it and the leader is intact.
 pub(super) async fn open_log(
     engines: Arc<Engines>,
     wanted: Assignment,
     how: Opening,
     kept: Option<Arc<KeptLog>>,
-    may_lack_records: bool,
-    awaits_repair: bool,
+    Terms { may_lack_records, awaits_repair, has_intact_leader, mut reason }: Terms,
     now: Timestamp,
 ) -> Result<Opened, OpenError> {
     let (id, topic) = (wanted.id, wanted.topic.clone());
@@ -79,7 +89,6 @@ pub(super) async fn open_log(
             None => open_existing(&engines, wanted.clone(), now).await,
         }),
     };
-    let mut has_only_copies = false;
     if let Some(found) = found {
         let found = match found {
             Ok(opened) if opened.recovered.is_damaged() && !may_lack_records && wanted.is_replaceable => {
@@ -92,17 +101,16 @@ pub(super) async fn open_log(
         };
         let failure = match found {
             Err(OpenError::Log { .. }) if awaits_repair && wanted.storage == BUILT_IN => return found,
+            Err(failure) if failure.may_hide_records() && !has_intact_leader => return Err(failure),
             Err(failure) if failure.is_damage() && wanted.is_replaceable => failure,
             outcome => return outcome,
         };
         tracing::error!(error = &failure as &dyn std::error::Error, "the log is damaged");
-        has_only_copies = matches!(failure, OpenError::Engine { source: LogError::Incomplete { .. }, .. });
+        if let OpenError::Engine { source: LogError::Stray { .. }, .. } = failure {
+            reason = Reason::Uncovered;
+        }
     }
-    let removed = match has_only_copies {
-        true => engines.discard_copies(&wanted.storage, id).await,
-        false => engines.set_aside(&wanted.storage, id).await,
-    };
-    if let Err(source) = removed {
+    if let Err(source) = Copies::of(&engines, id).set_all_aside(&wanted.storage, reason).await {
         return Err(OpenError::Engine { topic, index: id.partition, source });
     }
     tracing::warn!(
@@ -110,8 +118,8 @@ pub(super) async fn open_log(
         partition = id.partition,
         log = %id,
         storage = wanted.storage,
-        "the damaged log was set aside, and is filled anew by its leader: its files have the same name with .damaged behind it, \
-         or are where its storage plug-in has put them"
+        "the damaged log was set aside, and is filled anew by its leader: its files are in a folder with the suffix .damaged, \
+         or where its storage plug-in has put them"
     );
     // The leader may still expect the records of the damaged log.
     let opened = open_existing(&engines, wanted, now).await?;
@@ -193,7 +201,14 @@ async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<d
         if gives_up_end {
             wanted.record_lost_end(engines, Some(LostEnd::Ordered)).await?;
         }
-        if !((gives_up_end || is_built_in && wanted.is_replaceable) && salvage(true).await.map_err(failure)?) {
+        let is_cut = if gives_up_end {
+            salvage(true).await.map_err(failure)?
+        } else {
+            is_built_in
+                && wanted.is_replaceable
+                && Copies::of(engines, wanted.id).cut_end(*offset).await.map_err(failure)?
+        };
+        if !is_cut {
             if gives_up_end {
                 wanted.record_lost_end(engines, before).await?;
             } else if may_give_up_end {

@@ -1,15 +1,37 @@
-//! Reports the logs that stay closed until an operator acts.
+//! The logs that no retry can open. They wait for an intact leader ([`crate::repair::unopened`]), or for an operator.
 
 use super::{Assignment, OpenError, PartitionTable};
 use crate::engines::LogError;
+use crate::engines::remains::Reason;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
-use chronik_core::ids::{LogId, TopicId};
+use chronik_core::driver::Part;
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
+use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::problems::{LogFacts, MissingPlugin, RefusedLog, Unusable};
+use chronik_core::time::Monotonic;
+use chronik_core::wal::EngineError;
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
+/// A replica whose log is damaged or not its own, and that another node leads.
+#[derive(Clone, Copy)]
+pub(crate) struct Unopened {
+    pub id: LogId,
+    pub leader: NodeId,
+    pub epoch: LeaderEpoch,
+    pub is_damaged: bool,
+    /// The controller counts on the log, and can be told to stop that.
+    pub is_counted_on: bool,
+}
+
 impl OpenError {
+    /// Whether the log is the replica's own, and may have intact records that a damaged leader needs.
+    pub(super) fn may_hide_records(&self) -> bool {
+        !matches!(self, Self::Lost { .. } | Self::Engine { source: LogError::Removed, .. })
+            && self.as_refusal().0 == Unusable::Damaged
+    }
+
     /// The kind and the text of a failure that no retry ends.
     pub(super) fn as_refusal(&self) -> (Unusable, String) {
         let kind = match self {
@@ -20,6 +42,7 @@ impl OpenError {
                 | LogError::MoveLacksEngine { .. }
                 | LogError::MoveLacksEngineAndCopy { .. } => Unusable::LacksEngine,
                 LogError::Stray { .. } => Unusable::Stray,
+                LogError::Engine(EngineError::CannotSetAside) => Unusable::CannotSetAside,
                 LogError::Engine(_) if self.is_damage() => Unusable::Damaged,
                 _ => Unusable::Other,
             },
@@ -31,6 +54,68 @@ impl OpenError {
 }
 
 impl PartitionTable {
+    /// The logs that can be filled again once their leaders are verified. Those that a repair holds are left to it.
+    pub(crate) fn awaiting_leaders(&self) -> Vec<Unopened> {
+        let Some((node, image)) = self.engines.metadata() else { return Vec::new() };
+        let damage = &self.totals().damage;
+        let unopened = |(Assignment { id, .. }, (kind, _)): (Assignment, (Unusable, String))| {
+            let state = image.replica_of(node, id)?;
+            let leader = state.leader.filter(|leader| *leader != node && !damage.holds(id))?;
+            let is_damaged = kind == Unusable::Damaged;
+            let is_counted_on = state.depends_on(node) && self.engines.has_release(RELEASE_0_4);
+            let waits =
+                if is_counted_on { is_damaged || kind == Unusable::Stray } else { is_damaged && damage.would_hold(id) };
+            waits.then_some(Unopened { id, leader, epoch: state.leader_epoch, is_damaged, is_counted_on })
+        };
+        self.refused(..).into_iter().chain(self.failed_as_damaged()).filter_map(unopened).collect()
+    }
+
+    /// The open replicas that have failed because of damage.
+    fn failed_as_damaged(&self) -> Vec<(Assignment, (Unusable, String))> {
+        let failed = self.may_be_offline().into_iter().filter(|partition| partition.is_damaged());
+        let wanted = failed.filter_map(|partition| lock(&self.wanted).get(&partition.id()).cloned());
+        wanted.map(|replica| (replica, (Unusable::Damaged, "its log has failed as damaged".to_owned()))).collect()
+    }
+
+    /// `None` if the leader of this epoch is to be asked.
+    pub(crate) fn is_leader_intact(&self, id: LogId, epoch: LeaderEpoch) -> Option<bool> {
+        let (asked_in, is_intact, until) = *lock(&self.retries).leaders.get(&id)?;
+        (asked_in == epoch && (is_intact || self.runtime().monotonic() < until)).then_some(is_intact)
+    }
+
+    pub(crate) fn note_leader(&self, id: LogId, epoch: LeaderEpoch, is_intact: bool, until: Monotonic) {
+        if self.is_assigned(id) {
+            lock(&self.retries).leaders.insert(id, (epoch, is_intact, until));
+        }
+        if is_intact {
+            self.retry_now(id);
+        }
+    }
+
+    /// A repair that fills the log again has verified a replica, too. A node without repairs cannot ask.
+    pub(super) fn has_intact_leader(&self, wanted: &Assignment) -> bool {
+        !self.totals().damage.would_hold(wanted.id)
+            || self.is_leader_intact(wanted.id, wanted.role_change.epoch) == Some(true)
+    }
+
+    fn has_damaged_leader(&self, wanted: &Assignment) -> bool {
+        let known = lock(&self.retries).leaders.get(&wanted.id).copied();
+        known.is_some_and(|(epoch, is_intact, _)| epoch == wanted.role_change.epoch && !is_intact)
+    }
+
+    /// An intact leader has all committed records of the log, unless an election since its last ones may have lost some.
+    pub(super) fn reason_to_set_aside(&self, wanted: &Assignment) -> Reason {
+        let last_epoch = self.totals().watermarks.get(wanted.id).map(|stored| stored.epoch);
+        match wanted.role_change.part {
+            Part::Follow { unclean_epoch, uncompared_epoch, .. }
+                if unclean_epoch.max(uncompared_epoch) <= last_epoch =>
+            {
+                Reason::Replaced
+            }
+            _ => Reason::Uncovered,
+        }
+    }
+
     /// The replicas in this range that no retry can open, with the reasons.
     fn refused(&self, range: impl RangeBounds<LogId>) -> Vec<(Assignment, (Unusable, String))> {
         let mut refused = lock(&self.retries).refused.clone();
@@ -47,12 +132,16 @@ impl PartitionTable {
             plugins.entry(replica.storage.clone()).or_insert_with(plugin).partitions.push(name(replica));
         };
         let mut refusals = Vec::new();
-        for (replica, (kind, why)) in self.refused(..) {
+        let waiting = self.failed_as_damaged().into_iter().filter(|(replica, _)| self.has_damaged_leader(replica));
+        for (replica, (kind, why)) in self.refused(..).into_iter().chain(waiting) {
             match self.engines.is_missing(&replica.storage) {
                 true => add(&replica, why, false),
                 false => {
                     refused.push((name(&replica), why));
                     let can_give_up_end = replica.can_give_up_end();
+                    let awaits_leader = self.has_damaged_leader(&replica);
+                    let kind =
+                        if awaits_leader && kind == Unusable::Damaged { Unusable::DamagedLikeLeader } else { kind };
                     refusals.push(RefusedLog { log: replica.id, topic: replica.topic, why: kind, can_give_up_end });
                 }
             }

@@ -5,7 +5,7 @@
 //! [`chronik_core::driver::reopening`] decides how the replica continues.
 //!
 //! A log that has failed as damaged is retried only while its partition has no leader.
-//! It is replaced when another replica is the leader and this one is neither in sync nor
+//! It is replaced when another replica is an intact leader and this one is neither in sync nor
 //! eligible.
 
 use super::opening::{Opened, Opening, open_existing};
@@ -49,6 +49,8 @@ pub struct Retries {
     pub(super) refused: BTreeMap<LogId, (Unusable, String)>,
     /// Replicas that get new logs in the place of those on offline disks.
     pub(super) refilling: BTreeSet<LogId>,
+    /// For damaged logs: whether the leader of this epoch has an intact log, and otherwise when it is asked again.
+    pub(super) leaders: BTreeMap<LogId, (LeaderEpoch, bool, Monotonic)>,
 }
 
 impl Retries {
@@ -68,6 +70,7 @@ impl Retries {
         self.unreported.remove(&id);
         self.refilling.remove(&id);
         self.refused.remove(&id);
+        self.leaders.remove(&id);
     }
 
     pub(super) fn awaits_engine(&self, id: LogId) -> bool {

@@ -90,7 +90,7 @@ impl Pair {
             }
             Remedy::MoveMetadataAway => NODES.iter().all(|node| node == at || self.run.broker(*node).is_some()),
             Remedy::Restart | Remedy::Scrub | Remedy::GiveUp { .. } => true,
-            Remedy::Discard { node, log, .. } => !self.unused_files(*node, log).is_empty(),
+            Remedy::Discard { node, log, directory } => !self.unused_files(*node, log, directory).is_empty(),
             Remedy::ReplaceDisk { .. }
             | Remedy::ForgetDisk { .. }
             | Remedy::ReplaceNode { .. }

@@ -68,8 +68,8 @@ impl Pair {
                 simulation.with_slot(*node, |slot| slot.replaces = false);
                 "remedy: --replace"
             }
-            Remedy::Discard { node, log, .. } => {
-                self.discard(*node, log);
+            Remedy::Discard { node, log, directory } => {
+                self.discard(*node, log, directory);
                 "remedy: discard"
             }
             other => unreachable!("{other:?} is not possible"),
@@ -94,10 +94,13 @@ impl Pair {
         "remedy: disk replaced"
     }
 
-    /// The files with the removed records of a log.
-    pub(super) fn unused_files(&self, node: NodeId, log: &str) -> Vec<(SimDisk, PathBuf)> {
+    /// The files with the removed records of a log, or those of the remains in this directory.
+    pub(super) fn unused_files(&self, node: NodeId, log: &str, directory: &str) -> Vec<(SimDisk, PathBuf)> {
         let is_unused = |path: &PathBuf| {
             let name = path.to_string_lossy();
+            if let Some((_, folder)) = directory.rsplit_once('/').filter(|_| directory.ends_with(".damaged")) {
+                return path.starts_with(folder);
+            }
             name.contains(log) && [".kept", ".lost"].iter().any(|suffix| name.contains(suffix))
         };
         let mut found = Vec::new();
@@ -108,10 +111,15 @@ impl Pair {
     }
 
     /// Deletes them, as `chronik log discard` does.
-    fn discard(&self, node: NodeId, log: &str) {
-        for (disk, path) in self.unused_files(node, log) {
+    fn discard(&self, node: NodeId, log: &str, directory: &str) {
+        for (disk, path) in self.unused_files(node, log, directory) {
             self.ledger.borrow_mut().may_be_destroyed.extend(batches_on(&disk, &path.to_string_lossy()));
             disk.remove_file(&path).expect("it was listed");
+            if let Some(folder) = path.parent().filter(|_| directory.ends_with(".damaged"))
+                && disk.entries(folder).is_ok_and(|left| left.is_empty())
+            {
+                disk.remove_dir(folder).expect("it is empty");
+            }
         }
     }
 }

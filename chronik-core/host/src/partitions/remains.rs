@@ -1,0 +1,206 @@
+//! Tests the remains of a node for cover, one at a time, and deletes those that are covered or whose topic was erased.
+//! [`chronik_core::copies::remains`] makes the decisions.
+
+use super::PartitionTable;
+use super::cover::Question;
+use crate::engines::remains::{Folder, folders};
+use crate::metadata::settings::absolute;
+use crate::runtime::lock;
+use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
+use chronik_core::copies::remains::{Local, Remains, Step, next_step};
+use chronik_core::problems::remains::{KeptRemains, Stays};
+use chronik_core::room::Room;
+use chronik_core::time::Monotonic;
+use chronik_core::wal::remains::Name;
+use futures_util::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// How often the remains are listed. That needs no disk while there are none.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A test is repeated after this time, and after fifty times as long as it has taken.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_FACTOR: u32 = 50;
+/// Remains are reported after so many tests in a row have failed. One may fail because a leader has changed.
+const FAILURES_MAX: u32 = 3;
+
+#[derive(Default)]
+struct Entry {
+    remains: Option<Remains>,
+    stays: Option<Stays>,
+    is_disk_full: bool,
+    /// A test runs, or is about to, and none has found the remains uncovered.
+    may_go: bool,
+    failures: u32,
+    due_at: Option<Monotonic>,
+}
+
+/// What a node knows about its remains.
+#[derive(Default)]
+pub(crate) struct KnownRemains(Mutex<BTreeMap<(Place, Name), Entry>>);
+
+impl KnownRemains {
+    fn update<T>(&self, folder: &Folder, change: impl FnOnce(&mut Entry) -> T) -> T {
+        change(lock(&self.0).entry((folder.place.clone(), folder.name)).or_default())
+    }
+
+    /// Whether a test is about to delete remains in this place.
+    pub fn may_free_room(&self, place: &Place) -> bool {
+        lock(&self.0).iter().any(|((at, _), entry)| at == place && entry.may_go)
+    }
+}
+
+impl PartitionTable {
+    pub(crate) fn kept_remains(&self, data_dir: &Path) -> Vec<KeptRemains> {
+        let image = self.engines().metadata().map(|(_, image)| image);
+        let kept = |((place, name), entry): (&(Place, Name), &Entry)| {
+            let further = place.disk().and_then(|number| Some(self.engines().disk_state()?.path(number)?.to_owned()));
+            let topic = image.as_ref().and_then(|image| image.existing_or_kept(name.log.topic));
+            KeptRemains {
+                log: name.log,
+                topic: topic.map(|topic| topic.name.to_string()),
+                path: format!("{}/logs/{name}", further.unwrap_or_else(|| absolute(data_dir))),
+                bytes: entry.remains.as_ref().map_or(0, |remains| remains.bytes),
+                is_disk_full: entry.is_disk_full,
+                stays: entry.stays.clone(),
+            }
+        };
+        lock(&self.remains.0).iter().map(kept).collect()
+    }
+
+    /// A further sentence for a wait for room. It names the largest remains, if there are any.
+    pub(crate) fn remains_in_words(&self, data_dir: &Path) -> String {
+        let all = self.kept_remains(data_dir);
+        let Some(largest) = all.iter().max_by_key(|remains| remains.bytes) else { return String::new() };
+        let mebibytes = all.iter().map(|remains| remains.bytes).sum::<u64>().div_ceil(1 << 20);
+        format!(". Remains use {mebibytes} MiB, which `chronik log discard` frees. The largest are {}", largest.path)
+    }
+}
+
+struct Task {
+    table: Arc<PartitionTable>,
+    /// `storage.segment.free_bytes_min`.
+    reserved_bytes: u64,
+}
+
+impl Task {
+    fn is_full(&self, place: &Place) -> bool {
+        let engines = self.table.engines();
+        let has_refused = place.disk().zip(engines.disk_state()).is_some_and(|(number, state)| state.is_full(number));
+        has_refused || engines.device_of(place).is_some_and(|device| !Room::new(self.reserved_bytes).has_margin(device))
+    }
+
+    fn step(&self, folder: &Folder, remains: &Remains) -> Step {
+        let (table, id) = (&self.table, folder.name.log);
+        let Some((node, image)) = table.engines().metadata() else { return Step::Wait };
+        let local = Local {
+            works: table.get(id.topic, id.partition).is_some_and(|partition| !partition.is_offline()),
+            lacks_room: self.is_full(&folder.place) || table.engines().waits_for_disk(id),
+        };
+        next_step(remains, (node, id), &image, local)
+    }
+
+    /// Does what needs no test. Returns whether a test is due.
+    async fn visit(&self, folder: &Folder) -> Result<bool, String> {
+        let (known, engines) = (&self.table.remains, self.table.engines());
+        let is_disk_full = self.is_full(&folder.place);
+        let (remains, due_at) = known.update(folder, |entry| {
+            entry.is_disk_full = is_disk_full;
+            (entry.remains.clone(), entry.due_at)
+        });
+        let is_due = due_at <= Some(self.table.runtime().monotonic());
+        let mut remains = match remains {
+            Some(remains) => remains,
+            None if is_due => folder.describe(engines).await.map_err(|why| with_causes(&why))?,
+            None => return Ok(false),
+        };
+        let image = engines.metadata().map(|(_, image)| image);
+        remains.is_topic_known |= image.is_some_and(|image| image.existing_or_kept(folder.name.log.topic).is_some());
+        let step = self.step(folder, &remains);
+        let is_test_due = is_due && matches!(step, Step::Verify(..));
+        known.update(folder, |entry| {
+            if step == Step::Report {
+                entry.stays = Some(Stays::Unrelated(remains.copy.start..remains.to_test().end));
+            }
+            entry.may_go = is_test_due && entry.stays.is_none() && entry.failures == 0;
+            entry.remains = Some(remains);
+        });
+        if step == Step::Erase && is_due {
+            self.discard(folder, "their topic was erased").await?;
+        }
+        Ok(is_test_due)
+    }
+
+    async fn discard(&self, folder: &Folder, reason: &str) -> Result<(), String> {
+        let discard = async { folder.store()?.discard(folder.name).await };
+        discard.await.map_err(|why| with_causes(&why))?;
+        tracing::info!(place = %folder.place, "the remains {} were deleted: {reason}", folder.name);
+        Ok(())
+    }
+
+    /// Deletes covered remains. Returns why others stay, unless a later test may cover them.
+    async fn test(&self, folder: &Folder) -> Result<Option<Stays>, String> {
+        let (table, id) = (&self.table, folder.name.log);
+        let describe = || async { folder.describe(table.engines()).await.map_err(|why| with_causes(&why)) };
+        let remains = describe().await?;
+        let step @ Step::Verify(peer, basis) = self.step(folder, &remains) else { return Ok(None) };
+        let copy = remains.to_test();
+        let asked = Question { id, copy: &copy, log: None, from: copy.start, peer, basis };
+        match table.covers.test_from(asked, Some(folder)).await? {
+            Err(uncovered) => return Ok((!uncovered.awaits_repair).then_some(Stays::Uncovered(uncovered.ranges))),
+            // An operator may have discarded them, and other remains may have got their name.
+            Ok(_) if describe().await?.copy != remains.copy => {}
+            Ok(_) if self.step(folder, &remains) != step || peer.is_none() && table.totals().damage.holds(id) => {}
+            Ok(_) => self.discard(folder, "an in-sync replica has their records").await?,
+        }
+        Ok(None)
+    }
+
+    fn note(&self, folder: &Folder, outcome: Result<Option<Stays>, String>, began: Monotonic) {
+        let now = self.table.runtime().monotonic();
+        self.table.remains.update(folder, |entry| {
+            entry.failures = if outcome.is_ok() { 0 } else { entry.failures.saturating_add(1) };
+            let factor = if matches!(outcome, Ok(Some(_))) { PAUSE_FACTOR } else { 1 };
+            entry.due_at = Some(now + PAUSE_MIN.max(factor * now.0.saturating_sub(began.0)));
+            entry.may_go = false;
+            match outcome {
+                Ok(Some(stays)) => entry.stays = Some(stays),
+                Err(why) if entry.failures >= FAILURES_MAX => _ = entry.stays.get_or_insert(Stays::Untested(why)),
+                Ok(None) | Err(_) => {}
+            }
+        });
+    }
+}
+
+/// Runs forever.
+pub(crate) async fn run(table: Arc<PartitionTable>, reserved_bytes: u64) {
+    let runtime = table.runtime().clone();
+    let task = &Task { table, reserved_bytes };
+    let mut testing: Option<BoxFuture<'_, ()>> = None;
+    loop {
+        let (all, _are_listed_again) = folders(task.table.engines()).await;
+        lock(&task.table.remains.0)
+            .retain(|(place, name), _| all.iter().any(|it| (&it.place, it.name) == (place, *name)));
+        // Whose they are is unknown before the registration.
+        for folder in all.into_iter().filter(|_| task.table.engines().metadata().is_some()) {
+            let began = runtime.monotonic();
+            match task.visit(&folder).await {
+                Ok(true) if testing.is_none() => {
+                    testing = Some(Box::pin(async move { task.note(&folder, task.test(&folder).await, began) }));
+                }
+                Ok(_) => {}
+                Err(why) => task.note(&folder, Err(why), began),
+            }
+        }
+        let Some(test) = &mut testing else {
+            runtime.sleep(LOOK_EVERY).await;
+            continue;
+        };
+        if runtime.timeout(LOOK_EVERY, test).await.is_ok() {
+            testing = None;
+        }
+    }
+}

@@ -53,7 +53,7 @@ impl Folder {
         if let Some((owner, (node, image))) = owner.zip(engines.metadata()) {
             is_own = owner.node == node && !owner.was_newer && image.standing(&owner.mark) == Standing::Known;
             // A single broker may continue with older metadata, and remains are not marked as newer than that.
-            let is_in_cluster = image.brokers().count() > 1;
+            let is_in_cluster = image.brokers().len() > 1;
             let has_stray = lock(&engines.owner.unnamed).contains_key(&self.name.log);
             let is_removed = image.judge_log(node, self.name.log, Some(&owner), false) == Verdict::Removed;
             is_topic_known = is_removed && is_in_cluster && !has_stray;

@@ -27,7 +27,8 @@ pub enum BrokerCommand {
     },
     /// Change the configuration of running brokers
     ///
-    /// The change applies at once and survives restarts. It takes precedence over the configuration file.
+    /// The change applies at once and survives restarts. It takes precedence over the configuration file. A broker that
+    /// is not running gets it when it starts.
     Configure {
         /// Change only the broker with this node id, instead of all
         #[arg(long, value_name = "ID")]

@@ -208,11 +208,22 @@ pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> R
         let line = format!("this change of {owner} is valid; nothing was changed, because of --dry-run");
         return args.say(json!({ "accepted": true, "changed": false }), &line);
     }
-    // The controller knows the new values before the other nodes.
-    let to = client.controller()?;
+    let to = match owner {
+        // Only the broker itself describes its configuration.
+        Owner::Broker(node) => To::Node(node),
+        // The controller knows the new values before the other nodes.
+        _ => client.controller()?,
+    };
     let mut retries = Retries::within(BROKERS_LAG_MAX);
     let now = loop {
-        let now = owner.describe(&mut client, to, &names)?;
+        let now = match owner.describe(&mut client, to, &names) {
+            Err(why) if matches!(owner, Owner::Broker(_)) && why.is_transient() => {
+                output::note(&format!("The change is stored. It applies when {owner} answers again: {why}"));
+                let stored = all.iter().map(|(name, value)| (name.to_string(), json!(value))).collect();
+                return args.say(stored, &format!("changed {} of {owner}", names.join(", ")));
+            }
+            now => now?,
+        };
         if all.iter().all(|(name, value)| owner.has(&now, name, *value)) || !retries.pause() {
             break now;
         }

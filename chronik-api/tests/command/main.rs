@@ -23,6 +23,7 @@ mod descriptors;
 mod disks;
 #[cfg(target_os = "linux")]
 mod drives;
+mod each_node;
 mod everyday;
 mod groups_by_command;
 mod health;

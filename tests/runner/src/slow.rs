@@ -11,6 +11,7 @@ pub const SLOW: &[(&str, &[&str])] = &[
     ("chronik accidents::lost_objects::", &[]),
     ("chronik accidents::sequences::fixed", &[]),
     ("chronik amplified::repeated_elements", &[]),
+    ("chronik each_node::each_command", &[]),
     ("chronik hidden_topics::", &[]),
     ("chronik impaired::", &["a_leader_whose_reads_fail"]),
     ("chronik isolation::conformance::in_c::", &[]),

@@ -5,6 +5,7 @@ pub(crate) mod disks;
 pub mod engines;
 pub mod isolated;
 pub(crate) mod notes;
+mod notes_reserve;
 pub mod owners;
 pub mod plugin;
 pub mod remote;

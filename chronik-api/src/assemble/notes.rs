@@ -37,7 +37,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     sync_directory_of(path)
 }
 
-fn sync_directory_of(path: &Path) -> io::Result<()> {
+pub(super) fn sync_directory_of(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
@@ -89,6 +89,7 @@ impl Notes for NoteFiles {
     }
 
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        replace(&self.0.join(name), content)
+        let write = if name == notes::DISKS { super::notes_reserve::replace_with_reserve } else { replace };
+        write(&self.0.join(name), content)
     }
 }

@@ -564,6 +564,12 @@ pub trait WalEngine: Send + Sync {
 
     fn usage(&self) -> Usage;
 
+    /// How many more files the device can hold. `None` if it has no such limit, or that is unknown.
+    #[doc(hidden)]
+    fn free_inodes(&self) -> Option<u64> {
+        None
+    }
+
     /// Gives up a device that has failed or hangs. All logs fail, waiting calls get errors, and nothing more is written, as after
     /// a crash. It does not block. [`WalEngine::close`] then returns when the device has answered the calls in progress.
     #[doc(hidden)]

@@ -10,6 +10,8 @@
 //! | 3 | | `serves N+1` |
 //! | 4 | `copy` | |
 //! | instead of 3, if the new log fails | `serves N+2` | |
+//!
+//! A log that leaves a full disk gets none of these marks. The list of the disks decides then.
 
 /// The number of a log that replaces an absent one is the position of the metadata, shifted by this. Handovers count in the
 /// lower bits.

@@ -1,9 +1,11 @@
 //! The disks of one node. A disk is a place for logs: the metadata does not name it.
 //!
+//! - [`fitness`]: whether a disk can take a new replica.
 //! - [`identity`]: which disk a configured directory holds, and whether it may be used.
 //! - [`names`]: which of several paths to one directory is used.
 //! - [`placement`]: which disk gets a replica, and which replicas move to even out the disks.
 
+pub mod fitness;
 pub mod identity;
 pub mod names;
 pub mod placement;

@@ -34,10 +34,13 @@ pub enum Obstacle {
     /// Its disk returns errors for records that other replicas have, and a repair has not helped.
     #[doc(hidden)]
     ReadErrors,
+    /// None of its disks takes new replicas. Releases before 0.5.0 refuse messages with this.
+    #[doc(hidden)]
+    NoDisk,
 }
 
 impl Obstacle {
-    pub const ALL: [Obstacle; 7] = [
+    pub const ALL: [Obstacle; 8] = [
         Self::NoRoom,
         Self::Certificate,
         Self::Clock,
@@ -45,6 +48,7 @@ impl Obstacle {
         Self::LargePackets,
         Self::ClientPort,
         Self::ReadErrors,
+        Self::NoDisk,
     ];
 
     /// The name in metrics.
@@ -57,6 +61,7 @@ impl Obstacle {
             Obstacle::LargePackets => "large_packets",
             Obstacle::ClientPort => "client_port",
             Obstacle::ReadErrors => "read_errors",
+            Obstacle::NoDisk => "no_disk",
         }
     }
 
@@ -108,6 +113,11 @@ impl Obstacles {
     #[doc(hidden)]
     pub fn has(&self, node: NodeId, is: impl Fn(Obstacle) -> bool) -> bool {
         self.brokers.get(&node).is_some_and(|obstacles| obstacles.keys().copied().any(is))
+    }
+
+    /// Whether the broker has no disk that could hold a new replica.
+    pub(crate) fn lacks_disk(&self, node: NodeId) -> bool {
+        self.has(node, |it| matches!(it, Obstacle::NoRoom | Obstacle::NoDisk))
     }
 
     /// Whether the broker has another obstacle than a wrong clock. With that one it uses the majority's time, so it can lead.

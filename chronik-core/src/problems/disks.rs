@@ -1,11 +1,14 @@
-//! The problems of single disks, on a node that has several.
+//! The problems of single disks. A node with only one has most of them as problems of the node.
 
 use super::{FREE_SHARE_MIN, Kind, Problem, Remedy};
 use crate::disks::DiskState;
+use crate::disks::fitness::Lack;
 use crate::ids::NodeId;
 
 const MAKE_ROOM: &str = "Make room: enlarge the disk, or add one to storage.disks. The node moves replicas to its other disks \
     if they have room, unless cluster.rebalance is off. The manual's page on troubleshooting has further ways.";
+const MAKE_ROOM_BESIDE_ORDERS: &str =
+    "Or make room: enlarge the disk. The manual's page on troubleshooting has further ways.";
 
 /// One disk of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +21,10 @@ pub struct DiskFacts {
     /// It is offline, and has the only complete copy of a partition.
     pub has_only_copies: bool,
     pub is_full: bool,
+    /// Why it takes no new replicas, although it is online.
+    pub lack: Option<Lack>,
+    /// The replicas that balancing does not move, because an operator has put them there.
+    pub ordered: usize,
     /// The total and the free bytes.
     pub device: Option<(u64, u64)>,
     /// Why its drain does not advance.
@@ -35,20 +42,50 @@ impl DiskFacts {
         }
     }
 
+    /// Why it takes no new replicas. A lack of room is another problem.
+    pub fn lack_besides_room(&self) -> Option<&Lack> {
+        self.lack.as_ref().filter(|lack| **lack != Lack::Room)
+    }
+
+    /// Whether its replicas refuse records, or would.
+    pub fn lacks_room(&self) -> bool {
+        self.is_full || self.lack == Some(Lack::Room)
+    }
+
+    /// A problem with the room on the disk.
+    fn needs_room(&self, node: NodeId, kind: Kind, mut what: String) -> Problem {
+        let mut remedies = Vec::new();
+        if self.ordered > 0 {
+            what += &format!(
+                " Replicas that stay there because of an earlier order, as by kafka-reassign-partitions.sh: {}.",
+                self.ordered
+            );
+            remedies.push(Remedy::DrainDisk { node, path: self.path.clone() });
+        }
+        let advice = if self.ordered > 0 { MAKE_ROOM_BESIDE_ORDERS } else { MAKE_ROOM };
+        remedies.push(Remedy::MakeRoom { node, advice: advice.to_owned() });
+        Problem::with_remedies(kind, kind == Kind::DiskFull && self.replicas > 0, what, remedies)
+    }
+
     pub(super) fn problems(&self, node: NodeId) -> Vec<Problem> {
         let disk = format!("disk {} of node {node}", self.path);
-        let make_room = || [Remedy::MakeRoom { node, advice: MAKE_ROOM.to_owned() }];
         let mut found = Vec::new();
         if self.is_offline() {
             let why = self.why.as_deref().unwrap_or(self.state.word()).trim_end_matches('.');
             let what = format!("The {disk} is offline: {why}. Replicas on it: {}.", self.replicas);
             found.push(Problem::with_remedies(Kind::DiskOffline, self.replicas > 0, what, self.remedies(node)));
-        } else if self.is_full {
-            let what = format!("The {disk} is full: its replicas accept no records.");
-            found.push(Problem::with_remedies(Kind::DiskFull, true, what, make_room()));
+        } else if self.lacks_room() {
+            let effect = if self.replicas > 0 { "its replicas accept no records" } else { "it takes no replicas" };
+            let what = format!("The {disk} is full: {effect}.");
+            found.push(self.needs_room(node, Kind::DiskFull, what));
         } else if self.device.is_some_and(|(total, free)| (free as f64) < total as f64 * FREE_SHARE_MIN) {
             let what = format!("Less than a tenth of the {disk} is free.");
-            found.push(Problem::with_remedies(Kind::DiskNearlyFull, false, what, make_room()));
+            found.push(self.needs_room(node, Kind::DiskNearlyFull, what));
+        }
+        if let Some(lack) = self.lack_besides_room() {
+            let what = format!("The {disk} takes no new replicas: {}.", lack.to_string().trim_end_matches('.'));
+            let remedy = Remedy::MakeDiskUsable { node };
+            found.push(Problem::with_remedies(Kind::DiskTakesNoReplicas, false, what, [remedy]));
         }
         if let Some(why) = &self.drain_waits {
             let what = format!("The drain of the {disk} waits: {}.", why.trim_end_matches('.'));
@@ -84,6 +121,8 @@ mod tests {
             replicas: 2,
             has_only_copies: false,
             is_full: false,
+            lack: None,
+            ordered: 0,
             device: Some((100, 10)),
             drain_waits: None,
         }
@@ -98,6 +137,18 @@ mod tests {
     }
 
     #[test]
+    fn a_disk_without_room_names_the_orders_that_hold_its_replicas() {
+        let drain = Remedy::DrainDisk { node: NodeId(3), path: online().path };
+        for disk in [DiskFacts { is_full: true, ..online() }, DiskFacts { device: Some((100, 9)), ..online() }] {
+            assert!(!disk.problems(NodeId(3))[0].remedies.contains(&drain));
+            let Problem { what, todo, remedies, .. } = DiskFacts { ordered: 2, ..disk }.problems(NodeId(3)).remove(0);
+            assert!(what.contains("earlier order") && what.ends_with(": 2."), "{what}");
+            assert!(todo.contains("`chronik disk drain 3 '/mnt/a b'`") && !todo.contains("node moves"), "{todo}");
+            assert_eq!(remedies[0], drain);
+        }
+    }
+
+    #[test]
     fn each_problem_names_its_disk_and_is_urgent_only_if_replicas_are_affected() {
         let absent = DiskFacts { state: DiskState::Absent, ..online() };
         assert!(absent.problems(NodeId(3))[0].todo.contains("`chronik disk replace 3 '/mnt/a b'`"));
@@ -108,6 +159,9 @@ mod tests {
             (absent.clone(), Some((Kind::DiskOffline, true))),
             (DiskFacts { replicas: 0, ..absent }, Some((Kind::DiskOffline, false))),
             (DiskFacts { is_full: true, device: Some((100, 0)), ..online() }, Some((Kind::DiskFull, true))),
+            (DiskFacts { lack: Some(Lack::Room), ..online() }, Some((Kind::DiskFull, true))),
+            (DiskFacts { lack: Some(Lack::Room), replicas: 0, ..online() }, Some((Kind::DiskFull, false))),
+            (DiskFacts { lack: Some(Lack::Inodes), ..online() }, Some((Kind::DiskTakesNoReplicas, false))),
             (DiskFacts { device: Some((100, 9)), ..online() }, Some((Kind::DiskNearlyFull, false))),
             (DiskFacts { drain_waits: Some("no room".into()), ..online() }, Some((Kind::DiskDrainWaits, false))),
         ] {

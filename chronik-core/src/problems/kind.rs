@@ -244,6 +244,12 @@ kinds! {
         "Remove the cause: make room on another disk, end its cordon, or add a disk. `chronik disk drain` with --cancel ends the \
          drain.";
     #[doc(hidden)]
+    DiskTakesNoReplicas: "disk_takes_no_replicas", Some("ChronikDiskTakesNoReplicas"),
+        "A disk lacks inodes or has failed to create a log, or a node has no disk that takes new replicas. Those go to other \
+         disks and nodes.",
+        "Remove the cause that `chronik disk list` names: delete files of other programs, enlarge the file system or its quota, \
+         or let the broker's user write there. A failed creation is reported for a minute.";
+    #[doc(hidden)]
     TopicBeingRestored: "topic_being_restored", None,
         "The restore of a topic from a backup is not complete, so clients cannot use the topic.",
         "Wait if `chronik backup restore-topic` still runs. Otherwise repeat it, or delete the topic.";

@@ -22,6 +22,7 @@ fn kind_of(obstacle: Obstacle) -> Kind {
         Obstacle::LargePackets => Kind::LargePacketsLost,
         Obstacle::ClientPort => Kind::ClientPortUnreachable,
         Obstacle::ReadErrors => Kind::ReadErrors,
+        Obstacle::NoDisk => Kind::DiskTakesNoReplicas,
     }
 }
 
@@ -48,6 +49,8 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
                     let exchange = Remedy::ExchangeDisk { node: Some(*node), defect: Defect::Unreadable };
                     Problem::with_remedies(kind, true, what, [Remedy::inspect("Check the kernel's log."), exchange])
                 }
+                Obstacle::NoDisk => Problem::with_remedies(kind, true, what, [Remedy::MakeDiskUsable { node: *node }])
+                    .with_command(format!("chronik disk list {node}")),
                 _ => Problem::of(kind, true, what),
             });
         }

@@ -68,6 +68,10 @@ pub enum Remedy {
     /// `chronik serve --replace`.
     ReplaceNode { #[serde(with = "ids")] node: NodeId },
     MakeRoom { #[serde(with = "ids")] node: NodeId, advice: String },
+    /// Remove the cause for which a disk takes no new replicas.
+    MakeDiskUsable { #[serde(with = "ids")] node: NodeId },
+    /// `chronik disk drain`, until the disk has room.
+    DrainDisk { #[serde(with = "ids")] node: NodeId, path: String },
     Finalize,
     ConfigurePlugin { #[serde(with = "ids")] node: NodeId },
     /// Put the intact files of logs back.
@@ -223,6 +227,13 @@ impl fmt::Display for Remedy {
             }
             Self::ReplaceNode { .. } => f.write_str(
                 "If the former data directory is lost, start the node with --replace. That gives up the records that only it has.",
+            ),
+            Self::MakeDiskUsable { .. } => f.write_str(super::Kind::DiskTakesNoReplicas.remedy()),
+            Self::DrainDisk { node, path } => write!(
+                f,
+                "Run `chronik disk drain {}`: it ends these orders, and moves the replicas to the node's other disks. When the \
+                 disk has room, take the drain back with --cancel.",
+                disk(*node, path, false)
             ),
             Self::Finalize => f.write_str("Upgrade all nodes, and run `chronik cluster upgrade --finalize`."),
             Self::ConfigurePlugin { .. } => f.write_str(

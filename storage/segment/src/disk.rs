@@ -193,6 +193,12 @@ pub trait Disk: Send + Sync {
     /// Returns [`io::ErrorKind::Unsupported`] if the file system has no size.
     fn space(&self) -> io::Result<DiskSpace>;
 
+    /// `None` if the file system does not limit the number of files.
+    #[doc(hidden)]
+    fn free_inodes(&self) -> Option<u64> {
+        None
+    }
+
     /// Releases the directory for other processes. No other method may be called after this.
     fn release(&self) {}
 }

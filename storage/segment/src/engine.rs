@@ -486,6 +486,10 @@ impl WalEngine for SegmentEngine {
         }
     }
 
+    fn free_inodes(&self) -> Option<u64> {
+        self.engine.shared.disk.free_inodes()
+    }
+
     fn abandon(&self) {
         let shared = &self.engine.shared;
         shared.disk.disconnect();

@@ -99,6 +99,13 @@ groups:
         annotations:
           summary: "the drain of the disk {{ $labels.disk }} of {{ $labels.instance }} does not advance"
           action: "`chronik disk list` says why; make room on another disk of that node, or add one"
+      - alert: ChronikDiskTakesNoReplicas
+        expr: chronik_disk_takes_no_replicas > 0 or ignoring (disk, reason) chronik_leadership_obstacle{reason="no_disk"} > 0
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ with $labels.disk }}the disk {{ . }} of {{ end }}{{ $labels.instance }} takes no new replicas"
+          action: "`chronik disk list` says why; free inodes, raise the quota, or let the broker's user write there"
       - alert: ChronikReplicationCut
         expr: chronik_leadership_obstacle{reason="replication_links"} > 0
         labels: { severity: critical }

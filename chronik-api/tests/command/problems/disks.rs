@@ -102,6 +102,29 @@ fn a_drain_without_a_target_is_named_until_the_cordon_ends() {
 }
 
 #[test]
+fn a_node_that_cannot_create_logs_is_named_and_avoided_until_it_can() {
+    let mut nodes = Nodes::first_of_pair("");
+    nodes.run("produce t", "kept\n");
+    let logs = || Vec::from_iter(fs::read_dir(nodes.path(1, "data/logs")).expect("it exists").flatten());
+    let mut names = logs().into_iter().filter_map(|entry| entry.file_name().into_string().ok());
+    let topic = names.find_map(|name| name.strip_suffix("-0").filter(|id| id.len() > 20).map(str::to_owned));
+    let in_the_way = nodes.path(1, &format!("data/logs/{}-1", topic.expect("it has a log")));
+    fs::write(&in_the_way, "").expect("written");
+    nodes.run("topic add-partitions t --total 2", "");
+    nodes.join(OTHER);
+    nodes.shows(OTHER, Kind::DiskTakesNoReplicas, "let the broker's user write there");
+    nodes.wait("it has an obstacle", || nodes.status(OTHER).contains("Node 1: its disk takes no new replicas"));
+    assert!(nodes.run("disk list 1", "").contains("takes no new replicas: a log could not be created there"));
+
+    let replicas = |node: usize| parsed(&nodes.run(&format!("disk list {node} --json"), ""))[0]["replicas"].clone();
+    nodes.run("topic create u --partitions 4", "");
+    nodes.wait("the other node has all its replicas", || replicas(OTHER) == 4);
+    fs::remove_file(in_the_way).expect("removed");
+    nodes.ends(Kind::DiskTakesNoReplicas);
+    nodes.run("produce t --partition 1", "new\n");
+}
+
+#[test]
 fn the_commands_for_a_stopped_node_know_all_disks() {
     let (nodes, [first, disk]) = with_two_disks();
     // The numbers of the complete and the absent partitions of `t`, and of the offline disks.

@@ -60,6 +60,7 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::DiskOffline, "problems/disks", "an_absent_disk_is_named_until_it_is_replaced"),
     (Kind::DataDirectoryUnwritable, "problems/data_directory", "an_idle_data_directory_that_refuses_writes_is_named_until_it_is_repaired"),
     (Kind::DiskDrainWaits, "problems/disks", "a_drain_without_a_target_is_named_until_the_cordon_ends"),
+    (Kind::DiskTakesNoReplicas, "problems/disks", "a_node_that_cannot_create_logs_is_named_and_avoided_until_it_can"),
     (Kind::TopicBeingRestored, "problems/mirrors", "an_interrupted_restore_of_a_topic_is_named_until_it_is_repeated"),
     (Kind::ReplicationStoreFails, "problems/racks", "a_store_that_fails_replication_is_named_until_it_is_repaired"),
     (Kind::LeaderRacksEmpty, "problems/racks", "a_misspelt_rack_is_named_until_it_is_corrected"),

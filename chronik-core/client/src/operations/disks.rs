@@ -26,6 +26,10 @@ crate::reports! {
         pub is_cordoned: bool,
         pub is_draining: bool,
         pub is_full: bool,
+        /// Why it cannot take a new replica, although it is online.
+        pub takes_no_replicas: Option<String>,
+        /// The replicas that an operator has put there. Balancing does not move them.
+        pub ordered: usize,
         pub total_bytes: Option<u64>,
         pub free_bytes: Option<u64>,
         /// An earlier disk of the list, whose room is the same.

@@ -3,6 +3,7 @@
 mod disks;
 mod disks_kept;
 mod disks_late;
+mod full_disks;
 mod mounts;
 
 use super::*;

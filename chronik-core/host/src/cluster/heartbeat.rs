@@ -8,7 +8,8 @@ use crate::runtime::{Runtime, lock, watch};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::access::Rights;
 use chronik_core::metadata::controller::{self, Heartbeat, Registration};
-use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle};
+use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
+use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle, description};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
 use chronik_core::vitals::data_directory::Fault;
@@ -133,6 +134,8 @@ impl HeartbeatTask {
                 let text = || "the disk with the metadata log is full".to_owned();
                 heartbeat.obstacles.entry(Obstacle::NoRoom).or_insert_with(text);
             }
+            let no_disk = self.partitions.engines().why_no_disk();
+            add_lack_of_disk(&mut heartbeat.obstacles, image.feature_level(RELEASE), no_disk);
             // A late heartbeat is dropped: the next one contains newer state.
             match self.controller_client.send(&Request::Heartbeat(heartbeat), self.every.max(REQUEST_TIMEOUT_MIN)).await
             {
@@ -169,6 +172,13 @@ impl HeartbeatTask {
     }
 }
 
+/// Nodes of earlier releases would refuse the heartbeat, and the controller's answers. A lack of room has the same effects.
+fn add_lack_of_disk(obstacles: &mut BrokerObstacles, release: i16, why: Option<String>) {
+    if release >= RELEASE_0_5 && !obstacles.contains_key(&Obstacle::NoRoom) {
+        obstacles.extend(why.map(|why| (Obstacle::NoDisk, description(why))));
+    }
+}
+
 impl HeartbeatTask {
     /// Active brokers with which this one has no replication session that carries records.
     fn unreachable(&self, image: &Image) -> BTreeSet<NodeId> {
@@ -189,3 +199,20 @@ async fn rights_changed(images: &mut watch::Receiver<Arc<Image>>, known: &Rights
 
 /// The minimum timeout of a heartbeat request.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_millis(300);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lack_of_a_disk_is_reported_only_when_all_nodes_understand_it() {
+        let reported = |release, others: &[Obstacle]| {
+            let mut obstacles = others.iter().map(|it| (*it, String::new())).collect();
+            add_lack_of_disk(&mut obstacles, release, Some("no inodes".into()));
+            Vec::from_iter(obstacles.into_keys())
+        };
+        assert_eq!(reported(RELEASE_0_5 - 1, &[]), []);
+        assert_eq!(reported(RELEASE_0_5, &[]), [Obstacle::NoDisk]);
+        assert_eq!(reported(RELEASE_0_5, &[Obstacle::NoRoom]), [Obstacle::NoRoom]);
+    }
+}

@@ -206,6 +206,7 @@ impl Engines {
         let may_open_later = transient.is_some() || matches!(failure, Some(LogError::DiskOffline(_)));
         let failure = transient.or(failure);
         self.check_own(id, &found)?;
+        self.resume_takeover(id, &mut found).await?;
         if found.is_empty() && failure.is_none() {
             lock(&self.owner.unnamed).remove(&id);
         }
@@ -385,7 +386,7 @@ impl Engines {
         let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
         let _turn = replica.turn.lock().await;
         self.engine(place)?;
-        Copies::of(self, id).mark_serving(of).await?;
+        Copies::of(self, id).mark_serving_beside(of, place).await?;
         if let Err(why) = self.name_place(id, place).await {
             if !lock(&replica.kept_by).contains(place) {
                 self.leave_behind(id, &replica, place);
@@ -394,7 +395,7 @@ impl Engines {
         }
         lock(&replica.kept_by).insert(place.clone());
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
-        let Found { named: copy, mark, owner } = self.open_marked(place, id, options, Unsynced::BeforeOpening).await?;
+        let Found { named: copy, mark, owner } = self.create_in(place, id, options, Unsynced::BeforeOpening).await?;
         if mark != Mark::Copy {
             mark::put(Mark::Copy, &*copy.log).await.map_err(|why| unmarked(id, why))?;
         }

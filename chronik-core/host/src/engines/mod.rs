@@ -154,6 +154,8 @@ pub struct Engines {
     metadata: Arc<dyn WalEngine>,
     /// `None` if the node has only its data directory.
     disks: Option<disks::DiskSet>,
+    /// The fitness of the data directory in that case.
+    only_disk: Mutex<chronik_core::disks::fitness::Fitness>,
     replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
     /// The format that the logs of replicas may use.
     format: AtomicI16,
@@ -241,6 +243,7 @@ impl Engines {
             processes: Arc::default(),
             metadata: engine,
             disks: None,
+            only_disk: Mutex::default(),
             replicas: Mutex::default(),
             format: AtomicI16::new(0),
             checkpoint_logs: Mutex::default(),

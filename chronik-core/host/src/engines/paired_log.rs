@@ -241,6 +241,12 @@ impl PairedLog {
         logs.second = Second::None;
     }
 
+    /// Begins a handover during which the logs do not grow, and returns their end. `None` if the second log has missed a call.
+    pub(super) fn begin_takeover(&self) -> Option<Offset> {
+        let Logs { serving, second: Second::Paired(_, pairing) } = &*self.logs_mut() else { return None };
+        pairing.begin_takeover().then(|| serving.log.state().end)
+    }
+
     /// Lets the second log serve. Returns `false` if it has missed a call.
     pub(super) fn swap(&self) -> bool {
         let Logs { serving, second: Second::Paired(second, pairing) } = &mut *self.logs_mut() else { return false };
@@ -327,6 +333,9 @@ impl Wal for PairedLog {
                     runs.push(run);
                 }
                 Ok(started)
+            }
+            Second::Paired(_, pairing) if pairing.refuses_appends() => {
+                Err(Box::new(Rejected { why: Refused::Full, run }))
             }
             Second::Paired(second, pairing) => {
                 pairing.before_append(|| logs.serving.log.state().end);

@@ -63,6 +63,8 @@ struct State {
     /// Why the second log receives no more calls.
     ended: Option<String>,
     is_handing_over: bool,
+    /// The handover is a [`super::disks::takeover`].
+    is_takeover: bool,
     /// Whether the logs were truncated since the last append.
     is_cut: bool,
     /// Whether the next two are the ends that may be reported.
@@ -226,6 +228,17 @@ impl Pairing {
         let state = &mut *lock(&self.state);
         state.is_handing_over = state.ended.is_none();
         state.is_handing_over
+    }
+
+    /// Like [`Self::begin_handover`], and appends are refused until that ends.
+    pub(super) fn begin_takeover(&self) -> bool {
+        lock(&self.state).is_takeover = true;
+        self.begin_handover()
+    }
+
+    pub(super) fn refuses_appends(&self) -> bool {
+        let state = lock(&self.state);
+        state.is_takeover && state.is_handing_over
     }
 
     /// Lets the second log serve. Returns `false` if the pairing has ended.

@@ -47,7 +47,7 @@ impl Copies<'_> {
             return Ok(());
         }
         if let Some(log) = &serving {
-            self.mark_serving(log).await?;
+            self.mark_serving_beside(log, place).await?;
         }
         self.remove_in_turn(&replica, place, keeps).await
     }
@@ -140,6 +140,7 @@ impl Copies<'_> {
             entry.disks.clone_from(&disks);
             entry.bytes = 0;
             entry.ordered = None;
+            entry.takeover_mark = None;
             let from = entry.promoted_from.take().unwrap_or(before);
             match why {
                 Relocation::Refill => {}

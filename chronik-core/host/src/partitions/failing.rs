@@ -29,6 +29,11 @@ pub(crate) struct Failures {
     pub reads_of_values: AtomicBool,
     /// `meta_put`, with `Full`.
     pub writes_of_values: AtomicBool,
+    /// While this is set, it gets the syncs, as if they waited for room.
+    pub held_syncs: Mutex<Option<Vec<Done<Result<Offset, WalError>>>>>,
+    /// Each opening that may create a log, with `Full`.
+    pub creations: AtomicBool,
+    pub free_inodes: Mutex<Option<u64>>,
     /// Deletions of logs.
     pub deletions: AtomicBool,
     /// Reads that may include these offsets, with `Corrupt`.
@@ -83,6 +88,10 @@ impl Wal for Failing {
     fn sync(&self, upto: Offset, done: Done<Result<Offset, WalError>>) -> Started<Result<Offset, WalError>> {
         if self.failures.syncs.load(Ordering::Relaxed) {
             return Started::Now(Err(WalError::Failed(Cause::new("the disk is on fire"))));
+        }
+        if let Some(held) = &mut *lock(&self.failures.held_syncs) {
+            held.push(done);
+            return Started::Later;
         }
         self.failures.has_ended().unwrap_or_else(|| self.inner.sync(upto, done))
     }
@@ -236,6 +245,9 @@ impl WalEngine for FailingEngine {
         self.inner.replaces_segments()
     }
     async fn open(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
+        if options.mode != OpenMode::Existing && self.failures.creations.load(Ordering::Relaxed) {
+            return Err(EngineError::Full);
+        }
         let inner = self.inner.open(id, options).await?;
         Ok(Arc::new(Failing { inner, failures: self.failures.clone() }))
     }
@@ -272,6 +284,9 @@ impl WalEngine for FailingEngine {
                 Usage { device_total_bytes: Some(total), device_free_bytes: Some(free), ..usage }
             }
         }
+    }
+    fn free_inodes(&self) -> Option<u64> {
+        lock(&self.failures.free_inodes).or_else(|| self.inner.free_inodes())
     }
     fn abandon(&self) {
         self.inner.abandon();

@@ -35,7 +35,12 @@ fn fill_disk(cluster: &mut Cluster, node: i32) {
 }
 
 /// Creates a topic with 12 partitions.
-fn create(cluster: &mut Cluster, name: &str, replication_factor: i16, racks: Option<&str>) -> Result<(), String> {
+pub(super) fn create(
+    cluster: &mut Cluster,
+    name: &str,
+    replication_factor: i16,
+    racks: Option<&str>,
+) -> Result<(), String> {
     cluster.topics += 1;
     let id = TopicId([cluster.topics; 16]);
     let configs = Vec::from_iter(racks.map(|racks| (LEADER_RACKS.to_owned(), Some(racks.to_owned()))));

@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::metadata::names;
+use crate::metadata::obstacles::{Obstacle, Obstacles};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 #[test]
 fn a_reassignment_completes_when_the_new_replicas_are_in_sync() {
@@ -144,7 +147,7 @@ fn the_offsets_topic_gets_its_replicas_when_brokers_are_available() {
     let log = |partition| LogId { topic: id, partition };
     let placed = |cluster: &Cluster| [0, 1, 2].map(|partition| cluster.state(log(partition)).replicas.clone());
     assert_eq!(cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves, 3);
-    assert_eq!(placed(&cluster), [nodes(&[1, 3]), nodes(&[3, 1]), nodes(&[1, 3])], "2 is not available");
+    assert_eq!(placed(&mut cluster), [nodes(&[1, 3]), nodes(&[3, 1]), nodes(&[1, 3])], "2 is not available");
     cluster.unfence(&[2]);
     assert_eq!(
         cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves,
@@ -182,4 +185,40 @@ fn the_replication_factor_of_the_offsets_topic_is_limited_by_the_cluster_size() 
     assert_eq!(wanted(3, 3, &two), 3, "the third broker has not registered yet");
     assert_eq!(wanted(2, 3, &two), 2);
     assert_eq!(wanted(5, 3, &five), 5, "brokers that joined later count");
+}
+
+#[test]
+fn a_node_without_a_usable_disk_gets_a_replica_last_and_does_not_lead_first() {
+    for obstacle in [Obstacle::NoRoom, Obstacle::NoDisk] {
+        let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+        cluster.fence(&[4]);
+        let hinder = |cluster: &mut Cluster, all: &[(i32, Obstacle)]| {
+            let brokers = all.iter().map(|(node, it)| (NodeId(*node), [(*it, String::new())].into())).collect();
+            cluster.image.set_obstacles(Arc::new(Obstacles { brokers, ..Obstacles::default() }));
+        };
+        hinder(&mut cluster, &[(2, obstacle)]);
+        // The nodes that get replicas, and those that get the first ones.
+        let placed = |cluster: &mut Cluster, factor| {
+            let name = format!("placed-{}", cluster.topics);
+            super::leader_racks::create(cluster, &name, factor, None).expect("created");
+            let partitions = &cluster.image.topic(&name).expect("it exists").partitions;
+            let all = Vec::from_iter(partitions.iter().map(|partition| &partition.replicas));
+            let holders = BTreeSet::from_iter(all.iter().copied().flatten().map(|node| node.0));
+            (Vec::from_iter(holders), Vec::from_iter(BTreeSet::from_iter(all.iter().map(|it| it[0].0))))
+        };
+        assert_eq!(placed(&mut cluster, 2), (vec![1, 3], vec![1, 3]), "{obstacle:?}");
+        assert_eq!(placed(&mut cluster, 3), (vec![1, 3, 4], vec![1, 3]));
+        assert_eq!(placed(&mut cluster, 4), (vec![1, 2, 3, 4], vec![1, 3]));
+
+        hinder(&mut cluster, &[(1, Obstacle::Certificate), (2, obstacle)]);
+        for (assigned, leader) in [(&[2, 3][..], 3), (&[2, 1], 1), (&[2], 2)] {
+            let log = cluster.one(assigned, &[]);
+            assert_eq!(
+                (&cluster.state(log).replicas, cluster.state(log).leader),
+                (&nodes(assigned), Some(NodeId(leader)))
+            );
+        }
+        hinder(&mut cluster, &[(1, obstacle), (2, obstacle), (3, obstacle)]);
+        assert_eq!(placed(&mut cluster, 1), (vec![1, 2, 3], vec![1, 2, 3]));
+    }
 }

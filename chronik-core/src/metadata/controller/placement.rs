@@ -2,8 +2,8 @@
 //!
 //! Leaders are distributed evenly over all active brokers. The other replicas of a partition are placed in the racks
 //! with the fewest of its replicas, so that a rack may fail. Brokers that are fenced or shutting down only get replicas
-//! if there are too few active ones, and are never the first leader. Drained brokers come after these. Cordoned
-//! brokers get none (KIP-1066).
+//! if there are too few active ones, and are never the first leader. Drained brokers come after these, and then
+//! those without a usable disk. Cordoned brokers get none (KIP-1066).
 //!
 //! If the topic prefers racks for its leaders, these are distributed over the brokers there, unless none of them can take records.
 
@@ -76,8 +76,9 @@ pub(super) fn place(
     replication_factor: i16,
 ) -> Result<Vec<Vec<NodeId>>, BadReplication> {
     let usable = Vec::from_iter(image.brokers().values().map(|it| &**it).filter(|it| !image.is_cordoned(it.id)));
-    let any_stays = usable.iter().any(|broker| broker.is_active() && !image.is_drained(broker.id));
-    let is_first_choice = |broker: &Broker| broker.is_active() && !(any_stays && image.is_drained(broker.id));
+    let drawbacks = |broker: &Broker| (image.obstacles().lacks_disk(broker.id), image.is_drained(broker.id));
+    let fewest = usable.iter().filter(|broker| broker.is_active()).map(|broker| drawbacks(broker)).min();
+    let is_first_choice = |broker: &Broker| broker.is_active() && Some(drawbacks(broker)) == fewest;
     let (active, others): (Vec<&Broker>, Vec<&Broker>) =
         usable.iter().copied().partition(|broker| is_first_choice(broker));
     let replicas = usize::try_from(replication_factor).ok().filter(|&count| count > 0);
@@ -114,9 +115,7 @@ pub(super) fn place(
             let of_rack = |broker: &Broker| chosen.iter().filter(|has| has.rack == broker.rack).count();
             // `min_by_key` returns the first of several minima.
             let next = (0..candidates.len())
-                .min_by_key(|&at| {
-                    (image.is_drained(candidates[at].id), !candidates[at].is_active(), of_rack(candidates[at]))
-                })
+                .min_by_key(|&at| (drawbacks(candidates[at]), !candidates[at].is_active(), of_rack(candidates[at])))
                 .expect("there are as many brokers as replicas, as checked above");
             chosen.push(candidates.remove(next));
         }
@@ -168,7 +167,7 @@ pub(super) fn check_cordons<'a>(image: &Image, new: impl IntoIterator<Item = &'a
 
 /// Creates new partitions on these replicas, numbered from `first`. All active replicas are in sync, because there are no
 /// records yet. The first one whose broker is not drained and has no obstacle is the leader, preferably in `racks`, or else the
-/// first one.
+/// first one with a usable disk, or else the first one.
 pub(super) fn all_fresh(
     image: &Image,
     racks: &LeaderRacks,
@@ -179,7 +178,8 @@ pub(super) fn all_fresh(
         let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
         let fit = isr.iter().filter(|node| !image.is_drained(**node) && image.obstacles().permit(**node, &isr));
         let best = fit.min_by_key(|node| !racks.contains(image, **node));
-        let leader = Some(*best.or(isr.first()).ok_or(BadAssignment::NoneActive(number))?);
+        let with_disk = isr.iter().min_by_key(|node| image.obstacles().lacks_disk(**node));
+        let leader = Some(*best.or(with_disk).ok_or(BadAssignment::NoneActive(number))?);
         Ok((number, Partition { leader, isr, replicas, ..Partition::default() }))
     };
     (first..).zip(placed).map(fresh).collect()

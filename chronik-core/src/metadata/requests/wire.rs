@@ -218,6 +218,7 @@ enum ObstacleCode {
     LargePackets = 5,
     ClientPort = 6,
     ReadErrors = 7,
+    NoDisk = 8,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -316,6 +317,7 @@ fn obstacle_fields(obstacles: &BrokerObstacles) -> Vec<ObstacleField> {
             Obstacle::LargePackets => ObstacleCode::LargePackets,
             Obstacle::ClientPort => ObstacleCode::ClientPort,
             Obstacle::ReadErrors => ObstacleCode::ReadErrors,
+            Obstacle::NoDisk => ObstacleCode::NoDisk,
         };
         ObstacleField { code: code.into(), description: description.clone() }
     };
@@ -333,6 +335,7 @@ fn obstacles_from(fields: Vec<ObstacleField>) -> Result<BrokerObstacles, NotAReq
             ObstacleCode::LargePackets => Obstacle::LargePackets,
             ObstacleCode::ClientPort => Obstacle::ClientPort,
             ObstacleCode::ReadErrors => Obstacle::ReadErrors,
+            ObstacleCode::NoDisk => Obstacle::NoDisk,
             ObstacleCode::None => return Err(NotARequest::BadField("an obstacle")),
         };
         if obstacles.last_key_value().is_some_and(|(last, _)| *last >= obstacle) {

@@ -211,6 +211,11 @@ impl Disk for HostDisk {
         Ok(DiskSpace { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail) })
     }
 
+    fn free_inodes(&self) -> Option<u64> {
+        let stat = rustix::fs::fstatvfs(&self.held().ok()?.root_dir).ok()?;
+        (stat.f_files > 0).then_some(stat.f_favail)
+    }
+
     fn release(&self) {
         let Ok(held) = self.held() else { return };
         if let Some(lock) = held.lock.get() {

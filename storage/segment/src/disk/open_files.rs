@@ -159,6 +159,10 @@ impl Disk for CountedDisk {
         self.disk.space()
     }
 
+    fn free_inodes(&self) -> Option<u64> {
+        self.disk.free_inodes()
+    }
+
     fn release(&self) {
         self.disk.release();
     }

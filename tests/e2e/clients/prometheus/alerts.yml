@@ -41,6 +41,7 @@ tests:
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="certificate"}', values: 1+0x30 }
       - { series: 'chronik_disk_offline{job="chronik",instance="a",disk="/b"}', values: 1+0x30 }
       - { series: 'chronik_disk_drain_waits{job="chronik",instance="a",disk="/b"}', values: 1+0x30 }
+      - { series: 'chronik_disk_takes_no_replicas{job="chronik",instance="a",disk="/b"}', values: 1+0x30 }
       - { series: 'chronik_brokers_fenced{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_voters_to_spare{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_voters_reachable{job="chronik",instance="a"}', values: 2+0x30 }
@@ -113,6 +114,7 @@ tests:
           - { labels: '{alertname="ChronikDiskFull"}', value: 1 }
           - { labels: '{alertname="ChronikDiskOffline"}', value: 1 }
           - { labels: '{alertname="ChronikDiskDrainWaits"}', value: 1 }
+          - { labels: '{alertname="ChronikDiskTakesNoReplicas"}', value: 1 }
           - { labels: '{alertname="ChronikReplicationCut"}', value: 1 }
           - { labels: '{alertname="ChronikCertificateForOtherHost"}', value: 1 }
           - { labels: '{alertname="ChronikBrokerFenced"}', value: 1 }
@@ -179,6 +181,7 @@ tests:
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="certificate"}', values: 0+0x30 }
       - { series: 'chronik_disk_offline{job="chronik",instance="a",disk="/b"}', values: 0+0x30 }
       - { series: 'chronik_disk_drain_waits{job="chronik",instance="a",disk="/b"}', values: 0+0x30 }
+      - { series: 'chronik_disk_takes_no_replicas{job="chronik",instance="a",disk="/b"}', values: 0+0x30 }
       - { series: 'chronik_disk_full{job="chronik",instance="a",disk="/b"}', values: 0+0x30 }
       - { series: 'chronik_disk_free_bytes{job="chronik",instance="a",disk="/b"}', values: 10+0x30 }
       - { series: 'chronik_disk_bytes{job="chronik",instance="a",disk="/b"}', values: 100+0x30 }
@@ -261,6 +264,21 @@ tests:
         exp_samples:
           - { labels: '{group="waits",partition="1"}', value: 1 }
           - { labels: '{group="full",partition="0"}', value: 1 }
+
+  - name: a disk that takes no replicas is named, or else its node
+    interval: 1m
+    input_series:
+      - { series: 'chronik_disk_takes_no_replicas{job="chronik",instance="a",disk="/b"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="no_disk"}', values: 1+0x30 }
+      - { series: 'chronik_disk_takes_no_replicas{job="chronik",instance="b",disk="/b"}', values: 0+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="b",reason="no_disk"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="c",reason="no_disk"}', values: 0+0x30 }
+    promql_expr_test:
+      - expr: count by (alertname, instance, disk) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ChronikDiskTakesNoReplicas",instance="a",disk="/b"}', value: 1 }
+          - { labels: '{alertname="ChronikDiskTakesNoReplicas",instance="b"}', value: 1 }
 
   - name: a full disk is named, and the sums of its node give no second alert
     interval: 1m

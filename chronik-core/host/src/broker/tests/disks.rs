@@ -13,7 +13,7 @@ use chronik_core::metadata::records::{FeatureLevelRecord, PartitionRecord};
 use std::fs;
 use std::path::Path;
 
-const OTHER: LogId = LogId { topic: TOPIC, partition: 1 };
+pub(super) const OTHER: LogId = LogId { topic: TOPIC, partition: 1 };
 pub(super) const BOTH: &[&str] = &["a", "b"];
 
 /// A running node with one record in [`LOG`].

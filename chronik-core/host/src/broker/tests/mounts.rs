@@ -17,6 +17,8 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct Mount {
     path: String,
     failures: Arc<Failures>,
+    /// The failures of this disk alone. It refuses values from its start on if it has a file named `full`.
+    pub own: Arc<Failures>,
     /// Writes of its identity fail.
     pub is_broken: AtomicBool,
     /// While this is set, it gets the jobs.
@@ -85,7 +87,13 @@ impl Directory for Mount {
     fn open(&self) -> io::Result<Box<dyn Folder>> {
         fs::metadata(self.logs())?;
         let is_broken = self.is_broken.load(Ordering::Relaxed);
-        Ok(Box::new(Logs { path: self.logs(), failures: self.failures.clone(), is_broken, stall: self.stall.clone() }))
+        Ok(Box::new(Logs {
+            own: self.own.clone(),
+            path: self.logs(),
+            failures: self.failures.clone(),
+            is_broken,
+            stall: self.stall.clone(),
+        }))
     }
 
     fn create(&self) -> io::Result<Box<dyn Folder>> {
@@ -106,6 +114,7 @@ impl Directory for Mount {
 struct Logs {
     path: PathBuf,
     failures: Arc<Failures>,
+    own: Arc<Failures>,
     is_broken: bool,
     stall: Option<Arc<Stall>>,
 }
@@ -121,7 +130,9 @@ impl Folder for Logs {
 
     fn start_engine(self: Box<Self>) -> Result<Arc<dyn WalEngine>, String> {
         self.stall.iter().for_each(|stall| stall.wait_at(Call::StartEngine));
-        engine(self.path, &self.failures)
+        self.own.device_bytes.store(1 << 30, Ordering::Relaxed);
+        self.own.writes_of_values.store(self.path.with_file_name("full").exists(), Ordering::Relaxed);
+        Ok(Arc::new(FailingEngine::with(engine(self.path, &self.own)?, self.failures)))
     }
 }
 
@@ -181,6 +192,7 @@ impl Cluster {
         let mount = |disk: &&str| Mount {
             path: self.path(disk),
             failures: self.failures.clone(),
+            own: Arc::default(),
             is_broken: AtomicBool::new(false),
             hung: Mutex::default(),
             stall: self.stall.clone().filter(|stall| stall.disk == *disk),

@@ -126,6 +126,10 @@ pub(crate) struct Entry {
     /// It was given up as an only copy, before this leader epoch. The metadata does not show that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lossy_epoch: Option<i32>,
+    /// Its log has all records, and must still get the mark `serves` with this number: see [`super::takeover`]. Release 0.4.0
+    /// ignores this, and leaves that log unused and unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub takeover_mark: Option<u64>,
 }
 
 /// The entries of all replicas in the built-in engine.
@@ -169,6 +173,13 @@ impl Places {
 
     pub fn lossy_epoch(&self, id: LogId) -> Option<LeaderEpoch> {
         self.entries.get(&id)?.lossy_epoch.map(LeaderEpoch)
+    }
+
+    /// The disk and the number of an unfinished takeover.
+    pub(super) fn takeover(&self, id: LogId) -> Option<(Number, u64)> {
+        let entry = self.entries.get(&id)?;
+        let [disk] = entry.disks[..] else { return None };
+        Some((disk, entry.takeover_mark?))
     }
 
     pub fn count(&self, number: Number) -> usize {

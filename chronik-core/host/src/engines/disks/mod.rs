@@ -11,7 +11,9 @@
 //! - `watch`: tests the disks, takes them offline, and takes them into use. `replace`: puts a new disk in the place of one.
 //! - `jobs`: the calls to a directory, which may hang.
 //! - `replicas`: the disk of each replica, and the logs that a replica has left behind.
+//! - `fitness`: which disks can take new replicas. `takeover`: the end of a move from a full disk.
 
+mod fitness;
 mod jobs;
 mod list;
 pub mod past;
@@ -19,6 +21,7 @@ mod replace;
 mod replicas;
 mod start;
 pub(crate) mod state;
+pub(crate) mod takeover;
 mod watch;
 
 pub use list::{decode_identity, lists_replicas, recorded_counters};

@@ -15,6 +15,8 @@
 //! | | 3. The copy is made, and [`chronik_core::copies::mark`] hands over | The marks decide. `hands-over` needs both disks |
 //! | | 4. The first log is deleted, or its disk is offline | The new log, with the mark `serves` |
 //! | | 5. The list names only the new disk | The same |
+//!
+//! A move from a full disk skips step 1, and ends with a [`super::takeover`].
 
 use super::state::{Disk, State};
 use crate::engines::copies::Copies;
@@ -112,10 +114,11 @@ impl Engines {
         let Some(mut state) = self.disk_state() else { return };
         if let Some(number) = state.disk_for_new_log(id, &cordoned).filter(|it| !state.former.contains(&(id, *it))) {
             state.places.change_before_use(id, |entry| entry.disks.push(number));
+            state.disks.entry(number).and_modify(|disk| disk.fitness.claimed());
         }
     }
 
-    /// Creates the log of a replica that has none.
+    /// Creates the log of a replica that has none. If a disk cannot do that, the next best one is tried.
     pub(in crate::engines) async fn create(
         &self,
         engine: &str,
@@ -125,19 +128,26 @@ impl Engines {
     ) -> Result<Found, LogError> {
         self.await_new_disks().await;
         let is_new = self.places_in(engine, id).is_empty();
-        if is_new {
-            self.claim_disk(id);
-        }
-        let place = self.place_for_log(engine, id)?;
-        let created = match self.name_place(id, &place).await {
-            Ok(()) => self.open_marked(&place, id, options, unsynced).await,
-            Err(why) => Err(why),
-        };
-        if is_new && created.is_err() {
+        loop {
+            if is_new {
+                self.claim_disk(id);
+            }
+            let place = self.place_for_log(engine, id)?;
+            let named = self.name_place(id, &place).await;
+            let is_named = named.is_ok();
+            let created = match named {
+                Ok(()) => self.create_in(&place, id, options, unsynced).await,
+                Err(why) => Err(why),
+            };
+            if !is_new || created.is_ok() {
+                return created;
+            }
             // The log was never used, so the replica need not wait for this disk.
             self.leave_behind(id, &self.replica(id), &place);
+            if !is_named || !self.has_better_disk(&place) {
+                return created;
+            }
         }
-        created
     }
 
     /// Adds a place to those of the replica. Durable on return.
@@ -192,6 +202,7 @@ impl Engines {
         state.moves.remove(&id);
         state.places.change(id, |entry| {
             entry.disks.clear();
+            entry.takeover_mark = None;
             entry.ordered.take_if(|_| is_gone);
         });
     }

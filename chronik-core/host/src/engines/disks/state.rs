@@ -2,6 +2,7 @@
 
 use super::Setup;
 use super::list::Places;
+use chronik_core::disks::fitness::Fitness;
 use chronik_core::disks::identity::{Found, Known, Owner, Verdict};
 use chronik_core::disks::placement::{Space, place};
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
@@ -37,6 +38,7 @@ pub(crate) struct Disk {
     /// The folders of logs that were set aside.
     pub set_aside: Vec<String>,
     pub room: Room,
+    pub fitness: Fitness,
     /// When it last went online or offline.
     pub since: Now,
     /// Why it went offline, or has not returned.
@@ -64,6 +66,7 @@ impl Disk {
             volume: None,
             set_aside: Vec::new(),
             room: Room::new(reserved_bytes),
+            fitness: Fitness::default(),
             since,
             failure: None,
             stored_counter: None,
@@ -248,7 +251,11 @@ impl State {
 
     /// Whether replicas may be put on the disk.
     pub fn accepts(&self, number: Number, cordoned: &[String]) -> bool {
-        self.is_online(number) && !self.is_cordoned(number, cordoned) && !self.is_full(number)
+        self.is_online(number) && !self.is_cordoned(number, cordoned) && self.is_fit(number)
+    }
+
+    fn is_fit(&self, number: Number) -> bool {
+        self.disks.get(&number).is_some_and(|disk| !disk.room.is_full() && disk.fitness.lack().is_none())
     }
 
     pub fn is_full(&self, number: Number) -> bool {
@@ -286,14 +293,17 @@ impl State {
         self.accepts(to, cordoned) && place(&self.spaces(id.topic, |it| it == to), self.places.bytes(id), 100).is_some()
     }
 
-    /// The disk for a new log. A cordoned or full disk is better than none.
+    /// The disk for a new log. Any disk is better than none, and a cordoned one is better than one that may not hold the log.
     pub(super) fn disk_for_new_log(&self, id: LogId, cordoned: &[String]) -> Option<Number> {
-        let among = |holds: &dyn Fn(Number) -> bool| place(&self.spaces(id.topic, holds), 0, u64::MAX);
-        let ordered = self.places.ordered(id).filter(|number| self.accepts(*number, cordoned));
-        ordered
-            .or_else(|| among(&|number| self.accepts(number, cordoned)))
-            .or_else(|| among(&|number| !self.is_draining(number)))
-            .or_else(|| among(&|number| self.is_listed(number)))
+        if let Some(ordered) = self.places.ordered(id).filter(|number| self.accepts(*number, cordoned)) {
+            return Some(ordered);
+        }
+        let drawbacks = |number: Number| {
+            let failures = self.disks.get(&number).filter(|_| self.is_listed(number))?.fitness.failures();
+            Some((failures, !self.is_fit(number), self.is_draining(number), self.is_cordoned(number, cordoned)))
+        };
+        let fewest = self.online().filter_map(|disk| drawbacks(disk.known.number)).min()?;
+        place(&self.spaces(id.topic, |number| drawbacks(number) == Some(fewest)), 0, u64::MAX)
     }
 
     /// The disks with former logs of a replica.

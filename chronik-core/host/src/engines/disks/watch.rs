@@ -73,12 +73,17 @@ fn open(directory: &dyn Directory) -> Result<Option<Box<dyn Folder>>, String> {
     }
 }
 
-/// Checks that the directory still has this disk, and raises its counter. Returns the counter, unless a shortage has prevented that.
-fn raise(directory: &dyn Directory, folder: &dyn Folder, known: &Known, own: Identity) -> Result<Option<u64>, String> {
+/// Checks that the directory still has this disk, and raises its counter. Returns the counter, or the shortage that has prevented that.
+fn raise(
+    directory: &dyn Directory,
+    folder: &dyn Folder,
+    known: &Known,
+    own: Identity,
+) -> Result<io::Result<u64>, String> {
     let found = match directory.read_identity() {
         Ok(Some(bytes)) => decode_identity(bytes).ok_or(DiskState::Unidentified.meaning())?,
         Ok(None) => return Err(DiskState::Absent.meaning().into()),
-        Err(why) if is_shortage(&why) => return Ok(None),
+        Err(why) if is_shortage(&why) => return Ok(Err(why)),
         Err(why) => return Err(format!("it cannot be read: {why}")),
     };
     if found.id != known.id || known.is_older(&found) {
@@ -89,8 +94,8 @@ fn raise(directory: &dyn Directory, folder: &dyn Folder, known: &Known, own: Ide
     }
     let counter = known.next_counter(&found);
     match encode_identity(Identity { counter, ..own }).and_then(|bytes| folder.write_identity(&bytes)) {
-        Ok(()) => Ok(Some(counter)),
-        Err(why) if is_shortage(&why) => Ok(None),
+        Ok(()) => Ok(Ok(counter)),
+        Err(why) if is_shortage(&why) => Ok(Err(why)),
         Err(why) => Err(format!("it cannot be written: {why}")),
     }
 }
@@ -230,6 +235,7 @@ impl Engines {
     pub(super) fn measure(&self, busy: &[usize], runtime: &Runtime) -> bool {
         let logs = Vec::from_iter(self.logs_on_disks().into_iter().map(|(id, number, log)| (id, number, log.state())));
         let (usage, now) = (self.metadata.usage(), runtime.monotonic());
+        let free_inodes = self.metadata.free_inodes();
         let Some(mut guard) = self.disk_state() else { return false };
         let state = &mut *guard;
         let mut progress = BTreeMap::<Number, i64>::new();
@@ -247,7 +253,9 @@ impl Engines {
         for (number, disk) in state.disks.iter_mut().filter(|(_, disk)| disk.engine.is_some()) {
             if *number == DATA_DIRECTORY {
                 disk.usage = usage;
+                disk.fitness.measured(disk.device(), state.reserved_bytes, free_inodes);
             }
+            disk.fitness.forget_old_failure(now);
             disk.room.measured(now, disk.device());
             let progress = progress.get(number).copied().unwrap_or(0);
             let is_late = disk.row.is_some_and(|row| busy.contains(&row)) && progress == disk.progress;
@@ -298,19 +306,19 @@ impl Engines {
             }
             let counter = match folder {
                 Some(folder) => raise(directory, &*folder, &known, own)?,
-                None => None,
+                None => Err(io::ErrorKind::WouldBlock.into()),
             };
-            Ok((counter, engine.usage(), set_aside(directory)))
+            Ok((counter, engine.usage(), engine.free_inodes(), set_aside(directory)))
         };
-        let outcome: Option<Result<(Option<u64>, Usage, _), String>> = disks.run(row, test).await.ok();
+        let outcome: Option<Result<(io::Result<u64>, Usage, _, _), String>> = disks.run(row, test).await.ok();
         match outcome {
             None => {}
             Some(Err(why)) => self.take_offline(number, why, runtime),
-            Some(Ok((counter, usage, folders))) => {
+            Some(Ok((counter, usage, free_inodes, folders))) => {
                 let mut state = lock(&disks.state);
+                let reserved_bytes = state.reserved_bytes;
                 let Some(disk) = state.disks.get_mut(&number) else { return };
-                disk.stored_counter = disk.stored_counter.max(counter);
-                disk.usage = usage;
+                disk.note_test(&counter, usage, free_inodes, reserved_bytes);
                 if let Some(folders) = folders {
                     disk.set_aside = folders;
                 }
@@ -362,11 +370,12 @@ impl Engines {
             jobs.is_starting_engine.store(true, Ordering::Relaxed);
             let engine = folder.start_engine()?;
             let mount = (directory.file_system(), directory.volume());
-            Ok::<_, String>((counter, engine.usage(), mount, set_aside(directory), engine))
+            Ok::<_, String>((counter, (engine.usage(), engine.free_inodes()), mount, set_aside(directory), engine))
         };
         let started = disks.run(row, start).await;
         disks.jobs[row].is_starting_engine.store(false, Ordering::Relaxed);
-        let (counter, usage, (file_system, volume), folders, engine) = started.map_err(|why| why.to_string())??;
+        let (counter, (usage, free_inodes), (file_system, volume), folders, engine) =
+            started.map_err(|why| why.to_string())??;
         let logs = engine.list().await.map_err(|why| format!("its logs cannot be listed: {why}"));
         let named = {
             let mut guard = lock(&disks.state);
@@ -380,12 +389,11 @@ impl Engines {
             match (&logs, state.disks.get_mut(&number)) {
                 (Ok(logs), Some(disk)) if disk.engine.is_none() && !state.is_closing => {
                     tracing::info!(path, number, logs = logs.len(), "a disk is online");
-                    let (pause, stored_counter) = (disk.pause, disk.stored_counter.max(counter));
+                    let (pause, stored_counter) = (disk.pause, disk.stored_counter);
                     let known = Known { path: path.clone(), ..disk.known.clone() };
                     *disk = Disk {
                         engine: Some(engine.clone()),
                         row: Some(row),
-                        usage,
                         file_system,
                         volume,
                         set_aside: folders.unwrap_or_default(),
@@ -393,6 +401,7 @@ impl Engines {
                         pause,
                         ..Disk::new(known, state.reserved_bytes, runtime.now())
                     };
+                    disk.note_test(&counter, usage, free_inodes, state.reserved_bytes);
                     state.used_paths.insert(path);
                     state.places.note_change();
                     state.rows[row].found = in_use;

@@ -7,6 +7,7 @@ use crate::kafka::handler::Call;
 use crate::partitions::disks::DiskReport;
 use chronik_client::operations::disks::{Disk, NodeDisks};
 use chronik_client::operations::{DescribeDisks, DrainDisk, ForgetDisk, ReplaceDisk};
+use chronik_core::disks::fitness::Lack;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::disks::DiskFacts;
 use chronik_core::security::{Operation, Resource};
@@ -35,6 +36,8 @@ impl Broker {
                 is_cordoned: disk.is_cordoned,
                 is_draining: disk.is_draining,
                 is_full: disk.is_full,
+                takes_no_replicas: disk.lack.as_ref().map(Lack::to_string),
+                ordered: disk.ordered,
                 total_bytes: disk.total_bytes,
                 free_bytes: disk.free_bytes,
                 same_file_system_as: same.map(|it| it.path.clone()),
@@ -52,11 +55,15 @@ impl Broker {
         all.iter().enumerate().map(describe).collect()
     }
 
-    /// Empty for a node with one disk, whose problems are those of the node.
+    /// The room on a node's only disk is a problem of the node, so it is left out here.
     pub(in crate::kafka) fn disk_facts(&self) -> Vec<DiskFacts> {
-        let all = self.disks.report();
-        if all.len() < 2 {
-            return Vec::new();
+        let mut all = self.disks.report();
+        if let [only] = &mut all[..] {
+            if only.lack.as_ref().is_none_or(|lack| *lack == Lack::Room) {
+                return Vec::new();
+            }
+            only.is_full = false;
+            only.total_bytes = None;
         }
         let facts = |disk: DiskReport| DiskFacts {
             has_only_copies: disk.state != chronik_core::disks::DiskState::Online
@@ -66,6 +73,8 @@ impl Broker {
             why: disk.why,
             replicas: disk.replicas.len(),
             is_full: disk.is_full,
+            lack: disk.lack,
+            ordered: disk.ordered,
             device: disk.total_bytes.zip(disk.free_bytes),
             drain_waits: disk.stuck.filter(|_| disk.is_draining),
         };

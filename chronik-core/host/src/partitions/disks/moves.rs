@@ -210,8 +210,8 @@ impl Disks {
                     }
                     let Some(to) = ordered.or_else(|| state.disk_for_copy(id, &round.cordoned, round.percent)) else {
                         return Some(format!(
-                            "no other disk takes its replicas: each is offline, cordoned, or would be fuller than \
-                             chronik.move.disk.percent, which is {}",
+                            "no other disk takes its replicas: each is offline, cordoned, unable to take replicas, or \
+                             would be fuller than chronik.move.disk.percent, which is {}",
                             round.percent
                         ));
                     };

@@ -5,6 +5,7 @@ use crate::engines::copies::Copies;
 use crate::engines::disks::state::{State, is_among};
 use crate::runtime::lock;
 use chronik_core::copies::Place;
+use chronik_core::disks::fitness::Lack;
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::LogId;
 use chronik_core::time::Timestamp;
@@ -27,6 +28,10 @@ pub struct DiskReport {
     pub is_draining: bool,
     /// Its logs refuse records.
     pub is_full: bool,
+    /// Why it takes no new replicas, although it is online.
+    pub lack: Option<Lack>,
+    /// The replicas that an operator has put there, and that no drain moves.
+    pub ordered: usize,
     pub total_bytes: Option<u64>,
     pub free_bytes: Option<u64>,
     pub file_system: Option<u64>,
@@ -73,6 +78,8 @@ impl DiskReport {
             is_cordoned: is_among(path, cordoned),
             is_draining: false,
             is_full: false,
+            lack: None,
+            ordered: 0,
             total_bytes: None,
             free_bytes: None,
             file_system: None,
@@ -100,6 +107,9 @@ impl DiskReport {
         self.left_to_drain = state.places.count(number) + state.former.iter().filter(|(_, on)| *on == number).count();
         if state.is_online(number) {
             self.is_full = disk.room.is_full();
+            self.lack = disk.fitness.lack();
+            let is_ordered = |id: &LogId| !self.is_draining && state.places.ordered(*id) == Some(number);
+            self.ordered = state.places.on(number).filter(is_ordered).count();
             self.total_bytes = disk.usage.device_total_bytes;
             self.free_bytes = disk.usage.device_free_bytes;
             self.file_system = disk.file_system;
@@ -119,7 +129,7 @@ impl State {
         let failure = match running {
             Some(running) => running.failure.clone(),
             None if self.takes_copy(log, to, cordoned) => None,
-            None => Some("its target is offline or cordoned, or has too little room".to_owned()),
+            None => Some("its target is offline or cordoned, or cannot take the replica".to_owned()),
         };
         let report = MoveReport {
             log,
@@ -167,6 +177,7 @@ impl Disks {
             return vec![DiskReport {
                 number: Some(DATA_DIRECTORY),
                 is_data_dir: true,
+                lack: self.engines().fitness_of_only_disk().and_then(|fitness| fitness.lack()),
                 total_bytes: usage.device_total_bytes,
                 free_bytes: usage.device_free_bytes,
                 left_to_drain: replicas.len(),

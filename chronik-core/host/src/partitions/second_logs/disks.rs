@@ -1,9 +1,12 @@
-//! The room that a second log needs, and the rate of moves between disks.
+//! The room that a second log needs, the rate of moves between disks, and moves from full disks.
 
 use super::Wanted;
 use super::copying::Stopped;
-use super::task::Task;
-use crate::engines::paired_log::PairedLog;
+use super::task::{DELAY_MAX, Task};
+use crate::engines::disks::takeover::refuses_marks;
+use crate::engines::paired_log::{BetweenReplacements, NamedLog, PairedLog};
+use crate::engines::pairing::Pairing;
+use chronik_core::wal::WalError;
 use std::sync::atomic::Ordering;
 
 impl Task {
@@ -21,6 +24,47 @@ impl Task {
                 _ => Ok(()),
             },
         }
+    }
+
+    /// Calls [`PairedLog::converge`]. Returns `false` if that cannot end, because the replica leaves a disk that has no room
+    /// for the records that it has accepted.
+    pub(super) async fn converge_unless_full(&self, log: &PairedLog) -> Result<bool, Stopped> {
+        let mut converging = std::pin::pin!(log.converge());
+        if !self.changes_disk {
+            converging.await?;
+            return Ok(true);
+        }
+        let serving = log.serving();
+        loop {
+            match self.all.runtime.timeout(DELAY_MAX, &mut converging).await {
+                Ok(Ok(())) => return Ok(true),
+                Ok(Err(WalError::Full)) => return Ok(false),
+                Ok(Err(why)) => return Err(why.into()),
+                Err(_) => {}
+            }
+            if self.all.engines.is_nearly_full(&serving.place) == Some(true) || refuses_marks(&*serving.log).await {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Lets the copy serve, without a write to the disk of the serving log.
+    pub(super) async fn take_over(
+        &self,
+        wanted: &Wanted,
+        log: &PairedLog,
+        second: &NamedLog,
+        pairing: &Pairing,
+        mut between: BetweenReplacements<'_>,
+    ) -> Result<(), Stopped> {
+        let limit = (&self.all.runtime, DELAY_MAX);
+        let outcome = self.all.engines.let_copy_take_over(self.id, (log, second, pairing), limit).await;
+        log.unpair();
+        between.set_copy(None);
+        outcome.map_err(Stopped::Failed)?;
+        let partition = self.id.partition;
+        tracing::info!(topic = wanted.topic, partition, "{} serves the log, which has left a full disk", second.engine);
+        Ok(())
     }
 
     /// Waits until the rate of the moves between disks allows the bytes that were just copied.

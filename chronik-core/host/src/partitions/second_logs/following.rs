@@ -8,6 +8,7 @@ use super::copying::{Compared, Stopped};
 use super::replacing::Piece;
 use super::report::Phase;
 use super::task::{DELAY_MAX, TICK, Task};
+use crate::engines::disks::takeover::refuses_marks;
 use crate::engines::paired_log::{BetweenReplacements, NamedLog, PairedLog};
 use crate::engines::pairing::Pairing;
 use chronik_core::ids::Offset;
@@ -27,9 +28,7 @@ impl Task {
         // The records below this offset were copied, and the later ones were appended to both logs.
         let mut copied_end = log.state().end;
         self.both(log, &second).call(|log, done| log.sync(copied_end, done)).await?;
-        if !is_shadow {
-            log.converge().await?;
-        }
+        let is_stalled = !is_shadow && !self.converge_unless_full(log).await?;
         // The report stays "equal" during later compactions. With many partitions, one is always being compacted.
         let mut was_equal = false;
         // A shadow is not clean while its first replacement is unchecked.
@@ -93,6 +92,9 @@ impl Task {
                 }
                 between.mark_complete(&self.all.runtime).await.map_err(Stopped::Failed)?;
                 if self.is_handover_wanted(wanted, log, &second)? {
+                    if is_stalled || self.changes_disk && refuses_marks(&*log.serving().log).await {
+                        return self.take_over(wanted, log, &second, pairing, between).await;
+                    }
                     second = self.hand_over(wanted, log, &second, pairing, between).await?;
                     if self.patches.is_some() || !matches!(wanted.second, Some(SecondEngine::Move(_))) {
                         return Ok(());

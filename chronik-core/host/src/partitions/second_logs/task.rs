@@ -470,8 +470,8 @@ impl Task {
             runtime.sleep(TICK * 3).await;
         }
         if let Some(partition) = self.partition().filter(|_| !is_shadow) {
-            // A move also writes to the serving log.
-            partition.check_log().await;
+            // A move also writes to the serving log. On a full disk, the check waits for room.
+            let _may_be_late = runtime.timeout(DELAY_MAX, partition.check_log()).await;
         }
         if self.check(wanted, log).is_err() {
             return self.note(|progress| progress.phase = Phase::Copying);

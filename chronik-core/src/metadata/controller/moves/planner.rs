@@ -52,7 +52,7 @@ pub(super) struct Planner<'a> {
 
 /// Whether the broker runs and has room for records.
 pub fn can_receive(image: &Image, node: NodeId) -> bool {
-    image.is_active(node) && !image.obstacles().has(node, |it| it == Obstacle::NoRoom || it.impairs())
+    image.is_active(node) && !image.obstacles().lacks_disk(node) && !image.obstacles().has(node, Obstacle::impairs)
 }
 
 /// The added replicas that are not in sync yet.

@@ -1,0 +1,140 @@
+//! Which disks of this node can take new replicas. [`chronik_core::disks::fitness`] judges each one.
+//!
+//! This also works on a node that has only its data directory.
+
+use super::is_shortage;
+use super::state::{Disk, State, is_among};
+use crate::engines::logs::{Found, Unsynced};
+use crate::engines::{Engines, LogError};
+use crate::runtime::lock;
+use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
+use chronik_core::disks::fitness::{Fitness, Lack};
+use chronik_core::disks::identity::Verdict;
+use chronik_core::disks::{DATA_DIRECTORY, Number};
+use chronik_core::ids::LogId;
+use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::wal::{EngineError, OpenOptions, Usage};
+use std::io;
+
+/// Whether a write has failed for lack of bytes or inodes, on the device or in a quota.
+fn is_lack_of_room(why: &io::Error) -> bool {
+    matches!(why.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether another disk might not have failed. A lack of descriptors or memory concerns the whole process.
+fn is_caused_by_disk(error: &LogError) -> bool {
+    match error {
+        LogError::Engine(EngineError::Full) => true,
+        LogError::Engine(EngineError::Io { source, .. }) => {
+            source.get().downcast_ref::<io::Error>().is_none_or(|why| is_lack_of_room(why) || !is_shortage(why))
+        }
+        _ => false,
+    }
+}
+
+impl Disk {
+    /// Notes what a test of a further disk has found. `counter` is the one that it has stored.
+    pub(super) fn note_test(
+        &mut self,
+        counter: &io::Result<u64>,
+        usage: Usage,
+        inodes: Option<u64>,
+        reserved_bytes: u64,
+    ) {
+        self.stored_counter = self.stored_counter.max(counter.as_ref().ok().copied());
+        self.usage = usage;
+        self.fitness.measured(self.device(), reserved_bytes, inodes);
+        self.fitness.tested(!counter.as_ref().is_err_and(is_lack_of_room));
+    }
+}
+
+impl State {
+    /// Why a disk takes no new replicas. `None` if it does, or will as soon as it has started.
+    fn why_unusable(&self, disk: &Disk, cordoned: &[String]) -> Option<String> {
+        let number = disk.known.number;
+        let why = if self.is_cordoned(number, cordoned) {
+            "it is cordoned or drained".to_owned()
+        } else if disk.is_starting() && self.rows.iter().any(|row| row.verdict == Verdict::Own(number)) {
+            return None;
+        } else if !self.is_online(number) {
+            "it is offline".to_owned()
+        } else {
+            disk.fitness.lasting_lack().or(disk.room.is_full().then_some(Lack::Room))?.to_string()
+        };
+        Some(format!("{}: {why}", self.path(number)?))
+    }
+}
+
+impl Engines {
+    fn with_fitness<T>(&self, number: Number, act: impl FnOnce(&mut Fitness) -> T) -> Option<T> {
+        match self.disk_state() {
+            Some(mut state) => state.disks.get_mut(&number).map(|disk| act(&mut disk.fitness)),
+            None => Some(act(&mut lock(&self.only_disk))),
+        }
+    }
+
+    /// Runs a test write to the data directory, and notes what it shows. It may block.
+    #[doc(hidden)]
+    pub fn test_data_directory(&self, reserved_bytes: u64, test: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let outcome = test();
+        self.with_fitness(DATA_DIRECTORY, |fitness| fitness.tested(!outcome.as_ref().is_err_and(is_lack_of_room)));
+        if self.disks.is_none() {
+            let device = self.device(BUILT_IN);
+            let free_inodes = self.metadata.free_inodes();
+            lock(&self.only_disk).measured(device, reserved_bytes, free_inodes);
+        }
+        outcome
+    }
+
+    /// Opens a log that may have to be created, and notes whether its disk could do that.
+    pub(in crate::engines) async fn create_in(
+        &self,
+        place: &Place,
+        id: LogId,
+        options: OpenOptions,
+        unsynced: Unsynced,
+    ) -> Result<Found, LogError> {
+        let created = self.open_marked(place, id, options, unsynced).await;
+        let Some((number, runtime)) = place.disk().zip(self.runtime.get()) else { return created };
+        let now = runtime.monotonic();
+        self.with_fitness(number, |fitness| match &created {
+            Ok(_) => fitness.created(),
+            Err(why) if is_caused_by_disk(why) => fitness.creation_failed(now, with_causes(why)),
+            Err(_) => {}
+        });
+        created
+    }
+
+    /// Whether a creation that has failed in this place should be repeated at once on another disk.
+    pub(super) fn has_better_disk(&self, failed: &Place) -> bool {
+        let Some((state, number)) = self.disk_state().zip(failed.disk()) else { return false };
+        let has_failed = |disk: &Disk| disk.fitness.failures() > 0;
+        state.disks.get(&number).is_some_and(has_failed)
+            && state.online().any(|disk| state.is_listed(disk.known.number) && !has_failed(disk))
+    }
+
+    /// What the data directory of a node without further disks knows. `None` if new topics use another engine.
+    pub(crate) fn fitness_of_only_disk(&self) -> Option<Fitness> {
+        let now = self.runtime.get().filter(|_| self.default == BUILT_IN)?.monotonic();
+        let mut fitness = lock(&self.only_disk);
+        fitness.forget_old_failure(now);
+        Some(fitness.clone())
+    }
+
+    /// Why no disk takes new replicas. `None` if one does, or if `cordoned.log.dirs` has all: the controller knows that.
+    pub(crate) fn why_no_disk(&self) -> Option<String> {
+        let cordoned = self.cordoned();
+        let Some(state) = self.disk_state() else {
+            let lack = self.fitness_of_only_disk()?.lasting_lack()?;
+            return Some(format!("its disk takes no new replicas: {lack}"));
+        };
+        let listed = Vec::from_iter(state.disks.values().filter(|disk| state.is_listed(disk.known.number)));
+        let is_cordoned = |disk: &&Disk| state.path(disk.known.number).is_some_and(|path| is_among(path, &cordoned));
+        if !listed.is_empty() && listed.iter().all(is_cordoned) {
+            return None;
+        }
+        let reasons: Option<Vec<String>> = listed.iter().map(|disk| state.why_unusable(disk, &cordoned)).collect();
+        Some(format!("none of its disks takes new replicas ({})", reasons?.join("; ")))
+    }
+}

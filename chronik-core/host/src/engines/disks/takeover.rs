@@ -1,0 +1,134 @@
+//! Ends a move between disks without a write to the disk that is left, so that a full disk can be left.
+//!
+//! A [handover](chronik_core::copies::mark) stores marks in both logs. In a *takeover*, the list of the disks decides instead.
+//!
+//! | Step | A crash leaves |
+//! |---|---|
+//! | 1. Appends are refused, and the copy is synced. So it has all that the first log can still report | The first log |
+//! | 2. The list names only the new disk, with the number of the copy's next mark | The copy, which gets that mark when it is opened. The first log is a former one |
+//! | 3. The copy serves, and gets the mark | The same |
+//! | 4. The list drops the number | The new log |
+//! | instead of 3, if the copy has failed: the list names both disks again | One of the logs. Nothing was acknowledged that the other one lacks |
+//!
+//! The first log is deleted like each former log: when it is covered.
+
+use crate::engines::copies::Copies;
+use crate::engines::logs::{Found, unmarked};
+use crate::engines::paired_log::{NamedLog, PairedLog};
+use crate::engines::pairing::{Pairing, in_words};
+use crate::engines::{Engines, LogError, mark};
+use crate::runtime::{Runtime, lock};
+use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
+use chronik_core::copies::mark::Mark;
+use chronik_core::disks::Number;
+use chronik_core::ids::LogId;
+use chronik_core::pending::Pending;
+use chronik_core::wal::{Cause, EngineError, Wal, WalError};
+use std::time::Duration;
+
+/// Whether a log lacks the room to store a mark.
+pub(crate) async fn refuses_marks(log: &dyn Wal) -> bool {
+    matches!(Pending::start(|done| log.meta_put(Vec::new(), done)).await, Err(WalError::Full))
+}
+
+impl Copies<'_> {
+    /// Like [`Self::mark_serving`], before a log in this place is created or removed. On a full disk, a log that has never had a
+    /// mark does without one: it is chosen before a copy on another disk.
+    pub(in crate::engines) async fn mark_serving_beside(self, log: &PairedLog, other: &Place) -> Result<(), LogError> {
+        let are_disks = other.disk().is_some() && self.listed().iter().all(|place| place.disk().is_some());
+        match self.mark_serving(log).await {
+            Err(LogError::Engine(EngineError::Full))
+                if are_disks && matches!(mark::read(log).await, Ok(Mark::None)) =>
+            {
+                Ok(())
+            }
+            marked => marked.map(drop),
+        }
+    }
+}
+
+impl Engines {
+    /// Lets the copy on another disk serve. The logs must be paired and equal. `limit` bounds the wait for the sync of the copy.
+    pub(crate) async fn let_copy_take_over(
+        &self,
+        id: LogId,
+        (log, new, pairing): (&PairedLog, &NamedLog, &Pairing),
+        (runtime, limit): (&Runtime, Duration),
+    ) -> Result<(), String> {
+        let replica = lock(&self.replicas).get(&id).cloned().ok_or("the replica was deleted")?;
+        let _turn = replica.turn.lock().await;
+        let first = log.serving();
+        let (from, to) = first.place.disk().zip(new.place.disk()).ok_or("a log is not on a disk")?;
+        let number = mark::read(&*first.log).await.map_err(|why| in_words(&why))?.number().unwrap_or(0) + 1;
+        let ended = || pairing.ended().unwrap_or_default();
+        let end = log.begin_takeover().ok_or_else(ended)?;
+        let synced = match runtime.timeout(limit, Pending::start(|done| new.log.sync(end, done))).await {
+            Ok(synced) => synced.map_err(|why| in_words(&why)),
+            Err(_) => Err(format!("it has not answered a sync within {} s", limit.as_secs())),
+        };
+        if let Err(why) = synced {
+            pairing.give_up_handover(why.clone());
+            return Err(why);
+        }
+        let swapped = match self.list_takeover(id, vec![to], Some(number)).await {
+            Ok(()) if log.swap() => Ok(()),
+            Ok(()) => Err(ended()),
+            Err(why) => Err(with_causes(&why)),
+        };
+        if let Err(why) = swapped {
+            match self.list_takeover(id, vec![from, to], None).await {
+                Ok(()) => pairing.give_up_handover(why.clone()),
+                // It is opened again when the list is written.
+                Err(failure) => log.retire(WalError::Failed(Cause::new(failure))),
+            }
+            return Err(why);
+        }
+        log.unpair();
+        self.leave_behind(id, &replica, &first.place);
+        if let Err(why) = self.end_takeover(id, &*new.log, number).await {
+            // No further move may begin with a serving log that is marked as a copy.
+            let text = with_causes(&why);
+            log.retire(WalError::Failed(Cause::new(why)));
+            return Err(text);
+        }
+        let _is_repeated = self.record_place(id).await;
+        Ok(())
+    }
+
+    /// Durable on return.
+    async fn list_takeover(&self, id: LogId, disks: Vec<Number>, number: Option<u64>) -> Result<(), LogError> {
+        if let Some(mut state) = self.disk_state() {
+            state.places.change_before_use(id, |entry| {
+                entry.disks = disks;
+                entry.takeover_mark = number;
+            });
+        }
+        self.record_place(id).await
+    }
+
+    async fn end_takeover(&self, id: LogId, log: &dyn Wal, number: u64) -> Result<(), LogError> {
+        mark::put(Mark::Serves(number), log).await.map_err(|why| unmarked(id, why))?;
+        self.forget_takeover(id);
+        Ok(())
+    }
+
+    fn forget_takeover(&self, id: LogId) {
+        if let Some(mut state) = self.disk_state() {
+            state.places.change_before_use(id, |entry| entry.takeover_mark = None);
+        }
+    }
+
+    /// Completes a takeover that was interrupted. `found` are the logs of a replica that is being opened.
+    pub(in crate::engines) async fn resume_takeover(&self, id: LogId, found: &mut [Found]) -> Result<(), LogError> {
+        let Some((disk, number)) = self.disk_state().and_then(|state| state.places.takeover(id)) else { return Ok(()) };
+        let Some(log) = found.iter_mut().find(|log| log.named.place == Place::Disk(disk)) else { return Ok(()) };
+        if log.mark == Mark::Copy {
+            self.end_takeover(id, &*log.named.log, number).await?;
+            log.mark = Mark::Serves(number);
+        } else {
+            self.forget_takeover(id);
+        }
+        Ok(())
+    }
+}

@@ -6,6 +6,7 @@ mod commands;
 mod disks;
 mod engines;
 mod obstacles;
+mod spares;
 mod transports;
 mod via_store;
 

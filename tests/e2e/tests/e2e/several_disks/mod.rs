@@ -74,12 +74,17 @@ pub fn partitions_on(bootstrap: &str, disk: &Path, topic: &str) -> BTreeSet<i32>
     partitions.filter(|it| !it.is_future_key).map(|it| it.partition_index).collect()
 }
 
-/// Moves the first partition of a topic to a disk, and waits for that.
-pub fn move_to(bootstrap: &str, topic: &str, disk: &Path) {
+/// Orders the move of the first partition of a topic to a disk.
+pub fn begin_move(bootstrap: &str, topic: &str, disk: &Path) {
     let topics = vec![AlterReplicaLogDirTopic { name: topic.into(), partitions: vec![0] }];
     let dirs = vec![AlterReplicaLogDir { path: disk.display().to_string().into(), topics }];
     let request = AlterReplicaLogDirsRequest { dirs };
     WAIT.until("the move is accepted", || ask(bootstrap, 2, &request).results[0].partitions[0].error_code == 0);
+}
+
+/// The same, and waits for its end.
+pub fn move_to(bootstrap: &str, topic: &str, disk: &Path) {
+    begin_move(bootstrap, topic, disk);
     WAIT.until("the replica has moved", || partitions_on(bootstrap, disk, topic).contains(&0));
 }
 

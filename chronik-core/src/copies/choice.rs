@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 1 | a spare was promoted | [`Step::Demote`] if another node leads |
 //! | 2 | a loss is accepted | [`Step::Promote`] for the best log |
-//! | 3 | a disk of the replica is lost | [`Step::Leave`], the removal of a spare that is in the way, [`Step::Refill`] |
+//! | 3 | a disk of the replica is lost | [`Step::Leave`] or [`Step::Offer`], the removal of a spare that is in the way, [`Step::Refill`] |
 //! | 4 | there is a spare | [`Step::Verify`], and then [`Step::Delete`] or [`Step::SetAside`] |
 //! | 5 | the replica moves | [`Step::Truncate`] for a copy that differs, [`Step::Copy`] |
 
@@ -14,6 +14,7 @@ use super::{Copy, Kind, Place, best};
 use crate::disks::Number;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::metadata::Image;
+use crate::metadata::features::{RELEASE, RELEASE_0_5};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leader {
@@ -35,6 +36,12 @@ pub struct Replica {
     pub is_eligible: bool,
     /// An election may still choose it.
     pub is_counted_on: bool,
+    /// The partition has no leader, and this was the last one.
+    pub was_last_leader: bool,
+    /// The feature level allows [`Step::Offer`].
+    pub may_offer: bool,
+    /// Each other replica is offline on a node that runs, or its node was unregistered.
+    pub are_others_offline: bool,
     /// It may have records that its leader lacks.
     pub is_awaited: bool,
     /// Its topic is deleted and can be restored, so it cannot catch up.
@@ -48,6 +55,8 @@ pub struct Replica {
 impl Replica {
     pub fn of(image: &Image, node: NodeId, log: LogId) -> Option<Self> {
         let state = image.replica_of(node, log)?;
+        let is_offline =
+            |other: NodeId| image.broker(other).is_none_or(|it| !it.fenced && it.offline.binary_search(&log).is_ok());
         Some(Self {
             leader: match state.leader {
                 None => Leader::None,
@@ -60,6 +69,9 @@ impl Replica {
             is_in_sync: state.isr.contains(&node),
             is_eligible: state.elr.contains(&node),
             is_counted_on: state.depends_on(node),
+            was_last_leader: state.last_known_leader == Some(node),
+            may_offer: image.feature_level(RELEASE) >= RELEASE_0_5,
+            are_others_offline: state.replicas.iter().all(|other| *other == node || is_offline(*other)),
             is_awaited: state.comparison.awaited.contains(&node),
             is_kept: image.kept_topic(log.topic).is_some(),
             is_registry: image.schemas_log() == Some(log),
@@ -160,9 +172,11 @@ pub enum Step {
     Serve,
     /// Let the controller stop counting on the replica, unless the partition has left this epoch.
     Leave(LeaderEpoch),
+    /// Like [`Self::Leave`], but the election waits for the spare that is promoted next.
+    Offer(LeaderEpoch),
     /// Continue with only these disks, which have no spare. The logs on others become former ones.
     Refill(Vec<Number>),
-    /// Let the spare on this disk serve, without its records below the offset.
+    /// Let the spare on this disk serve, without its records below the offset. Without a spare, the replica gets an empty log.
     Promote(Number, Offset),
     /// Return to the logs from before the promotion.
     Demote,
@@ -253,9 +267,7 @@ fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, targ
             return step;
         }
     } else if is_given_up && replica.leader == Leader::None {
-        // The other replicas wait for this one.
-        let step = if replica.is_counted_on { Some(Step::Leave(replica.leader_epoch)) } else { facts.promotion() };
-        return step.unwrap_or(Step::Wait(Wait::NoLeader));
+        return before_election(facts, target);
     } else if !has_leader {
         return Step::Wait(Wait::NoLeader);
     } else if !is_given_up && replica.is_awaited {
@@ -278,6 +290,28 @@ fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, targ
         Some(copy) => removal(facts, tried, copy, copy.start),
         None if disks.is_empty() && !is_in_other_engine => Step::Refill(Vec::from_iter(target)),
         None => Step::Refill(disks),
+    }
+}
+
+/// The operator has given up the disk, and the other replicas may wait for this one. A spare must not win a clean election, so it
+/// is promoted only after the controller has stopped to count on the records.
+fn before_election(facts: &Facts, target: Option<Number>) -> Step {
+    let replica = &facts.replica;
+    match facts.promotion() {
+        Some(_) if replica.may_offer && (replica.is_eligible || replica.was_last_leader) => {
+            Step::Offer(replica.leader_epoch)
+        }
+        Some(step) if replica.may_offer || !replica.is_counted_on => step,
+        _ if replica.is_counted_on => Step::Leave(replica.leader_epoch),
+        _ if !replica.are_others_offline || facts.is_in_other_engine() => Step::Wait(Wait::NoLeader),
+        // If all other replicas are given up too, the partition continues with this empty log.
+        _ => match target {
+            Some(disk) if facts.spares().any(|copy| copy.place == Place::Disk(disk)) => {
+                Step::SetAside(Place::Disk(disk))
+            }
+            Some(disk) => Step::Promote(disk, Offset::ZERO),
+            None => Step::Wait(Wait::NoRoom),
+        },
     }
 }
 

@@ -65,6 +65,10 @@ pub enum Request {
     /// level of 0.4.0.
     #[doc(hidden)]
     GiveUpLogs(Vec<(LogId, LeaderEpoch)>),
+    /// The same in partitions without a leader, whose elections also wait for the sender's spare logs. It needs the release level
+    /// of 0.5.0.
+    #[doc(hidden)]
+    OfferSpares(Vec<(LogId, LeaderEpoch)>),
     /// Where the sender's logs end, for elections that compare them.
     #[doc(hidden)]
     LogEnds { broker_epoch: Offset, ends: Vec<ReportedEnd> },
@@ -230,6 +234,7 @@ mod tests {
             Request::Heartbeat(Heartbeat::default()),
             Request::LeadersLack(vec![(LOG, LeaderEpoch(4))]),
             Request::GiveUpLogs(vec![(LOG, LeaderEpoch(4))]),
+            Request::OfferSpares(vec![(LOG, LeaderEpoch(4))]),
             Request::LogEnds { broker_epoch: Offset(5), ends: vec![end(None), end(Some(LeaderEpoch(0)))] },
             Request::AlterPartitions(AlterPartitions { broker_epoch: Offset(5), seq: 1, partitions: vec![wanted] }),
             Request::AllocateProducerIds { broker_epoch: Offset(0) },

@@ -5,6 +5,7 @@ mod disks_kept;
 mod disks_late;
 mod full_disks;
 mod mounts;
+mod spares;
 
 use super::*;
 use crate::engines::{Engines, Orders};

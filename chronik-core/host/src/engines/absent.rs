@@ -59,6 +59,37 @@ async fn cut_progress(copy: &dyn Wal) -> Result<(), WalError> {
     Pending::start(|done| copy.meta_put(entries, done)).await
 }
 
+impl Copies<'_> {
+    /// `--serve-copy` has truncated the serving log. Returns it, or the other log of a move if that has more.
+    pub(super) async fn best_after_truncation(
+        self,
+        serving: Found,
+        others: &mut Vec<Found>,
+    ) -> Result<Found, LogError> {
+        let id = self.id;
+        let rank = |log: &Found| {
+            let state = log.named.log.state();
+            ((state.start < state.end).then_some(state.last_epoch), state.end)
+        };
+        let best = (0..others.len()).max_by_key(|index| rank(&others[*index]));
+        let Some(index) = best.filter(|index| rank(&others[*index]) > rank(&serving)) else { return Ok(serving) };
+        let Some((_, image)) = self.engines.metadata() else { return Ok(serving) };
+        if is_incomplete(&*others[index].named.log).await.map_err(|why| unmarked(id, why))? {
+            return Ok(serving);
+        }
+        let mut copy = others.swap_remove(index);
+        let (log, start) = (copy.named.log.clone(), serving.named.log.state().start);
+        if log.state().start < start {
+            Pending::start(|done| log.truncate_prefix(start, done)).await.map_err(|why| unmarked(id, why))?;
+        }
+        cut_progress(&*log).await.map_err(|why| unmarked(id, why))?;
+        mark_as_replacement(id, &mut copy, &image).await?;
+        mark::put(Mark::Copy, &*serving.named.log).await.map_err(|why| unmarked(id, why))?;
+        tracing::warn!(log = %id, place = %copy.named.place, "the other log of a move is served, because it has more records");
+        Ok(copy)
+    }
+}
+
 impl Engines {
     /// Notes an engine that has files, and cannot be used or is not configured.
     pub fn set_absent(&self, name: &str) {

@@ -7,7 +7,7 @@ use super::paired_log::{NamedLog, PairedLog};
 use super::pairing::Pairing;
 use super::remains::Reason;
 use super::strays::Unnamed;
-use super::{Engines, LogError};
+use super::{Engines, LogError, LostEnd};
 use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
@@ -221,6 +221,9 @@ impl Engines {
         // The other log may have replaced this one while its engine was absent.
         if let Some(failure) = failure.filter(|_| may_open_later && serving.named.place.engine() != BUILT_IN) {
             return Err(failure);
+        }
+        if self.lost_end(id) == Some(LostEnd::Ordered) {
+            serving = Copies::of(self, id).best_after_truncation(serving, &mut found).await?;
         }
         if self.is_given_up(id) && !self.orders.serve_copies.is_empty() {
             tracing::warn!(log = %id, "--serve-copy has no effect on this replica, unless its log is damaged: remove the option before the next start");

@@ -107,7 +107,7 @@ impl Copies<'_> {
     /// Prepares a spare for its promotion: removes the records that the partition has deleted, and closes it.
     pub async fn prepare(self, place: &Place, start: Offset) -> Result<(), LogError> {
         let log = match self.open_spare(place).await {
-            Err(LogError::Engine(EngineError::Corrupt { .. })) => return Ok(()),
+            Err(LogError::Engine(EngineError::Corrupt { .. } | EngineError::NotFound(_))) => return Ok(()),
             log => log?,
         };
         if log.state().start < start {

@@ -25,6 +25,8 @@ use tokio::sync::{Notify, oneshot};
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the node looks for logs that have lost records. Their partitions may have no leader meanwhile.
 const LOSSES_EVERY: Duration = Duration::from_millis(500);
+/// The pause after spare logs were offered. Their elections wait only for `cluster.log_comparison_timeout_ms`.
+const PROMOTE_AFTER: Duration = Duration::from_millis(100);
 
 /// Starts a task, and starts it again after each panic.
 pub(super) fn restarting<F: Future<Output = ()> + Send + 'static>(
@@ -89,11 +91,17 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
 
 async fn tend_disks(broker: Arc<Broker>) {
     loop {
-        let counted_on = broker.disks.work().await;
-        if let Some(cluster) = broker.cluster.as_ref().filter(|_| !counted_on.is_empty()) {
-            let _is_repeated = cluster.controller_client.send(&Request::GiveUpLogs(counted_on), GIVE_UP_TIMEOUT).await;
+        let mut has_offered = false;
+        for request in broker.disks.work().await {
+            let Some(cluster) = &broker.cluster else { break };
+            let _is_repeated = cluster.controller_client.send(&request, GIVE_UP_TIMEOUT).await;
+            has_offered |= matches!(request, Request::OfferSpares(_));
         }
-        broker.disks.rest().await;
+        if has_offered {
+            broker.runtime.sleep(PROMOTE_AFTER).await;
+        } else {
+            broker.disks.rest().await;
+        }
     }
 }
 

@@ -1,21 +1,29 @@
 //! Tries all sequences of a few events on a [`World`]. Any steps may come between two events, and equal states are merged.
 
+mod earlier;
+mod events;
 mod world;
 
-use super::choice::{Facts, Leader, Step, Tried, Wait, next_step};
-use super::cover::Covered;
-use super::{Copy, Kind};
-use crate::ids::Offset;
-use std::collections::{BTreeMap, BTreeSet};
-use world::{BOTH, Cell, Disk, Log, Node, OFFSETS, World, disk_of};
+use super::choice::{Facts, Step, Tried, Wait, next_step};
+use events::Event;
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use world::{Cell, Disk, Log, Node, World, disk_of};
 
-type Decide = fn(&Facts, &Tried) -> Step;
+#[derive(Clone, Copy)]
+struct Decisions {
+    step: fn(&World, &Facts, &Tried) -> Step,
+    /// A former log that a start finds instead of the serving one counts as promoted.
+    promotes_found_log: bool,
+}
+
+const PRESENT: Decisions = Decisions { step: |_, facts, tried| next_step(facts, tried), promotes_found_log: true };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Violation {
     /// A step has destroyed the last intact copy of an acknowledged record.
     Destroyed,
-    /// After an accepted loss, a worse log continues than the best one of the nodes that were asked.
+    /// After an accepted loss, another log continues than the one that was named.
     LostMore,
     /// A deleted key has returned without an accepted loss.
     KeyReturned,
@@ -23,173 +31,34 @@ enum Violation {
     Stuck,
 }
 
-/// The numbers are a node and its disk.
-#[derive(Clone, Copy, Debug)]
-enum Event {
-    Write,
-    WriteWithoutFollower,
-    Compact,
-    Upload,
-    LoseObject,
-    LoseEnd,
-    AddReplica,
-    GiveUpDamage,
-    Damage(usize, usize),
-    Fail(usize, usize),
-    Return(usize, usize),
-    GiveUpDisk(usize),
-    BeginOrCancelMove(usize),
-}
-
-fn events() -> Vec<Event> {
-    use Event::*;
-    let mut all = vec![Write, WriteWithoutFollower, Compact, Upload, LoseObject, LoseEnd, AddReplica, GiveUpDamage];
-    for node in BOTH {
-        all.extend([GiveUpDisk(node), BeginOrCancelMove(node)]);
-        all.extend(BOTH.into_iter().flat_map(|disk| [Damage(node, disk), Fail(node, disk), Return(node, disk)]));
-    }
-    all
-}
-
 impl World {
-    fn in_sync_logs(&mut self) -> impl Iterator<Item = &mut Log> {
-        self.nodes.iter_mut().filter(|node| node.is_in_sync).filter_map(|node| node.logs[node.serving].as_mut())
-    }
-
-    /// `None` if the event cannot happen now.
-    fn happen(&mut self, event: Event, decide: Decide) -> Option<Result<(), Violation>> {
-        let (epoch, led) = (self.epoch, self.leader.and_then(|leader| self.nodes[leader].log()));
-        let require = |holds: bool| holds.then_some(());
-        match event {
-            Event::Write => {
-                let log = led.filter(|log| log.end() < OFFSETS)?;
-                require(self.in_sync_logs().all(|other| other.rank() == log.rank()))?;
-                self.in_sync_logs().for_each(|other| other.0[log.end()] = Cell::Intact(epoch));
-                let records = (0..log.end()).filter_map(|at| Some((at, log.0[at].epoch()?))).skip(1);
-                self.acknowledged.extend(records.chain([(log.end(), epoch)]));
-                self.acknowledged.sort_unstable();
-                self.acknowledged.dedup();
-            }
-            Event::WriteWithoutFollower => {
-                let end = led.filter(|log| log.end() < OFFSETS && self.replicas == 2)?.end();
-                let node = &mut self.nodes[self.leader?];
-                node.logs[node.serving].as_mut()?.0[end] = Cell::Intact(epoch);
-            }
-            Event::Compact => {
-                let Cell::Intact(epoch) = led?.0[0] else { return None };
-                require(!self.has_given_up)?;
-                // A serving log that is away for too long brings keys back, as in Kafka.
-                require(self.store.is_none() && self.nodes[..self.replicas].iter().all(|node| node.is_in_sync))?;
-                self.in_sync_logs().for_each(|log| log.0[0] = Cell::Filler(epoch));
-                self.acknowledged.retain(|record| *record != (0, epoch));
-                self.deleted = Some(epoch);
-            }
-            Event::Upload => {
-                require(self.store.is_none() && self.deleted.is_none())?;
-                self.store = Some(led?.0[0]).filter(|cell| matches!(cell, Cell::Intact(_)));
-            }
-            Event::LoseObject => self.store = Some(Cell::Damaged(self.store?.epoch()?)),
-            Event::LoseEnd => {
-                let end = led.filter(|log| log.end() > 1 && self.replicas == 1)?.end();
-                self.in_sync_logs().for_each(|log| log.truncate(end - 1));
-                self.epoch += 1;
-                self.has_lost_end_unnoticed = true;
-            }
-            // Nothing shows later that a tail was acknowledged if its only copy has lost it unnoticed.
-            Event::AddReplica => {
-                require(self.replicas == 1 && led.is_some() && !self.has_lost_end_unnoticed)?;
-                self.replicas = 2;
-                self.nodes[1].logs[0] = Some(Log::default());
-            }
-            // In a compacted log, records that were given up look like compacted ones. So no sequence has both events.
-            Event::GiveUpDamage => {
-                require(self.deleted.is_none())?;
-                self.has_given_up = true;
-                let node = self.nodes.iter_mut().find(|node| node.knows_damage)?;
-                node.knows_damage = false;
-                for cell in &mut node.logs[node.serving].as_mut()?.0 {
-                    if let Cell::Damaged(epoch) = *cell {
-                        *cell = Cell::Filler(epoch);
-                    }
-                }
-            }
-            Event::Damage(node, disk) => {
-                let cell = &mut self.nodes[node].logs[disk].as_mut()?.0[1];
-                let Cell::Intact(epoch) = *cell else { return None };
-                *cell = Cell::Damaged(epoch);
-            }
-            Event::Fail(index, disk) => {
-                let node = &mut self.nodes[index];
-                require(index < self.replicas && node.disks[disk] == Disk::Online && node.logs[disk].is_some())?;
-                node.disks[disk] = Disk::Offline;
-                node.moves = false;
-                if !node.works() {
-                    self.stop(index);
-                }
-            }
-            Event::Return(node, disk) => {
-                require(self.nodes[node].disks[disk] != Disk::Online)?;
-                self.nodes[node].disks[disk] = Disk::Online;
-            }
-            Event::GiveUpDisk(index) => {
-                let node = &mut self.nodes[index];
-                require(node.disks[node.serving] == Disk::Offline)?;
-                node.disks[node.serving] = Disk::GivenUp;
-                node.is_given_up = true;
-                if self.leader.is_none() {
-                    self.was_warned = true;
-                    return Some(self.promote(1 - index, decide));
-                }
-            }
-            Event::BeginOrCancelMove(index) => {
-                let node = &mut self.nodes[index];
-                require(index < self.replicas && node.works() && node.disks[1 - node.serving] == Disk::Online)?;
-                require(node.moves || node.logs[1 - node.serving].is_none())?;
-                node.moves = !node.moves;
-            }
-        }
-        Some(Ok(()))
-    }
-
-    /// The operator's order reaches the other node.
-    fn promote(&mut self, index: usize, decide: Decide) -> Result<(), Violation> {
-        if index >= self.replicas || self.nodes[index].is_eligible {
-            return Ok(());
-        }
-        let best = self.nodes[index].readable().map(|(_, log)| log.rank()).max();
-        let facts = Facts { order: Some(Offset::ZERO), lost: None, ..self.facts(index, false) };
-        self.step(index, facts, decide)?;
-        if self.nodes[index].log().map(|log| log.rank()) < best { Err(Violation::LostMore) } else { Ok(()) }
-    }
-
     /// Carries out one step of a node. A test for cover is followed at once by the step that uses it.
-    fn step(&mut self, index: usize, mut facts: Facts, decide: Decide) -> Result<Step, Violation> {
-        let mut step = decide(&facts, &Tried::default());
+    fn step(&mut self, index: usize, mut facts: Facts, decide: Decisions) -> Result<Step, Violation> {
+        let mut step = (decide.step)(self, &facts, &Tried::default());
         if let Step::Verify(test) = step {
             let result = self.test(index, &facts, &test);
             facts.has_damage = self.nodes[index].knows_damage;
-            step = decide(&facts, &Tried { tests: vec![(test, result)], ..Tried::default() });
+            step = (decide.step)(self, &facts, &Tried { tests: vec![(test, result)], ..Tried::default() });
         }
         let before = self.clone();
         let node = &mut self.nodes[index];
         let other = 1 - node.serving;
         match &step {
             Step::Serve | Step::Wait(_) | Step::Verify(_) => return Ok(step),
-            Step::Leave(_) => node.is_eligible = false,
+            Step::Leave(_) => self.count_as_lost(index, false),
+            Step::Offer(_) => self.count_as_lost(index, true),
             Step::Confirm => node.promoted_from = None,
             Step::Unlist(_) => node.lists_other = false,
             Step::Refill(disks) => self.relocate(index, disks[0] as usize),
             Step::Promote(disk, _) => {
-                let from = node.promoted_from.unwrap_or(node.serving);
+                let from = node.promoted_from.unwrap_or((node.serving, node.is_given_up));
                 let was_given_up = node.is_given_up;
                 self.relocate(index, *disk as usize);
                 self.nodes[index].promoted_from = Some(from).filter(|_| self.replicas > 1);
                 self.was_warned |= was_given_up;
             }
             Step::Demote => {
-                let (promoted, from) = (node.serving, node.promoted_from.take().expect("it is promoted"));
-                node.serving = from;
-                node.is_given_up = from == promoted || node.disks[from] == Disk::GivenUp || node.logs[from].is_none();
+                (node.serving, node.is_given_up) = node.promoted_from.take().expect("it is promoted");
             }
             Step::Delete(covered) => {
                 node.logs[disk_of(covered.place())] = None;
@@ -217,11 +86,6 @@ impl World {
         if before.acknowledged.iter().any(|record| before.has(*record) && !self.has(*record)) {
             return Err(Violation::Destroyed);
         }
-        let best = before.nodes[index].readable().map(|(_, log)| log.rank()).max();
-        let has_continued = self.replicas == 1 && !before.nodes[index].works() && self.nodes[index].works();
-        if has_continued && self.nodes[index].log().map(|log| log.rank()) < best {
-            return Err(Violation::LostMore);
-        }
         Ok(step)
     }
 
@@ -236,7 +100,7 @@ impl World {
     }
 
     /// The states after each step that is possible. Also checks the state itself.
-    fn after_steps(&self, decide: Decide) -> Result<Vec<Self>, Violation> {
+    fn after_steps(&self, decide: Decisions) -> Result<Vec<Self>, Violation> {
         let has_deleted =
             |node: &Node| node.is_in_sync && node.log().map(|it| it.0[0]) == self.deleted.map(Cell::Intact);
         if !self.was_warned && self.deleted.is_some() && self.nodes.iter().any(has_deleted) {
@@ -244,6 +108,12 @@ impl World {
         }
         let (mut all, mut is_stuck) = (vec![self.clone(), self.clone()], false);
         all[0].elect();
+        if let Some(leader) = all[0].leader
+            && let Some(promised) = all[0].promised.take()
+            && all[0].nodes[leader].log().map(|log| log.rank()) != Some(promised.rank())
+        {
+            return Err(Violation::LostMore);
+        }
         all[1].fetch();
         for (index, node) in self.nodes[..self.replicas].iter().enumerate() {
             let has_move = node.works() && (node.moves || node.lists_other) && node.promoted_from.is_none();
@@ -268,9 +138,9 @@ impl World {
         let node = &self.nodes[index];
         let has_damage = self.nodes.iter().any(|node| node.knows_damage);
         match why {
-            Wait::OnlyCopy => node.disks[node.serving] == Disk::Offline,
-            Wait::NoLeader => self.nodes.iter().any(|node| !node.works()),
-            Wait::NoRoom => !node.disks.contains(&Disk::Online),
+            Wait::OnlyCopy => matches!(node.disks[node.serving], Disk::Offline | Disk::Refused),
+            Wait::NoLeader => self.nodes.iter().any(|node| !node.works() && !node.is_given_up || node.lacks_disk()),
+            Wait::NoRoom => node.lacks_disk(),
             Wait::NotInSync(_) => self.leader.is_none() || has_damage,
             Wait::Repair(_) => has_damage,
             _ => false,
@@ -292,73 +162,58 @@ fn first_states() -> Vec<World> {
     ]
 }
 
-/// The shortest sequence for each violation, with the number of its first state.
-fn enumerate(depth: usize, decide: Decide) -> BTreeMap<Violation, (usize, Vec<Event>)> {
-    let (events, mut seen, mut found) = (events(), BTreeSet::new(), BTreeMap::new());
-    let mut level = Vec::from_iter(first_states().into_iter().zip((0..).map(|first| (first, Vec::new()))));
-    for done in 0..=depth {
-        let mut next_level = Vec::new();
-        while let Some((world, path)) = level.pop() {
-            if !seen.insert(world.clone()) {
-                continue;
-            }
-            match world.after_steps(decide) {
-                Ok(all) => level.extend(all.into_iter().map(|next| (next, path.clone()))),
-                Err(violation) => drop(found.entry(violation).or_insert_with(|| path.clone())),
-            }
-            for event in events.iter().filter(|_| done < depth) {
-                let mut next = world.clone();
-                let Some(outcome) = next.happen(*event, decide) else { continue };
-                let path = (path.0, [&path.1[..], &[*event]].concat());
-                match outcome {
-                    Ok(()) => next_level.push((next, path)),
-                    Err(violation) => drop(found.entry(violation).or_insert(path)),
+/// The number of a first state, and the events since.
+type Path = (usize, Vec<Event>);
+
+/// The states that steps reach from this one, and that are new. `seen` has only hashes, because six events reach millions.
+fn new_states(world: World, decide: Decisions, seen: &mut BTreeSet<u64>) -> Result<Vec<World>, Violation> {
+    let mut new = Vec::new();
+    let mut due = vec![world];
+    while let Some(world) = due.pop() {
+        if seen.insert(BuildHasherDefault::<DefaultHasher>::new().hash_one(&world)) {
+            due.extend(world.after_steps(decide)?);
+            new.push(world);
+        }
+    }
+    Ok(new)
+}
+
+/// Returns the number of states, or a violation with the shortest sequence.
+fn enumerate(depth: usize, decide: Decisions) -> Result<usize, String> {
+    let events = events::all();
+    let described = |violation: Violation, (first, events): &Path| format!("{violation:?}: {first} {events:?}");
+    let mut seen = BTreeSet::new();
+    let mut level = Vec::new();
+    for (first, world) in first_states().into_iter().enumerate() {
+        let path = (first, Vec::new());
+        let states = new_states(world, decide, &mut seen).map_err(|violation| described(violation, &path))?;
+        level.push((states, path));
+    }
+    for done in 1..=depth {
+        for (states, (first, earlier)) in std::mem::take(&mut level) {
+            for (world, event) in states.iter().flat_map(|world| events.iter().map(move |event| (world, *event))) {
+                let mut next = World { promised: None, ..world.clone() };
+                let Some(outcome) = next.happen(event, decide) else { continue };
+                let path = (first, [&earlier[..], &[event]].concat());
+                let states = outcome.and_then(|()| new_states(next, decide, &mut seen));
+                let states = states.map_err(|violation| described(violation, &path))?;
+                if done < depth && !states.is_empty() {
+                    level.push((states, path));
                 }
             }
         }
-        level = next_level;
     }
-    println!("{} states; violations: {found:?}", seen.len());
-    found
-}
-
-/// The decisions of release 0.4.0: a refill begins with any log that is left, and a log is deleted unless damage is known.
-fn as_in_release_0_4(facts: &Facts, tried: &Tried) -> Step {
-    let replica = &facts.replica;
-    let spare = facts.copies.iter().find(|copy| copy.kind == Kind::Spare);
-    let trusted = |copy: &Copy| Covered::by_comparison(copy, replica.leader_epoch);
-    match (next_step(&Facts { order: None, ..facts.clone() }, tried), spare) {
-        (step @ (Step::Leave(_) | Step::Unlist(_) | Step::Copy(_) | Step::Serve), _) | (step, None) => step,
-        (_, Some(copy))
-            if facts.lost.is_some_and(|it| it.is_given_up && replica.is_only_copy)
-                || facts.lost.is_some() && matches!(replica.leader, Leader::Other(_)) =>
-        {
-            Step::Refill(Vec::from_iter(copy.place.disk()))
-        }
-        (step @ Step::Wait(_), _) => step,
-        (_, Some(_)) if facts.lost.is_some() => Step::Wait(Wait::NoLeader),
-        (_, Some(copy)) if !copy.is_listed && (replica.is_only_copy || replica.lossy_epoch.is_some()) => {
-            Step::SetAside(copy.place.clone())
-        }
-        (_, Some(copy)) => Step::Delete(trusted(copy)),
-    }
+    Ok(seen.len())
 }
 
 #[test]
 fn no_sequence_of_four_events_loses_a_copy() {
-    assert!(enumerate(4, next_step).is_empty());
+    let states = enumerate(4, PRESENT).expect("no violation");
+    assert!(states > 100_000, "{states}");
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn no_sequence_of_six_events_loses_a_copy() {
-    assert!(enumerate(6, next_step).is_empty());
-}
-
-#[test]
-fn the_enumeration_finds_the_losses_of_release_0_4() {
-    let found = enumerate(4, as_in_release_0_4);
-    for violation in [Violation::Destroyed, Violation::LostMore, Violation::KeyReturned] {
-        assert!(found.contains_key(&violation), "{violation:?}");
-    }
+    println!("{} states", enumerate(6, PRESENT).expect("no violation"));
 }

@@ -10,7 +10,7 @@ pub const OFFSETS: usize = 3;
 pub const BOTH: [usize; 2] = [0, 1];
 
 /// One offset of a log, with its leader epoch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cell {
     #[default]
     Absent,
@@ -38,7 +38,7 @@ impl Cell {
 }
 
 /// Its checkpoint has no high watermark, which is the worst case.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Log(pub [Cell; OFFSETS]);
 
 impl Log {
@@ -61,15 +61,17 @@ impl Log {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Disk {
     #[default]
     Online,
     Offline,
+    /// It is mounted with an older state or without its identity. Its logs can be read after it is given up.
+    Refused,
     GivenUp,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Node {
     pub disks: [Disk; 2],
     pub logs: [Option<Log>; 2],
@@ -79,16 +81,23 @@ pub struct Node {
     /// The serving log is on a disk that was given up, although another one may be in its place.
     pub is_given_up: bool,
     pub moves: bool,
-    pub promoted_from: Option<usize>,
+    /// The values of `serving` and `is_given_up` before a promotion.
+    pub promoted_from: Option<(usize, bool)>,
     pub lossy_epoch: Option<u8>,
     pub knows_damage: bool,
     pub is_in_sync: bool,
     pub is_eligible: bool,
+    /// It is a candidate if no replica is eligible.
+    pub is_fallback: bool,
 }
 
 impl Node {
     pub fn works(&self) -> bool {
         self.disks[self.serving] == Disk::Online && !self.is_given_up
+    }
+
+    pub fn lacks_disk(&self) -> bool {
+        !self.disks.contains(&Disk::Online)
     }
 
     pub fn log(&self) -> Option<Log> {
@@ -100,7 +109,7 @@ impl Node {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct World {
     pub nodes: [Node; 2],
     /// One or two. The only copy is on the first node.
@@ -117,6 +126,8 @@ pub struct World {
     pub deleted: Option<u8>,
     /// An operator has accepted a loss.
     pub was_warned: bool,
+    /// The log that must continue after the last event, which has accepted a loss.
+    pub promised: Option<Log>,
     pub has_lost_end_unnoticed: bool,
     pub has_given_up: bool,
 }
@@ -167,7 +178,9 @@ impl World {
                 is_only_copy: self.replicas == 1,
                 is_in_sync: node.is_in_sync,
                 is_eligible: node.is_eligible,
-                is_counted_on: node.is_in_sync || node.is_eligible,
+                is_counted_on: node.is_in_sync || node.is_eligible || node.is_fallback,
+                may_offer: true,
+                are_others_offline: !self.nodes[1 - index].works(),
                 compacts: self.deleted.is_some(),
                 has_uploads: self.store.is_some(),
                 ..Replica::default()
@@ -218,7 +231,6 @@ impl World {
     /// A replica goes offline. With one replica, the metadata does not change.
     pub fn stop(&mut self, index: usize) {
         let [node, other] = self.nodes.get_disjoint_mut([index, 1 - index]).expect("two nodes");
-        node.moves = false;
         node.knows_damage = false;
         node.is_eligible |= std::mem::take(&mut node.is_in_sync) && !other.is_in_sync;
         if self.leader == Some(index) {
@@ -227,15 +239,32 @@ impl World {
         }
     }
 
-    /// Elects an eligible replica, or else the best log once no replica is eligible.
+    /// The controller stops counting on a replica's records. With `stays`, the replica is still a candidate.
+    pub fn count_as_lost(&mut self, index: usize, stays: bool) {
+        let [node, other] = self.nodes.get_disjoint_mut([index, 1 - index]).expect("two nodes");
+        node.is_eligible = false;
+        if self.leader.is_none() {
+            node.is_fallback = stays;
+            other.is_fallback = !other.is_eligible;
+        }
+    }
+
+    /// Elects an eligible replica, or else the best fallback. That election waits for a spare that was offered.
     pub fn elect(&mut self) {
         let has_eligible = self.nodes.iter().any(|node| node.is_eligible);
-        let may_lead = |index: &usize| self.nodes[*index].works() && self.nodes[*index].is_eligible == has_eligible;
-        let best = (0..self.replicas).filter(may_lead).max_by_key(|index| self.nodes[*index].log().map(|it| it.rank()));
-        let Some(index) = best.filter(|_| self.leader.is_none()) else { return };
+        let is_offered = |node: &Node| node.is_fallback && node.is_given_up && node.readable().next().is_some();
+        if self.leader.is_some() || !has_eligible && self.nodes.iter().any(is_offered) {
+            return;
+        }
+        let may_lead = |node: &Node| node.works() && if has_eligible { node.is_eligible } else { node.is_fallback };
+        let candidates = BOTH.into_iter().filter(|index| may_lead(&self.nodes[*index]));
+        let Some(index) = candidates.max_by_key(|index| self.nodes[*index].log().map(|it| it.rank())) else { return };
         self.leader = Some(index);
         self.epoch += 1;
+        // The start that has found this log has warned of it.
+        self.was_warned |= self.nodes[index].promoted_from.is_some();
         self.nodes[index] = Node { is_in_sync: true, is_eligible: false, promoted_from: None, ..self.nodes[index] };
+        self.nodes.iter_mut().for_each(|node| node.is_fallback = false);
         if !has_eligible {
             self.unclean_epoch = Some(self.epoch);
         }

@@ -217,12 +217,13 @@ impl Case<'_> {
     fn add_damage(&self, loss: &mut PartitionLoss) {
         let is_all_known = self.holdings.values().all(|holding| holding.unexamined.is_empty());
         let serving = || self.holdings.values().filter_map(Holding::serving);
+        let logs = || self.holdings.values().flat_map(|it| &it.copies).filter(|copy| copy.kind != Kind::Remains);
         for range in serving().flat_map(|log| &log.damaged) {
             let may_have_some = |log: &Examined| {
                 let is_damaged = log.damaged.iter().any(|it| it.start <= range.start && range.end <= it.end);
                 !is_damaged && log.extent.is_some_and(|it| it.start < range.end && range.start < it.end)
             };
-            loss.add(range.clone(), is_all_known && !serving().any(may_have_some));
+            loss.add(range.clone(), is_all_known && !logs().any(may_have_some));
         }
     }
 

@@ -101,6 +101,23 @@ fn another_replica_leads_when_the_last_eligible_one_is_given_up() {
 }
 
 #[test]
+fn the_election_waits_for_the_spare_of_a_replica_that_is_given_up() {
+    let mut cluster = Cluster::with_undo(&[1, 2]);
+    cluster.set_level(crate::metadata::features::RELEASE, 1, UpdateKind::Upgrade).expect("supported");
+    let log = cluster.one(&[1, 2], &[]);
+    cluster.fence(&[2]);
+    let verdict = Verdict { offline: vec![(cluster.at(1), vec![log])], ..Verdict::default() };
+    cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    cluster.unfence(&[2]);
+    let offer = [(log, cluster.state(log).leader_epoch)];
+    cluster.apply(&offer_spares(&cluster.image, NodeId(1), &offer).records);
+    let is = cluster.state(log);
+    assert_eq!((is.leader, &is.elr, is.last_known_leader), (None, &Vec::new(), None));
+    assert_eq!(is.comparison.candidates, [NodeId(1), NodeId(2)].into());
+    assert_eq!(offer_spares(&cluster.image, NodeId(1), &offer).records, [], "the request may be repeated");
+}
+
+#[test]
 fn a_heartbeat_may_name_all_logs_of_a_large_disk() {
     let mut cluster = Cluster::with_undo(&[1]);
     let (node, broker_epoch) = cluster.at(1);

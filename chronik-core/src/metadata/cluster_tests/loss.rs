@@ -147,6 +147,10 @@ fn damage_is_lost_unless_another_log_may_have_it() {
     let found = cluster.loss(&Order::GiveUpDamage { topic: "t0".into() }, &holdings);
     assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![(10, 20)], vec![(50, 60)]));
     assert!(!found.reuses_offsets && !found.deleted_can_return);
+
+    holdings[1].copies.extend(logs(&[(Spare, 30, 0)]).copies);
+    let found = cluster.loss(&Order::GiveUpDamage { topic: "t0".into() }, &holdings);
+    assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![], vec![(10, 20), (50, 60)]));
 }
 
 #[test]

@@ -2,10 +2,11 @@
 
 use super::draft::Draft;
 use super::partition_state::Lead;
-use super::{Comparisons, LEADER_MOVES_PER_ROUND, give_up_logs, undo, unregister_broker};
+use super::{Comparisons, LEADER_MOVES_PER_ROUND, give_up_logs, offer_spares, undo, unregister_broker};
 use crate::copies::inventory::Order;
 use crate::ids::{LogId, NodeId, TopicId};
 use crate::metadata::Image;
+use crate::metadata::features::{RELEASE, RELEASE_0_5};
 use crate::metadata::log_comparison::{LogEnd, ReportedEnd};
 use crate::metadata::undo::{Command, Restore};
 use crate::time::{Monotonic, Timestamp};
@@ -64,7 +65,14 @@ fn give_up_disk(draft: &mut Draft, node: NodeId, candidates: &Candidates) {
         let state = draft.image().partition(log.topic, log.partition).filter(|state| state.depends_on(node));
         counted_on.extend(state.map(|state| (log, state.leader_epoch)));
     }
-    give_up_logs(draft.image(), node, &counted_on).records.into_iter().for_each(|record| draft.push(record));
+    let may_offer = draft.image().feature_level(RELEASE) >= RELEASE_0_5;
+    let has_no_leader =
+        |log: &LogId| draft.image().partition(log.topic, log.partition).is_some_and(|it| it.leader.is_none());
+    let (offered, others): (Vec<_>, Vec<_>) = counted_on
+        .into_iter()
+        .partition(|(log, _)| may_offer && has_no_leader(log) && candidates[log].contains_key(&node));
+    give_up_logs(draft.image(), node, &others).records.into_iter().for_each(|record| draft.push(record));
+    offer_spares(draft.image(), node, &offered).records.into_iter().for_each(|record| draft.push(record));
     promote(draft, &[node], candidates);
 }
 

@@ -4,7 +4,7 @@
 //! partition would never have enough again.
 //!
 //! In a partition without a leader, a node asks for this only after the operator has given its disk up. If no other replica is
-//! eligible, the best one is then elected, as after the loss of a data directory.
+//! eligible, the best one is then elected, as after the loss of a data directory. A node that has a spare log stays a candidate.
 
 use super::Decision;
 use super::draft::Draft;
@@ -15,12 +15,21 @@ use crate::metadata::image::{Image, Partition};
 /// Counts the offline logs of `node` as lost, in the partitions that are still in these epochs. The loss of a leader begins a
 /// new epoch, so a request that has relied on that leader is ignored.
 pub(crate) fn give_up_logs(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
+    count_as_lost(image, node, logs, Lead::Keep)
+}
+
+/// Like [`give_up_logs`], and the node takes part in the elections with its spare logs.
+pub(crate) fn offer_spares(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
+    count_as_lost(image, node, logs, Lead::WithSpare)
+}
+
+fn count_as_lost(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)], lead: Lead<'_>) -> Decision<()> {
     let mut draft = Draft::new(image);
     for &(log, epoch) in logs {
         let is_offline = image.broker(node).is_some_and(|broker| broker.offline.binary_search(&log).is_ok());
         let is_as_seen = |state: &Partition| state.leader_epoch == epoch && state.leader != Some(node);
         if is_offline && draft.image().partition(log.topic, log.partition).is_some_and(is_as_seen) {
-            draft.update(log, Some(Loss { node, whole: true }), Lead::Keep);
+            draft.update(log, Some(Loss { node, whole: true }), lead);
         }
     }
     draft.decide(())

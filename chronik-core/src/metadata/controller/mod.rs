@@ -76,7 +76,7 @@ pub use delegation_tokens::{
 pub use delete_topics::{DeleteTopicError, DeletedTopic, TopicRef, delete_topics};
 pub use elect_leaders::{ElectLeaderError, ElectionKind, elect_all_leaders, elect_leaders};
 pub use first_user::{FirstUser, add_first_user};
-pub(crate) use given_up_logs::give_up_logs;
+pub(crate) use given_up_logs::{give_up_logs, offer_spares};
 pub use lacking_leaders::{can_replace_leader, replace_lacking_leaders};
 pub use leader_return::LeaderReturn;
 pub use level::{LevelTooLow, require_level};

@@ -24,7 +24,7 @@
 //! - **Lost logs.** The other replicas truncate their logs to the leader's. If the last leader's whole log is lost and no
 //!   replica has all committed records, the next best replica is elected automatically, which is unclean: one of the
 //!   last eligible ones ([`Partition::last_known_elr`]), or else any other. The replica that lost its log only leads
-//!   again if it is the only one.
+//!   again if it is the only one, or with a spare log.
 //! - **Comparisons.** After an unclean stop, and in unclean elections, the candidate with the best log leads. See
 //!   [`super::election`].
 //! - **Epochs.** The partition epoch increases with each change. The leader epoch increases when the leader changes or
@@ -51,6 +51,8 @@ pub(super) enum Lead<'a> {
     To(NodeId),
     /// Elect any available replica if there is no other.
     AnyReplica,
+    /// The node of the [`Loss`] has a spare log, which is a candidate of an unclean election.
+    WithSpare,
     /// Complete a comparison with the answers of these candidates.
     Best(&'a BTreeMap<NodeId, LogEnd>),
 }
@@ -134,7 +136,7 @@ pub(super) fn next_state(
     let preferred = match lead {
         Lead::Prefer => config.leader_racks.preferred(image, &is).next(),
         Lead::To(wanted) => is.staying().find(|node| *node == wanted),
-        Lead::Keep | Lead::AnyReplica | Lead::Best(_) => None,
+        Lead::Keep | Lead::AnyReplica | Lead::WithSpare | Lead::Best(_) => None,
     };
     let preferred = preferred.filter(|node| is.isr.contains(node) && fit(node));
     let stays = was.leader.filter(|leader| is.isr.contains(leader));
@@ -166,10 +168,12 @@ pub(super) fn next_state(
     let is_older = |node: &NodeId| !is.adding.contains(node) && has_log(node);
     let mut fallbacks = was.last_known_elr.clone();
     fallbacks.retain(|node| is.replicas.contains(node) && has_log(node));
-    if last_leader.is_none() && eligible.is_empty() && fallbacks.is_empty() {
+    let with_spare = loss.filter(|_| lead == Lead::WithSpare).map(|loss| loss.node);
+    if (with_spare.is_some() || last_leader.is_none() && eligible.is_empty()) && fallbacks.is_empty() {
         let others = is.replicas.iter().copied().filter(is_older);
         fallbacks.extend(others.filter(|_| loss.is_some()));
     }
+    fallbacks.extend(with_spare);
     let mut elected = Elected::default();
     if leader.is_none() {
         let older: Vec<NodeId> = is.replicas.iter().copied().filter(is_older).collect();

@@ -68,6 +68,10 @@ impl Request {
                 let records = controller::note_shortened_logs(image, from, *broker_epoch, logs).records;
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
             }
+            Request::OfferSpares(logs) => {
+                let records = controller::offer_spares(image, from, logs).records;
+                Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
+            }
             Request::Heartbeat(_) | Request::Forward { .. } | Request::Voter(_) | Request::LogEnds { .. } => None,
         }
     }

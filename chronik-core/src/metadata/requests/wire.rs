@@ -23,7 +23,7 @@ use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestEnvelope {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15")]
+    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15")]
     ask: Option<Ask>,
 }
 
@@ -49,6 +49,8 @@ enum Ask {
     GiveUpLogs(LeadersAsk),
     #[prost(message, tag = "10")]
     RemoteBatch(RemoteBatchAsk),
+    #[prost(message, tag = "11")]
+    OfferSpares(LeadersAsk),
     #[prost(message, tag = "14")]
     ShortenedLogs(ShortenedLogsAsk),
     #[prost(message, tag = "15")]
@@ -389,6 +391,7 @@ impl From<&Request> for RequestEnvelope {
             }),
             Request::LeadersLack(lacking) => Ask::LeadersLack(LeadersAsk::of(lacking)),
             Request::GiveUpLogs(logs) => Ask::GiveUpLogs(LeadersAsk::of(logs)),
+            Request::OfferSpares(logs) => Ask::OfferSpares(LeadersAsk::of(logs)),
             Request::LogEnds { broker_epoch, ends } => {
                 let one = |it: &ReportedEnd| LogEndAsk {
                     log: Some(log_record(&it.log)),
@@ -444,6 +447,7 @@ impl TryFrom<RequestEnvelope> for Request {
             },
             Ask::LeadersLack(asked) => Request::LeadersLack(asked.epochs()?),
             Ask::GiveUpLogs(asked) => Request::GiveUpLogs(asked.epochs()?),
+            Ask::OfferSpares(asked) => Request::OfferSpares(asked.epochs()?),
             Ask::LogEnds(asked) => {
                 let one = |it: &LogEndAsk| {
                     let end = LogEnd { last_epoch: it.last_epoch.map(LeaderEpoch), offset: Offset(it.end_offset) };

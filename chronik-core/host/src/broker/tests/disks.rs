@@ -40,7 +40,7 @@ fn swap(cluster: &Cluster) {
     [("a", "between"), ("b", "a"), ("between", "b")].iter().for_each(|(from, to)| cluster.rename(from, to));
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("created");
     for entry in fs::read_dir(from).expect("listed").flatten() {
         match entry.path().is_dir() {
@@ -426,56 +426,4 @@ async fn a_returning_disk_loses_the_logs_of_topics_that_were_erased_meanwhile() 
     let node = cluster.start_on(BOTH).await;
     cluster.rename("unmounted", "a");
     node.until("its log is deleted", |_| cluster.holders(LOG).is_empty()).await;
-}
-
-#[tokio::test]
-async fn a_promoted_former_log_stays_only_if_it_leads() {
-    for (leader, end) in [(1, 1), (2, 0)] {
-        let mut cluster = stopped(&[2, 1]).await;
-        cluster.rename("a", "unmounted");
-        let node = cluster.start_on(BOTH).await;
-        cluster.hear(&node).await;
-        node.until("it gets a new log", |node| node.end().is_some()).await;
-        cluster.rename("unmounted", "a");
-        node.until("the disk returns", |node| node.disk("a").state == DiskState::Online).await;
-        node.disks.promote(LOG, Offset::ZERO).await.expect("it is examined");
-        assert_eq!(node.end(), Some(Offset(0)), "the partition has a leader");
-
-        let fence = vec![(NodeId(2), cluster.image.broker(NodeId(2)).expect("registered").epoch)];
-        let fencing = controller::update_broker_states(&cluster.image, &Verdict { fence, ..Verdict::default() });
-        let delta = cluster.apply(fencing.records);
-        cluster.tell(&node.replicas, delta).await;
-        node.disks.promote(LOG, Offset::ZERO).await.expect("promoted");
-        assert_eq!(node.end(), Some(Offset(1)));
-
-        let state = cluster.image.partition(TOPIC, 0).expect("it exists");
-        let elected = PartitionRecord {
-            topic_id: TOPIC.0.to_vec(),
-            replicas: vec![2, 1],
-            isr: vec![leader],
-            leader,
-            leader_epoch: state.leader_epoch.0 + 1,
-            partition_epoch: state.partition_epoch + 1,
-            ..PartitionRecord::default()
-        };
-        let delta = cluster.apply(vec![Record::Partition(elected)]);
-        cluster.tell(&node.replicas, delta).await;
-        node.disks.work().await;
-        node.until("it is open", |node| node.end().is_some()).await;
-        assert_eq!(node.end(), Some(Offset(end)));
-        assert!(cluster.holders(LOG).contains(&"a"));
-    }
-}
-
-#[tokio::test]
-async fn the_copy_of_a_failed_move_leaves_no_remains() {
-    let (mut cluster, node) = running(&[2, 1]).await;
-    let engines = node.replicas.partitions.engines();
-    let place = chronik_core::copies::Place::Disk(node.disk("b").number.expect("it is in use"));
-    engines.open_copy_in(&place, LOG, &engines.paired_log(LOG).expect("open"), 1 << 20).await.expect("created");
-    cluster.rename("a", "unmounted");
-    node.until("it fails", |node| node.offline() == [LOG]).await;
-    cluster.hear(&node).await;
-    node.until("it gets a new log", |node| node.end() == Some(Offset(0))).await;
-    assert!(!Path::new(&cluster.path("b")).join(format!("logs/{LOG}.damaged")).exists());
 }

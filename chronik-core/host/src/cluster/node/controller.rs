@@ -355,7 +355,8 @@ impl Node {
             | Request::AllocateProducerIds { .. }
             | Request::ShortenedLogs { .. }
             | Request::LeadersLack(_)
-            | Request::GiveUpLogs(_) => {
+            | Request::GiveUpLogs(_)
+            | Request::OfferSpares(_) => {
                 let proposal = self.proposal(from, request, reply);
                 self.propose(proposal);
             }

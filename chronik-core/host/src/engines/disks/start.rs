@@ -214,6 +214,12 @@ impl State {
                 self.former.remove(&(id, *number));
             }
             let is_reported = is_adopted && reports_loss(id);
+            if is_adopted && !is_expected {
+                tracing::warn!(
+                    log = %id,
+                    "a log is used that is on another disk than the recorded one: it may lack records, and have keys that were deleted"
+                );
+            }
             self.places.change(id, |entry| {
                 if is_reported && !is_expected {
                     let from = entry.disks.iter().copied().filter(|number| !disks.contains(number));

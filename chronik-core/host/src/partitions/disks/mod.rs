@@ -21,7 +21,8 @@ use crate::metadata::settings::absolute;
 use crate::runtime::lock;
 use chronik_config::{Config, Rebalance};
 use chronik_core::disks::Number;
-use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
+use chronik_core::ids::{LogId, NodeId};
+use chronik_core::metadata::requests::Request;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -83,16 +84,15 @@ impl Disks {
         if self.are_several() { 2 * self.round } else { Duration::ZERO }
     }
 
-    /// Does what is due. Returns the replicas that cannot be filled again while the controller counts on their logs, with their
-    /// leader epochs. The caller tells the controller that those are given up.
-    pub(crate) async fn work(&self) -> Vec<(LogId, LeaderEpoch)> {
+    /// Does what is due. Returns the requests for the controller, which still counts on logs that are given up.
+    pub(crate) async fn work(&self) -> Vec<Request> {
         let Some((_, image)) = self.engines().metadata() else { return Vec::new() };
         let mut stuck = BTreeMap::new();
-        let counted_on = self.refill(&image, &mut stuck).await;
+        let requests = self.refill(&image, &mut stuck).await;
         self.remove_former_logs(&image, &mut stuck).await;
         self.advance_moves(&image, &mut stuck).await;
         *lock(&self.stuck) = stuck;
-        counted_on
+        requests
     }
 
     /// Returns when [`Self::work`] is due again.

@@ -9,13 +9,16 @@ use chronik_core::copies::Place;
 use chronik_core::copies::choice::{Facts, Leader, Lost, Step, Wait};
 use chronik_core::disks::Number;
 use chronik_core::disks::placement::place;
-use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::metadata::requests::Request;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Replicas that are filled at the same time. The room for the next ones is judged when the sizes of these are known.
 const REFILLS_MAX: usize = 256;
+/// Spares that are offered in one round. The next round must promote them within `cluster.log_comparison_timeout_ms`.
+const OFFERS_MAX: usize = 16;
 /// Replicas whose former logs are looked at in one round. Moves wait meanwhile.
 const VISITS_MAX: usize = 256;
 
@@ -24,8 +27,9 @@ impl State {
     fn lost(&self, id: LogId, node: NodeId, image: &Image, cordoned: &[String]) -> Option<(Number, Lost)> {
         let disks = self.places.disks(id);
         let offline = *disks.iter().find(|number| !self.is_online(**number))?;
-        // An only copy has nothing to fetch.
-        let percent = if image.replica_of(node, id)?.is_only_copy(node) { u64::MAX } else { image.disk_percent() };
+        let state = image.replica_of(node, id)?;
+        let has_nothing_to_fetch = state.is_only_copy(node) || state.leader.is_none();
+        let percent = if has_nothing_to_fetch { u64::MAX } else { image.disk_percent() };
         let is_free = |it| self.accepts(it, cordoned) && !disks.contains(&it) && !self.former.contains(&(id, it));
         let free = place(&self.spaces(id.topic, is_free), self.places.bytes(id), percent);
         let needs_disk = image.topic_by_id(id.topic)?.config.storage == BUILT_IN;
@@ -117,11 +121,7 @@ impl Disks {
     }
 
     /// See [`Self::work`] for the result.
-    pub(super) async fn refill(
-        &self,
-        image: &Image,
-        stuck: &mut BTreeMap<Number, String>,
-    ) -> Vec<(LogId, LeaderEpoch)> {
+    pub(super) async fn refill(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) -> Vec<Request> {
         let mut ended = self.with_state(|state| Vec::from_iter(state.refills.keys().copied()));
         ended.retain(|id| !self.table.is_assigned(*id) || self.is_complete(image, *id));
         let now = self.table.runtime().monotonic();
@@ -136,8 +136,10 @@ impl Disks {
         due.retain(|id| self.table.is_out_of_service(*id));
         let cordoned = self.engines().cordoned();
         let mut counted_on = Vec::new();
+        let mut offered = Vec::new();
         for id in due {
-            if self.with_state(|state| state.refills.len()) + counted_on.len() >= REFILLS_MAX {
+            let running = self.with_state(|state| state.refills.len()) + counted_on.len() + offered.len();
+            if running >= REFILLS_MAX || offered.len() == OFFERS_MAX {
                 break;
             }
             let Some(topic) = image.topic_by_id(id.topic) else { continue };
@@ -153,10 +155,12 @@ impl Disks {
                     stuck.entry(disk).or_insert_with(|| format!("{}-{} {why}", topic.name, id.partition));
                 }
                 Some(Step::Leave(epoch)) => counted_on.push((id, epoch)),
+                Some(Step::Offer(epoch)) => offered.push((id, epoch)),
                 _ => {}
             }
         }
-        counted_on
+        let leaving = (!counted_on.is_empty()).then_some(Request::GiveUpLogs(counted_on));
+        leaving.into_iter().chain((!offered.is_empty()).then_some(Request::OfferSpares(offered))).collect()
     }
 
     /// Also ends promotions.

@@ -31,6 +31,8 @@ const SIMULATED: &[&str] = &[
     "long-simulations",
     "single-faults-sample",
     "single-faults",
+    "fault-pairs-sample",
+    "fault-pairs",
 ];
 const ACCIDENTS: &[&str] = &["repairs", "problems", "backup-accidents", "store-accidents"];
 const BACKUPS: &[&str] =
@@ -153,6 +155,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-core/host/src/transactions", &[SIMULATED, TRANSACTIONS]),
     ("chronik-core/src/compaction", &[SIMULATED, STORED, &["streams", "kafka-tools"], LOG_KINDS]),
     ("chronik-core/src/coordinator", &[SIMULATED, GROUPS, TRANSACTIONS, &["share-groups", "schema-clients"]]),
+    ("chronik-core/src/copies", &[SIMULATED, DISKS, ACCIDENTS, &["engines"]]),
     ("chronik-core/src/disks", &[SIMULATED, DISKS, &["problems"]]),
     ("chronik-core/src/driver", &[SIMULATED, CLUSTERS, RECORDS, STORED, TIERS, &["large"]]),
     ("chronik-core/src/group", &[SIMULATED, GROUPS]),

@@ -118,6 +118,7 @@ pub const PARTS: &[Part] = &[
     search("mirror-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 100 --seeds 20 --without unmirrored-runs"#),
     Part { reads: &[".rustfmt.toml"], ..check("format", Ci, "cargo fmt --all --check") },
     search("single-faults-sample", Ci, r#""$UNOPTIMISED/chronik-sim" --single-faults sample"#),
+    search("fault-pairs-sample", Ci, r#""$UNOPTIMISED/chronik-sim" --fault-pairs sample"#),
     check("doc-examples", Ci, "cargo test --locked --doc $PACKAGES"),
     Part { needs: &["deny"], reads: &[".deny.toml", "*Cargo.toml"], ..command("dependencies", Ci,
         r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
@@ -144,6 +145,7 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["sqlite"], reads: &[SQLITE], ..search("sqlite-seeds", Full, r#"make -B -C plugins/examples/sqlite CFLAGS=-O2 &&
         TMPDIR=/dev/shm "$SEARCH/chronik-sim" --engine plugins/examples/sqlite/sqlite.so --seeds 1000 --seconds 240"#) },
     search("single-faults", Full, r#""$SEARCH/chronik-sim" --single-faults pairs"#),
+    search("fault-pairs", Full, r#""$SEARCH/chronik-sim" --fault-pairs all"#),
     search("all-single-faults", Named, r#""$SEARCH/chronik-sim" --single-faults all"#),
     Part { runs: &["chronik-fuzz"], ..search("fuzzing", Full, r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 240"#) },
 
@@ -202,6 +204,7 @@ pub const PARTS: &[Part] = &[
         "chronik-sim runs::a_share_group", "chronik-sim runs::one_impaired",
         "chronik disks::",
         "chronik amplified::repeated_elements",
+        "chronik-core copies::enumeration::earlier::",
         "chronik-core copies::enumeration::no_sequence_of_four",
         "chronik-core group::tests::random::the_state_matches_the_log",
         "chronik-core txn::tests::random::the_state_matches_the_log",

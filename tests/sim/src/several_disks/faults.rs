@@ -67,7 +67,7 @@ pub(super) fn logs_on(disk: &SimDisk) -> BTreeSet<String> {
 }
 
 impl Simulation {
-    pub(super) fn disk_state(&self, node: NodeId, index: usize) -> Option<DiskState> {
+    pub(crate) fn disk_state(&self, node: NodeId, index: usize) -> Option<DiskState> {
         self.disk_reports(node).into_iter().find(|disk| disk.path == path_of(index)).map(|disk| disk.state)
     }
 

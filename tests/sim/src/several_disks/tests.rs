@@ -307,6 +307,27 @@ fn a_returning_log_stays_until_the_new_copy_is_in_sync() {
 }
 
 #[test]
+fn a_covered_spare_is_deleted_on_a_full_disk_also_before_its_replica_is_in_sync() {
+    run(async |script| {
+        let log = script.create_on(0, "refilled", &[OTHERS[0], OTHERS[1], NODE]).await;
+        let only = script.create_on(0, "only", &[NODE]).await;
+        script.cut_for_records(NODE);
+        script.simulation.pull_disk(NODE, 0);
+        script.write(log, 10).await;
+        script.until("the refill has begun", || script.copies(log) == 1).await;
+        script.simulation.mount_point(NODE, 0).put_back();
+        script.write(only, 1).await;
+        assert_eq!(script.copies(log), 2);
+
+        script.simulation.mount_point(NODE, 0).own_disk().expect("it is mounted").set_full(true);
+        while script.try_write(only).await {}
+        script.until("the spare is deleted", || script.copies(log) == 1).await;
+        assert!(!script.state(log).isr.contains(&NODE));
+        script.simulation.net.mend_all();
+    });
+}
+
+#[test]
 fn a_replica_is_not_refilled_before_the_waiting_time() {
     run_with(
         |scenario| scenario.node.several_disks.refill_after = Millis(25_000),

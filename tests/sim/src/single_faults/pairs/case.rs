@@ -56,6 +56,10 @@ impl Fault {
         matches!(self, Directory | Metadata)
     }
 
+    pub fn damages_files(self) -> bool {
+        matches!(self, Rot | LastSegment | LostEnd | LostSegment | Control | LostLog | Directory | Metadata)
+    }
+
     pub fn can_leave_spares(self) -> bool {
         matches!(self, DiskPulled | DiskLost | DiskOld | DiskIdentity | Move)
     }

@@ -27,7 +27,9 @@ const START_TAKES: Duration = Duration::from_secs(6);
 /// What the operator knows about a node, and what is not in it.
 #[derive(Default)]
 pub struct Machine {
-    pub has_had_fault: bool,
+    /// A fault has damaged or removed files of its logs or of its data directory.
+    pub has_damaged_files: bool,
+    pub has_lost_disk: bool,
     /// It has had a fault after which a log can be a spare.
     pub may_have_spares: bool,
     /// The node cannot start until it gets a data directory.
@@ -122,20 +124,34 @@ impl Pair {
         }
         self.check_copies()?;
         self.note(|| format!("{fault:?}: n{node}"));
+        let is_unnoticed = matches!(fault, Fault::LastSegment | Fault::LostEnd) && self.has_torn_only_copy(node);
+        let before = self.batches_on_disks();
         if !self.take_effect(fault, node, &are_further) {
             self.count("remedy not needed: the first fault has left nothing for the second");
         }
+        if is_unnoticed {
+            self.name_without_inventory(before.difference(&self.batches_on_disks()).copied().collect());
+        }
         self.note_copies();
         self.machine(node, |it| {
-            it.has_had_fault = true;
+            it.has_damaged_files |= fault.damages_files();
+            it.has_lost_disk |= matches!(fault, Fault::DiskLost | Fault::DiskOld);
             it.may_have_spares |= fault.can_leave_spares();
         });
         if was_running && fault != Fault::Down {
             self.start(node);
         }
         self.followed.borrow_mut().clear();
+        // The next order may return to another log.
+        self.ledger.borrow_mut().declared_lost.clear();
         self.rounds_due.set(2);
         Ok(())
+    }
+
+    /// Whether the node has only copies, and could not close them at its stop. Damage at their ends then looks like a torn write.
+    fn has_torn_only_copy(&self, node: NodeId) -> bool {
+        let is_pulled = self.run.simulation.mount_point(node, FURTHER).content().pulled.is_some();
+        self.case.replicas == 1 && (is_pulled || self.machine(node, |it| it.lacks_directory))
     }
 
     /// Lets a node complete its start first. After a crash, a damaged end would look like a torn write.

@@ -219,6 +219,23 @@ mod tests {
     }
 
     #[test]
+    fn a_spare_on_the_disk_that_is_given_up_leads_if_it_is_the_best_log() {
+        let seen = passed("disk-identity/disk-lost/two-nodes/before/2");
+        assert!(seen.contains_key("remedy: disk given up") && !seen.contains_key(records::LOST), "{seen:?}");
+    }
+
+    #[test]
+    fn a_partition_continues_after_all_its_disks_were_given_up() {
+        assert!(passed("disk-lost/disk-lost/two-nodes/before/2").contains_key("remedy: disk given up"));
+    }
+
+    #[test]
+    fn the_other_log_of_a_move_is_served_if_the_truncation_of_an_only_copy_leaves_less() {
+        let seen = passed("move/lost-segment/one-node/before/1");
+        assert!(seen.contains_key("remedy: --serve-copy") && !seen.contains_key(records::LOST), "{seen:?}");
+    }
+
+    #[test]
     fn an_only_copy_that_has_lost_its_end_has_a_remedy() {
         assert!(passed("lost-end/disk-old/one-node/before/1").contains_key("remedy: unclean election"));
     }

@@ -188,10 +188,11 @@ impl Pair {
         }
     }
 
-    /// A backup is the right advice only if all replicas have had a fault.
+    /// A backup is the right advice only if all replicas have lost files.
     fn give_up_waiting(&self, status: &[(NodeId, Problem)]) -> Result<(), Violation> {
         let advises_backup = status.iter().any(|(_, problem)| problem.remedies.contains(&Remedy::RestoreBackup));
-        if !advises_backup || !self.replicas().iter().all(|node| self.machine(*node, |it| it.has_had_fault)) {
+        let has_lost_files = |node: &NodeId| self.machine(*node, |it| it.has_damaged_files || it.has_lost_disk);
+        if !advises_backup || !self.replicas().iter().all(has_lost_files) {
             return self.stuck(status, "no remedy is left");
         }
         self.count("remedy: a backup, which ends the run");

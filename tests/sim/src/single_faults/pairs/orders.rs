@@ -1,25 +1,110 @@
 //! The operator's orders, which may accept a loss. Each notes what it has named.
 
-use super::faults::FURTHER;
-use super::records::batches_on;
+use super::faults::{FURTHER, Machine};
+use super::records::{Number, batches_on};
 use super::{NODES, Pair};
 use crate::check::Violation;
 use crate::clients::PATIENCE;
 use crate::disk::SimDisk;
 use crate::node::mount_point::path_of;
-use chronik_client::operations::{GiveUpDamage, GiveUpDamageNow, Operation};
-use chronik_core::ids::NodeId;
+use chronik_client::operations::{DescribeLoss, ForgetDisk, GiveUpDamage, GiveUpDamageNow, Operation, ReplaceDisk};
+use chronik_core::copies::inventory::Order;
+use chronik_core::disks::DiskState;
+use chronik_core::ids::{LogId, NodeId};
 use chronik_core::problems::Remedy;
 use chronik_host::runtime::lock;
 use chronik_storage_segment::disk::Disk;
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// An order may wait for a node that does not answer.
+const ORDER_TAKES: Duration = Duration::from_secs(30);
 
 impl Pair {
-    /// For an order without an inventory, whose remedy only says that records of these topics may be lost.
-    fn name_all_of(&self, is_concerned: impl Fn(&str) -> bool) {
+    /// The batches of each log on the online disks of running nodes. `with` is a node whose further disk counts in any state.
+    fn logs_at_hand(&self, log: LogId, with: Option<NodeId>) -> Vec<(NodeId, BTreeSet<Number>)> {
+        let mut found = Vec::new();
+        for node in self.replicas().iter().copied().filter(|node| self.run.broker(*node).is_some()) {
+            let disks = self.run.disks(node);
+            let is_online = self.run.simulation.disk_state(node, FURTHER) == Some(DiskState::Online);
+            let further = disks.further[FURTHER].content().mounted.filter(|_| is_online || with == Some(node));
+            for disk in further.into_iter().chain([disks.records]) {
+                found.push((node, batches_on(&disk, &format!("{log}/"))));
+            }
+        }
+        found
+    }
+
+    /// The batches of the log with the latest one, among those of the nodes that `counts`.
+    fn best_log(&self, log: LogId, with: Option<NodeId>, counts: impl Fn(&Machine) -> bool) -> BTreeSet<Number> {
+        let logs = self.logs_at_hand(log, with).into_iter().filter(|(node, _)| self.machine(*node, |it| counts(it)));
+        logs.map(|(_, batches)| batches).max_by_key(|batches| batches.last().copied()).unwrap_or_default()
+    }
+
+    /// An election without promotions must keep what the best replica without a fault has.
+    fn best_serving_log(&self, log: LogId) -> BTreeSet<Number> {
+        self.best_log(log, None, |it| !it.has_damaged_files && !it.may_have_spares)
+    }
+
+    fn on_any_log(&self, log: LogId) -> BTreeSet<Number> {
+        self.logs_at_hand(log, None).into_iter().flat_map(|(_, batches)| batches).collect()
+    }
+
+    /// A repair of a compacted log takes a batch from a spare only if compaction has not changed it since.
+    fn usable_for_repair(&self, log: LogId) -> BTreeSet<Number> {
+        let is_usable = |node: &NodeId| log == self.logs[0] || !self.machine(*node, |it| it.may_have_spares);
+        self.logs_at_hand(log, None).into_iter().filter(|(node, _)| is_usable(node)).flat_map(|(_, it)| it).collect()
+    }
+
+    /// The batches of these topics that an order may lose, because they are not among those that must `stay`.
+    fn may_be_lost(
+        &self,
+        is_concerned: impl Fn(&str) -> bool,
+        stay: impl Fn(LogId) -> BTreeSet<Number>,
+    ) -> Vec<Number> {
+        let mut lost = Vec::new();
+        for log in self.logs.iter().copied().filter(|log| is_concerned(self.topic_of(*log))) {
+            let staying = stay(log);
+            let ledger = self.ledger.borrow();
+            let written = ledger.acknowledged.iter().filter(|(_, it)| it.log == log).map(|(number, _)| *number);
+            lost.extend(written.filter(|number| !staying.contains(number)));
+        }
+        lost
+    }
+
+    fn name(&self, batches: Vec<Number>) {
+        self.note(|| format!("the order may lose the batches {batches:?}"));
+        self.ledger.borrow_mut().named.extend(batches);
+    }
+
+    /// Takes the inventory that the command of an order prints first.
+    async fn print_loss(&self, node: Option<NodeId>, order: Order) {
+        let Some(node) = node.or(NODES.into_iter().find(|node| self.run.broker(*node).is_some())) else { return };
+        let gives_up_damage = matches!(order, Order::GiveUpDamage { .. });
+        let loss = self.operate_on(node, DescribeLoss { order }).await.unwrap_or_default();
+        self.note(|| format!("the inventory has {loss:?}"));
         let ledger = &mut *self.ledger.borrow_mut();
-        let concerned = ledger.acknowledged.iter().filter(|(_, it)| is_concerned(self.topic_of(it.log)));
-        ledger.named.extend(concerned.map(|(number, _)| *number));
+        for (number, written) in &ledger.acknowledged {
+            let name = format!("{}-0", self.topic_of(written.log));
+            let Some(loss) = loss.partitions.iter().find(|it| it.name == name) else { continue };
+            let is_in = |ranges: &[Range<i64>]| ranges.iter().any(|range| range.contains(&written.offset.0));
+            ledger.declared_lost.extend(is_in(&loss.lost).then_some(number));
+            let is_printed = is_in(&loss.lost) || is_in(&loss.doubtful);
+            ledger.printed.extend(is_printed.then_some(number));
+            // They then look like compacted records, so a spare that has them is covered.
+            ledger
+                .may_be_destroyed
+                .extend((is_printed && gives_up_damage && written.log == self.logs[1]).then_some(number));
+            ledger.is_warned |= loss.deleted_can_return;
+        }
+    }
+
+    /// For an option of a start, which prints only the node's own part of the inventory, and for a loss that nothing shows.
+    pub(super) fn name_without_inventory(&self, batches: Vec<Number>) {
+        self.ledger.borrow_mut().printed.extend(&batches);
+        self.name(batches);
     }
 
     /// Returns the name of the event.
@@ -35,7 +120,8 @@ impl Pair {
             }
             Remedy::ForgetDisk { node, gives_up, .. } => self.give_up_disk(*node, *gives_up, true).await,
             Remedy::GiveUp { topic, ignores_offline_disks } => {
-                self.name_all_of(|name| name == topic);
+                self.name(self.may_be_lost(|name| name == topic, |log| self.usable_for_repair(log)));
+                self.print_loss(None, Order::GiveUpDamage { topic: topic.clone() }).await;
                 for node in NODES {
                     let topic = topic.clone();
                     let request = match ignores_offline_disks {
@@ -47,21 +133,22 @@ impl Pair {
                 "remedy: give up"
             }
             Remedy::ElectUnclean { topics } => {
-                self.name_all_of(|name| topics.contains(name));
+                self.name(self.may_be_lost(|name| topics.contains(name), |log| self.best_serving_log(log)));
                 for topic in topics {
+                    self.print_loss(None, Order::ElectUnclean { topic: Some(topic.clone()) }).await;
                     simulation.configure(Some(topic), "unclean.leader.election.enable", Some("true".into()));
                 }
                 "remedy: unclean election"
             }
             Remedy::ServeCopy { node, topics } => {
-                self.name_all_of(|name| topics.contains(name));
+                self.name_without_inventory(self.may_be_lost(|name| topics.contains(name), |log| self.on_any_log(log)));
                 self.run.stop(*node).await?;
                 lock(&self.run.drives).serve_copies.entry(*node).or_default().extend(topics.iter().cloned());
                 self.start(*node);
                 "remedy: --serve-copy"
             }
             Remedy::ReplaceNode { node } => {
-                self.name_all_of(|_| true);
+                self.name_without_inventory(self.may_be_lost(|_| true, |log| self.best_serving_log(log)));
                 self.run.stop(*node).await?;
                 simulation.with_slot(*node, |slot| slot.replaces = true);
                 self.start(*node);
@@ -76,19 +163,31 @@ impl Pair {
         })
     }
 
+    /// `None` if the node refuses, or does not answer.
+    async fn operate_on<O: Operation>(&self, node: NodeId, operation: O) -> Option<O::Report> {
+        let answer = self.client.call(node, 0, &operation.encode(), ORDER_TAKES).await?;
+        O::decode(&answer, O::NAME).ok()
+    }
+
     async fn give_up_disk(&self, node: NodeId, gives_up: bool, forgets: bool) -> &'static str {
-        let order = self.run.simulation.order(node, async move |disks| match forgets {
-            true => disks.forget(&path_of(FURTHER), gives_up).await.map_err(|why| why.to_string()),
-            false => disks.replace(&path_of(FURTHER), gives_up).await.map_err(|why| why.to_string()),
-        });
-        let outcome = order.await;
+        let with = Some(node).filter(|_| !forgets);
+        let lost = self.may_be_lost(|_| true, |log| self.best_log(log, with, |it| !it.has_damaged_files));
+        let path = path_of(FURTHER);
+        if gives_up {
+            let order = Order::GiveUpDisk { node: node.0, path: path.clone(), is_replaced: !forgets };
+            self.print_loss(Some(node), order).await;
+        }
+        let outcome = match forgets {
+            true => self.operate_on(node, ForgetDisk { path, gives_up, dry_run: false }).await,
+            false => self.operate_on(node, ReplaceDisk { path, gives_up, dry_run: false }).await,
+        };
         self.note(|| format!("the order ends with {outcome:?}"));
-        if outcome != Some(Ok(())) {
+        if outcome.is_none() {
             return "remedy: refused for a disk";
         }
         self.machine(node, |it| it.lost_disk = None);
         if gives_up {
-            self.name_all_of(|_| true);
+            self.name(lost);
             return "remedy: disk given up";
         }
         "remedy: disk replaced"

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 const LAST_COPY: &str = "no step destroys the last intact copy of a record, unless an order has named it";
 const LOSS_IS_PRINTED: &str = "the printed loss is the real one";
+const BEST_LOG_CONTINUES: &str = "only an order loses records, and the best log continues";
 const KEYS_STAY_DELETED: &str = "no deleted key returns without a warning";
 pub const LOST: &str = "remedy has lost records";
 const PRODUCE_EVERY: Duration = Duration::from_millis(100);
@@ -49,8 +50,10 @@ pub struct Ledger {
     intact: BTreeSet<Number>,
     /// The batches in files that the operator has moved away.
     pub moved_away: BTreeSet<Number>,
-    /// The batches that an order has named, or all of a topic for an order that names no offsets.
+    /// The batches that the logs lacked which an order can use.
     pub named: BTreeSet<Number>,
+    /// The batches that an inventory has declared lost or doubtful.
+    pub printed: BTreeSet<Number>,
     /// The batches that an order has named by their offsets or files.
     pub may_be_destroyed: BTreeSet<Number>,
     /// The batches that a complete inventory has declared lost.
@@ -140,7 +143,7 @@ impl Pair {
     }
 
     /// The batches on all disks that the nodes or the operator can reach.
-    fn batches_on_disks(&self) -> BTreeSet<Number> {
+    pub(super) fn batches_on_disks(&self) -> BTreeSet<Number> {
         let mut found = self.ledger.borrow().moved_away.clone();
         for disks in NODES.map(|node| self.run.disks(node)) {
             let pulled = disks.further.iter().filter_map(|point| point.content().pulled);
@@ -260,9 +263,12 @@ impl Pair {
             self.count(LOST);
         }
         if !lost.is_subset(&ledger.named) {
-            let what =
-                format!("no order has named what n{node} lacks: {}", self.describe(lost.difference(&ledger.named)));
-            return violation(LOSS_IS_PRINTED, what);
+            let needless = self.describe(lost.difference(&ledger.named));
+            return violation(BEST_LOG_CONTINUES, format!("n{node} lacks what no order had to give up: {needless}"));
+        }
+        if !lost.is_subset(&ledger.printed) {
+            let unprinted = self.describe(lost.difference(&ledger.printed));
+            return violation(LOSS_IS_PRINTED, format!("no inventory has named what n{node} lacks: {unprinted}"));
         }
         if !kept.is_disjoint(&ledger.declared_lost) {
             let wrong = self.describe(kept.intersection(&ledger.declared_lost));

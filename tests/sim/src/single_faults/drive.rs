@@ -28,6 +28,8 @@ pub struct Drives {
     pub old_copy: Option<SimDisk>,
     /// `--serve-copy` for the next start of a node.
     pub serve_copies: BTreeMap<NodeId, Vec<String>>,
+    /// The node whose next start has `--replace`.
+    pub replaced: Option<NodeId>,
 }
 
 /// A disk of a node.

@@ -62,6 +62,7 @@ impl Setup {
 
     pub(crate) fn configure_engines(&self, node: NodeId, engines: &mut Engines) {
         engines.orders.serve_copies = lock(&self.drives).serve_copies.remove(&node).unwrap_or_default();
+        engines.replaces_directory = lock(&self.drives).replaced.take_if(|it| *it == node).is_some();
         if self.case.file.directory == Directory::Checkpoints {
             engines.set_whole_checkpoint_bytes_max(1);
         }

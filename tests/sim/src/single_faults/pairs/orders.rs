@@ -9,6 +9,7 @@ use crate::disk::SimDisk;
 use crate::node::mount_point::path_of;
 use chronik_client::operations::{DescribeLoss, ForgetDisk, GiveUpDamage, GiveUpDamageNow, Operation, ReplaceDisk};
 use chronik_core::copies::inventory::Order;
+use chronik_core::copies::loss::Loss;
 use chronik_core::disks::DiskState;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::problems::Remedy;
@@ -84,9 +85,27 @@ impl Pair {
         let Some(node) = node.or(NODES.into_iter().find(|node| self.run.broker(*node).is_some())) else { return };
         let gives_up_damage = matches!(order, Order::GiveUpDamage { .. });
         let loss = self.operate_on(node, DescribeLoss { order }).await.unwrap_or_default();
+        self.note_printed(&loss, Number::MAX);
+    }
+
+    /// Starts a node whose options accept a loss, and takes the inventory that it logs.
+    async fn start_with_loss(&self, node: NodeId) {
+        let last = self.ledger.borrow().acknowledged.keys().last().copied().unwrap_or_default();
+        self.start(node);
+        self.run.simulation.with_slot(node, |slot| slot.replaces = false);
+        let began = self.run.now();
+        while self.run.broker(node).is_none() && self.run.now() < began + ORDER_TAKES {
+            self.run.sleep(Duration::from_millis(50)).await;
+        }
+        let loss = self.run.broker(node).and_then(|broker| broker.partitions.logged_loss());
+        self.note_printed(&loss.unwrap_or_default(), last);
+    }
+
+    /// `last` is the last batch that was acknowledged before the order.
+    fn note_printed(&self, loss: &Loss, last: Number) {
         self.note(|| format!("the inventory has {loss:?}"));
         let ledger = &mut *self.ledger.borrow_mut();
-        for (number, written) in &ledger.acknowledged {
+        for (number, written) in ledger.acknowledged.range(..=last) {
             let name = format!("{}-0", self.topic_of(written.log));
             let Some(loss) = loss.partitions.iter().find(|it| it.name == name) else { continue };
             let is_in = |ranges: &[Range<i64>]| ranges.iter().any(|range| range.contains(&written.offset.0));
@@ -101,7 +120,7 @@ impl Pair {
         }
     }
 
-    /// For an option of a start, which prints only the node's own part of the inventory, and for a loss that nothing shows.
+    /// For a loss that nothing shows.
     pub(super) fn name_without_inventory(&self, batches: Vec<Number>) {
         self.ledger.borrow_mut().printed.extend(&batches);
         self.name(batches);
@@ -141,18 +160,18 @@ impl Pair {
                 "remedy: unclean election"
             }
             Remedy::ServeCopy { node, topics } => {
-                self.name_without_inventory(self.may_be_lost(|name| topics.contains(name), |log| self.on_any_log(log)));
+                self.name(self.may_be_lost(|name| topics.contains(name), |log| self.on_any_log(log)));
                 self.run.stop(*node).await?;
                 lock(&self.run.drives).serve_copies.entry(*node).or_default().extend(topics.iter().cloned());
-                self.start(*node);
+                self.start_with_loss(*node).await;
                 "remedy: --serve-copy"
             }
             Remedy::ReplaceNode { node } => {
-                self.name_without_inventory(self.may_be_lost(|_| true, |log| self.best_serving_log(log)));
+                self.name(self.may_be_lost(|_| true, |log| self.best_serving_log(log)));
                 self.run.stop(*node).await?;
                 simulation.with_slot(*node, |slot| slot.replaces = true);
-                self.start(*node);
-                simulation.with_slot(*node, |slot| slot.replaces = false);
+                lock(&self.run.drives).replaced = Some(*node);
+                self.start_with_loss(*node).await;
                 "remedy: --replace"
             }
             Remedy::Discard { node, log, directory } => {

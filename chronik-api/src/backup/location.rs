@@ -32,9 +32,16 @@ impl Location {
             Self::Directory(path) => (resolved(path), resolved(Path::new(url.strip_prefix("file://")?))),
             Self::Bucket { url: own, .. } => (own.into(), url.into()),
         };
-        let below_cluster_id = root.strip_prefix(tier).ok()?.iter().nth(1)?;
+        let mut parts = root.strip_prefix(tier).ok()?.iter();
+        parts.next()?.to_str().filter(|first| is_cluster_id(first))?;
+        let below_cluster_id = parts.next()?;
         SWEPT.into_iter().find(|folder| below_cluster_id == *folder)
     }
+}
+
+/// See [`chronik_core::metadata::names::cluster_id_text`].
+fn is_cluster_id(text: &str) -> bool {
+    text.len() == 22 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
 /// The absolute path without links and `..`. Its end need not exist.

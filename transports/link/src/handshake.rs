@@ -236,6 +236,10 @@ pub enum HandshakeError {
     #[doc(hidden)]
     #[error("{}", crate::tls::REQUIRED)]
     Plaintext,
+    /// The peer has the certificate of another node.
+    #[doc(hidden)]
+    #[error("it says it is node {node}, and its certificate is node {certified}'s")]
+    OtherCertificate { node: NodeId, certified: NodeId },
 }
 
 /// Sends [`Hello`] and returns the reply, including a refusal.
@@ -296,6 +300,12 @@ pub(crate) async fn identify(
 /// Performs the handshake with a node that was dialled.
 pub async fn greet(lane: &mut Lane, own: &Identity, to: &Endpoint, place: Place) -> Result<Peer, HandshakeError> {
     let welcome = exchange(lane, own, to.node, place).await?;
+    // A different version is reported first.
+    if let Some(certified) = node_of(lane).filter(|_| welcome.protocol_version == PROTOCOL_VERSION)
+        && certified.0 != welcome.node_id
+    {
+        return Err(HandshakeError::OtherCertificate { node: NodeId(welcome.node_id), certified });
+    }
     let peer = peer_of_welcome(&welcome);
     let Welcome { refusal, protocol_version, node_id, your_directories, as_of, is_clone, .. } = welcome;
     let (cluster_id, told) = (own.cluster_id(), told(your_directories, as_of));

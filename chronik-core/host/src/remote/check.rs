@@ -39,7 +39,10 @@ impl Remote {
             let number = self.checks.begun.fetch_add(1, Ordering::SeqCst) + 1;
             let outcome = self.check_requests().await;
             self.health.note(Activity::Check, None, &outcome);
-            self.checks.ended.0.send_replace(number);
+            // Then the store is not claimed yet, and nothing was tested.
+            if outcome != Err(RemoteError::Outdated) {
+                self.checks.ended.0.send_replace(number);
+            }
             if outcome.is_err() {
                 let _is_due = self.runtime.timeout(RETRY_PAUSE - CHANGE_EVERY, self.checks.wanted.notified()).await;
                 continue;

@@ -159,6 +159,10 @@ impl Health {
             known.logged.insert(activity, now);
             tracing::warn!(activity = activity.name(), why, "tiered storage fails; retrying");
         }
+        // The earlier losses may have had the same cause.
+        if activity == Activity::Owner {
+            known.failures.retain(|_, failure| failure.lost.is_none());
+        }
         let waited = outcome.as_ref().err().map_or(Duration::ZERO, |why| self.objects.waited_for(why));
         let earlier = known.failures.get(&key).filter(|it| counts(activity, it, now));
         let since = earlier.map_or(Monotonic(now.0.saturating_sub(waited)), |earlier| earlier.since);

@@ -373,5 +373,5 @@ fn only_lasting_delays_make_a_store_slow() {
     assert_eq!(first_slow(250, 0, &[1_500, 50]), Some(6));
     assert_eq!(first_slow(250, 0, &[1_999, 50, 50, 50, 50, 50]), None);
     assert_eq!(first_slow(250, 8 << 20, &[650]), None, "large objects take longer");
-    assert_eq!(first_slow(1_000, 0, &[1_000]), None, "the operator accepts it");
+    assert_eq!(first_slow(500, 0, &[500]), None, "a request may take as long as the interval");
 }

@@ -249,6 +249,7 @@ pub async fn are_refused_with_a_reason(setup: &Setup) {
         let liar = RaftLanes::start(link, incoming, own, chronik_link::raft::settings(), sender);
         one.lanes.set_peers(vec![peer(2, &format!("127.0.0.1:{}", at.port))]);
         wait_for_reason(&one, "its certificate is node 3's").await;
+        assert!(one.lanes.status().iter().any(|peer| peer.is_trouble_of_tls), "the status would call the node down");
         one.lanes.set_peers(Vec::new());
         liar.set_peers(vec![peer(1, &one.address)]);
         let liar = RaftNode { lanes: liar, address: String::new(), events: mpsc::channel(1).1 };

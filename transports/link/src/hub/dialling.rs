@@ -304,6 +304,7 @@ fn is_refused(why: &HandshakeError) -> bool {
 fn is_of_tls(why: &HandshakeError) -> bool {
     match why {
         HandshakeError::Plaintext
+        | HandshakeError::OtherCertificate { .. }
         | HandshakeError::Link(LinkError::Untrusted(_) | LinkError::NotTrusted(_) | LinkError::TlsOnPlaintext) => true,
         HandshakeError::Link(LinkError::Broken(why)) => chronik_tls::error_in(why).is_some(),
         _ => false,
@@ -321,7 +322,7 @@ fn detail_of(why: &HandshakeError) -> u8 {
         HandshakeError::Link(LinkError::Untrusted(_) | LinkError::NotTrusted(_)) => 3,
         HandshakeError::Link(_) => LITTLE_DETAIL,
         // The address may belong to another node now, so an error from the right node has more detail.
-        HandshakeError::Refused(_) | HandshakeError::Plaintext => 2,
+        HandshakeError::Refused(_) | HandshakeError::Plaintext | HandshakeError::OtherCertificate { .. } => 2,
         HandshakeError::RefusedBy { .. } | HandshakeError::RefusedPeer { .. } => 3,
     }
 }

@@ -370,9 +370,10 @@ fn places_that_cannot_keep_a_backup_are_refused() {
     }
     let in_tier = |folder: &str| site.path(&site.store).join(folder).display().to_string();
     for folder in ["ID/state/backup", "ID/stream", "other/../ID/topics/backup"] {
-        site.refused(&format!("backup create {}", in_tier(folder)), "where the cluster deletes objects");
+        let folder = folder.replace("ID", "7duUv4ekxgyn5Myk1ic8-g");
+        site.refused(&format!("backup create {}", in_tier(&folder)), "where the cluster deletes objects");
     }
-    create(&site, &in_tier("backup"));
+    create(&site, &in_tier("backups/topics"));
     assert!(["s3:", "ftp:", "backup"].iter().all(|name| !site.path(name).exists()));
     create(&site, "./s3://b/x");
     site.run(&format!("backup verify file://{}", site.path("s3:/b/x").display()));

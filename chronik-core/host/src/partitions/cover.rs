@@ -121,6 +121,10 @@ impl Covers {
             }
             let read = async {
                 match (side, &asked.log) {
+                    // A move has queued these records, and has ended. Nothing will write them, least of all on a full disk.
+                    (Side::Copy, Some(log)) if log.state().written_end <= from => {
+                        Ok((Piece::default(), Some(Span { end: END, content: Content::Absent })))
+                    }
                     (Side::Copy, Some(log)) => Ok((self.read(asked.id, log.clone(), from).await?.0, None)),
                     (Side::Copy, None) => Ok((read_remains(remains, from, &mut cursor).await?, None)),
                     (Side::Replica, _) => self.read_replica(asked.id, asked.peer, from).await,

@@ -116,6 +116,7 @@ impl Pair {
 
     pub(super) async fn inject(&self, fault: Fault, node: NodeId) -> Result<(), Violation> {
         let was_running = self.run.simulation.node(node).is_some();
+        let is_unnoticed = matches!(fault, Fault::LastSegment | Fault::LostEnd) && self.has_torn_only_copy(node);
         let are_further = Vec::from_iter(self.logs.iter().map(|log| self.is_on_further_disk(node, *log)));
         match fault {
             Fault::PowerCut | Fault::DiskPulled | Fault::DiskLost | Fault::Rot | Fault::Directory => {}
@@ -124,7 +125,6 @@ impl Pair {
         }
         self.check_copies()?;
         self.note(|| format!("{fault:?}: n{node}"));
-        let is_unnoticed = matches!(fault, Fault::LastSegment | Fault::LostEnd) && self.has_torn_only_copy(node);
         let before = self.batches_on_disks();
         if !self.take_effect(fault, node, &are_further) {
             self.count("remedy not needed: the first fault has left nothing for the second");
@@ -148,10 +148,13 @@ impl Pair {
         Ok(())
     }
 
-    /// Whether the node has only copies, and could not close them at its stop. Damage at their ends then looks like a torn write.
+    /// Whether the first fault has kept an only copy from being closed, and it is not open again. Damage at its end then looks like
+    /// a torn write.
     fn has_torn_only_copy(&self, node: NodeId) -> bool {
         let is_pulled = self.run.simulation.mount_point(node, FURTHER).content().pulled.is_some();
-        self.case.replicas == 1 && (is_pulled || self.machine(node, |it| it.lacks_directory))
+        let is_offline = self.run.broker(node).is_none_or(|broker| !broker.partitions.offline().is_empty());
+        let is_unclosed = matches!(self.case.faults[0], Fault::DiskPulled | Fault::DiskLost | Fault::Directory);
+        self.case.replicas == 1 && is_unclosed && (is_pulled || is_offline)
     }
 
     /// Lets a node complete its start first. After a crash, a damaged end would look like a torn write.

@@ -189,6 +189,24 @@ fn the_other_log_of_a_move_is_kept_until_it_has_repaired_the_replica() {
 }
 
 #[test]
+fn the_other_log_of_a_move_repairs_another_node() {
+    run(2, async |cluster| {
+        let written = cluster.records(1).await;
+        let leave_room = |node, bytes| cluster.broker(node).partitions.second_logs.leave_room(bytes);
+        // Only node 2 gets a second log. Then it has no room for its own repair.
+        leave_room(1, u64::MAX);
+        let moves = Move { from: SECOND_ENGINE.to_owned(), to: ENGINE.to_owned() };
+        cluster.change_move(AlterOp::Set(Some(moves.to_string()))).await;
+        leave_room(2, u64::MAX);
+        cluster.damage(&[(1, &[4]), (2, &[4])]).await;
+        cluster.change_move(AlterOp::Delete).await;
+        leave_room(1, 0);
+        assert_eq!(cluster.records(1).await, written);
+        assert_eq!(cluster.broker(2).findings().damaged.len(), 1);
+    });
+}
+
+#[test]
 fn the_only_intact_replica_is_not_removed() {
     run(2, async |cluster| {
         cluster.kill(2).await;

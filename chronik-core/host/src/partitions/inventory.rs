@@ -125,8 +125,8 @@ pub async fn loss_of_recovery(
         for (number, (disk, engines)) in (0..).zip(&disks) {
             let listing = Copies::of(engines, *id).list().await;
             unexamined.extend(listing.unexamined.into_iter().map(|(_, why)| (disk.path.clone(), why)));
-            let (place, is_listed) = (Place::Disk(number), disk.listed.contains(id));
-            let on_disk = |copy| Copy { place: place.clone(), kind: Kind::Spare, is_listed, ..copy };
+            let is_listed = disk.listed.contains(id);
+            let on_disk = |copy| Copy { place: Place::Disk(number), kind: Kind::Spare, is_listed, ..copy };
             facts.copies.extend(listing.copies.into_iter().map(on_disk));
         }
         let listed = facts.copies.iter_mut().filter(|copy| copy.is_listed);

@@ -154,7 +154,8 @@ impl Case<'_> {
     fn loss(&self, after: &Image) -> PartitionLoss {
         let Inventory { image, order, store_failure, .. } = self.inventory;
         let upload = image.pointer(self.log).filter(|pointer| pointer.has_records()).map(|pointer| {
-            let (end, last_epoch) = (pointer.head.end.0, Some(pointer.head.last_epoch.0));
+            let end = pointer.head.end.0;
+            let last_epoch = Some(pointer.head.last_epoch.0);
             (Extent { start: pointer.start.0, end, last_epoch, high_watermark: end }, store_failure.clone())
         });
         let state = after.existing_or_kept(self.log.topic).and_then(|topic| topic.partition(self.log.partition));
@@ -241,7 +242,8 @@ impl Case<'_> {
             return;
         }
         let own = log.and_then(|log| log.extent).unwrap_or_default();
-        let (mut others, mut is_end_known) = (Vec::new(), false);
+        let mut others = Vec::new();
+        let mut is_end_known = false;
         for (node, holding) in self.holdings {
             let had = holding.unexamined.iter().find_map(|it| it.had);
             let serving = holding.serving().and_then(|log| log.extent).or(had);

@@ -82,7 +82,8 @@ impl PartitionLoss {
     }
 
     fn places(&self) -> Vec<(&'static str, String)> {
-        let (mut lines, mut unexamined) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut unexamined = Vec::new();
         for (node, holding) in &self.holdings {
             for copy in &holding.copies {
                 let mut has = copy.extent.map_or("unknown offsets".to_owned(), content);

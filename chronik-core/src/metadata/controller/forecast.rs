@@ -89,7 +89,9 @@ fn promote(draft: &mut Draft, nodes: &[NodeId], candidates: &Candidates) {
 
 /// Ends when two rounds in a row change nothing. The first one after a change may only begin a wait.
 fn compare(draft: &mut Draft, candidates: &Candidates) {
-    let (mut comparisons, mut now, mut idle_rounds) = (Comparisons::new(Duration::ZERO), Monotonic::default(), 0);
+    let mut comparisons = Comparisons::new(Duration::ZERO);
+    let mut now = Monotonic::default();
+    let mut idle_rounds = 0;
     let nodes = BTreeSet::from_iter(candidates.values().flat_map(BTreeMap::keys).copied());
     for _ in 0..ROUNDS_MAX * (1 + candidates.len() / LEADER_MOVES_PER_ROUND) {
         let image = draft.image();

@@ -176,5 +176,9 @@ const WITHOUT_FAULTS: &[(&str, &str)] = &[
 ];
 
 pub fn is_listed(path: &Path) -> bool {
-    KINDS.iter().any(|kind| kind.has(path)) || WITHOUT_FAULTS.iter().any(|(suffix, _)| is_called(path, suffix))
+    // Remains are the result of a fault, and are never served.
+    let is_in_remains = path.parent().and_then(Path::extension).is_some_and(|suffix| suffix == "damaged");
+    is_in_remains
+        || KINDS.iter().any(|kind| kind.has(path))
+        || WITHOUT_FAULTS.iter().any(|(suffix, _)| is_called(path, suffix))
 }

@@ -88,6 +88,56 @@ impl Copies<'_> {
         tracing::warn!(log = %id, place = %copy.named.place, "the other log of a move is served, because it has more records");
         Ok(copy)
     }
+
+    /// Whether the log may be a copy that a crash has left before it was marked as one.
+    pub(super) fn may_be_new_copy(self, log: &Found) -> bool {
+        let Self { engines, id } = self;
+        is_blank(log) && lock(&engines.absent.doubtful).get(&id) == Some(&true)
+    }
+
+    /// Marks a log that this process has created, if that has failed in the first attempt.
+    pub(super) async fn complete_replacement(self, log: &mut Found) -> Result<(), LogError> {
+        let Self { engines, id } = self;
+        let Some((_, image)) = engines.metadata().filter(|(_, image)| image.has_marks()) else { return Ok(()) };
+        let is_new = is_blank(log) && !lock(&engines.absent.doubtful).contains_key(&id);
+        if is_new && image.topic_by_id(id.topic).is_some_and(|topic| engines.may_be_absent(&image, topic)) {
+            mark_as_replacement(id, log, &image).await?;
+        }
+        Ok(())
+    }
+
+    /// Puts an empty log in the place of a copy that has missed a compaction.
+    async fn replace_incomplete(self, place: &Place, options: OpenOptions) -> Result<Found, LogError> {
+        let Self { engines, id } = self;
+        // It is never deleted, because it may have the only remaining records.
+        match self.keep(place, Reason::Uncovered).await {
+            // The operator has given its records up.
+            Err(LogError::Engine(EngineError::CannotSetAside)) => engines.engine(place)?.set_aside(id).await?,
+            kept => kept?,
+        }
+        tracing::warn!(
+            log = %id,
+            engine = %place,
+            "the copy has missed a compaction, so it could return deleted keys and aborted records: it was set aside, and an empty \
+             log is served"
+        );
+        engines.open_marked(place, id, options, Unsynced::BeforeOpening).await
+    }
+
+    /// Removes a log from its replica that has served before another one replaced it.
+    pub(super) async fn supersede(self, log: &Found) -> Result<(), LogError> {
+        let Self { engines, id } = self;
+        let (engine, place) = (&log.named.engine, &log.named.place);
+        match self.keep_spare(place).await {
+            Ok(()) => tracing::warn!(log = %id, engine, "a log was set aside, because another one has replaced it"),
+            Err(LogError::Engine(EngineError::CannotSetAside)) => {
+                tracing::warn!(log = %id, engine, "a log is not used, because another one has replaced it");
+            }
+            Err(failure) => return Err(failure),
+        }
+        self.leave(&engines.replica(id), place);
+        Ok(())
+    }
 }
 
 impl Engines {
@@ -147,21 +197,6 @@ impl Engines {
         lock(&self.absent.given_up).retain(|id| logs.contains(id));
     }
 
-    /// Whether the log may be a copy that a crash has left before it was marked as one.
-    pub(super) fn may_be_new_copy(&self, id: LogId, log: &Found) -> bool {
-        is_blank(log) && lock(&self.absent.doubtful).get(&id) == Some(&true)
-    }
-
-    /// Marks a log that this process has created, if that has failed in the first attempt.
-    pub(super) async fn complete_replacement(&self, id: LogId, log: &mut Found) -> Result<(), LogError> {
-        let Some((_, image)) = self.metadata().filter(|(_, image)| image.has_marks()) else { return Ok(()) };
-        let is_new = is_blank(log) && !lock(&self.absent.doubtful).contains_key(&id);
-        if is_new && image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
-            mark_as_replacement(id, log, &image).await?;
-        }
-        Ok(())
-    }
-
     /// Opens a replica of which no log is known to have the records. `found` are its other logs, and `failure` is why one
     /// could not be opened.
     pub(super) async fn open_without_records(
@@ -206,12 +241,12 @@ impl Engines {
             return Err(LogError::Incomplete { copy, absent });
         }
         let mut log = match copy {
-            Some(copy) if is_marked => self.replace_incomplete(id, &copy.named.place, options).await?,
+            Some(copy) if is_marked => Copies::of(self, id).replace_incomplete(&copy.named.place, options).await?,
             Some(copy) => {
                 cut_progress(&*copy.named.log).await.map_err(|why| unmarked(id, why))?;
                 copy
             }
-            None => self.create(name, id, options, unsynced).await?,
+            None => Copies::of(self, id).create(name, options, unsynced).await?,
         };
         let Some((_, image)) = self.metadata() else { return Ok(log) };
         if is_given_up || image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
@@ -222,36 +257,5 @@ impl Engines {
             tracing::warn!(log = %id, engine, log_end, "the remaining copy is served, and later records are given up");
         }
         Ok(log)
-    }
-
-    /// Puts an empty log in the place of a copy that has missed a compaction.
-    async fn replace_incomplete(&self, id: LogId, place: &Place, options: OpenOptions) -> Result<Found, LogError> {
-        // It is never deleted, because it may have the only remaining records.
-        match Copies::of(self, id).keep(place, Reason::Uncovered).await {
-            // The operator has given its records up.
-            Err(LogError::Engine(EngineError::CannotSetAside)) => self.engine(place)?.set_aside(id).await?,
-            kept => kept?,
-        }
-        tracing::warn!(
-            log = %id,
-            engine = %place,
-            "the copy has missed a compaction, so it could return deleted keys and aborted records: it was set aside, and an empty \
-             log is served"
-        );
-        self.open_marked(place, id, options, Unsynced::BeforeOpening).await
-    }
-
-    /// Removes a log from its replica that has served before another one replaced it.
-    pub(super) async fn supersede(&self, id: LogId, log: &Found) -> Result<(), LogError> {
-        let (engine, place) = (&log.named.engine, &log.named.place);
-        match Copies::of(self, id).keep_spare(place).await {
-            Ok(()) => tracing::warn!(log = %id, engine, "a log was set aside, because another one has replaced it"),
-            Err(LogError::Engine(EngineError::CannotSetAside)) => {
-                tracing::warn!(log = %id, engine, "a log is not used, because another one has replaced it");
-            }
-            Err(failure) => return Err(failure),
-        }
-        self.leave(id, &self.replica(id), place);
-        Ok(())
     }
 }

@@ -83,6 +83,31 @@ impl Copies<'_> {
         let _turn = replica.turn.lock().await;
         self.engines.remove_in_turn(&replica, engine, self.id, Removal::SetAside(reason)).await
     }
+
+    pub(crate) async fn open_copy_in(self, place: &Place, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
+        let Self { engines, id } = self;
+        let replica = lock(&engines.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
+        let _turn = replica.turn.lock().await;
+        engines.engine(place)?;
+        self.mark_serving_beside(of, place).await?;
+        if let Err(why) = self.name_place(place).await {
+            if !lock(&replica.kept_by).contains(place) {
+                self.leave_behind(&replica, place);
+            }
+            return Err(why);
+        }
+        lock(&replica.kept_by).insert(place.clone());
+        let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
+        let Found { named: copy, mark, owner } = engines.create_in(place, id, options, Unsynced::BeforeOpening).await?;
+        if mark != Mark::Copy {
+            mark::put(Mark::Copy, &*copy.log).await.map_err(|why| unmarked(id, why))?;
+        }
+        let wanted = lock(&replica.mark).clone();
+        if let Some(wanted) = wanted.filter(|wanted| owner.as_ref() != Some(wanted)) {
+            put_mark(&*copy.log, &wanted).await.map_err(|why| unmarked(id, why))?;
+        }
+        Ok(copy)
+    }
 }
 
 impl Engines {
@@ -140,7 +165,7 @@ impl Engines {
             serving = self.open_serving(name, other, id, options, unsynced).await;
         }
         let serving = serving?;
-        self.record_place(id).await?;
+        Copies::of(self, id).record_place().await?;
         lock(&replica.kept_by).insert(serving.named.place.clone());
         lock(&self.absent.doubtful).remove(&id);
         lock(&self.absent.given_up).remove(&id);
@@ -206,7 +231,7 @@ impl Engines {
         let may_open_later = transient.is_some() || matches!(failure, Some(LogError::DiskOffline(_)));
         let failure = transient.or(failure);
         self.check_own(id, &found)?;
-        self.resume_takeover(id, &mut found).await?;
+        Copies::of(self, id).resume_takeover(&mut found).await?;
         if found.is_empty() && failure.is_none() {
             lock(&self.owner.unnamed).remove(&id);
         }
@@ -214,7 +239,7 @@ impl Engines {
         let candidates: Vec<_> =
             found.iter().map(|log| Candidate { mark: log.mark, is_empty: !has_records(log) }).collect();
         let chosen = choose(&candidates, failure.is_none());
-        let Some(index) = chosen.filter(|index| !self.may_be_new_copy(id, &found[*index])) else {
+        let Some(index) = chosen.filter(|index| !Copies::of(self, id).may_be_new_copy(&found[*index])) else {
             return self.open_without_records((name, id), (options, unsynced), found, failure).await;
         };
         let mut serving = found.swap_remove(index);
@@ -234,7 +259,7 @@ impl Engines {
             {
                 return Err(LogError::Elsewhere { name: name.to_owned(), by: serving.named.engine });
             }
-            Mark::None => return self.complete_replacement(id, &mut serving).await.map(|()| serving),
+            Mark::None => return Copies::of(self, id).complete_replacement(&mut serving).await.map(|()| serving),
             Mark::HandsOver(number) => {
                 mark::put(Mark::Serves(number + 2), &*serving.named.log).await.map_err(|why| unmarked(id, why))?
             }
@@ -244,7 +269,7 @@ impl Engines {
         let has_served =
             |log: &&Found| matches!(log.mark, Mark::Serves(_)) || log.mark == Mark::None && has_records(log);
         for former in found.iter().filter(has_served).collect::<Vec<_>>() {
-            self.supersede(id, former).await?;
+            Copies::of(self, id).supersede(former).await?;
         }
         Ok(serving)
     }
@@ -328,7 +353,7 @@ impl Engines {
             match self.engine(&place) {
                 // Its log is a former one if the disk returns.
                 Err(LogError::DiskOffline(_)) => {
-                    self.leave(id, replica, &place);
+                    Copies::of(self, id).leave(replica, &place);
                     continue;
                 }
                 engine => drop(engine?),
@@ -338,7 +363,7 @@ impl Engines {
                 Removal::SetAside(reason) => copies.keep(&place, reason).await,
             };
             match removed {
-                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => self.leave(id, replica, &place),
+                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => Copies::of(self, id).leave(replica, &place),
                 Err(failure) => {
                     lock(&replica.kept_by).insert(place);
                     result = Err(failure);
@@ -353,7 +378,7 @@ impl Engines {
         }
         lock(&replica.mark).take();
         replica.has_spares.store(false, Ordering::Relaxed);
-        self.forget_places(id, how == Removal::Delete);
+        Copies::of(self, id).forget_places(how == Removal::Delete);
         self.forget_created(id);
         lock(&self.owner.unnamed).remove(&id);
         lock(&self.absent.doubtful).remove(&id);
@@ -363,7 +388,7 @@ impl Engines {
 
     /// Opens or creates the log in the second engine of a move, marked as a copy.
     pub async fn open_copy(&self, name: &str, id: LogId, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
-        self.open_copy_in(&Place::named(name), id, of, bytes).await
+        Copies::of(self, id).open_copy_in(&Place::named(name), of, bytes).await
     }
 
     /// Deletes the log in an engine that does not serve the replica.
@@ -377,36 +402,6 @@ impl Engines {
         let _turn = replica.turn.lock().await;
         copies.mark_serving(of).await?;
         copies.remove_in_turn(&replica, &place, false).await
-    }
-
-    pub(crate) async fn open_copy_in(
-        &self,
-        place: &Place,
-        id: LogId,
-        of: &PairedLog,
-        bytes: u64,
-    ) -> Result<NamedLog, LogError> {
-        let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
-        let _turn = replica.turn.lock().await;
-        self.engine(place)?;
-        Copies::of(self, id).mark_serving_beside(of, place).await?;
-        if let Err(why) = self.name_place(id, place).await {
-            if !lock(&replica.kept_by).contains(place) {
-                self.leave_behind(id, &replica, place);
-            }
-            return Err(why);
-        }
-        lock(&replica.kept_by).insert(place.clone());
-        let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
-        let Found { named: copy, mark, owner } = self.create_in(place, id, options, Unsynced::BeforeOpening).await?;
-        if mark != Mark::Copy {
-            mark::put(Mark::Copy, &*copy.log).await.map_err(|why| unmarked(id, why))?;
-        }
-        let wanted = lock(&replica.mark).clone();
-        if let Some(wanted) = wanted.filter(|wanted| owner.as_ref() != Some(wanted)) {
-            put_mark(&*copy.log, &wanted).await.map_err(|why| unmarked(id, why))?;
-        }
-        Ok(copy)
     }
 
     /// Lets the second log serve, after [`PairedLog::converge`]. [`super::mark`] lists the steps.

@@ -80,12 +80,8 @@ impl Copies<'_> {
         if mark::read(&*log).await.map_err(|why| unmarked(self.id, why))? != Mark::None {
             self.mark_serving(&log).await?;
         }
-        self.engines.leave_behind(self.id, &replica, place);
+        self.leave_behind(&replica, place);
         Ok(())
-    }
-
-    fn leave(self, replica: &Replica, place: &Place) {
-        self.engines.leave(self.id, replica, place);
     }
 
     /// Makes sure that the serving log is chosen at the next start, whatever happens to the others.

@@ -74,7 +74,7 @@ impl Engines {
     fn note_unnamed(&self, id: LogId, place: &Place) {
         let (replica, copies) = (self.replica(id), Copies::of(self, id));
         let is_former = copies.former().contains(place);
-        self.leave(id, &replica, place);
+        Copies::of(self, id).leave(&replica, place);
         lock(&replica.kept_by).insert(place.clone());
         replica.has_spares.fetch_or(is_former || copies.listed().len() > 1, Ordering::Relaxed);
         let mut unnamed = lock(&self.owner.unnamed);
@@ -103,7 +103,7 @@ impl Engines {
         self.owner.knows_all_unnamed.store(false, Ordering::SeqCst);
         let unnamed = Vec::from_iter(lock(&self.owner.unnamed).keys().copied());
         for id in unnamed.into_iter().filter(|id| Copies::of(self, *id).listed().contains(place)) {
-            self.leave(id, &self.replica(id), place);
+            Copies::of(self, id).leave(&self.replica(id), place);
             if Copies::of(self, id).listed().is_empty() {
                 lock(&self.owner.unnamed).remove(&id);
             }
@@ -171,7 +171,9 @@ impl Engines {
                 Verdict::Removed => {
                     self.observer.iter().for_each(|observer| observer.removed(id));
                     match Copies::of(self, id).remove_left(&replica, &place, false).await {
-                        Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => self.leave(id, &replica, &place),
+                        Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => {
+                            Copies::of(self, id).leave(&replica, &place)
+                        }
                         Err(failure) => return Err(failure),
                     }
                     tracing::info!(log = %id, engine = %place, "the log of a former replica was removed");
@@ -181,7 +183,7 @@ impl Engines {
         if kept.is_none() {
             self.delete_checkpoint_log(id).await?;
             self.forget_created(id);
-            self.forget_places(id, true);
+            Copies::of(self, id).forget_places(true);
             let mut replicas = lock(&self.replicas);
             // A third reference belongs to a task that waits for its turn.
             if Arc::strong_count(&replica) == 2 && replicas.get(&id).is_some_and(|known| Arc::ptr_eq(known, &replica)) {

@@ -3,6 +3,7 @@
 use super::disks::{BOTH, copy, running, stopped};
 use super::mounts::Node;
 use super::*;
+use crate::engines::copies::Copies;
 use crate::engines::disks::IDENTITY_FILE;
 use chronik_core::copies::Place;
 use chronik_core::disks::DiskState;
@@ -38,7 +39,7 @@ async fn copy_to_b(node: &Node, records: usize) {
     let engines = node.replicas.partitions.engines();
     let place = Place::Disk(node.disk("b").number.expect("it is in use"));
     let serving = engines.paired_log(LOG).expect("open");
-    let copy = engines.open_copy_in(&place, LOG, &serving, 1 << 20).await.expect("created");
+    let copy = Copies::of(engines, LOG).open_copy_in(&place, &serving, 1 << 20).await.expect("created");
     for _ in 0..records {
         append(&*copy.log).await;
     }

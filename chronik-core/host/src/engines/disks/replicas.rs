@@ -78,11 +78,6 @@ impl Engines {
             && self.move_target(id).is_none_or(|target| places.contains(&target))
     }
 
-    /// Whether an engine other than the built-in one may have a log of the replica.
-    pub(super) fn is_in_other_engine(&self, id: LogId) -> bool {
-        Copies::of(self, id).listed().iter().any(|place| place.engine() != BUILT_IN)
-    }
-
     /// Whether all logs of the replica are on offline disks.
     pub(crate) fn waits_for_disk(&self, id: LogId) -> bool {
         let places = if self.disks.is_some() { Copies::of(self, id).listed() } else { Vec::new() };
@@ -95,118 +90,6 @@ impl Engines {
         self.disk_state().is_some_and(|state| state.places.disks(id).iter().any(|number| !state.is_online(*number)))
     }
 
-    /// The place in which the replica has or gets its log in this engine.
-    pub(crate) fn place_for_log(&self, engine: &str, id: LogId) -> Result<Place, LogError> {
-        if self.disks.is_none() || engine != BUILT_IN {
-            return Ok(Place::of_engine(engine));
-        }
-        let cordoned = self.cordoned();
-        let number = self.disk_state().and_then(|state| {
-            let named = state.places.disks(id).iter().copied().find(|number| state.is_online(*number));
-            named.or_else(|| state.disk_for_new_log(id, &cordoned))
-        });
-        number.map(Place::Disk).ok_or_else(|| LogError::DiskOffline(NO_DISK.into()))
-    }
-
-    /// Chooses and names the disk of a new log in one step, so that logs which are created together count each other.
-    fn claim_disk(&self, id: LogId) {
-        let cordoned = self.cordoned();
-        let Some(mut state) = self.disk_state() else { return };
-        if let Some(number) = state.disk_for_new_log(id, &cordoned).filter(|it| !state.former.contains(&(id, *it))) {
-            state.places.change_before_use(id, |entry| entry.disks.push(number));
-            state.disks.entry(number).and_modify(|disk| disk.fitness.claimed());
-        }
-    }
-
-    /// Creates the log of a replica that has none. If a disk cannot do that, the next best one is tried.
-    pub(in crate::engines) async fn create(
-        &self,
-        engine: &str,
-        id: LogId,
-        options: OpenOptions,
-        unsynced: Unsynced,
-    ) -> Result<Found, LogError> {
-        self.await_new_disks().await;
-        let is_new = self.places_in(engine, id).is_empty();
-        loop {
-            if is_new {
-                self.claim_disk(id);
-            }
-            let place = self.place_for_log(engine, id)?;
-            let named = self.name_place(id, &place).await;
-            let is_named = named.is_ok();
-            let created = match named {
-                Ok(()) => self.create_in(&place, id, options, unsynced).await,
-                Err(why) => Err(why),
-            };
-            if !is_new || created.is_ok() {
-                return created;
-            }
-            // The log was never used, so the replica need not wait for this disk.
-            self.leave_behind(id, &self.replica(id), &place);
-            if !is_named || !self.has_better_disk(&place) {
-                return created;
-            }
-        }
-    }
-
-    /// Adds a place to those of the replica. Durable on return.
-    pub(in crate::engines) async fn name_place(&self, id: LogId, place: &Place) -> Result<(), LogError> {
-        let Some(number) = place.disk() else { return Ok(()) };
-        let has_former = self.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
-        if has_former {
-            // It would be taken for the new log.
-            let copies = Copies::of(self, id);
-            let is_empty = copies.open_in_turn(place).await.is_ok_and(|log| log.named.log.state().end == Offset::ZERO);
-            copies.remove_in_turn(&self.replica(id), place, !is_empty).await?;
-        }
-        if let Some(mut state) = self.disk_state().filter(|state| !state.places.disks(id).contains(&number)) {
-            // The former logs of an offline disk are unknown.
-            if !state.is_online(number) || state.former.contains(&(id, number)) {
-                return Err(LogError::DiskOffline(state.why_offline(number)));
-            }
-            state.places.change_before_use(id, |entry| entry.disks.push(number));
-        }
-        self.record_place(id).await
-    }
-
-    /// Returns when the replica's disks are durably recorded.
-    pub(in crate::engines) async fn record_place(&self, id: LogId) -> Result<(), LogError> {
-        let failure =
-            |why| EngineError::Io { doing: format!("writing {DISKS} in the data directory"), source: Cause::new(why) };
-        Ok(self.record_disks(Some(id)).await.map_err(failure)?)
-    }
-
-    /// The replica has no log in this place any more.
-    pub(in crate::engines) fn leave(&self, id: LogId, replica: &Replica, place: &Place) {
-        lock(&replica.kept_by).remove(place);
-        if let Some((mut state, number)) = self.disk_state().zip(place.disk()) {
-            state.places.change(id, |entry| entry.disks.retain(|other| *other != number));
-            state.former.remove(&(id, number));
-        }
-    }
-
-    /// Like [`Self::leave`], if a log may still be there. On a disk, it becomes a former one.
-    pub(in crate::engines) fn leave_behind(&self, id: LogId, replica: &Replica, place: &Place) {
-        self.leave(id, replica, place);
-        if let Some((mut state, number)) = self.disk_state().zip(place.disk())
-            && state.is_online(number)
-        {
-            state.former.insert((id, number));
-        }
-    }
-
-    /// Forgets the disks of a replica whose logs were removed. `is_gone`: the node no longer has the replica.
-    pub(in crate::engines) fn forget_places(&self, id: LogId, is_gone: bool) {
-        let Some(mut state) = self.disk_state() else { return };
-        state.moves.remove(&id);
-        state.places.change(id, |entry| {
-            entry.disks.clear();
-            entry.takeover_mark = None;
-            entry.ordered.take_if(|_| is_gone);
-        });
-    }
-
     /// Forgets the replicas that the metadata does not name. Their logs on offline disks are found when those return.
     pub(in crate::engines) fn forget_unnamed_places(&self, is_named: impl Fn(LogId) -> bool) {
         let Some(state) = self.disk_state() else { return };
@@ -216,8 +99,8 @@ impl Engines {
             if self.lacks_disk(id) {
                 self.observer.iter().for_each(|observer| observer.removed(id));
             }
-            self.places_in(BUILT_IN, id).iter().for_each(|place| self.leave(id, &self.replica(id), place));
-            self.forget_places(id, true);
+            self.places_in(BUILT_IN, id).iter().for_each(|place| Copies::of(self, id).leave(&self.replica(id), place));
+            Copies::of(self, id).forget_places(true);
         }
     }
 
@@ -285,5 +168,130 @@ impl Engines {
         let Some((number, state)) = self.serving_disk(id).zip(self.disk_state()) else { return false };
         let is_bad = |disk: &Disk| disk.engine.is_none() || disk.late_rounds > 0 || disk.room.is_full();
         state.disks.get(&number).is_none_or(is_bad)
+    }
+}
+
+impl Copies<'_> {
+    /// Whether an engine other than the built-in one may have a log of the replica.
+    pub(super) fn is_in_other_engine(self) -> bool {
+        self.listed().iter().any(|place| place.engine() != BUILT_IN)
+    }
+
+    /// The place in which the replica has or gets its log in this engine.
+    pub(crate) fn place_for_log(self, engine: &str) -> Result<Place, LogError> {
+        let Self { engines, id } = self;
+        if engines.disks.is_none() || engine != BUILT_IN {
+            return Ok(Place::of_engine(engine));
+        }
+        let cordoned = engines.cordoned();
+        let number = engines.disk_state().and_then(|state| {
+            let named = state.places.disks(id).iter().copied().find(|number| state.is_online(*number));
+            named.or_else(|| state.disk_for_new_log(id, &cordoned))
+        });
+        number.map(Place::Disk).ok_or_else(|| LogError::DiskOffline(NO_DISK.into()))
+    }
+
+    /// Chooses and names the disk of a new log in one step, so that logs which are created together count each other.
+    fn claim_disk(self) {
+        let Self { engines, id } = self;
+        let cordoned = engines.cordoned();
+        let Some(mut state) = engines.disk_state() else { return };
+        if let Some(number) = state.disk_for_new_log(id, &cordoned).filter(|it| !state.former.contains(&(id, *it))) {
+            state.places.change_before_use(id, |entry| entry.disks.push(number));
+            state.disks.entry(number).and_modify(|disk| disk.fitness.claimed());
+        }
+    }
+
+    /// Creates the log of a replica that has none. If a disk cannot do that, the next best one is tried.
+    pub(in crate::engines) async fn create(
+        self,
+        engine: &str,
+        options: OpenOptions,
+        unsynced: Unsynced,
+    ) -> Result<Found, LogError> {
+        let Self { engines, id } = self;
+        engines.await_new_disks().await;
+        let is_new = engines.places_in(engine, id).is_empty();
+        loop {
+            if is_new {
+                self.claim_disk();
+            }
+            let place = self.place_for_log(engine)?;
+            let named = self.name_place(&place).await;
+            let is_named = named.is_ok();
+            let created = match named {
+                Ok(()) => engines.create_in(&place, id, options, unsynced).await,
+                Err(why) => Err(why),
+            };
+            if !is_new || created.is_ok() {
+                return created;
+            }
+            // The log was never used, so the replica need not wait for this disk.
+            self.leave_behind(&engines.replica(id), &place);
+            if !is_named || !engines.has_better_disk(&place) {
+                return created;
+            }
+        }
+    }
+
+    /// Adds a place to those of the replica. Durable on return.
+    pub(in crate::engines) async fn name_place(self, place: &Place) -> Result<(), LogError> {
+        let Self { engines, id } = self;
+        let Some(number) = place.disk() else { return Ok(()) };
+        let has_former = engines.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
+        if has_former {
+            // It would be taken for the new log.
+            let is_empty = self.open_in_turn(place).await.is_ok_and(|log| log.named.log.state().end == Offset::ZERO);
+            self.remove_in_turn(&engines.replica(id), place, !is_empty).await?;
+        }
+        if let Some(mut state) = engines.disk_state().filter(|state| !state.places.disks(id).contains(&number)) {
+            // The former logs of an offline disk are unknown.
+            if !state.is_online(number) || state.former.contains(&(id, number)) {
+                return Err(LogError::DiskOffline(state.why_offline(number)));
+            }
+            state.places.change_before_use(id, |entry| entry.disks.push(number));
+        }
+        self.record_place().await
+    }
+
+    /// Returns when the replica's disks are durably recorded.
+    pub(in crate::engines) async fn record_place(self) -> Result<(), LogError> {
+        let Self { engines, id } = self;
+        let failure =
+            |why| EngineError::Io { doing: format!("writing {DISKS} in the data directory"), source: Cause::new(why) };
+        Ok(engines.record_disks(Some(id)).await.map_err(failure)?)
+    }
+
+    /// The replica has no log in this place any more.
+    pub(in crate::engines) fn leave(self, replica: &Replica, place: &Place) {
+        let Self { engines, id } = self;
+        lock(&replica.kept_by).remove(place);
+        if let Some((mut state, number)) = engines.disk_state().zip(place.disk()) {
+            state.places.change(id, |entry| entry.disks.retain(|other| *other != number));
+            state.former.remove(&(id, number));
+        }
+    }
+
+    /// Like [`Self::leave`], if a log may still be there. On a disk, it becomes a former one.
+    pub(in crate::engines) fn leave_behind(self, replica: &Replica, place: &Place) {
+        let Self { engines, id } = self;
+        self.leave(replica, place);
+        if let Some((mut state, number)) = engines.disk_state().zip(place.disk())
+            && state.is_online(number)
+        {
+            state.former.insert((id, number));
+        }
+    }
+
+    /// Forgets the disks of a replica whose logs were removed. `is_gone`: the node no longer has the replica.
+    pub(in crate::engines) fn forget_places(self, is_gone: bool) {
+        let Self { engines, id } = self;
+        let Some(mut state) = engines.disk_state() else { return };
+        state.moves.remove(&id);
+        state.places.change(id, |entry| {
+            entry.disks.clear();
+            entry.takeover_mark = None;
+            entry.ordered.take_if(|_| is_gone);
+        });
     }
 }

@@ -17,6 +17,7 @@ use super::state::{Disk, Move, ROUNDS_PER_TIMEOUT, START_TIMEOUTS, State};
 use super::watch::{log_of, look, no_write_for};
 use super::{Directory, DiskSet};
 use crate::engines::Engines;
+use crate::engines::copies::Copies;
 use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
 use crate::runtime::{Runtime, lock};
 use chronik_config::Storage;
@@ -296,7 +297,7 @@ impl Engines {
         }
         let may_be_in_other_engine = |id: &LogId| {
             let may_be_absent = image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(image, topic));
-            may_be_absent || self.is_in_other_engine(*id)
+            may_be_absent || Copies::of(self, *id).is_in_other_engine()
         };
         let in_other_engines = BTreeSet::from_iter(found.keys().copied().filter(may_be_in_other_engine));
         let kept_by = {

@@ -16,13 +16,12 @@ use crate::engines::copies::Copies;
 use crate::engines::logs::{Found, unmarked};
 use crate::engines::paired_log::{NamedLog, PairedLog};
 use crate::engines::pairing::{Pairing, in_words};
-use crate::engines::{Engines, LogError, mark};
+use crate::engines::{LogError, mark};
 use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
 use chronik_core::copies::mark::Mark;
 use chronik_core::disks::Number;
-use chronik_core::ids::LogId;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, Wal, WalError};
 use std::time::Duration;
@@ -46,17 +45,15 @@ impl Copies<'_> {
             marked => marked.map(drop),
         }
     }
-}
 
-impl Engines {
     /// Lets the copy on another disk serve. The logs must be paired and equal. `limit` bounds the wait for the sync of the copy.
     pub(crate) async fn let_copy_take_over(
-        &self,
-        id: LogId,
+        self,
         (log, new, pairing): (&PairedLog, &NamedLog, &Pairing),
         (runtime, limit): (&Runtime, Duration),
     ) -> Result<(), String> {
-        let replica = lock(&self.replicas).get(&id).cloned().ok_or("the replica was deleted")?;
+        let Self { engines, id } = self;
+        let replica = lock(&engines.replicas).get(&id).cloned().ok_or("the replica was deleted")?;
         let _turn = replica.turn.lock().await;
         let first = log.serving();
         let (from, to) = first.place.disk().zip(new.place.disk()).ok_or("a log is not on a disk")?;
@@ -71,13 +68,13 @@ impl Engines {
             pairing.give_up_handover(why.clone());
             return Err(why);
         }
-        let swapped = match self.list_takeover(id, vec![to], Some(number)).await {
+        let swapped = match self.list_takeover(vec![to], Some(number)).await {
             Ok(()) if log.swap() => Ok(()),
             Ok(()) => Err(ended()),
             Err(why) => Err(with_causes(&why)),
         };
         if let Err(why) = swapped {
-            match self.list_takeover(id, vec![from, to], None).await {
+            match self.list_takeover(vec![from, to], None).await {
                 Ok(()) => pairing.give_up_handover(why.clone()),
                 // It is opened again when the list is written.
                 Err(failure) => log.retire(WalError::Failed(Cause::new(failure))),
@@ -85,49 +82,54 @@ impl Engines {
             return Err(why);
         }
         log.unpair();
-        self.leave_behind(id, &replica, &first.place);
-        if let Err(why) = self.end_takeover(id, &*new.log, number).await {
+        self.leave_behind(&replica, &first.place);
+        if let Err(why) = self.end_takeover(&*new.log, number).await {
             // No further move may begin with a serving log that is marked as a copy.
             let text = with_causes(&why);
             log.retire(WalError::Failed(Cause::new(why)));
             return Err(text);
         }
-        let _is_repeated = self.record_place(id).await;
+        let _is_repeated = self.record_place().await;
         Ok(())
     }
 
     /// Durable on return.
-    async fn list_takeover(&self, id: LogId, disks: Vec<Number>, number: Option<u64>) -> Result<(), LogError> {
-        if let Some(mut state) = self.disk_state() {
+    async fn list_takeover(self, disks: Vec<Number>, number: Option<u64>) -> Result<(), LogError> {
+        let Self { engines, id } = self;
+        if let Some(mut state) = engines.disk_state() {
             state.places.change_before_use(id, |entry| {
                 entry.disks = disks;
                 entry.takeover_mark = number;
             });
         }
-        self.record_place(id).await
+        self.record_place().await
     }
 
-    async fn end_takeover(&self, id: LogId, log: &dyn Wal, number: u64) -> Result<(), LogError> {
-        mark::put(Mark::Serves(number), log).await.map_err(|why| unmarked(id, why))?;
-        self.forget_takeover(id);
+    async fn end_takeover(self, log: &dyn Wal, number: u64) -> Result<(), LogError> {
+        mark::put(Mark::Serves(number), log).await.map_err(|why| unmarked(self.id, why))?;
+        self.forget_takeover();
         Ok(())
     }
 
-    fn forget_takeover(&self, id: LogId) {
-        if let Some(mut state) = self.disk_state() {
+    fn forget_takeover(self) {
+        let Self { engines, id } = self;
+        if let Some(mut state) = engines.disk_state() {
             state.places.change_before_use(id, |entry| entry.takeover_mark = None);
         }
     }
 
     /// Completes a takeover that was interrupted. `found` are the logs of a replica that is being opened.
-    pub(in crate::engines) async fn resume_takeover(&self, id: LogId, found: &mut [Found]) -> Result<(), LogError> {
-        let Some((disk, number)) = self.disk_state().and_then(|state| state.places.takeover(id)) else { return Ok(()) };
+    pub(in crate::engines) async fn resume_takeover(self, found: &mut [Found]) -> Result<(), LogError> {
+        let Self { engines, id } = self;
+        let Some((disk, number)) = engines.disk_state().and_then(|state| state.places.takeover(id)) else {
+            return Ok(());
+        };
         let Some(log) = found.iter_mut().find(|log| log.named.place == Place::Disk(disk)) else { return Ok(()) };
         if log.mark == Mark::Copy {
-            self.end_takeover(id, &*log.named.log, number).await?;
+            self.end_takeover(&*log.named.log, number).await?;
             log.mark = Mark::Serves(number);
         } else {
-            self.forget_takeover(id);
+            self.forget_takeover();
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use super::Wanted;
 use super::copying::Stopped;
 use super::task::{DELAY_MAX, Task};
+use crate::engines::copies::Copies;
 use crate::engines::disks::takeover::refuses_marks;
 use crate::engines::paired_log::{BetweenReplacements, NamedLog, PairedLog};
 use crate::engines::pairing::Pairing;
@@ -58,7 +59,7 @@ impl Task {
         mut between: BetweenReplacements<'_>,
     ) -> Result<(), Stopped> {
         let limit = (&self.all.runtime, DELAY_MAX);
-        let outcome = self.all.engines.let_copy_take_over(self.id, (log, second, pairing), limit).await;
+        let outcome = Copies::of(&self.all.engines, self.id).let_copy_take_over((log, second, pairing), limit).await;
         log.unpair();
         between.set_copy(None);
         outcome.map_err(Stopped::Failed)?;

@@ -170,7 +170,7 @@ impl Task {
         };
         self.begin(wanted, shadow);
         let place = match other_engine {
-            Some(engine) => Some(engines.place_for_log(engine, self.id).map_err(failed)?),
+            Some(engine) => Some(Copies::of(&engines, self.id).place_for_log(engine).map_err(failed)?),
             None => engines.move_target(self.id).filter(|target| *target != serving && shadow.is_none()),
         };
         self.changes_disk = place.is_some() && other_engine.is_none();
@@ -187,7 +187,7 @@ impl Task {
                 if !copies.listed().contains(target) {
                     self.check_room()?;
                 }
-                engines.open_copy_in(target, self.id, log, wanted.segment_bytes).await.map_err(failed)?
+                copies.open_copy_in(target, log, wanted.segment_bytes).await.map_err(failed)?
             }
             (None, Some(shadow)) => self.open_shadow(shadow, wanted.segment_bytes).await?,
             (None, None) => return Ok(()),
@@ -269,7 +269,8 @@ impl Task {
         if engines.stored(BUILT_IN).is_none_or(|it| it.survives != Survives::PowerLoss) {
             return Err(Stopped::Failed("this broker has no data directory".into()));
         }
-        let place = engines.place_for_log(BUILT_IN, self.id).map_err(|why| Stopped::Failed(with_causes(&why)))?;
+        let place =
+            Copies::of(engines, self.id).place_for_log(BUILT_IN).map_err(|why| Stopped::Failed(with_causes(&why)))?;
         self.target = Some(place.clone());
         let needed = log.state().bytes.saturating_add(self.all.free_bytes_min.load(Ordering::Relaxed));
         if let Some((_, free)) = engines.device_of(&place).filter(|(_, free)| *free < needed) {
@@ -279,7 +280,7 @@ impl Task {
                 "it needs {needed} free bytes in {disk}, which has {free}: make room"
             )));
         }
-        let copy = engines.open_copy_in(&place, self.id, log, wanted.segment_bytes).await;
+        let copy = Copies::of(engines, self.id).open_copy_in(&place, log, wanted.segment_bytes).await;
         self.fill(wanted, log, copy.map_err(|why| Stopped::Failed(with_causes(&why)))?).await
     }
 

@@ -49,12 +49,8 @@ impl Pair {
         self.best_log(log, None, |it| !it.has_damaged_files && !it.may_have_spares)
     }
 
-    fn on_any_log(&self, log: LogId) -> BTreeSet<Number> {
-        self.logs_at_hand(log, None).into_iter().flat_map(|(_, batches)| batches).collect()
-    }
-
-    /// A repair of a compacted log takes a batch from a spare only if compaction has not changed it since.
-    fn usable_for_repair(&self, log: LogId) -> BTreeSet<Number> {
+    /// A spare that has missed a compaction may neither repair nor serve, because it would bring back deleted keys.
+    fn in_usable_logs(&self, log: LogId) -> BTreeSet<Number> {
         let is_usable = |node: &NodeId| log == self.logs[0] || !self.machine(*node, |it| it.may_have_spares);
         self.logs_at_hand(log, None).into_iter().filter(|(node, _)| is_usable(node)).flat_map(|(_, it)| it).collect()
     }
@@ -139,7 +135,7 @@ impl Pair {
             }
             Remedy::ForgetDisk { node, gives_up, .. } => self.give_up_disk(*node, *gives_up, true).await,
             Remedy::GiveUp { topic, ignores_offline_disks } => {
-                self.name(self.may_be_lost(|name| name == topic, |log| self.usable_for_repair(log)));
+                self.name(self.may_be_lost(|name| name == topic, |log| self.in_usable_logs(log)));
                 self.print_loss(None, Order::GiveUpDamage { topic: topic.clone() }).await;
                 for node in NODES {
                     let topic = topic.clone();
@@ -160,7 +156,7 @@ impl Pair {
                 "remedy: unclean election"
             }
             Remedy::ServeCopy { node, topics } => {
-                self.name(self.may_be_lost(|name| topics.contains(name), |log| self.on_any_log(log)));
+                self.name(self.may_be_lost(|name| topics.contains(name), |log| self.in_usable_logs(log)));
                 self.run.stop(*node).await?;
                 lock(&self.run.drives).serve_copies.entry(*node).or_default().extend(topics.iter().cloned());
                 self.start_with_loss(*node).await;

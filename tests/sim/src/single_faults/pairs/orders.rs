@@ -81,7 +81,7 @@ impl Pair {
         let Some(node) = node.or(NODES.into_iter().find(|node| self.run.broker(*node).is_some())) else { return };
         let gives_up_damage = matches!(order, Order::GiveUpDamage { .. });
         let loss = self.operate_on(node, DescribeLoss { order }).await.unwrap_or_default();
-        self.note_printed(&loss, Number::MAX);
+        self.note_printed(&loss, Number::MAX, gives_up_damage);
     }
 
     /// Starts a node whose options accept a loss, and takes the inventory that it logs.
@@ -94,11 +94,11 @@ impl Pair {
             self.run.sleep(Duration::from_millis(50)).await;
         }
         let loss = self.run.broker(node).and_then(|broker| broker.partitions.logged_loss());
-        self.note_printed(&loss.unwrap_or_default(), last);
+        self.note_printed(&loss.unwrap_or_default(), last, false);
     }
 
     /// `last` is the last batch that was acknowledged before the order.
-    fn note_printed(&self, loss: &Loss, last: Number) {
+    fn note_printed(&self, loss: &Loss, last: Number, gives_up_damage: bool) {
         self.note(|| format!("the inventory has {loss:?}"));
         let ledger = &mut *self.ledger.borrow_mut();
         for (number, written) in ledger.acknowledged.range(..=last) {

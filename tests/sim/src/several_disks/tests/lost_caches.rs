@@ -19,7 +19,10 @@ impl Script {
         let change = [ResourceAlteration { resource, configs }];
         let node = self.simulation.controller().expect("all nodes run");
         self.simulation.decide(&node, move |image| controller::alter_configs(image, &change, SuperUsers::Any), drop);
-        self.until("the topic is not synced", || self.state(log).unsynced).await;
+        let is_unsynced =
+            |image: &Image| image.topic("unsynced").is_some_and(|it| it.partitions[0].is_unsynced(&it.config));
+        self.until("the topic is not synced", || self.simulation.image().is_some_and(|image| is_unsynced(&image)))
+            .await;
         let lacks_sync = || {
             let state = self.simulation.node(NODE)?.broker()?.partitions.get(log.topic, 0)?.log().state();
             Some(state.durable_end < state.end)

@@ -169,14 +169,24 @@ fn directories(config: &Config, marked: Option<Arc<[String]>>) -> Vec<Arc<dyn Di
     config.further_disks().into_iter().map(directory).collect()
 }
 
+fn has_metadata(config: &Config) -> bool {
+    config.node.data_dir.join(LOGS_DIRECTORY).join(METADATA_LOG.to_string()).exists()
+}
+
+/// How long a look before the start waits for a disk. No later step would notice the missing data directory of a single broker.
+fn look_limit(config: &Config) -> Duration {
+    if config.is_cluster() || has_metadata(config) {
+        short_limit(config)
+    } else {
+        config.storage.disk_timeout_ms.duration()
+    }
+}
+
 /// See [`past`].
 fn check_single(config: &Config, directories: &[Arc<dyn Directory>]) -> Result<(), Refused> {
     let data_dir = &config.node.data_dir;
-    let has_metadata = data_dir.join(LOGS_DIRECTORY).join(METADATA_LOG.to_string()).exists();
-    // No later step would notice a missing data directory.
-    let limit = if has_metadata { short_limit(config) } else { config.storage.disk_timeout_ms.duration() };
-    past::check_single(&NoteFiles(data_dir.clone()), NodeId(config.node.id), has_metadata, || {
-        let found = on_each(directories.to_vec(), limit, |directory| past::look(&*directory));
+    past::check_single(&NoteFiles(data_dir.clone()), NodeId(config.node.id), has_metadata(config), || {
+        let found = on_each(directories.to_vec(), look_limit(config), |directory| past::look(&*directory));
         directories.iter().map(|directory| directory.path().to_owned()).zip(found).collect()
     })
 }
@@ -216,10 +226,12 @@ pub(crate) fn have_logs(config: &Config) -> Result<bool, String> {
     }
 }
 
-/// Whether each disk answers a read soon. Otherwise [`examine`] may never return.
-pub(crate) fn all_answer(config: &Config) -> bool {
-    let found = on_each(directories(config, None), short_limit(config), |directory| past::look(&*directory));
-    found.iter().all(Option::is_some)
+/// Removes the disks from a configuration that do not answer a read in time. [`examine`] may never return with them.
+pub(crate) fn leave_out_hanging(config: &mut Config) {
+    let found = on_each(directories(config, None), look_limit(config), |directory| past::look(&*directory));
+    for (path, _) in config.further_disks().into_iter().zip(found).filter(|(_, found)| found.is_none()) {
+        config.storage.disks.0.retain(|other| *other != path);
+    }
 }
 
 /// What a start would find. It blocks, writes nothing and takes no lock. The error says why the start would be refused.

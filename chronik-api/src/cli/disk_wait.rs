@@ -1,6 +1,6 @@
 //! `chronik serve --wait-for-disks`: gives the system time to mount the disks of a node when the machine starts.
 
-use crate::assemble::disks::{all_answer, examine};
+use crate::assemble::disks::{examine, leave_out_hanging};
 use crate::config::Config;
 use chronik_core::disks::DiskState;
 use chronik_core::problems::Remedy;
@@ -10,24 +10,24 @@ use std::time::{Duration, Instant};
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Returns when no disk that the node has used is absent, including that of the data directory of a single broker, or after
-/// `limit`. A disk that hangs ends the wait. The start reports all faults of disks.
+/// `limit`. It does not wait for a disk that hangs. The start reports all faults of disks.
 pub(super) fn wait(config: &Config, limit: Duration) {
     if config.further_disks().is_empty() {
         return;
     }
-    let config = config.clone();
+    let mut config = config.clone();
     let began = Instant::now();
     let (is_looking, has_ended) = mpsc::channel::<()>();
     // A look at a failing disk may never return.
     let looking = std::thread::Builder::new().name("wait-for-disks".into()).spawn(move || {
         let _is_looking = is_looking;
-        let mut absent = first_absent(&config);
+        let mut absent = first_absent(&mut config);
         if let Some(path) = &absent {
             tracing::info!("the start waits up to {limit:?} for the disk {path}, which is not mounted");
         }
         while absent.is_some() && began.elapsed() + LOOK_EVERY < limit {
             std::thread::sleep(LOOK_EVERY);
-            absent = first_absent(&config);
+            absent = first_absent(&mut config);
         }
     });
     match looking {
@@ -37,10 +37,8 @@ pub(super) fn wait(config: &Config, limit: Duration) {
     }
 }
 
-fn first_absent(config: &Config) -> Option<String> {
-    if !all_answer(config) {
-        return None;
-    }
+fn first_absent(config: &mut Config) -> Option<String> {
+    leave_out_hanging(config);
     let absent = match examine(config) {
         Ok(disks) => disks.into_iter().find(|disk| disk.state == DiskState::Absent)?.path,
         Err(refused) if refused.remedies.contains(&Remedy::MountDataDirectory) => config.node.data_dir.clone(),

@@ -76,13 +76,20 @@ fn a_write_that_comes_after_the_replacement_does_not_reach_the_new_disk() {
 }
 
 #[test]
-fn a_start_does_not_wait_for_the_mount_of_a_disk_that_hangs() {
+fn a_start_waits_for_the_mount_of_an_absent_disk_and_not_for_a_disk_that_hangs() {
     let (mut nodes, disk) = with_disk();
+    let (late, unmounted) = (nodes.path(1, "late"), nodes.path(1, "unmounted"));
+    nodes.edit(1, "disks = [", &format!("disks = [{late:?}, "));
+    nodes.restart(1, &[]);
+    nodes.wait("both are online", || column(&nodes, "state") == json!(["online", "online"]));
     nodes.stop(1);
     put_pipe(&disk);
+    fs::rename(&late, &unmounted).expect("moved");
     nodes.start_without_bootstrap(1, &["--wait-for-disks", "1h"]);
+    nodes.wait_for_log(1, &format!("for the disk {}", late.display()));
+    fs::rename(&unmounted, &late).expect("moved");
     nodes.wait_until_ready(1);
-    assert_eq!(column(&nodes, "state"), json!(["failed"]));
+    assert_eq!(column(&nodes, "state"), json!(["online", "failed"]));
 }
 
 #[tokio::test]

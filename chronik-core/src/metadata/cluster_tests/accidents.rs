@@ -15,7 +15,7 @@ impl Cluster {
     }
 
     /// Without the checks of [`Cluster::carry_out`], which allow no loss of a replica.
-    fn apply(&mut self, records: &[Record]) {
+    pub(super) fn apply(&mut self, records: &[Record]) {
         let outcome =
             self.image.apply_entry(self.image.position().next, LeaderEpoch(1), records, &mut Delta::default());
         assert_eq!(outcome, Ok(Entry::Applied));

@@ -43,20 +43,21 @@ impl Engines {
         let round = lock(&disks.state).round;
         let timeout = round * ROUNDS_PER_TIMEOUT;
         let check = || async move {
-            disks.look(row).await.map_err(|why| why.to_string())?;
+            runtime.timeout(timeout, disks.look(row)).await.or(Err(STILL_HANGS))?.map_err(|why| why.to_string())?;
             lock(&disks.state).check_replacement(row, expected)
         };
         let _turn = match runtime.timeout(round, disks.turns[row].lock()).await {
             Ok(turn) => turn,
             Err(_) => {
                 // The job is given up only for another disk. On the same one, it could overwrite a later counter.
-                runtime.timeout(timeout, check()).await.or(Err(STILL_HANGS))??;
+                check().await?;
                 disks.jobs[row].given_up.notify_waiters();
                 runtime.timeout(timeout, disks.turns[row].lock()).await.or(Err(STILL_HANGS))?
             }
         };
         check().await?;
-        disks.add(row, runtime).await?;
+        // After the time limit, the disk may still get an identity. The list does not name that, so it is not used.
+        runtime.timeout(timeout, disks.add(row, runtime)).await.or(Err(STILL_HANGS))??;
         self.take_into_use(row, false, runtime).await;
         Ok(())
     }

@@ -376,7 +376,7 @@ fn the_other_eligible_log_must_reach_the_watermark_of_a_shortened_one() {
     for (end, is_clean) in [(100, true), (99, false)] {
         let (mut story, shortened) = with_offline_log(MIN_2);
         let (node, epoch) = story.cluster.at(1);
-        story.cluster.carry_out(note_shortened_logs(&story.cluster.image, node, epoch, &[shortened]));
+        story.cluster.apply(&note_shortened_logs(&story.cluster.image, node, epoch, &[shortened]).records);
         assert_eq!(story.state().leader, None);
         assert_eq!(story.answer(&[(2, 0, end)], 20), Some(2));
         assert_eq!(story.state().unclean_epoch.is_none(), is_clean, "{end}");

@@ -91,7 +91,7 @@ fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
     by("admin", "user create owner --new-password-file password").ok();
     by("admin", "acl add --principal owner --topic t --operation all").ok();
     let said = by("owner", "topic configure t unclean.leader.election.enable=true --dry-run").ok();
-    assert!(said.err.starts_with("Inventory: nothing was examined") && said.err.contains("Alter"), "{said:?}");
+    assert!(said.err.starts_with("Inventory: nothing was examined") && said.err.contains("ALTER"), "{said:?}");
 
     by("ops", "topic replicas --all 2").fails_with("may not describe have 2 partitions with fewer than 2 replicas");
     by("ops", "topic replicas --all 1").ok();

@@ -20,8 +20,10 @@ pub enum Order {
         path: String,
         is_replaced: bool,
     },
+    /// `found` has the partitions and offsets that the command knows to be damaged, also on nodes that are not examined.
     GiveUpDamage {
         topic: String,
+        found: Vec<(i32, Range<i64>)>,
     },
     /// Without a topic, for all that do not have their own setting.
     ElectUnclean {
@@ -69,7 +71,7 @@ impl Order {
                 let has_other = state.isr.iter().any(|other| *other != node);
                 state.replicas.contains(&node) && (!has_other || state.comparison.awaited.contains(&node))
             }
-            Self::GiveUpDamage { topic } => is_named(topic),
+            Self::GiveUpDamage { topic, .. } => is_named(topic),
             Self::ElectUnclean { topic: Some(name) } => is_named(name) && state.leader.is_none(),
             Self::ElectUnclean { topic: None } => {
                 let own = image.overrides(&ConfigResource::Topic(topic.name.to_string()));

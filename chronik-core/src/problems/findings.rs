@@ -52,6 +52,8 @@ pub enum Unrepaired {
     TooFewInSync(NodeId),
     #[error("No replica has a usable copy, and the disk {1} of node {0} is offline. It may have a spare log.")]
     DiskOffline(NodeId, String),
+    #[error("No replica has a usable copy, and node {0} cannot read or send a spare log that may have one.")]
+    SpareUnread(NodeId),
     #[error("No replica has a usable copy.")]
     NoCopy,
     #[error("The storage plug-in cannot serve this log, and no in-sync replica is wholly intact.")]
@@ -99,6 +101,11 @@ impl Unrepaired {
             }
             Self::DiskOffline(other, ref path) => vec![
                 Remedy::Mount { node: other, path: path.clone() },
+                put_back,
+                Remedy::GiveUp { topic: topic.to_owned(), ignores_offline_disks: true },
+            ],
+            Self::SpareUnread(_) => vec![
+                Remedy::inspect("Solve the other problems of that node."),
                 put_back,
                 Remedy::GiveUp { topic: topic.to_owned(), ignores_offline_disks: true },
             ],

@@ -63,8 +63,8 @@ pub struct Facts {
     pub has_other_replicas: bool,
     /// A replica that has not answered in this attempt.
     pub away: Option<NodeId>,
-    /// A disk of a replica's node that may have a spare, and cannot be read. `None` if the operator does not wait for it.
-    pub offline_disk: Option<(NodeId, String)>,
+    /// Why a spare may have been overlooked. `None` if the operator does not wait for it.
+    pub awaited_spare: Option<Unrepaired>,
     /// One of the other [`electable_out_of_sync`] replicas whose log is not offline.
     pub joining: Option<NodeId>,
     /// One of the other replicas that [`need_unclean_election`], whose log is not offline.
@@ -227,8 +227,8 @@ fn without_copy(facts: &Facts) -> Step {
         _ if facts.is_unreadable => Unrepaired::Unreadable,
         _ if facts.is_indispensable => Unrepaired::Indispensable,
         (_, Condition::Online) if facts.cannot_commit => Unrepaired::NotCommitted,
-        (_, Condition::Online) => match facts.offline_disk.clone() {
-            Some((node, path)) => Unrepaired::DiskOffline(node, path),
+        (_, Condition::Online) => match facts.awaited_spare.clone() {
+            Some(why) => why,
             None if facts.may_give_up => return Step::GiveUp,
             None => Unrepaired::NoCopy,
         },

@@ -171,7 +171,11 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     let mut nodes = check_all(&mut client, &args.client, args.topic.as_deref())?;
     // One after the other, so that later replicas can copy the result.
     if let Some(topic) = args.topic.as_ref().filter(|_| args.give_up) {
-        inventory(&mut client, Order::GiveUpDamage { topic: topic.clone() });
+        let mut found = Vec::new();
+        for log in nodes.iter().flat_map(|node| &node.left) {
+            found.extend(log.ranges().iter().map(|range| (log.partition, range.start.0..range.end.0)));
+        }
+        inventory(&mut client, Order::GiveUpDamage { topic: topic.clone(), found });
         for node in nodes.iter_mut().filter(|node| !node.left.is_empty()) {
             node.give_up(&mut client, topic, args)?;
         }

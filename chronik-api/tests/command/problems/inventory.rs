@@ -170,6 +170,7 @@ fn records_that_a_returned_disk_lacks_are_named_until_a_scrub() {
     let problem = nodes.shows(1, Kind::LogsFailed, "--serve-copy=missing");
     assert!(problem["what"].to_string().contains("missing-0"), "{problem}");
 
+    nodes.run("cluster scrub short --give-up --dry-run", "");
     nodes.restart(1, &["--serve-copy=missing"]);
     nodes.wait_for_log(1, "continues     an empty log on node 1");
     nodes.shows(OTHER, Kind::RecordsLost, "`chronik cluster scrub`");

@@ -15,6 +15,7 @@ use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::WalEngine;
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,12 +26,38 @@ const EXAMINE_WITHIN: Duration = Duration::from_secs(5);
 /// Replicas that are examined at a time. Each may open a few files.
 const EXAMINING_MAX: usize = 16;
 
+/// The result of [`folders`].
+type AllRemains = (Vec<Folder>, Vec<(Place, String)>);
+
+async fn add_remains(
+    holding: &mut Holding,
+    (engines, id): (&Engines, LogId),
+    (folders, failures): &AllRemains,
+    name: impl Fn(&Place) -> String,
+) {
+    for folder in folders {
+        if folder.name.log == id {
+            let extent = folder.describe(engines).await.ok().and_then(|it| Extent::of(&it.copy));
+            let place = format!("{}, folder {}", name(&folder.place), folder.name);
+            holding.copies.push(Examined::new(place, Kind::Remains, extent));
+        }
+    }
+    for (_, why) in failures {
+        holding.unexamined.push(Unexamined {
+            place: Some("remains".into()),
+            why: why.clone(),
+            ..Unexamined::default()
+        });
+    }
+}
+
 impl PartitionTable {
     /// In the order of `logs`.
     pub(crate) async fn holdings(&self, logs: &[LogId]) -> Vec<Holding> {
         let until = self.runtime().monotonic() + EXAMINE_WITHIN;
         let remains = self.runtime().timeout(EXAMINE_WITHIN / 2, folders(self.engines())).await;
-        let remains = &remains.map(|(folders, _)| folders).unwrap_or_default();
+        let late = || (Vec::new(), vec![(Place::of_engine(BUILT_IN), "a disk has not answered in time".to_owned())]);
+        let remains = &remains.unwrap_or_else(|_| late());
         let examine = |id| async move {
             let left = until.0.saturating_sub(self.runtime().monotonic().0);
             let holding = self.runtime().timeout(left, self.holding(id, remains)).await;
@@ -39,14 +66,10 @@ impl PartitionTable {
         stream::iter(logs.to_vec()).map(examine).buffered(EXAMINING_MAX).collect().await
     }
 
-    async fn holding(&self, id: LogId, remains: &[Folder]) -> Holding {
+    async fn holding(&self, id: LogId, remains: &AllRemains) -> Holding {
         let Some(facts) = self.spares.facts(id).await else { return Holding::default() };
         let mut holding = Holding::of(&facts, |place| self.name_of(place));
-        for folder in remains.iter().filter(|folder| folder.name.log == id) {
-            let extent = folder.describe(self.engines()).await.ok().and_then(|it| Extent::of(&it.copy));
-            let place = format!("{}, folder {}", self.name_of(&folder.place), folder.name);
-            holding.copies.push(Examined::new(place, Kind::Remains, extent));
-        }
+        add_remains(&mut holding, (self.engines(), id), remains, |place| self.name_of(place)).await;
         let replica = self.get(id.topic, id.partition);
         let high_watermark = replica.map_or(0, |replica| replica.stored_status().high_watermark.0);
         if let Some(serving) = holding.copies.iter_mut().find(|copy| copy.kind == Kind::Serving) {
@@ -119,6 +142,7 @@ pub async fn loss_of_recovery(
     let order = Order::Recover { node: node.0 };
     let mut inventory = Inventory::without_nodes(image, &order, "keep its disks, and run this command there");
     let disks = Vec::from_iter(disks.iter().map(|disk| (disk, Engines::only(BUILT_IN, disk.engine.clone()))));
+    let remains = join_all(disks.iter().map(|(_, engines)| folders(engines))).await;
     for (id, holdings) in &mut inventory.partitions {
         let mut facts = Facts::default();
         let mut unexamined = offline.to_vec();
@@ -141,6 +165,9 @@ pub async fn loss_of_recovery(
             why,
             ..Default::default()
         }));
+        for ((disk, engines), remains) in disks.iter().zip(&remains) {
+            add_remains(&mut holding, (engines, *id), remains, |_| disk.path.clone()).await;
+        }
         let storage = image.existing_or_kept(id.topic).map(|topic| topic.config.storage.as_str());
         if holdings.contains_key(&node) && storage.is_some_and(|name| ![BUILT_IN, "memory"].contains(&name)) {
             holding = Holding::unknown("its log is in a storage plug-in");

@@ -5,7 +5,7 @@ use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::copies::Kind;
 use chronik_core::copies::loss::{Continues, PartitionLoss};
-use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
+use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Wal, WalError};
@@ -50,10 +50,10 @@ impl PartitionTable {
         all.into_iter().filter_map(describe).collect()
     }
 
-    /// Ends the reports for a topic, or for all. That of a log which refuses the change stays.
-    pub(crate) async fn forget_lost_records(&self, topic: Option<TopicId>) {
+    /// Ends the reports. That of a log which refuses the change stays.
+    pub(crate) async fn forget_lost_records(&self) {
         let all = Vec::from_iter(lock(&self.totals().lost_records).keys().copied());
-        for id in all.into_iter().filter(|id| topic.is_none_or(|topic| topic == id.topic)) {
+        for id in all {
             let Some(log) = self.engines().paired_log(id) else { continue };
             if put(&*log, None).await.is_ok() {
                 lock(&self.totals().lost_records).remove(&id);

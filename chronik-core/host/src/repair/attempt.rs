@@ -211,7 +211,7 @@ impl<'a> Attempt<'a> {
             cannot_commit: is_uncommitted && has_too_few,
             has_other_replicas: !sources.nodes.is_empty(),
             away: sources.away.first().copied(),
-            offline_disk: self.awaited_disk(sources),
+            awaited_spare: self.awaited_spare(sources),
             joining,
             fallback,
             attempts: self.known.attempts,
@@ -219,8 +219,8 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    fn awaited_disk(&self, sources: &Sources<'_>) -> Option<(NodeId, String)> {
-        sources.offline_disk.clone().filter(|_| !self.known.ignores_offline_disks)
+    fn awaited_spare(&self, sources: &Sources<'_>) -> Option<Unrepaired> {
+        sources.awaited_spare.clone().filter(|_| !self.known.ignores_offline_disks)
     }
 
     /// Lets clients read the records below `end` from the object store. `None` if that has lost some.
@@ -335,7 +335,7 @@ impl<'a> Attempt<'a> {
             is_last_resort: false,
             away: Default::default(),
             without_spares: Default::default(),
-            offline_disk: None,
+            awaited_spare: None,
             log_start: Offset::ZERO,
         }
     }
@@ -458,8 +458,8 @@ impl<'a> Attempt<'a> {
             if let Some(node) = sources.away.first() {
                 return Ok(Some(Unrepaired::NodeAway(*node)));
             }
-            if let Some((node, path)) = self.awaited_disk(sources) {
-                return Ok(Some(Unrepaired::DiskOffline(node, path)));
+            if let Some(why) = self.awaited_spare(sources) {
+                return Ok(Some(why));
             }
             if replaces_ranges {
                 rewrite(sources, Some(partition), lost[0].start, &substitutes).await?;

@@ -120,14 +120,12 @@ impl Check<'_> {
                 Ok(()) | Err(_) => {}
             }
         }
-        if self.rate.is_none() {
-            table.forget_lost_records(self.topic).await;
-        }
         if self.topic.is_none() {
             *lock(&self.repairs.checked_at) = Some(self.repairs.runtime.wall());
             // The operator has followed the remedy.
             if self.rate.is_none() {
                 table.engines().forget_replaced_notes();
+                table.forget_lost_records().await;
             }
         }
         step

@@ -12,6 +12,7 @@ use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::payload::Payload;
+use chronik_core::problems::findings::Unrepaired;
 use chronik_core::repair::{last_resort, usable};
 use chronik_core::wal::repair::{Damage, Inspected, Remains};
 use chronik_core::wal::{Cause, WalError};
@@ -137,8 +138,8 @@ pub(super) struct Sources<'a> {
     pub away: BTreeSet<NodeId>,
     /// The nodes that have no spares, or have not answered for them. They are not asked for spares again.
     pub without_spares: BTreeSet<NodeId>,
-    /// A disk that may have a spare, and cannot be read. It is known once a range has had no copy.
-    pub offline_disk: Option<(NodeId, String)>,
+    /// Why a spare may have been overlooked. It is known once a range has had no copy.
+    pub awaited_spare: Option<Unrepaired>,
     /// The highest start of their logs.
     pub log_start: Offset,
 }
@@ -185,9 +186,13 @@ impl Sources<'_> {
         if answer.as_ref().is_none_or(|answer| answer.spares == 0) {
             self.without_spares.insert(node);
         }
-        self.away.extend(answer.is_none().then_some(node));
-        let SpareOffer { offer, spares, offline_disk } = answer?;
-        self.offline_disk = self.offline_disk.take().or(offline_disk.map(|path| (node, path)));
+        let Some(SpareOffer { offer, spares, offline_disk }) = answer else {
+            self.awaited_spare.get_or_insert(Unrepaired::SpareUnread(node));
+            return None;
+        };
+        if let Some(path) = offline_disk {
+            self.awaited_spare.get_or_insert(Unrepaired::DiskOffline(node, path));
+        }
         (number < spares).then_some(offer)
     }
 

@@ -178,7 +178,7 @@ impl Case<'_> {
             ..PartitionLoss::default()
         };
         match order {
-            Order::GiveUpDamage { .. } => self.add_damage(&mut loss),
+            Order::GiveUpDamage { found, .. } => self.add_damage(&mut loss, found),
             Order::AdoptStore { lacking } => {
                 // The leader uploads its local records again.
                 let local = leader.and_then(|node| self.log_of(node)?.extent);
@@ -203,23 +203,29 @@ impl Case<'_> {
         }
     }
 
+    /// Whether the order may take the serving log of this node away.
+    fn gives_up(&self, node: NodeId) -> bool {
+        match self.inventory.order {
+            Order::GiveUpDisk { node: own, .. } | Order::ReplaceNode { node: own } => node.0 == *own,
+            Order::ServeCopy { node: own, .. } => node.0 == *own,
+            _ => false,
+        }
+    }
+
     /// Whether the partition still waits for a replica that has all committed records.
     fn waits_for_complete(&self, after: &Image, state: &Partition) -> bool {
-        let is_given_up = |node: NodeId| match self.inventory.order {
-            Order::GiveUpDisk { node: own, .. } | Order::ReplaceNode { node: own } => node.0 == *own,
-            _ => false,
-        };
         let has_log = |node: NodeId| after.broker(node).is_some_and(|it| it.offline.binary_search(&self.log).is_err());
         let is_election = matches!(self.inventory.order, Order::ElectUnclean { .. } | Order::Restore { .. });
-        !is_election && state.elr.iter().any(|node| !is_given_up(*node) && self.is_complete(*node) && has_log(*node))
+        !is_election && state.elr.iter().any(|node| !self.gives_up(*node) && self.is_complete(*node) && has_log(*node))
     }
 
     /// Damaged records are lost, unless another log has them in a form that a repair accepts.
-    fn add_damage(&self, loss: &mut PartitionLoss) {
+    fn add_damage(&self, loss: &mut PartitionLoss, found: &[(i32, Range<i64>)]) {
         let is_all_known = self.holdings.values().all(|holding| holding.unexamined.is_empty());
         let serving = || self.holdings.values().filter_map(Holding::serving);
         let logs = || self.holdings.values().flat_map(|it| &it.copies).filter(|copy| copy.kind != Kind::Remains);
-        for range in serving().flat_map(|log| &log.damaged) {
+        let found = found.iter().filter(|(partition, _)| *partition == self.log.partition).map(|(_, range)| range);
+        for range in serving().flat_map(|log| &log.damaged).chain(found) {
             let may_have_some = |log: &Examined| {
                 let is_damaged = log.damaged.iter().any(|it| it.start <= range.start && range.end <= it.end);
                 !is_damaged && log.extent.is_some_and(|it| it.start < range.end && range.start < it.end)
@@ -236,7 +242,7 @@ impl Case<'_> {
         let is_whole = |it: &Extent| it.high_watermark <= it.end;
         let is_intact = match log {
             Some(log) => log.kind == Kind::Serving && log.extent.as_ref().is_some_and(is_whole),
-            None => matches!(loss.continues, Continues::Unexamined { .. }),
+            None => matches!(loss.continues, Continues::Unexamined { node } if !self.gives_up(NodeId(node))),
         };
         if is_intact && leader.is_some_and(|node| self.is_complete(node)) {
             return;

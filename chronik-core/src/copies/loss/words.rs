@@ -3,6 +3,9 @@
 use super::{Continues, Loss, OPEN, PartitionLoss};
 use crate::copies::Kind;
 use crate::copies::inventory::Extent;
+use crate::ids::NodeId;
+use crate::problems::words;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// So many partitions are shown with their copies, and so many more with one line each. The others are counted.
@@ -15,10 +18,8 @@ impl Loss {
     /// Their number does not depend on the number of partitions.
     pub fn lines(&self) -> Vec<String> {
         let harmed = Vec::from_iter(self.partitions.iter().filter(|it| !it.is_harmless()));
-        if harmed.is_empty() {
-            return vec!["Inventory: no partition loses records.".into()];
-        }
-        let mut lines = vec![format!("Inventory: {}.", total(&harmed))];
+        let summary = if harmed.is_empty() { "no partition loses records".into() } else { total(&harmed) };
+        let mut lines = vec![format!("Inventory: {summary}.")];
         let (detailed, rest) = harmed.split_at(harmed.len().min(DETAILED_MAX));
         let (brief, rest) = rest.split_at(rest.len().min(BRIEF_MAX));
         for partition in detailed {
@@ -30,6 +31,15 @@ impl Loss {
         lines.extend(brief.iter().map(|partition| partition.in_one_line()));
         if !rest.is_empty() {
             lines.push(format!("Not shown: {}.", total(rest)));
+        }
+        let others = self.partitions.iter().filter(|it| it.is_harmless()).flat_map(|it| &it.holdings);
+        let unexamined = others.filter(|(_, holding)| !holding.unexamined.is_empty());
+        let nodes = BTreeSet::from_iter(unexamined.map(|(node, _)| NodeId(*node)));
+        if !nodes.is_empty() {
+            lines.push(format!(
+                "Not all copies of the partitions without a loss were examined on {}.",
+                words::nodes(&nodes)
+            ));
         }
         lines
     }

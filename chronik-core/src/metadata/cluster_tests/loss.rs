@@ -132,7 +132,13 @@ fn a_stopped_replica_with_all_records_keeps_an_order_harmless() {
     assert!(cluster.losses(&give_up(), &[]).partitions.is_empty(), "node 2 leads");
     cluster.fence(&[2]);
     let holdings = [without_disk(None, logs(&[]))];
-    assert_eq!(cluster.losses(&give_up(), &holdings).lines(), ["Inventory: no partition loses records."]);
+    assert_eq!(
+        cluster.losses(&give_up(), &holdings).lines(),
+        [
+            "Inventory: no partition loses records.",
+            "Not all copies of the partitions without a loss were examined on nodes 1 and 2."
+        ]
+    );
     let unregistered = cluster.loss(&Order::Unregister { node: 2 }, &holdings);
     assert_eq!((&unregistered.continues, bounds(&unregistered.doubtful)), (&Continues::Undecided, vec![(0, OPEN)]));
 }
@@ -144,13 +150,21 @@ fn damage_is_lost_unless_another_log_may_have_it() {
     let mut holdings = [logs(&[(Serving, 100, 0)]), logs(&[(Serving, 100, 0)])];
     holdings[0].copies[0].damaged = vec![10..20, 50..60];
     holdings[1].copies[0].damaged.push(10..20);
-    let found = cluster.loss(&Order::GiveUpDamage { topic: "t0".into() }, &holdings);
+    let found = cluster.loss(&Order::GiveUpDamage { topic: "t0".into(), found: Vec::new() }, &holdings);
     assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![(10, 20)], vec![(50, 60)]));
     assert!(!found.reuses_offsets && !found.deleted_can_return);
 
     holdings[1].copies.extend(logs(&[(Spare, 30, 0)]).copies);
-    let found = cluster.loss(&Order::GiveUpDamage { topic: "t0".into() }, &holdings);
+    let found = cluster.loss(&Order::GiveUpDamage { topic: "t0".into(), found: Vec::new() }, &holdings);
     assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![], vec![(10, 20), (50, 60)]));
+}
+
+#[test]
+fn a_node_that_was_not_examined_hides_no_loss() {
+    let cluster = Cluster::after_failed_disk(&[1], &[], 0);
+    assert_eq!(bounds(&cluster.loss(&give_up(), &[]).doubtful), [(0, OPEN)]);
+    let order = Order::GiveUpDamage { topic: "t0".into(), found: vec![(0, 5..7), (1, 8..9)] };
+    assert_eq!(bounds(&cluster.loss(&order, &[]).doubtful), [(5, 7)]);
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn attempt(words: &[&str]) -> Vec<Step> {
             "stops-follower" => facts.stops_follower = true,
             "alone" => facts.has_other_replicas = false,
             "away" => facts.away = Some(AWAY),
-            "disk-offline" => facts.offline_disk = Some((AWAY, "/b".into())),
+            "disk-offline" => facts.awaited_spare = Some(DiskOffline(AWAY, "/b".into())),
             "uncommitted" => facts.cannot_commit = true,
             "joining" => facts.joining = Some(JOINING),
             "fallback" => facts.fallback = Some(JOINING),

@@ -136,7 +136,7 @@ impl Pair {
             Remedy::ForgetDisk { node, gives_up, .. } => self.give_up_disk(*node, *gives_up, true).await,
             Remedy::GiveUp { topic, ignores_offline_disks } => {
                 self.name(self.may_be_lost(|name| name == topic, |log| self.in_usable_logs(log)));
-                self.print_loss(None, Order::GiveUpDamage { topic: topic.clone() }).await;
+                self.print_loss(None, Order::GiveUpDamage { topic: topic.clone(), found: Vec::new() }).await;
                 for node in NODES {
                     let topic = topic.clone();
                     let request = match ignores_offline_disks {

@@ -48,6 +48,8 @@ pub struct Copy {
     is_resumed: bool,
     /// This run, with the unfinished ones before it, has copied it from its start.
     is_whole: bool,
+    /// What it had before it went back to fill a gap.
+    before_retry: Option<LogCopy>,
 }
 
 /// What a response has shown.
@@ -62,16 +64,28 @@ pub struct Taken {
     pub met_deletion: bool,
 }
 
+/// Whether a copy has any of these offsets outside its gaps.
+fn has_records(log: &LogCopy, offsets: Range<i64>) -> bool {
+    let mut first = offsets.start.max(log.start);
+    for gap in &log.missing {
+        if (gap.base..gap.end).contains(&first) {
+            first = gap.end;
+        }
+    }
+    first < offsets.end.min(log.end())
+}
+
 impl Copy {
     pub fn new(partition: &Led) -> Self {
         let (topic, topic_id) = (partition.topic.to_string(), partition.id.topic);
         let log = LogCopy { topic, topic_id, partition: partition.id.partition, ..LogCopy::default() };
-        Self { log, is_behind_since_earlier_run: false, is_resumed: false, is_whole: true }
+        Self { log, is_behind_since_earlier_run: false, is_resumed: false, is_whole: true, before_retry: None }
     }
 
     /// Continues the copy of an earlier run, as far as its files are there.
     pub fn continued(log: LogCopy, store: &Store, is_compacted: bool) -> Self {
-        let mut copy = Self { log, is_behind_since_earlier_run: true, is_resumed: false, is_whole: false };
+        let mut copy =
+            Self { log, is_behind_since_earlier_run: true, is_resumed: false, is_whole: false, before_retry: None };
         copy.keep_stored(store);
         let growth = copy.log.bytes().saturating_sub(copy.log.whole_bytes);
         if is_compacted && growth > copy.log.whole_bytes.max(COMPACTED_GROWTH_MIN) {
@@ -82,7 +96,8 @@ impl Copy {
 
     /// Continues the copy of an unfinished first run, as far as its files are there.
     pub fn resumed(log: LogCopy, store: &Store) -> Self {
-        let mut copy = Self { log, is_behind_since_earlier_run: false, is_resumed: true, is_whole: true };
+        let mut copy =
+            Self { log, is_behind_since_earlier_run: false, is_resumed: true, is_whole: true, before_retry: None };
         copy.keep_stored(store);
         copy
     }
@@ -115,6 +130,12 @@ impl Copy {
         });
     }
 
+    /// Goes back to missing records that the leader has again.
+    pub fn retry_from(&mut self, offset: i64) {
+        self.before_retry.get_or_insert_with(|| self.log.clone());
+        self.keep_while(|part| part.end <= offset);
+    }
+
     fn begin_again(&mut self, start: i64) {
         self.keep_while(|_| false);
         (self.log.start, self.is_behind_since_earlier_run, self.is_whole) = (start, false, true);
@@ -136,8 +157,14 @@ impl Copy {
         self.log.parts.last().filter(is_known).map_or(-1, |part| part.last_epoch)
     }
 
-    /// Continues after records that the leader has lost. They begin at the end of the copy.
+    /// Continues after records that the leader has lost. They begin at the end of the copy. If the copy had some of them before
+    /// [`Copy::retry_from`], it returns to that content, with its gaps.
     pub fn skip(&mut self, missing: Missing, files: &mut Files<'_>) -> Result<(), BackupError> {
+        if let Some(before) = self.before_retry.take_if(|before| has_records(before, missing.base..missing.end)) {
+            let start = std::mem::replace(&mut self.log, before).start;
+            self.set_start(start);
+            return Ok(());
+        }
         let epoch = LeaderEpoch(self.log.parts.last().map_or(0, |part| part.last_epoch));
         let fillers = fillers(Offset(missing.base), Offset(missing.end), epoch);
         let fillers = fillers.map_err(|why| BackupError::Refused(format!("topic {}: {why}", self.log.topic)))?;
@@ -169,6 +196,7 @@ impl Copy {
         check(data.error_code, None, || format!("reading {led}"))?;
         let common = data.diverging_epoch;
         if common.end_offset >= 0 {
+            self.before_retry = None;
             self.keep_while(|part| part.end <= common.end_offset && part.last_epoch <= common.epoch);
             return Ok(Taken { has_changed: self.log.end() != from, ..Taken::default() });
         }

@@ -303,7 +303,7 @@ impl Run<'_> {
                     from = missing.end;
                 }
                 if from < end {
-                    copy.keep_while(|part| part.end <= from);
+                    copy.retry_from(from);
                     break;
                 }
             }

@@ -185,7 +185,14 @@ impl Medium for Directory {
         }
         // An earlier release may have left anything there.
         let bytes = read_if_there(&self.root.join(UNFINISHED))?.unwrap_or_default();
-        Ok(Manifest::decode(&bytes).ok().filter(|manifest| manifest.is_unfinished))
+        let unfinished = Manifest::decode(&bytes).ok().filter(|manifest| manifest.is_unfinished);
+        // A new first run would delete the files of all states.
+        if unfinished.is_none() && !names(&self.root.join(STATES))?.is_empty() {
+            let why =
+                format!("it is missing. Put it back, or create a backup in a new directory.\n  {TO_EARLIER_STATE}");
+            return Err(BackupError::damaged(&path, why));
+        }
+        Ok(unfinished)
     }
 
     fn length(&self, name: Name) -> io::Result<Option<u64>> {

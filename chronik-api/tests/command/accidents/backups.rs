@@ -171,6 +171,8 @@ fn the_previous_state_replaces_a_damaged_manifest_after_files_were_joined() {
     );
     assert_eq!(run(4), 2, "the next state needs only the joined file");
 
+    fs::remove_file(site.path("copy/manifest")).expect("removed");
+    site.refused("backup create copy", "it is missing. Put it back");
     fs::write(site.path("copy/manifest"), &manifest(&site)[..100]).expect("damaged");
     site.refused("backup verify copy", "of `states` that has the highest number");
     let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
@@ -264,6 +266,14 @@ fn lost_objects_are_named_and_all_other_records_are_kept() {
     assert_eq!((values(&restored, T), values(&restored, ("plain", 0))), (vec![1, 3, 4, 6], vec![0]));
 
     contents.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("put back"));
+    // The backup has the last copy of offset 4, so it cannot fill its gaps yet.
+    let fifth = fs::read(&objects[4]).expect("read");
+    site.kill(1);
+    fs::remove_file(&objects[4]).expect("removed");
+    site.start(&[1], &[]);
+    let said = site.refused("backup create backup --timeout 60", "lacks records that the object store has lost");
+    assert!(said.contains("offsets 5 to 5") && !said.contains("offsets 4 to"), "{said}");
+    fs::write(&objects[4], fifth).expect("put back");
     site.admin("backup create backup");
     site.run("backup verify backup");
     site.restore_backup("backup");

@@ -36,8 +36,8 @@ pub struct Replica {
     pub is_eligible: bool,
     /// An election may still choose it.
     pub is_counted_on: bool,
-    /// The partition has no leader, and this was the last one.
-    pub was_last_leader: bool,
+    /// All replicas would take part in an unclean election, and this one is not preferred.
+    pub is_among_all: bool,
     /// The feature level allows [`Step::Offer`].
     pub may_offer: bool,
     /// Each other replica is offline on a node that runs, or its node was unregistered.
@@ -69,7 +69,9 @@ impl Replica {
             is_in_sync: state.isr.contains(&node),
             is_eligible: state.elr.contains(&node),
             is_counted_on: state.depends_on(node),
-            was_last_leader: state.last_known_leader == Some(node),
+            is_among_all: state.last_known_elr.contains(&node)
+                && state.last_known_leader != Some(node)
+                && state.replicas.iter().all(|other| state.depends_on(*other) || state.adding.contains(other)),
             may_offer: image.feature_level(RELEASE) >= RELEASE_0_5,
             are_others_offline: state.replicas.iter().all(|other| *other == node || is_offline(*other)),
             is_awaited: state.comparison.awaited.contains(&node),
@@ -172,7 +174,7 @@ pub enum Step {
     Serve,
     /// Let the controller stop counting on the replica, unless the partition has left this epoch.
     Leave(LeaderEpoch),
-    /// Like [`Self::Leave`], but the election waits for the spare that is promoted next.
+    /// Like [`Self::Leave`], but the election compares all logs, and waits for the spare that is promoted next.
     Offer(LeaderEpoch),
     /// Continue with only these disks, which have no spare. The logs on others become former ones.
     Refill(Vec<Number>),
@@ -298,9 +300,7 @@ fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, targ
 fn before_election(facts: &Facts, target: Option<Number>) -> Step {
     let replica = &facts.replica;
     match facts.promotion() {
-        Some(_) if replica.may_offer && (replica.is_eligible || replica.was_last_leader) => {
-            Step::Offer(replica.leader_epoch)
-        }
+        Some(_) if replica.may_offer && !replica.is_among_all => Step::Offer(replica.leader_epoch),
         Some(step) if replica.may_offer || !replica.is_counted_on => step,
         _ if replica.is_counted_on => Step::Leave(replica.leader_epoch),
         _ if !replica.are_others_offline || facts.is_in_other_engine() => Step::Wait(Wait::NoLeader),

@@ -180,6 +180,7 @@ impl World {
                 is_eligible: node.is_eligible,
                 is_counted_on: node.is_in_sync || node.is_eligible || node.is_fallback,
                 may_offer: true,
+                is_among_all: node.is_fallback && self.nodes.iter().all(|it| it.is_fallback || it.is_eligible),
                 are_others_offline: !self.nodes[1 - index].works(),
                 compacts: self.deleted.is_some(),
                 has_uploads: self.store.is_some(),

@@ -60,18 +60,18 @@ fn give_up_disk(draft: &mut Draft, node: NodeId, candidates: &Candidates) {
     draft.set_state(node, |broker| broker.offline.extend(&on_disk));
     let others = Vec::from_iter(draft.image().brokers().keys().copied().filter(|other| *other != node));
     promote(draft, &others, candidates);
+    let may_offer = draft.image().feature_level(RELEASE) >= RELEASE_0_5;
+    let mut offered = Vec::new();
     let mut counted_on = Vec::new();
     for log in on_disk {
-        let state = draft.image().partition(log.topic, log.partition).filter(|state| state.depends_on(node));
-        counted_on.extend(state.map(|state| (log, state.leader_epoch)));
+        let Some(state) = draft.image().partition(log.topic, log.partition) else { continue };
+        if may_offer && state.leader.is_none() && candidates[&log].contains_key(&node) {
+            offered.push((log, state.leader_epoch));
+        } else if state.depends_on(node) {
+            counted_on.push((log, state.leader_epoch));
+        }
     }
-    let may_offer = draft.image().feature_level(RELEASE) >= RELEASE_0_5;
-    let has_no_leader =
-        |log: &LogId| draft.image().partition(log.topic, log.partition).is_some_and(|it| it.leader.is_none());
-    let (offered, others): (Vec<_>, Vec<_>) = counted_on
-        .into_iter()
-        .partition(|(log, _)| may_offer && has_no_leader(log) && candidates[log].contains_key(&node));
-    give_up_logs(draft.image(), node, &others).records.into_iter().for_each(|record| draft.push(record));
+    give_up_logs(draft.image(), node, &counted_on).records.into_iter().for_each(|record| draft.push(record));
     offer_spares(draft.image(), node, &offered).records.into_iter().for_each(|record| draft.push(record));
     promote(draft, &[node], candidates);
 }

@@ -51,7 +51,7 @@ pub(super) enum Lead<'a> {
     To(NodeId),
     /// Elect any available replica if there is no other.
     AnyReplica,
-    /// The node of the [`Loss`] has a spare log, which is a candidate of an unclean election.
+    /// The node of the [`Loss`] has a spare log. It and all other logs are the candidates of an unclean election.
     WithSpare,
     /// Complete a comparison with the answers of these candidates.
     Best(&'a BTreeMap<NodeId, LogEnd>),
@@ -169,7 +169,7 @@ pub(super) fn next_state(
     let mut fallbacks = was.last_known_elr.clone();
     fallbacks.retain(|node| is.replicas.contains(node) && has_log(node));
     let with_spare = loss.filter(|_| lead == Lead::WithSpare).map(|loss| loss.node);
-    if (with_spare.is_some() || last_leader.is_none() && eligible.is_empty()) && fallbacks.is_empty() {
+    if with_spare.is_some() || last_leader.is_none() && eligible.is_empty() && fallbacks.is_empty() {
         let others = is.replicas.iter().copied().filter(is_older);
         fallbacks.extend(others.filter(|_| loss.is_some()));
     }

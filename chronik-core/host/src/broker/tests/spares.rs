@@ -173,9 +173,11 @@ async fn the_copy_of_a_cancelled_move_stays_if_the_serving_log_has_unread_damage
 
 #[tokio::test]
 async fn the_copy_of_a_move_is_not_truncated_if_an_only_copy_has_lost_its_end() {
-    let (cluster, node) = running(&[1]).await;
+    let (mut cluster, node) = running(&[1]).await;
     copy_to_b(&node, 2).await;
     node.disks.move_to(LOG, &cluster.path("b")).expect("ordered");
+    node.stop().await;
+    let node = cluster.start_on(BOTH).await;
     node.until("it has moved", |node| node.disk("b").replicas.contains(&LOG)).await;
     assert_eq!(node.end(), Some(Offset(1)));
     assert!(cluster.has("b/logs", ".damaged"));

@@ -398,6 +398,9 @@ impl Engines {
         drop(guard);
         if is_rebuilt {
             self.report_damaged_note(DISKS);
+            tracing::warn!(
+                "without its list, the node cannot recognise a former log: such a log can bring back deleted keys"
+            );
         }
         Ok(is_rebuilt)
     }

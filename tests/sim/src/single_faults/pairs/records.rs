@@ -244,7 +244,8 @@ impl Pair {
 
     /// A serving log that has missed a tombstone keeps its key, as in Kafka, and other replicas can copy it from there.
     fn check_keys(&self, returned: &BTreeMap<NodeId, BTreeSet<Number>>) -> Result<(), Violation> {
-        let without_spares = returned.iter().filter(|(node, _)| !self.machine(**node, |it| it.may_have_spares));
+        let without_spares =
+            returned.iter().filter(|(node, _)| !self.machine(**node, |it| it.may_have_spares && !it.has_lost_list));
         let of_serving_logs = BTreeSet::from_iter(without_spares.flat_map(|(_, keys)| keys).copied());
         for (node, keys) in returned {
             if !keys.is_subset(&of_serving_logs) && !self.ledger.borrow().is_warned {

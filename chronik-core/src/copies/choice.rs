@@ -40,8 +40,8 @@ pub struct Replica {
     pub is_among_all: bool,
     /// The feature level allows [`Step::Offer`].
     pub may_offer: bool,
-    /// Each other replica is offline on a node that runs, or its node was unregistered.
-    pub are_others_offline: bool,
+    /// The partition counts on no replica any more. Each other one is offline on a node that runs, or was unregistered.
+    pub are_all_given_up: bool,
     /// It may have records that its leader lacks.
     pub is_awaited: bool,
     /// Its topic is deleted and can be restored, so it cannot catch up.
@@ -73,7 +73,10 @@ impl Replica {
                 && state.last_known_leader != Some(node)
                 && state.replicas.iter().all(|other| state.depends_on(*other) || state.adding.contains(other)),
             may_offer: image.feature_level(RELEASE) >= RELEASE_0_5,
-            are_others_offline: state.replicas.iter().all(|other| *other == node || is_offline(*other)),
+            are_all_given_up: state
+                .replicas
+                .iter()
+                .all(|it| !state.depends_on(*it) && (*it == node || is_offline(*it))),
             is_awaited: state.comparison.awaited.contains(&node),
             is_kept: image.kept_topic(log.topic).is_some(),
             is_registry: image.schemas_log() == Some(log),
@@ -303,8 +306,8 @@ fn before_election(facts: &Facts, target: Option<Number>) -> Step {
         Some(_) if replica.may_offer && !replica.is_among_all => Step::Offer(replica.leader_epoch),
         Some(step) if replica.may_offer || !replica.is_counted_on => step,
         _ if replica.is_counted_on => Step::Leave(replica.leader_epoch),
-        _ if !replica.are_others_offline || facts.is_in_other_engine() => Step::Wait(Wait::NoLeader),
-        // If all other replicas are given up too, the partition continues with this empty log.
+        _ if !replica.are_all_given_up || facts.is_in_other_engine() => Step::Wait(Wait::NoLeader),
+        // The partition continues with an empty log.
         _ => match target {
             Some(disk) if facts.spares().any(|copy| copy.place == Place::Disk(disk)) => {
                 Step::SetAside(Place::Disk(disk))

@@ -131,7 +131,12 @@ impl Copies<'_> {
         }
         state.moves.remove(&id);
         let former_bytes = state.places.bytes(id);
-        state.refills.insert(id, former_bytes);
+        // A promoted log fetches nothing, and a demoted one may return to a disk that was given up.
+        if why != Relocation::Promotion && disks.iter().all(|number| state.is_online(*number)) {
+            state.refills.insert(id, former_bytes);
+        } else {
+            state.refills.remove(&id);
+        }
         state.places.change_before_use(id, |entry| {
             entry.disks.clone_from(&disks);
             entry.bytes = 0;

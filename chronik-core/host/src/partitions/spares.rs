@@ -9,6 +9,7 @@ use chronik_core::causes::with_causes;
 use chronik_core::copies::choice::{Facts, Replica, Step, Test, Tried, Wait, next_step};
 use chronik_core::copies::cover::{Covered, Uncovered};
 use chronik_core::copies::{Copy, Place};
+use chronik_core::disks::fitness::Lack;
 use chronik_core::ids::{LeaderEpoch, LogId};
 use chronik_core::time::Monotonic;
 use chronik_core::wal::EngineError;
@@ -78,7 +79,8 @@ impl Spares {
         let mut facts = Facts { replica: self.replica(id)?, works: logs.serving().is_some(), ..Facts::default() };
         if let Some(state) = self.engines.disk_state() {
             unexamined.retain(|(place, _)| place.disk().is_none_or(|number| state.is_online(number)));
-            facts.full.extend(state.disks.keys().copied().filter(|number| state.is_full(*number)).map(Place::Disk));
+            let full = state.disks.iter().filter(|(_, it)| it.room.is_full() || it.fitness.lack() == Some(Lack::Room));
+            facts.full.extend(full.map(|(number, _)| Place::Disk(*number)));
             facts.is_promoted = state.places.promoted_from(id).is_some();
             facts.replica.lossy_epoch = facts.replica.lossy_epoch.max(state.places.lossy_epoch(id));
         }
@@ -101,6 +103,13 @@ impl Spares {
             }
         }
         tried
+    }
+
+    /// Whether a test of one of the replica's spares has ended, and its result still counts.
+    pub(super) fn has_result(&self, id: LogId) -> bool {
+        let now = self.runtime.monotonic();
+        let is_result = |entry: &(Known, Monotonic)| matches!(entry.0, Known::Tested(..)) && counts(entry, now);
+        lock(&self.known).get(&id).is_some_and(|known| known.values().any(is_result))
     }
 
     fn note(&self, id: LogId, place: Place, known: Known, lasts: Duration) {

@@ -181,7 +181,7 @@ impl World {
                 is_counted_on: node.is_in_sync || node.is_eligible || node.is_fallback,
                 may_offer: true,
                 is_among_all: node.is_fallback && self.nodes.iter().all(|it| it.is_fallback || it.is_eligible),
-                are_others_offline: !self.nodes[1 - index].works(),
+                are_all_given_up: self.nodes.iter().all(|it| !it.works() && !it.is_eligible && !it.is_fallback),
                 compacts: self.deleted.is_some(),
                 has_uploads: self.store.is_some(),
                 ..Replica::default()
@@ -243,10 +243,10 @@ impl World {
     /// The controller stops counting on a replica's records. With `stays`, the replica is still a candidate.
     pub fn count_as_lost(&mut self, index: usize, stays: bool) {
         let [node, other] = self.nodes.get_disjoint_mut([index, 1 - index]).expect("two nodes");
-        node.is_eligible = false;
+        let was_eligible = std::mem::take(&mut node.is_eligible);
         if self.leader.is_none() {
             node.is_fallback = stays;
-            other.is_fallback = !other.is_eligible;
+            other.is_fallback |= !other.is_eligible && (stays || was_eligible);
         }
     }
 
@@ -257,7 +257,10 @@ impl World {
         if self.leader.is_some() || !has_eligible && self.nodes.iter().any(is_offered) {
             return;
         }
-        let may_lead = |node: &Node| node.works() && if has_eligible { node.is_eligible } else { node.is_fallback };
+        let has_fallback = self.nodes.iter().any(|node| node.is_fallback);
+        let may_lead = |node: &Node| {
+            node.works() && node.is_eligible == has_eligible && (has_eligible || node.is_fallback == has_fallback)
+        };
         let candidates = BOTH.into_iter().filter(|index| may_lead(&self.nodes[*index]));
         let Some(index) = candidates.max_by_key(|index| self.nodes[*index].log().map(|it| it.rank())) else { return };
         self.leader = Some(index);

@@ -101,6 +101,23 @@ fn another_replica_leads_when_the_last_eligible_one_is_given_up() {
 }
 
 #[test]
+fn an_empty_log_is_allowed_only_after_the_disks_of_all_replicas_were_given_up() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let log = cluster.one(&[1, 2, 3], MIN_2);
+    for node in [3, 2, 1] {
+        let verdict = Verdict { offline: vec![(cluster.at(node), vec![log])], ..Verdict::default() };
+        cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    }
+    let logs = [(log, cluster.state(log).leader_epoch)];
+    // A node repeats its request while the partition counts on it. The last one is late.
+    for (node, is_allowed) in [(1, false), (2, false), (1, false), (3, true), (3, true)] {
+        cluster.apply(&give_up_logs(&cluster.image, NodeId(node), &logs).records);
+        let replica = crate::copies::choice::Replica::of(&cluster.image, NodeId(1), log).expect("it exists");
+        assert_eq!(replica.are_all_given_up, is_allowed, "after node {node}");
+    }
+}
+
+#[test]
 fn the_election_waits_for_the_spare_of_a_replica_that_is_given_up() {
     let mut cluster = Cluster::with_undo(&[1, 2]);
     cluster.set_level(crate::metadata::features::RELEASE, 1, UpdateKind::Upgrade).expect("supported");

@@ -15,7 +15,7 @@ use crate::metadata::image::{Image, Partition};
 /// Counts the offline logs of `node` as lost, in the partitions that are still in these epochs. The loss of a leader begins a
 /// new epoch, so a request that has relied on that leader is ignored.
 pub(crate) fn give_up_logs(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
-    count_as_lost(image, node, logs, Lead::Keep)
+    count_as_lost(image, node, logs, Lead::WithoutSpare)
 }
 
 /// Like [`give_up_logs`], and the node takes part in the elections with its spare logs.

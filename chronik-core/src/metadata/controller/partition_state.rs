@@ -53,6 +53,8 @@ pub(super) enum Lead<'a> {
     AnyReplica,
     /// The node of the [`Loss`] has a spare log. It and all other logs are the candidates of an unclean election.
     WithSpare,
+    /// The node of the [`Loss`] has given its log up, and stays without one.
+    WithoutSpare,
     /// Complete a comparison with the answers of these candidates.
     Best(&'a BTreeMap<NodeId, LogEnd>),
 }
@@ -136,7 +138,7 @@ pub(super) fn next_state(
     let preferred = match lead {
         Lead::Prefer => config.leader_racks.preferred(image, &is).next(),
         Lead::To(wanted) => is.staying().find(|node| *node == wanted),
-        Lead::Keep | Lead::AnyReplica | Lead::WithSpare | Lead::Best(_) => None,
+        Lead::Keep | Lead::AnyReplica | Lead::WithSpare | Lead::WithoutSpare | Lead::Best(_) => None,
     };
     let preferred = preferred.filter(|node| is.isr.contains(node) && fit(node));
     let stays = was.leader.filter(|leader| is.isr.contains(leader));
@@ -169,7 +171,10 @@ pub(super) fn next_state(
     let mut fallbacks = was.last_known_elr.clone();
     fallbacks.retain(|node| is.replicas.contains(node) && has_log(node));
     let with_spare = loss.filter(|_| lead == Lead::WithSpare).map(|loss| loss.node);
-    if with_spare.is_some() || last_leader.is_none() && eligible.is_empty() && fallbacks.is_empty() {
+    let was_first = loss.is_some_and(|loss| was.elr.contains(&loss.node) || was.last_known_leader == Some(loss.node));
+    // Otherwise replicas that were given up would make each other fallbacks again and again.
+    let needs_fallbacks = fallbacks.is_empty() && (was_first || lead != Lead::WithoutSpare);
+    if with_spare.is_some() || last_leader.is_none() && eligible.is_empty() && needs_fallbacks {
         let others = is.replicas.iter().copied().filter(is_older);
         fallbacks.extend(others.filter(|_| loss.is_some()));
     }

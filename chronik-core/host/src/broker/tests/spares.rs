@@ -62,8 +62,10 @@ async fn a_promoted_former_log_stays_only_if_it_leads() {
         let fencing = controller::update_broker_states(&cluster.image, &Verdict { fence, ..Verdict::default() });
         let delta = cluster.apply(fencing.records);
         cluster.tell(&node.replicas, delta).await;
+        assert!(node.disks.without_leader(&cluster.path("b"), true, &cluster.image).is_empty(), "the disk is online");
         node.disks.promote(LOG, Offset::ZERO).await.expect("promoted");
         assert_eq!(node.end(), Some(Offset(1)));
+        assert!(node.replicas.partitions.engines().disk_state().is_some_and(|state| !state.refills.contains_key(&LOG)));
 
         cluster.set_state(&node, &[2, 1], &[leader]).await;
         node.disks.work().await;

@@ -113,7 +113,7 @@ pub(super) async fn replace(call: Call, ReplaceDisk { path, gives_up, dry_run }:
     let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
         if gives_up {
-            promotions::before_loss(&call.broker, &path).await;
+            promotions::before_loss(&call.broker, &path, true).await.map_err(invalid)?;
         }
         call.broker.disks.replace(&path, gives_up).await.map_err(invalid)?;
     }
@@ -124,7 +124,7 @@ pub(super) async fn forget(call: Call, ForgetDisk { path, gives_up, dry_run }: F
     let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
         if gives_up {
-            promotions::before_loss(&call.broker, &path).await;
+            promotions::before_loss(&call.broker, &path, false).await.map_err(invalid)?;
         }
         call.broker.disks.forget(&path, gives_up).await.map_err(invalid)?;
     }

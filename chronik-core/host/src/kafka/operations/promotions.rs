@@ -17,25 +17,31 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(7);
 const LOGS_MAX: usize = 1_000;
 
 pub(super) async fn promote(call: Call, PromoteLogs { logs, dry_run }: PromoteLogs) -> Outcome<Vec<Position>> {
-    let (disks, mut starts, mut outcome) = (&call.broker.disks, Vec::new(), Ok(()));
+    let disks = &call.broker.disks;
+    let mut starts = Vec::new();
     for asked in logs.iter().filter(|asked| call.broker.partitions.is_assigned(asked.log())) {
         starts.push(Position::new(asked.log(), disks.known_start(asked.log()).await));
-        if !dry_run && disks.are_several() {
-            outcome = outcome.and(disks.promote(asked.log(), Offset(asked.offset)).await);
+        if !dry_run
+            && disks.are_several()
+            && let Err(why) = disks.promote(asked.log(), Offset(asked.offset)).await
+        {
+            tracing::warn!("a spare log was not promoted, so the election does not see it: {why}");
         }
     }
     if !dry_run {
-        outcome.and(disks.record().await).map_err(invalid)?;
+        disks.record().await.map_err(invalid)?;
     }
     Ok(starts)
 }
 
-/// A node that does not answer takes part with its serving log, so that no wait blocks the operator.
-pub(super) async fn before_loss(broker: &Broker, path: &str) {
+/// A node that does not answer at all takes part with its serving log, so that no wait blocks the operator. It fails if a node is
+/// still promoting. Promotions stay, so each repetition advances.
+pub(super) async fn before_loss(broker: &Broker, path: &str, is_replaced: bool) -> Result<(), String> {
     if !broker.partitions.engines().has_release(RELEASE_0_5) {
-        return;
+        return Ok(());
     }
-    let by_node = broker.disks.without_leader(path, &broker.metadata.image());
+    let mut answering = BTreeSet::new();
+    let by_node = broker.disks.without_leader(path, is_replaced, &broker.metadata.image());
     let (peers, mut starts) = (broker.peers(), BTreeMap::<LogId, Offset>::new());
     for id in BTreeSet::from_iter(by_node.values().flatten().copied()) {
         starts.insert(id, broker.disks.known_start(id).await);
@@ -49,7 +55,13 @@ pub(super) async fn before_loss(broker: &Broker, path: &str) {
         }
         let answers = join_all(requests.iter().map(|(node, asked)| peers.operate(*node, asked, ANSWER_WITHIN))).await;
         for ((node, _), answer) in requests.iter().zip(answers) {
-            if answer.is_none() && !dry_run {
+            if answer.is_some() {
+                answering.insert(*node);
+            } else if !dry_run && answering.contains(node) {
+                return Err(format!(
+                    "node {node} is still promoting its spare logs. Nothing was given up: repeat the command"
+                ));
+            } else if !dry_run {
                 tracing::warn!(%node, "a node has not promoted its spare logs: the election may not see them");
             }
             for known in answer.unwrap_or_default() {
@@ -58,4 +70,5 @@ pub(super) async fn before_loss(broker: &Broker, path: &str) {
             }
         }
     }
+    Ok(())
 }

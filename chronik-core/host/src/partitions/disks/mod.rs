@@ -31,6 +31,9 @@ use tokio::sync::Notify;
 /// The longest pause while replicas move. The next ones begin only in a round.
 const BUSY_ROUND: Duration = Duration::from_millis(250);
 
+/// The longest pause at all. The result of a test for cover counts only for a minute.
+const ROUND_MAX: Duration = Duration::from_secs(20);
+
 /// The disks of a node.
 pub struct Disks {
     table: Arc<PartitionTable>,
@@ -98,7 +101,7 @@ impl Disks {
     /// Returns when [`Self::work`] is due again.
     pub(crate) async fn rest(&self) {
         let is_busy = self.engines().disk_state().is_some_and(|state| !state.moves.is_empty());
-        let pause = if is_busy { self.round.min(BUSY_ROUND) } else { self.round };
+        let pause = self.round.min(if is_busy { BUSY_ROUND } else { ROUND_MAX });
         let _is_due = self.table.runtime().timeout(pause, self.has_order.notified()).await;
     }
 }

@@ -107,9 +107,14 @@ impl Disks {
         }
     }
 
-    /// The replicas on a disk whose partitions have other replicas and no leader, with the nodes of those.
-    pub(crate) fn without_leader(&self, path: &str, image: &Image) -> BTreeMap<NodeId, Vec<LogId>> {
-        let on_disk = self.with_state(|state| Some(Vec::from_iter(state.places.on(state.find(path)?.1?))));
+    /// The replicas on a disk whose partitions have other replicas and no leader, with the nodes of those. There are none if
+    /// the disk cannot be given up: it is online, or `is_replaced` and `storage.disks` does not name it.
+    pub(crate) fn without_leader(&self, path: &str, is_replaced: bool, image: &Image) -> BTreeMap<NodeId, Vec<LogId>> {
+        let on_disk = self.with_state(|state| {
+            let (row, number) = state.find(path)?;
+            let number = number.filter(|number| !state.is_online(*number) && (row.is_some() || !is_replaced))?;
+            Some(Vec::from_iter(state.places.on(number)))
+        });
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         for id in on_disk.unwrap_or_default() {
             let state = image.partition(id.topic, id.partition).filter(|state| state.leader.is_none());
@@ -138,9 +143,13 @@ impl Disks {
         let mut counted_on = Vec::new();
         let mut offered = Vec::new();
         for id in due {
-            let running = self.with_state(|state| state.refills.len()) + counted_on.len() + offered.len();
-            if running >= REFILLS_MAX || offered.len() == OFFERS_MAX {
+            if counted_on.len() == REFILLS_MAX || offered.len() == OFFERS_MAX {
                 break;
+            }
+            // An election waits for no refill.
+            let has_leader = image.partition(id.topic, id.partition).is_some_and(|state| state.leader.is_some());
+            if has_leader && self.with_state(|state| state.refills.len()) + counted_on.len() >= REFILLS_MAX {
+                continue;
             }
             let Some(topic) = image.topic_by_id(id.topic) else { continue };
             let Some((disk, lost)) = self.with_state(|state| state.lost(id, self.node, image, &cordoned)) else {
@@ -171,8 +180,10 @@ impl Disks {
         });
         all.extend(former.iter().map(|(id, _)| *id));
         let last = *self.last_visited.lock().await;
-        let (earlier, later): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| *id <= last);
-        for id in later.into_iter().chain(earlier).take(VISITS_MAX) {
+        // Their results would expire before their turn.
+        let (tested, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| self.table.spares.has_result(*id));
+        let (earlier, later): (Vec<_>, Vec<_>) = others.into_iter().partition(|id| *id <= last);
+        for id in tested.into_iter().chain(later.into_iter().chain(earlier).take(VISITS_MAX)) {
             *self.last_visited.lock().await = id;
             let disks = Vec::from_iter(former.range((id, 0)..=(id, Number::MAX)).map(|(_, number)| *number));
             let Some(topic) = image.existing_or_kept(id.topic).filter(|_| image.replica_of(self.node, id).is_some())

@@ -2,6 +2,7 @@
 
 use crate::isolation::nodes::{Nodes, PROGRAM};
 use std::collections::BTreeSet;
+use std::fs;
 use std::process::Command;
 
 /// A command, whether it succeeds, and a part of its output. The rows run in this order.
@@ -22,6 +23,7 @@ const ROWS: &[(&str, bool, &str)] = &[
     ("disk forget {node} {disk}", true, "{disk} of node {node} is forgotten"),
     ("disk replace {node} {disk}", true, "{disk} of node {node} is replaced"),
     ("cluster health --can-stop {node} --wait 60s", true, "ode {node}"),
+    ("broker configure default.replication.factor=2", true, "all brokers"),
     ("cluster drain {node} --dry-run", true, "Node {node} has"),
     ("cluster drain {node} --check", false, "node {node}"),
     ("cluster unregister {node}", false, "node {node} votes"),
@@ -38,9 +40,16 @@ fn run(words: &str) -> (bool, String) {
 #[test]
 fn each_command_works_for_each_subject_at_each_bootstrap() {
     let mut nodes = Nodes::new(3);
-    nodes.configure("storage.disks = ['data', 'disk']\nstorage.disk_timeout_ms = 4000", None);
+    nodes.configure("", None);
+    let home = nodes.path(1, "..").canonicalize().expect("it exists");
+    let disk = |node: usize| home.join(format!("{node}/disk"));
+    for node in nodes.ids() {
+        let file = nodes.path(node, "chronik.toml");
+        let disks = [home.join(format!("{node}/data")), disk(node)];
+        let before = fs::read_to_string(&file).expect("it was written");
+        fs::write(file, format!("{before}storage.disks = {disks:?}\n")).expect("written");
+    }
     nodes.start_all();
-    let disk = |node| nodes.path(node, "").canonicalize().expect("it exists").join("disk");
     nodes.wait("all disks are online", || nodes.run("disk list", "").matches(" online ").count() == 6);
     for (node, bootstrap) in nodes.ids().flat_map(|node| nodes.ids().map(move |bootstrap| (node, bootstrap))) {
         let others = Vec::from_iter(nodes.ids().filter(|it| *it != node).map(|it| it.to_string())).join(", ");

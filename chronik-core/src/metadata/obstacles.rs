@@ -65,10 +65,16 @@ impl Obstacle {
         }
     }
 
-    /// Whether the broker has found it by a comparison with its peers. Release 0.2.0 refuses messages with these.
+    /// Whether the broker has found it by a comparison with its peers.
     #[doc(hidden)]
     pub fn is_from_comparison(self) -> bool {
-        self >= Self::Clock
+        (Self::Clock..=Self::ReadErrors).contains(&self)
+    }
+
+    /// Release 0.2.0 refuses messages with other obstacles.
+    #[doc(hidden)]
+    pub fn is_known_to_0_2(self) -> bool {
+        self < Self::Clock
     }
 
     /// Whether acknowledgements would wait for the broker, and its metadata may be late.

@@ -308,7 +308,7 @@ fn encoded(request: &Request, revision: u32) -> Bytes {
         }
         Request::Heartbeat(heartbeat) if revision < VITALS_SINCE => {
             let mut known = heartbeat.clone();
-            known.obstacles.retain(|obstacle, _| !obstacle.is_from_comparison());
+            known.obstacles.retain(|obstacle, _| obstacle.is_known_to_0_2());
             Request::Heartbeat(known).to_bytes()
         }
         request => request.to_bytes(),

@@ -99,6 +99,15 @@ fn a_node_does_not_count_if_it_knows_more_than_the_metadata() {
 }
 
 #[test]
+fn a_node_whose_disks_take_no_new_replicas_still_counts() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    cluster.one(&[1, 2, 3], MIN_2);
+    let brokers = BTreeMap::from([(NodeId(3), [(Obstacle::NoDisk, String::new())].into())]);
+    let obstacles = Obstacles { brokers, ..Obstacles::default() };
+    assert_eq!(cluster.reasons_with(&answers(&[1, 2, 3]), &obstacles, Some(1)), YES);
+}
+
+#[test]
 fn a_new_disk_counts_when_it_has_the_vote() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     cluster.fence(&[3]);

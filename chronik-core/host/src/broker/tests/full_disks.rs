@@ -113,3 +113,18 @@ async fn a_new_replica_avoids_a_disk_that_cannot_take_it() {
         }
     }
 }
+
+#[tokio::test]
+async fn one_failed_creation_does_not_send_a_replica_to_a_disk_without_inodes() {
+    let mut cluster = Cluster::new(&[2]);
+    let node = cluster.start_on(BOTH).await;
+    *lock(&node.mounts[1].own.free_inodes) = Some(100);
+    node.until("it is measured", |node| node.disk("a").total_bytes.is_some() && node.disk("b").lack.is_some()).await;
+    node.mounts[0].own.creations.store(true, Ordering::Relaxed);
+    let delta = cluster.reassign(&[2, 1]);
+    cluster.tell(&node.replicas, delta).await;
+    assert_eq!(node.end(), None);
+    node.mounts[0].own.creations.store(false, Ordering::Relaxed);
+    node.until("it is created", |node| node.end().is_some()).await;
+    assert_eq!((cluster.holders(LOG), node.disk("a").lack), (vec!["a"], None));
+}

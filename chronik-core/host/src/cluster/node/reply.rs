@@ -42,7 +42,7 @@ fn encoded(answer: &Answer, revision: u32) -> Bytes {
         }
         Answer::Heartbeat(answer) if revision < VITALS_SINCE => {
             let mut known = Obstacles::clone(&answer.obstacles);
-            known.brokers.values_mut().for_each(|all| all.retain(|obstacle, _| !obstacle.is_from_comparison()));
+            known.brokers.values_mut().for_each(|all| all.retain(|obstacle, _| obstacle.is_known_to_0_2()));
             known.brokers.retain(|_, all| !all.is_empty());
             Answer::Heartbeat(HeartbeatAnswer { obstacles: Arc::new(known), ..answer.clone() }).to_bytes()
         }

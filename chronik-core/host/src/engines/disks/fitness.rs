@@ -107,11 +107,11 @@ impl Engines {
     }
 
     /// Whether a creation that has failed in this place should be repeated at once on another disk.
-    pub(super) fn has_better_disk(&self, failed: &Place) -> bool {
+    pub(super) fn has_better_disk(&self, id: LogId, failed: &Place) -> bool {
+        let cordoned = self.cordoned();
         let Some((state, number)) = self.disk_state().zip(failed.disk()) else { return false };
-        let has_failed = |disk: &Disk| disk.fitness.failures() > 0;
-        state.disks.get(&number).is_some_and(has_failed)
-            && state.online().any(|disk| state.is_listed(disk.known.number) && !has_failed(disk))
+        let has_failed = |number| state.disks.get(&number).is_some_and(|disk| disk.fitness.failures() > 0);
+        has_failed(number) && state.disk_for_new_log(id, &cordoned).is_some_and(|next| !has_failed(next))
     }
 
     /// What the data directory of a node without further disks knows. `None` if new topics use another engine.

@@ -228,7 +228,7 @@ impl Copies<'_> {
             }
             // The log was never used, so the replica need not wait for this disk.
             self.leave_behind(&engines.replica(id), &place);
-            if !is_named || !engines.has_better_disk(&place) {
+            if !is_named || !engines.has_better_disk(id, &place) {
                 return created;
             }
         }

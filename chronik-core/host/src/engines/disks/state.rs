@@ -299,8 +299,9 @@ impl State {
             return Some(ordered);
         }
         let drawbacks = |number: Number| {
-            let failures = self.disks.get(&number).filter(|_| self.is_listed(number))?.fitness.failures();
-            Some((failures, !self.is_fit(number), self.is_draining(number), self.is_cordoned(number, cordoned)))
+            let disk = self.disks.get(&number).filter(|_| self.is_listed(number))?;
+            let is_unfit = disk.room.is_full() || disk.fitness.lasting_lack().is_some();
+            Some((is_unfit, disk.fitness.failures(), self.is_draining(number), self.is_cordoned(number, cordoned)))
         };
         let fewest = self.online().filter_map(|disk| drawbacks(disk.known.number)).min()?;
         place(&self.spaces(id.topic, |number| drawbacks(number) == Some(fewest)), 0, u64::MAX)

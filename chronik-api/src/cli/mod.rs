@@ -24,6 +24,7 @@ mod dev;
 mod disk_wait;
 mod dump;
 pub mod greeting;
+mod inventory;
 mod options_file;
 mod plugin;
 mod reload;
@@ -175,6 +176,9 @@ struct ServeArgs {
     /// an empty log for a missing one. The other records are lost
     #[arg(long, value_name = "TOPIC")]
     serve_copy: Vec<String>,
+    /// Only show what --replace, --serve-copy or --recover would lose on this stopped node, and exit
+    #[arg(long)]
+    dry_run: bool,
     /// Delete this log, which the broker keeps although the metadata does not name it, or its uncovered spare in a plug-in
     #[arg(long, value_name = "ID")]
     delete_log: Vec<String>,
@@ -236,6 +240,7 @@ impl Cli {
             "copy_ports",
             "development",
             "serve_copy",
+            "dry_run",
             "delete_log",
             "recover",
             "options_file",

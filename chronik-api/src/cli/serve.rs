@@ -25,6 +25,9 @@ use tokio::sync::oneshot;
 pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     let loaded = args.config.clone().load()?;
     let config = loaded.config.clone();
+    if args.dry_run {
+        return super::inventory::instead_of_start(&config, &args);
+    }
     let first_user = args.first_user.as_deref().map(verifier::read).transpose()?;
     let limit = LogLimit::default();
     logging::start(&config.log, &limit)?;

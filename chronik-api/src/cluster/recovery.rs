@@ -4,8 +4,6 @@ use super::certificates::NodeCertificates;
 use super::{ClusterError, METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::{self, LOGS_DIRECTORY, LinkSetupError, Purpose};
 use crate::config::{Config, Engine};
-use chronik_core::causes::with_causes;
-use chronik_core::copies::loss::Loss;
 use chronik_core::disks::DiskState;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::survivor::Holding;
@@ -15,7 +13,6 @@ use chronik_host::cluster::disk::{Disk, DiskError, NoReserve};
 use chronik_host::cluster::opening;
 use chronik_host::cluster::recovery::{RecoveryError, Remains};
 use chronik_host::engines::notes;
-use chronik_host::partitions::inventory::{StoppedDisk, loss_of_recovery};
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
 use chronik_link::Endpoint;
@@ -25,7 +22,6 @@ use chronik_link::link::Frame;
 use chronik_link::session::{Owner, Session};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Why a node's directory cannot be read or recovered.
@@ -57,8 +53,6 @@ pub struct StoppedNode<'a> {
     pub remains: Remains,
     /// The logs of the built-in engine, on all disks that are online.
     segment_logs: BTreeSet<LogId>,
-    /// The further disks among these, each with the logs that the node would serve there.
-    online_disks: Vec<(PathBuf, BTreeSet<LogId>)>,
     /// The paths of the other disks, each with the reason.
     pub(crate) offline_disks: Vec<(String, String)>,
 }
@@ -80,32 +74,14 @@ impl<'a> StoppedNode<'a> {
         let options = assemble::segment_options(config);
         let logs = assemble::segment_engine(config.node.data_dir.join(LOGS_DIRECTORY), options, Purpose::Trial);
         let mut segment_logs = BTreeSet::from_iter(logs.map_err(ClusterError::from)?.list().await?);
-        let (mut online_disks, mut offline_disks) = (Vec::new(), Vec::new());
+        let mut offline_disks = Vec::new();
         for further in assemble::disks::examine(config).map_err(|why| RecoverError::Disks(why.to_string()))? {
             if !further.is_new && !matches!(further.state, DiskState::Online | DiskState::Unused) {
                 offline_disks.push((further.path.display().to_string(), further.why));
             }
-            segment_logs.extend(&further.logs);
-            online_disks.extend((further.state == DiskState::Online).then_some((further.path, further.logs)));
+            segment_logs.extend(further.logs);
         }
-        Ok(Self { config, runtime, disk, remains, segment_logs, online_disks, offline_disks })
-    }
-
-    /// This node's part of the inventory. It changes nothing.
-    pub(crate) async fn loss(&self) -> Loss {
-        let (mut disks, mut unexamined) = (Vec::new(), self.offline_disks.clone());
-        let on_further = BTreeSet::from_iter(self.online_disks.iter().flat_map(|(_, logs)| logs).copied());
-        let data_dir = (self.config.node.data_dir.clone(), &self.segment_logs - &on_further);
-        for (path, listed) in [data_dir].into_iter().chain(self.online_disks.clone()) {
-            let options = assemble::segment_options(self.config);
-            let engine = assemble::segment_engine(path.join(LOGS_DIRECTORY), options, Purpose::Trial);
-            let path = path.display().to_string();
-            match engine {
-                Ok(engine) => disks.push(StoppedDisk { path, engine: Arc::new(engine), listed }),
-                Err(why) => unexamined.push((path, with_causes(&why))),
-            }
-        }
-        loss_of_recovery(&self.remains.image, NodeId(self.config.node.id), disks, &unexamined).await
+        Ok(Self { config, runtime, disk, remains, segment_logs, offline_disks })
     }
 
     /// What the node has of each partition of a topic. The logs of plug-ins are assumed to exist.

@@ -3,12 +3,12 @@
 use crate::assemble::Purpose;
 use crate::cli::backup::skipped_schema_ids;
 use crate::cli::broker_user::become_owner;
-use crate::cli::{ConfigArgs, runtime};
+use crate::cli::{ConfigArgs, inventory, runtime};
 use crate::cluster::recovery::{RecoverError, StoppedNode};
 use crate::config::Config;
-use chronik_commands::announce::print_loss;
 use chronik_commands::output::{Failure, Table, print_json};
 use chronik_core::causes::with_causes;
+use chronik_core::copies::inventory::Order;
 use chronik_core::metadata::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
 use chronik_core::metadata::schema_ids::{SCHEMA_IDS_SKIPPED, SCHEMA_IDS_SKIPPED_MAX};
 use chronik_core::metadata::survivor::Holding;
@@ -79,7 +79,7 @@ fn failed(config: &Config, why: &dyn Error) -> Failure {
 async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(), Failure> {
     let stopped = StoppedNode::open(config, Purpose::Trial).await.map_err(|why| failed(config, &why))?;
     let running = stopped.running_nodes().await.map_err(|why| failed(config, &why))?;
-    print_loss(&stopped.loss().await);
+    inventory::print(config, &stopped.remains.image, &Order::Recover { node: config.node.id }).await;
     let (image, node) = (&stopped.remains.image, config.node.id);
     let (directory, topics) = (Uuid(stopped.remains.directory_id), plan(&stopped));
     let running: Vec<i32> = running.iter().map(|node| node.0).collect();

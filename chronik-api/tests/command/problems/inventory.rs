@@ -171,7 +171,18 @@ fn records_that_a_returned_disk_lacks_are_named_until_a_scrub() {
     assert!(problem["what"].to_string().contains("missing-0"), "{problem}");
 
     nodes.run("cluster scrub short --give-up --dry-run", "");
-    nodes.restart(1, &["--serve-copy=missing"]);
+    nodes.stop(1);
+    let mut dry_run = Command::new(PROGRAM);
+    dry_run.current_dir(nodes.path(1, "")).args([
+        "serve",
+        "--config=chronik.toml",
+        "--serve-copy=missing",
+        "--dry-run",
+    ]);
+    let [_, errors] = outputs(dry_run);
+    assert!(errors.contains("missing-0\n  continues     an empty log on node 1\n") && !missing.exists(), "{errors}");
+    nodes.start_without_bootstrap(1, &["--serve-copy=missing"]);
+    nodes.wait_until_ready(1);
     nodes.wait_for_log(1, "continues     an empty log on node 1");
     nodes.shows(OTHER, Kind::RecordsLost, "`chronik cluster scrub`");
     nodes.ends(Kind::LogsFailed);

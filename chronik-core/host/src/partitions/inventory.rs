@@ -132,15 +132,14 @@ pub struct StoppedDisk {
     pub listed: BTreeSet<LogId>,
 }
 
-/// What `chronik cluster recover` loses. `offline` has the paths of the other disks, each with the reason.
-pub async fn loss_of_recovery(
+/// What an order for a node that does not run loses. `offline` has the paths of the other disks, each with the reason.
+pub async fn loss_of_stopped(
     image: &Image,
-    node: NodeId,
+    (node, order): (NodeId, &Order),
     disks: Vec<StoppedDisk>,
     offline: &[(String, String)],
 ) -> Loss {
-    let order = Order::Recover { node: node.0 };
-    let mut inventory = Inventory::without_nodes(image, &order, "keep its disks, and run this command there");
+    let mut inventory = Inventory::without_nodes(image, order, "keep its disks, and run this command there");
     let disks = Vec::from_iter(disks.iter().map(|disk| (disk, Engines::only(BUILT_IN, disk.engine.clone()))));
     let remains = join_all(disks.iter().map(|(_, engines)| folders(engines))).await;
     for (id, holdings) in &mut inventory.partitions {

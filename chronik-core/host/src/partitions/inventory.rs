@@ -110,9 +110,12 @@ impl PartitionTable {
         let logs = Vec::from_iter(inventory.partitions.keys().copied());
         inventory.add(node, &logs, self.holdings(&logs).await);
         let loss = loss(&inventory);
-        // A start looks at its logs again whenever the metadata has changed.
-        if lock(&self.totals().logged_loss).replace(loss.clone()).as_ref() != Some(&loss) {
+        // A start looks at its logs again whenever the metadata has changed, also after the order has taken effect.
+        let mut logged = lock(&self.totals().logged_loss);
+        let is_harmless = loss.partitions.iter().all(|partition| partition.is_harmless());
+        if logged.as_ref().is_none_or(|earlier| *earlier != loss && !is_harmless) {
             tracing::warn!("{}", loss.lines().join("\n"));
+            *logged = Some(loss);
         }
     }
 

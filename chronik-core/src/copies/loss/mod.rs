@@ -135,6 +135,8 @@ impl Case<'_> {
                 promotable().filter(|_| promotes).or(holding.serving())
             }
             Order::Unregister { node: own } if node.0 == *own => None,
+            // The controller does not count on the logs of a new data directory, even if further disks have kept them.
+            Order::ReplaceNode { node: own } if node.0 == *own && !self.state.is_only_copy(node) => None,
             Order::ServeCopy { .. } => {
                 let copies = holding.copies.iter().filter(|copy| copy.is_servable_copy);
                 holding.serving().or(copies.max_by_key(|copy| copy.extent.map(|it| it.end)))

@@ -168,6 +168,13 @@ fn a_node_that_was_not_examined_hides_no_loss() {
 }
 
 #[test]
+fn a_new_data_directory_gives_up_the_logs_on_further_disks() {
+    let cluster = Cluster::after_failed_disk(&[1, 2], &[], 0);
+    let found = cluster.loss(&Order::ReplaceNode { node: 1 }, &[logs(&[(Serving, 12, 0)])]);
+    assert_eq!(bounds(&found.doubtful), [(0, 12)]);
+}
+
+#[test]
 fn the_store_loses_only_what_the_leader_lacks() {
     let mut cluster = Cluster::of(&[1]);
     cluster.one(&[1], &[]);

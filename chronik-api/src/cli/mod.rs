@@ -179,7 +179,7 @@ struct ServeArgs {
     /// Only show what --replace, --serve-copy or --recover would lose on this stopped node, and exit
     #[arg(long)]
     dry_run: bool,
-    /// Delete this log, which the broker keeps although the metadata does not name it, or its uncovered spare in a plug-in
+    /// Delete this log, which the broker keeps although the metadata does not name it, or give up one that a plug-in cannot keep aside
     #[arg(long, value_name = "ID")]
     delete_log: Vec<String>,
     /// Before the start, wait at most this long for disks of storage.disks that are not mounted, like 30s. The broker then starts

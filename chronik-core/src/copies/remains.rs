@@ -2,7 +2,7 @@
 
 use super::Copy;
 use super::cover::{Basis, END};
-use crate::ids::{LogId, NodeId};
+use crate::ids::{LeaderEpoch, LogId, NodeId};
 use crate::metadata::Image;
 
 /// One folder of remains.
@@ -31,6 +31,8 @@ pub struct Local {
     pub works: bool,
     /// The disk of the remains is full, or the replica waits for a disk with room.
     pub lacks_room: bool,
+    /// The epoch in which an only copy has continued after its disk was given up.
+    pub lossy_epoch: Option<LeaderEpoch>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +64,7 @@ pub fn next_step(remains: &Remains, (node, log): (NodeId, LogId), image: &Image,
     };
     let basis = Basis {
         leader_epoch: state.leader_epoch,
-        lossy_epoch: state.unclean_epoch.max(state.uncompared.get(&node).copied()),
+        lossy_epoch: state.unclean_epoch.max(state.uncompared.get(&node).copied()).max(local.lossy_epoch),
         // Nothing shows whether an only copy has lost its end.
         is_complete: !state.is_only_copy(node),
         compacts: topic.config.cleanup_policy.compact,

@@ -86,7 +86,10 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
     }
     let mut remedies = vec![match why {
         Unusable::LacksEngine => Remedy::ConfigurePlugin { node },
-        Unusable::CannotSetAside => return vec![Remedy::MoveLogAway { node, log: first.log.to_string() }],
+        Unusable::CannotSetAside => {
+            let log = first.log.to_string();
+            return vec![Remedy::MoveLogAway { node, log: log.clone() }, Remedy::DeleteLog { node, log }];
+        }
         Unusable::Other => return vec![Remedy::inspect(Kind::LogsFailed.remedy())],
         _ => Remedy::PutFilesBack { node },
     }];

@@ -43,8 +43,8 @@ pub enum Salvage {
     KeepEnd,
 }
 
-/// Called with the path of the last segment before that loses bytes.
-type Keep<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
+/// Called with the path of the last segment and its size before that loses bytes. Returns whether it may.
+type Keep<'a> = &'a dyn Fn(&Path, u64) -> io::Result<bool>;
 
 /// Opening has found damage at `offset`. Returns whether anything was changed.
 pub fn salvage(disk: &dyn Disk, id: LogId, offset: Offset, how: Salvage, keep: Keep<'_>) -> io::Result<bool> {
@@ -122,8 +122,8 @@ impl Files<'_> {
         if remains == 0 && summary(*disk, &segment.file)?.is_some_and(|it| it.bytes == end.header) {
             return Ok(false);
         }
-        if !is_zeros(&*open, end.data..bytes)? {
-            keep(&segment.file.path())?;
+        if !is_zeros(&*open, end.data..bytes)? && !keep(&segment.file.path(), bytes)? {
+            return Ok(false);
         }
         self.keep_remains(&*open, &segment, remains.min(CUT_BYTES_MAX))?;
         if segment.is_empty() {

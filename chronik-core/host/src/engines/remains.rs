@@ -101,12 +101,15 @@ impl Copies<'_> {
     }
 
     /// Turns the log in this place into remains. A plug-in would replace what it has set aside before, and deletes that with
-    /// the replica. So it refuses an uncovered log.
+    /// the replica. So it refuses an uncovered log, unless the operator has given that up.
     pub(super) async fn keep(self, place: &Place, reason: Reason) -> Result<(), LogError> {
         let (engine, id) = (self.engines.engine(place)?, self.id);
         let Some(store) = engine.remains() else {
             return Ok(match reason {
                 Reason::Replaced => engine.set_aside(id).await,
+                Reason::Uncovered if self.engines.orders.delete_logs.contains(&id.to_string()) => {
+                    engine.set_aside(id).await
+                }
                 Reason::Uncovered if engine.list().await?.contains(&id) => Err(EngineError::CannotSetAside),
                 Reason::Uncovered => Err(EngineError::NotFound(id)),
             }?);

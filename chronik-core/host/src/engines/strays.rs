@@ -66,7 +66,7 @@ impl Engines {
         }
         for id in to_delete {
             tracing::warn!(
-                "--delete-log {id} has no effect, except on a spare in a plug-in: there is no such log, or a replica uses it"
+                "--delete-log {id} has no effect, except on a log that a plug-in cannot keep aside: there is no such log, or a replica uses it"
             );
         }
     }

@@ -14,7 +14,7 @@ use chronik_core::room::Room;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::remains::Name;
 use futures_util::future::BoxFuture;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -96,8 +96,10 @@ impl Task {
     fn step(&self, folder: &Folder, remains: &Remains) -> Step {
         let (table, id) = (&self.table, folder.name.log);
         let Some((node, image)) = table.engines().metadata() else { return Step::Wait };
+        let lossy_epoch = table.engines().disk_state().and_then(|state| state.places.lossy_epoch(id));
         let local = Local {
             works: table.get(id.topic, id.partition).is_some_and(|partition| !partition.is_offline()),
+            lossy_epoch,
             lacks_room: self.is_full(&folder.place) || table.engines().waits_for_disk(id),
         };
         next_step(remains, (node, id), &image, local)
@@ -141,7 +143,7 @@ impl Task {
         Ok(())
     }
 
-    /// Deletes covered remains. Returns why others stay, unless a later test may cover them.
+    /// Deletes covered remains. Returns why others stay, unless the test has become outdated.
     async fn test(&self, folder: &Folder) -> Result<Option<Stays>, String> {
         let (table, id) = (&self.table, folder.name.log);
         let describe = || async { folder.describe(table.engines()).await.map_err(|why| with_causes(&why)) };
@@ -150,13 +152,20 @@ impl Task {
         let copy = remains.to_test();
         let asked = Question { id, copy: &copy, log: None, from: copy.start, peer, basis };
         match table.covers.test_from(asked, Some(folder)).await? {
-            Err(uncovered) => return Ok((!uncovered.awaits_repair).then_some(Stays::Uncovered(uncovered.ranges))),
+            Err(uncovered) => return Ok(Some(Stays::Uncovered(uncovered.ranges))),
             // An operator may have discarded them, and other remains may have got their name.
             Ok(_) if describe().await?.copy != remains.copy => {}
             Ok(_) if self.step(folder, &remains) != step || peer.is_none() && table.totals().damage.holds(id) => {}
             Ok(_) => self.discard(folder, "an in-sync replica has their records").await?,
         }
         Ok(None)
+    }
+
+    async fn test_each(&self, folders: Vec<Folder>) {
+        for folder in folders {
+            let began = self.table.runtime().monotonic();
+            self.note(&folder, self.test(&folder).await, began);
+        }
     }
 
     fn note(&self, folder: &Folder, outcome: Result<Option<Stays>, String>, began: Monotonic) {
@@ -182,25 +191,23 @@ pub(crate) async fn run(table: Arc<PartitionTable>, reserved_bytes: u64) {
     let mut testing: Option<BoxFuture<'_, ()>> = None;
     loop {
         let (all, _are_listed_again) = folders(task.table.engines()).await;
-        lock(&task.table.remains.0)
-            .retain(|(place, name), _| all.iter().any(|it| (&it.place, it.name) == (place, *name)));
+        let names = BTreeSet::from_iter(all.iter().map(|folder| (folder.place.clone(), folder.name)));
+        lock(&task.table.remains.0).retain(|key, _| names.contains(key));
+        let mut due = Vec::new();
         // Whose they are is unknown before the registration.
         for folder in all.into_iter().filter(|_| task.table.engines().metadata().is_some()) {
             let began = runtime.monotonic();
             match task.visit(&folder).await {
-                Ok(true) if testing.is_none() => {
-                    testing = Some(Box::pin(async move { task.note(&folder, task.test(&folder).await, began) }));
-                }
-                Ok(_) => {}
+                Ok(is_due) => due.extend(is_due.then_some(folder)),
                 Err(why) => task.note(&folder, Err(why), began),
             }
         }
-        let Some(test) = &mut testing else {
-            runtime.sleep(LOOK_EVERY).await;
-            continue;
-        };
-        if runtime.timeout(LOOK_EVERY, test).await.is_ok() {
+        let next_look = runtime.monotonic() + LOOK_EVERY;
+        // Each due folder has its test before another one has the next.
+        let tests = testing.get_or_insert_with(|| Box::pin(task.test_each(due)));
+        if runtime.timeout(LOOK_EVERY, tests).await.is_ok() {
             testing = None;
+            runtime.sleep_until(next_look).await;
         }
     }
 }

@@ -48,7 +48,7 @@ async fn advance(repairs: &Repairs, log: Unopened) {
     };
     // A log whose end is damaged opens after its truncation, and may then repair its leader.
     if log.is_counted_on
-        && (is_leader_intact || log.is_damaged)
+        && (is_leader_intact || log.has_damaged_end)
         && let Some(client) = &repairs.peers.controller_client
     {
         let _is_repeated = client.send(&Request::GiveUpLogs(vec![(id, epoch)]), ANSWER_WITHIN).await;

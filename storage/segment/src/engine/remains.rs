@@ -137,9 +137,13 @@ impl Engine {
         Ok(name)
     }
 
-    /// Copies a segment and the control file of a log to new remains. A copy that fails is removed.
-    fn copy_aside(&self, id: LogId, segment: &Path) -> io::Result<()> {
+    /// Copies a segment and the control file of a log to new remains. A copy that fails is removed. Returns false if the disk
+    /// lacks room for the copy and a `.cut` file.
+    fn copy_aside(&self, id: LogId, segment: &Path, bytes: u64) -> io::Result<bool> {
         let disk = &*self.shared.disk;
+        if disk.space().is_ok_and(|space| space.free.saturating_sub(self.shared.options.free_bytes_min) / 2 < bytes) {
+            return Ok(false);
+        }
         let dir = folder(self.new_remains(id)?);
         disk.create_dir(&dir)?;
         let copy = || {
@@ -153,7 +157,7 @@ impl Engine {
             Control::load(disk, Path::new(&id.to_string()))?.store(disk, &dir)?;
             disk.sync_dir(Path::new(ROOT))
         };
-        copy().or_else(|error| self.remove(id, &dir).and(Err(error)))
+        copy().or_else(|error| self.remove(id, &dir).and(Err(error))).map(|()| true)
     }
 }
 
@@ -166,7 +170,7 @@ impl SegmentEngine {
         }
         let job = move |engine: &Engine| {
             let _held = open_lock;
-            let keep = |segment: &Path| if how == Salvage::KeepEnd { engine.copy_aside(id, segment) } else { Ok(()) };
+            let keep = |segment: &Path, bytes| Ok(how != Salvage::KeepEnd || engine.copy_aside(id, segment, bytes)?);
             salvage(&*engine.shared.disk, id, offset, how, &keep)
         };
         self.run(format!("salvaging the damaged log {id}"), job).await

@@ -13,6 +13,7 @@ use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::undo::{Command, Restorable};
 use chronik_core::metadata::{Image, controller};
 use chronik_core::room;
+use chronik_core::time::Monotonic;
 use chronik_core::wal::Refused;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -28,11 +29,13 @@ const HIDDEN_PER_REQUEST_MAX: usize = 500;
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
 /// One check waits this long for reads of the object store that fail, and trims for this long once it has freed room.
 const TRIMS_MAX: Duration = Duration::from_secs(5);
+/// Kept data waits this long for tests of spares and remains, which may read for hours. Writes may be refused meanwhile.
+const TESTS_MAX: Duration = Duration::from_secs(30);
 
 /// Runs forever, on every node.
 pub async fn run(broker: Arc<Broker>) {
     let mut has_kept = false;
-    let mut freeing = BTreeSet::new();
+    let mut freeing = BTreeMap::new();
     loop {
         hide(&broker).await;
         let image = broker.metadata.image();
@@ -127,13 +130,13 @@ fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<Place> {
 
 /// Erases the oldest kept data of each storage engine that lacks room. Returns the time until the next check.
 ///
-/// Covered spares and remains go first, and others stay. `freeing` has the places in which such ones are being tested.
+/// Covered spares and remains go first, and others stay. `freeing` has the places in which such ones are being tested, and since when.
 /// Topics with records in the object store are not erased. If they are deleted, the local copies of these records go first.
 async fn make_room(
     broker: &Broker,
     image: &Image,
     refusing: BTreeSet<Place>,
-    freeing: &mut BTreeSet<Place>,
+    freeing: &mut BTreeMap<Place, Monotonic>,
 ) -> Duration {
     let (mut pause, mut erased, mut has_trimmed) = (PAUSE_MAX, Vec::new(), false);
     for (engine, bytes) in broker.partitions.kept_bytes_by_place() {
@@ -152,11 +155,13 @@ async fn make_room(
         }
         needed = needed.max(u64::from(refusing.contains(&engine)));
         // After the last deletion, the free space is measured once more.
-        let has_freed = freeing.remove(&engine);
+        let now = broker.runtime.monotonic();
+        let mut since = freeing.remove(&engine);
         if needed > 0 && broker.disks.frees_room(&engine).await {
-            freeing.insert(engine.clone());
+            freeing.insert(engine.clone(), *since.get_or_insert(now));
         }
-        if needed > 0 && (has_freed || freeing.contains(&engine) || trim_uploaded(broker, image, &kept).await) {
+        let awaits_tests = since.is_some_and(|since| now < since + TESTS_MAX);
+        if needed > 0 && (awaits_tests || trim_uploaded(broker, image, &kept).await) {
             has_trimmed = true;
             continue;
         }

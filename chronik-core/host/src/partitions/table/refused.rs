@@ -7,6 +7,7 @@ use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::driver::Part;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
+use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::problems::{LogFacts, MissingPlugin, RefusedLog, Unusable};
 use chronik_core::time::Monotonic;
@@ -20,7 +21,8 @@ pub(crate) struct Unopened {
     pub id: LogId,
     pub leader: NodeId,
     pub epoch: LeaderEpoch,
-    pub is_damaged: bool,
+    /// It may open after a truncation.
+    pub has_damaged_end: bool,
     /// The controller counts on the log, and can be told to stop that.
     pub is_counted_on: bool,
 }
@@ -58,14 +60,15 @@ impl PartitionTable {
     pub(crate) fn awaiting_leaders(&self) -> Vec<Unopened> {
         let Some((node, image)) = self.engines.metadata() else { return Vec::new() };
         let damage = &self.totals().damage;
-        let unopened = |(Assignment { id, .. }, (kind, _)): (Assignment, (Unusable, String))| {
+        let unopened = |(Assignment { id, storage, .. }, (kind, _)): (Assignment, (Unusable, String))| {
             let state = image.replica_of(node, id)?;
             let leader = state.leader.filter(|leader| *leader != node && !damage.holds(id))?;
             let is_damaged = kind == Unusable::Damaged;
             let is_counted_on = state.depends_on(node) && self.engines.has_release(RELEASE_0_4);
             let waits =
                 if is_counted_on { is_damaged || kind == Unusable::Stray } else { is_damaged && damage.would_hold(id) };
-            waits.then_some(Unopened { id, leader, epoch: state.leader_epoch, is_damaged, is_counted_on })
+            let has_damaged_end = storage == BUILT_IN && lock(&self.retries).damaged_ends.contains(&id);
+            waits.then_some(Unopened { id, leader, epoch: state.leader_epoch, has_damaged_end, is_counted_on })
         };
         self.refused(..).into_iter().chain(self.failed_as_damaged()).filter_map(unopened).collect()
     }

@@ -49,6 +49,8 @@ pub struct Retries {
     pub(super) refused: BTreeMap<LogId, (Unusable, String)>,
     /// Replicas that get new logs in the place of those on offline disks.
     pub(super) refilling: BTreeSet<LogId>,
+    /// Logs with intact records before their damage, which is probably at their end.
+    pub(super) damaged_ends: BTreeSet<LogId>,
     /// For damaged logs: whether the leader of this epoch has an intact log, and otherwise when it is asked again.
     pub(super) leaders: BTreeMap<LogId, (LeaderEpoch, bool, Monotonic)>,
 }
@@ -71,6 +73,7 @@ impl Retries {
         self.refilling.remove(&id);
         self.refused.remove(&id);
         self.leaders.remove(&id);
+        self.damaged_ends.remove(&id);
     }
 
     pub(super) fn awaits_engine(&self, id: LogId) -> bool {
@@ -181,6 +184,13 @@ impl PartitionTable {
                 _ => None,
             };
             retries.unreported.extend(missing.map(|name| (id, name)));
+        }
+        // Damage before the end was passed over, and a damaged control file is reported at offset 0.
+        if let OpenError::Engine {
+            source: LogError::Engine(EngineError::Corrupt { offset: Offset(1..), .. }), ..
+        } = failure
+        {
+            retries.damaged_ends.insert(id);
         }
         match failure {
             OpenError::Lost { .. } => drop(retries.lacking.insert(id)),

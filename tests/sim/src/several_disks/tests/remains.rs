@@ -11,8 +11,8 @@ use chronik_storage_segment::disk::write_all;
 const OTHER: NodeId = OTHERS[0];
 
 impl Script {
-    fn disk(&self) -> SimDisk {
-        self.simulation.mount_point(NODE, 0).own_disk().expect("it exists")
+    fn pulled_disk(&self) -> SimDisk {
+        self.simulation.mount_point(NODE, 0).content().pulled.expect("it is unmounted")
     }
 
     /// The numbers of the remains on all disks.
@@ -70,6 +70,7 @@ impl Script {
     }
 
     async fn remove_replica(&self, log: LogId) {
+        self.simulation.rules.borrow_mut().cluster.is_reassigned = true;
         let wanted = [Reassignment { topic: "t".into(), partition: 0, replicas: Some(vec![OTHER]) }];
         let node = self.simulation.controller().expect("a majority runs");
         self.simulation.decide(&node, move |image| controller::reassign_partitions(image, &wanted, true), drop);
@@ -89,19 +90,23 @@ impl Script {
 
 #[test]
 fn a_log_that_cannot_be_opened_is_filled_beside_one_leader_once_that_is_intact() {
-    run(async |script| {
+    // The leader would repair itself from its memory.
+    let without_cache = |scenario: &mut Scenario| scenario.node.engine.tail_cache_bytes = 0;
+    run_with(without_cache, async |script| {
         let log = script.create_on(0, "t", &[OTHER, NODE]).await;
         script.simulation.configure(Some("t"), "min.insync.replicas", Some("2".into()));
         script.sleep(Duration::from_secs(1)).await;
         script.make_unopenable(log);
         script.flip(OTHER, log);
+        script.cut_for_records(NODE);
         script.simulation.start(NODE);
         script.sleep(LONG).await;
         assert_eq!((script.remains(), script.copies(log)), (vec![], 1), "the log stays while its leader is damaged");
         let remedy = Remedy::MoveLogAway { node: NODE, log: log.to_string() };
-        assert!(status_of(&script.simulation, NODE).iter().any(|problem| problem.remedies.contains(&remedy)));
+        let status = status_of(&script.simulation, NODE);
+        assert!(status.iter().any(|problem| problem.remedies.contains(&remedy)), "{status:?}");
+        assert!(script.state(log).depends_on(NODE), "it may still be elected, if its files are put back");
 
-        script.cut_for_records(NODE);
         script.flip(OTHER, log);
         script.until("it is set aside", || script.remains() == [0]).await;
         script.sleep(LONG).await;
@@ -183,7 +188,7 @@ fn a_covered_spare_makes_room_before_a_deleted_topic_is_erased() {
         script.until_in_sync(log).await;
 
         // A fifth must be free. It is, once half of the spare is gone.
-        let disk = script.disk();
+        let disk = script.pulled_disk();
         let bytes_in = |folder: String| {
             let files = disk.files().into_iter().filter(|file| file.starts_with(&folder));
             files.map(|file| disk.file(&file).map_or(0, |bytes| bytes.len() as u64)).sum::<u64>()

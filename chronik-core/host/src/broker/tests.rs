@@ -264,6 +264,20 @@ async fn changes_do_not_wait_for_the_disk_and_a_log_is_deleted_before_it_is_crea
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_log_of_a_cancelled_move_becomes_remains_if_the_partition_has_no_leader() {
+    let mut cluster = Cluster::new(&[2]);
+    cluster.reassign(&[2, 1]);
+    let node = cluster.start().await;
+    add_record(&node).await;
+    let fence = vec![(NodeId(2), cluster.image.broker(NodeId(2)).expect("registered").epoch)];
+    cluster.apply(controller::update_broker_states(&cluster.image, &Verdict { fence, ..Verdict::default() }).records);
+    let cancel = [Reassignment { topic: "t".into(), partition: 0, replicas: None }];
+    let delta = cluster.apply(controller::reassign_partitions(&cluster.image, &cancel, true).records);
+    cluster.tell(&node, delta).await;
+    assert!(!cluster.has("segment", "") && cluster.has("segment", ".damaged"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unmarked_log_is_kept_until_a_new_replica_sets_it_aside() {
     let mut cluster = Cluster::new(&[2]);
     cluster.write("segment", 2, None).await;

@@ -153,11 +153,15 @@ impl Copies<'_> {
     }
 
     /// Removes a log of a replica that the node no longer has. The removal has only relied on the log that served, so any other
-    /// one becomes remains while the topic exists.
+    /// one becomes remains while the topic exists. In a partition without a leader, all do.
     pub(super) async fn remove_left(self, replica: &Replica, place: &Place, has_served: bool) -> Result<(), LogError> {
         let (engines, id) = (self.engines, self.id);
-        let has_topic = engines.metadata().is_some_and(|(_, image)| image.existing_or_kept(id.topic).is_some());
-        if has_topic && !has_served && replica.has_spares.load(Ordering::Relaxed) {
+        let image = engines.metadata().map(|(_, image)| image);
+        let has_topic = image.as_ref().is_some_and(|image| image.existing_or_kept(id.topic).is_some());
+        // The other replicas may be lost, as when a move is cancelled after the loss of its source.
+        let state = image.as_ref().and_then(|image| image.partition(id.topic, id.partition));
+        let lacks_leader = state.is_some_and(|state| state.leader.is_none());
+        if lacks_leader || has_topic && !has_served && replica.has_spares.load(Ordering::Relaxed) {
             match self.keep(place, Reason::Uncovered).await {
                 Err(LogError::Engine(EngineError::CannotSetAside)) => {}
                 kept => return kept,

@@ -145,11 +145,27 @@ impl Adoption {
         let lost = stream::iter(manifests).map(async |(partition, log, name)| {
             let lost = match if_intact(self.objects.manifest_or_later(*log, *name).await)? {
                 Ok(manifest) => self.objects.lost(*log, &manifest).await?,
+                Err(why) if why.is_missing() => self.lacks_without_manifest(*log, *name, why).await?,
                 Err(why) => vec![why],
             };
             Ok::<Vec<_>, RemoteError>(lost.into_iter().map(|why| (partition.clone(), why)).collect())
         });
         Ok(lost.buffered(CONCURRENT).try_concat().await?)
+    }
+
+    /// The leader continues the manifest of an older copy, if there is one.
+    async fn lacks_without_manifest(
+        &self,
+        log: LogId,
+        name: Name,
+        why: RemoteError,
+    ) -> Result<Vec<RemoteError>, RemoteError> {
+        let Some(earlier) = self.objects.manifest_before(log, name).await? else { return Ok(vec![why]) };
+        let mut lost = self.objects.lost(log, &earlier).await?;
+        if earlier.end() < name.end {
+            lost.push(why.at(earlier.end()..name.end));
+        }
+        Ok(lost)
     }
 
     /// Writes the grant that the cluster has reported, with the next generation. Returns that generation.

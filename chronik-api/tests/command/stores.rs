@@ -298,6 +298,104 @@ fn records_on_the_disk_are_uploaded_again_after_the_store_is_lost() {
     site.stop().start().serves("t", 100..250);
 }
 
+/// Adopts a copy with the records 0..100. The store had them up to 300, and the disk has them from `local_start` on.
+fn with_older_copy(home: &Home, local_start: u32) -> (Site<'_>, String) {
+    let site = with_records(home).stop();
+    home.copy("store", "older");
+    let site = site.start();
+    if local_start > 100 {
+        site.upload("t", 100..local_start);
+    }
+    site.run("topic configure t local.retention.bytes=-2 segment.ms=1000");
+    site.write("t", local_start..300);
+    WAIT.until("the records are uploaded", || site.offset("t", "remote_end") == Some(300));
+    site.stop();
+    let site = home.site("data", "older").start();
+    site.until_reports("an older copy of this cluster's store");
+    let refusal = site.try_with("remote adopt", "").expect_err("it lacks objects");
+    assert!(site.run("remote adopt --allow-loss").contains("`trim-missed`"));
+    site.run("topic configure t local.retention.bytes=0");
+    site.until_trimmed("t", 300);
+    (site, refusal)
+}
+
+#[test]
+fn an_older_copy_and_the_disk_together_keep_all_records() {
+    let home = Home::new();
+    let (site, refusal) = with_older_copy(&home, 100);
+    assert!(
+        refusal.contains("t-0, offsets 100 to 299: cannot read") && !refusal.contains("offsets 0 to 99"),
+        "{refusal}"
+    );
+    let site = site.stop().start();
+    site.serves("t", 0..300);
+    site.run("remote verify");
+}
+
+#[test]
+fn an_older_copy_loses_only_the_records_that_the_disk_lacks_too() {
+    let home = Home::new();
+    let (site, refusal) = with_older_copy(&home, 200);
+    assert!(refusal.contains("  lost          offsets 100 to 199\n"), "{refusal}");
+    let said = site.try_with("remote verify", "").expect_err("records are lost");
+    assert!(said.contains("offsets 100 to 199") && said.contains("Missing or damaged: 1."), "{said}");
+    assert!(site.run("consume t --from-beginning --max-messages 100") == lines(0..100));
+    site.run("topic delete-records t --before-offset 200");
+    site.upload("t", 300..310);
+    site.serves("t", 200..310);
+}
+
+#[test]
+fn the_advice_to_delete_records_ends_when_their_object_is_back() {
+    let home = Home::new();
+    let site = with_records(&home);
+    let object = home.objects("/records/").remove(0);
+    fs::rename(&object, home.path("away")).expect("moved");
+    let mut consume = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    consume.args(["consume", "t", "--from-beginning", "--bootstrap", &site.address]);
+    let waiting = Process::spawn_with_log(&mut consume, &home.path("consumer")).expect("it starts");
+    site.until_reports("may have the records. Only otherwise run `chronik topic delete-records t");
+    site.fails("remote status t", "`trim-missed`");
+    drop(waiting);
+    thread::sleep(SETTLED / 2);
+    fs::rename(home.path("away"), &object).expect("moved");
+    let soon = Wait::at_most(Duration::from_secs(30)).pause_ms(200);
+    soon.until("the status has no failure", || site.try_with("remote status t", "").is_ok());
+}
+
+#[test]
+fn an_object_of_another_partition_with_the_same_offsets_and_size_is_noticed() {
+    let home = Home::new();
+    let site = home.site("data", "store").start();
+    site.run("topic create t --partitions 6 --config remote.storage.enable=true --config segment.ms=1000");
+    let record = |partition: usize| format!("{partition}\n");
+    for partition in 0..6 {
+        site.try_with(&format!("produce t --partition {partition}"), &record(partition)).expect("written");
+    }
+    WAIT.until("all is uploaded", || site.try_with("remote verify t", "").is_ok_and(|it| it.contains("6 objects")));
+    // The sizes of footers vary by a few bytes.
+    let objects = home.objects("/records/");
+    let size = |partition: usize| fs::metadata(&objects[partition]).expect("an object").len();
+    let mut pairs = (0..6).flat_map(|one| (0..one).map(move |other| (one, other)));
+    let (own, foreign) = pairs.find(|(one, other)| size(*one) == size(*other)).expect("two objects of one size");
+    fs::copy(&objects[foreign], &objects[own]).expect("copied");
+    site.fails("remote verify", "does not match its name or its manifest");
+    site.run("topic configure t local.retention.bytes=0");
+    WAIT.until("the record is only in the store", || site.offset_of("t", own, "local_start") == Some(1));
+    assert_eq!(site.run(&format!("consume t --partition {own} --from-beginning --exit-at-end")), record(own));
+}
+
+#[test]
+fn lost_offsets_of_groups_are_written_again_although_they_have_not_changed() {
+    let home = Home::new();
+    let site = with_records(&home);
+    site.run("consume t --group g --from-beginning --exit-at-end");
+    thread::sleep(SETTLED * 2);
+    let object = home.objects("/state/offsets/").remove(0);
+    fs::remove_file(&object).expect("removed");
+    Wait::at_most(Duration::from_secs(90)).pause_ms(200).until("the offsets are written", || object.exists());
+}
+
 #[test]
 fn no_deletion_is_advised_for_the_objects_of_a_store_that_is_not_mounted() {
     let home = Home::new();

@@ -403,6 +403,12 @@ impl Follower {
         Some(self.first_leader_start.unwrap_or(wanted).min(wanted)).filter(|start| *start > self.log_start)
     }
 
+    /// Whether the leader has named its start, and no trim from before this stream is left.
+    #[doc(hidden)]
+    pub fn has_followed_trims(&self) -> bool {
+        self.first_leader_start.is_some_and(|start| start <= self.log_start)
+    }
+
     /// The producer states of the log, and those of the log with the file that is being received.
     fn all_producers(&mut self) -> impl Iterator<Item = &mut Producers> {
         std::iter::once(&mut self.producers).chain(self.receiving.as_mut().map(|receiving| &mut receiving.producers))

@@ -330,7 +330,9 @@ impl fmt::Display for Remedy {
             ),
             Self::DeleteRecords { topic, partition, log_start, first_lost, before } => write!(
                 f,
-                "If it is lost, run `chronik topic delete-records {} --partition {partition} --before-offset {before}`. {}.",
+                "If it is lost, first start the nodes of all replicas: one that reports `trim-missed` in `chronik remote status`, or \
+                 `remains_kept` in `chronik cluster status`, may have the records. Only otherwise run \
+                 `chronik topic delete-records {} --partition {partition} --before-offset {before}`. {}.",
                 shell_quoted(topic),
                 Deletion { log_start: Offset(*log_start), first_lost: Offset(*first_lost), before: Offset(*before) }
             ),

@@ -42,6 +42,16 @@ pub struct Footer {
 
 structure!(Footer { chunks, aborted, producers });
 
+impl Footer {
+    /// Whether it has the offsets, the size and the greatest timestamp of this entry. An object does not name its partition.
+    #[doc(hidden)]
+    pub fn matches(&self, entry: &Entry) -> bool {
+        let Some((first, last)) = self.chunks.first().zip(self.chunks.last()) else { return entry.bytes == 0 };
+        (first.base, last.end, last.position + last.bytes) == (entry.base, entry.end, entry.bytes)
+            && self.chunks.iter().map(|chunk| chunk.max_timestamp).max() == Some(entry.max_timestamp)
+    }
+}
+
 /// The [`Checkpoint`] for a log that is reset to `end`, with which it recognises retries of uploaded batches. All transactions
 /// with records below `end` are decided, and their markers will not be written again. So none is open.
 pub fn producers_at(producers: &Producers, end: Offset) -> Bytes {

@@ -4,10 +4,12 @@
 //! ones. So every manifest names all intact objects, and a change of leader leaves only objects that no manifest names.
 //! The log start does not change: only an operator gives records up.
 
+use super::Head;
 use super::keys::{Kind, Name, Stamp};
 use super::manifest::{Entry, Manifest, from_offset};
 use crate::ids::Offset;
-use crate::time::Monotonic;
+use crate::partition::epochs::Epochs;
+use crate::time::{Monotonic, Timestamp};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
@@ -138,6 +140,30 @@ pub fn replace(manifest: &mut Manifest, stamp: Stamp, objects: &[Entry], page: &
     let page = spliced(page);
     *sum = Entry::sum(stamp, page.iter().copied())?;
     Some((sum.name(Kind::Page), page))
+}
+
+/// Extends an earlier manifest to the end of the lost one of `head`, with entries whose objects do not exist. They count as lost
+/// objects, and none spans `local_start`. So the leader replaces all that its log has. `local` are the epochs of that log.
+pub fn extend_as_lost(manifest: &mut Manifest, head: &Head, local_start: Offset, local: &Epochs, now: Timestamp) {
+    let aged_from = if head.max_timestamp == Timestamp::NONE { now } else { head.max_timestamp };
+    for end in [local_start.min(head.end), head.end] {
+        let base = manifest.end();
+        if base < end {
+            // A read of an empty range would not show that the object is missing.
+            let lost = Entry {
+                stamp: manifest.stamp,
+                base,
+                end,
+                max_timestamp: head.max_timestamp,
+                aged_from,
+                bytes: 0,
+                footer_bytes: 1,
+                objects: 1,
+            };
+            manifest.append(vec![lost], local);
+        }
+    }
+    manifest.epochs.note(head.last_epoch, head.end + -1);
 }
 
 /// The deletion of records that ends the wait for a lost manifest, page or object.

@@ -98,7 +98,8 @@ pub(super) fn run(
         writeln!(out, "Warning: not readable: {}.", some_of(&lacks, "; "))?;
         writeln!(
             out,
-            "Records that are still on the disks are uploaded again. Give up only the lost ones below LOCAL START of `chronik remote \
+            "Records that are still on the leaders' disks are uploaded again. A follower may have earlier ones: if `chronik remote \
+             status` reports `trim-missed` within a minute, follow that first. Give up only the lost ones below LOCAL START of `chronik remote \
              status TOPIC`. `chronik topic delete-records` also deletes all earlier records of the partition, even intact ones. Until \
              then, a partition without its manifest keeps all records on its disks."
         )?;

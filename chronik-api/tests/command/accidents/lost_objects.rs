@@ -3,8 +3,12 @@
 use super::model::TIERED;
 use super::requests::{EARLIEST_LOCAL, LATEST, Producer};
 use super::site::{Site, ensure, files, until};
+use chronik_kit::wait::Wait;
 use chronik_proto_kafka::api::elect_leaders::ElectLeadersRequest;
+use serde_json::Value;
 use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
 
 #[test]
 fn a_follower_that_is_behind_keeps_the_records_of_a_lost_object_aside() {
@@ -33,8 +37,8 @@ fn a_follower_that_is_behind_keeps_the_records_of_a_lost_object_aside() {
     until(|| ensure(site.topics()["t"].partitions[0].isr_nodes.len() == 3, || "node 3 is not in sync".into()));
 }
 
-#[test]
-fn a_follower_that_was_away_keeps_the_last_copy_and_uploads_it_when_it_leads() {
+/// Node 3 is down, and has the only copy of offset 1 of topic `t`.
+fn with_last_copy_away() -> Site {
     let (mut site, place) = (Site::started(), ("t", 0));
     site.grow();
     site.admin(&format!("topic create t --partitions 1 --replication-factor 3 --config {TIERED}"));
@@ -47,12 +51,53 @@ fn a_follower_that_was_away_keeps_the_last_copy_and_uploads_it_when_it_leads() {
     let second =
         files(&site.path("store")).into_iter().filter(|path| path.to_string_lossy().contains("/records/")).nth(1);
     fs::remove_file(second.expect("three objects")).expect("removed");
+    site
+}
+
+fn with_missed_trim() -> Site {
+    let mut site = with_last_copy_away();
     site.start(&[3], &[]);
     until(|| {
         let (_, out, err) = site.try_run("remote status");
         let said = out + &err;
         ensure(said.contains("node 3, trim-missed") && said.contains("kafka-leader-election.sh"), || said)
     });
+    site
+}
+
+fn until_remains_are_reported(site: &Site) {
+    until(|| {
+        let (_, out, err) = site.try_run("cluster status");
+        let said = out + &err;
+        ensure(said.contains("data-3/logs/") && said.contains("chronik log discard"), || said)
+    });
+    let is_remains = |path: &PathBuf| path.parent().is_some_and(|it| it.to_string_lossy().ends_with(".damaged"));
+    let segment = files(&site.path("data-3/logs")).into_iter().find(is_remains).expect("remains");
+    let folder = segment.parent().expect("a folder").display();
+    let dump = site.run(&format!("log dump {folder} --from 1 --max-batches 1 --json"));
+    let batch: Value = serde_json::from_str(&dump).expect("one batch");
+    assert_eq!(batch["base_offset"], 1, "{dump}");
+}
+
+#[test]
+fn a_removed_follower_keeps_the_last_copy_as_remains() {
+    let site = with_missed_trim();
+    site.reassign(("t", 0), &[1, 2]);
+    until_remains_are_reported(&site);
+}
+
+#[test]
+fn a_follower_that_is_removed_while_it_is_away_keeps_the_last_copy_as_remains() {
+    let mut site = with_last_copy_away();
+    site.reassign(("t", 0), &[1, 2]);
+    until(|| ensure(site.topics()["t"].partitions[0].replica_nodes.len() == 2, || "not removed".into()));
+    site.start(&[3], &[]);
+    until_remains_are_reported(&site);
+}
+
+#[test]
+fn a_follower_that_was_away_keeps_the_last_copy_and_uploads_it_when_it_leads() {
+    let (site, place) = (with_missed_trim(), ("t", 0));
     site.reassign(place, &[3, 1, 2]);
     until(|| {
         site.ask(1, 1, &ElectLeadersRequest { topic_partitions: None, ..Default::default() })?;
@@ -60,4 +105,6 @@ fn a_follower_that_was_away_keeps_the_last_copy_and_uploads_it_when_it_leads() {
     });
     until(|| ensure(site.offset(place, EARLIEST_LOCAL) == 3, || "not trimmed".into()));
     assert_eq!(site.read(place, 3).len(), 3);
+    let soon = Wait::at_most(Duration::from_secs(45)).pause_ms(200);
+    soon.until("the status has no failure", || site.try_run("remote status t").0 == Some(0));
 }

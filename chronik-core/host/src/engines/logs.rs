@@ -34,6 +34,8 @@ pub(super) struct Replica {
     pub(super) mark: Mutex<Option<LogMark>>,
     /// The replica was removed, and had other logs than the one that served.
     pub(super) has_spares: AtomicBool,
+    /// The replica of a tiered topic was removed, and had no records that the other replicas have deleted.
+    pub(super) has_followed_trims: AtomicBool,
     /// A truncation of the checkpoint log that did not end in time.
     pub(super) parts_cut: Mutex<Option<Pending<Result<(), WalError>>>>,
 }
@@ -165,6 +167,7 @@ impl Engines {
             serving = self.open_serving(name, other, id, options, unsynced).await;
         }
         let serving = serving?;
+        replica.has_followed_trims.store(false, Ordering::Relaxed);
         Copies::of(self, id).record_place().await?;
         lock(&replica.kept_by).insert(serving.named.place.clone());
         lock(&self.absent.doubtful).remove(&id);

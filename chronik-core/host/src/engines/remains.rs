@@ -152,8 +152,20 @@ impl Copies<'_> {
         Ok(false)
     }
 
+    /// Lets the removal of this replica of a tiered topic delete its log without a test.
+    pub fn note_followed_trims(self) {
+        self.engines.replica(self.id).has_followed_trims.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the log may have the last copy of records whose objects are lost. New replicas copy only the leader's local log.
+    fn may_have_missed_trims(self, replica: &Replica) -> bool {
+        let Some((_, image)) = self.engines.metadata() else { return false };
+        let has_uploads = image.pointer(self.id).is_some_and(|pointer| pointer.has_records());
+        has_uploads && image.topic_by_id(self.id.topic).is_some() && !replica.has_followed_trims.load(Ordering::Relaxed)
+    }
+
     /// Removes a log of a replica that the node no longer has. The removal has only relied on the log that served, so any other
-    /// one becomes remains while the topic exists. In a partition without a leader, all do.
+    /// one becomes remains while the topic exists. So does a log that may have missed trims, or whose partition has no leader.
     pub(super) async fn remove_left(self, replica: &Replica, place: &Place, has_served: bool) -> Result<(), LogError> {
         let (engines, id) = (self.engines, self.id);
         let image = engines.metadata().map(|(_, image)| image);
@@ -170,6 +182,9 @@ impl Copies<'_> {
                 tracing::warn!(log = %id, %place, "a spare log of a former replica is kept: {why}");
                 return Ok(());
             }
+        }
+        if self.may_have_missed_trims(replica) && engines.engine(place)?.remains().is_some() {
+            return self.keep(place, Reason::Replaced).await;
         }
         Ok(engines.engine(place)?.delete_moved(id).await?)
     }

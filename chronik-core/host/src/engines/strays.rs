@@ -82,6 +82,7 @@ impl Engines {
         if self.orders.delete_logs.contains(&id.to_string()) {
             *state = Unnamed::Removed;
             replica.has_spares.store(false, Ordering::Relaxed);
+            replica.has_followed_trims.store(true, Ordering::Relaxed);
         }
     }
 

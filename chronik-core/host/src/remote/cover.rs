@@ -192,6 +192,10 @@ impl Uploaded for Remote {
         }
         unread.start.min(offsets.end)
     }
+
+    fn forget_missed_trim(&self, log: LogId) {
+        self.health.forget(Activity::TrimMissed, log);
+    }
 }
 
 impl Leading {

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// A failed read is not repeated once its consumer has left. It counts for this long.
 const READ_COUNTS_FOR: Duration = Duration::from_secs(120);
+/// While such a read counts as a loss, the node repeats it after this pause, for one partition at a time.
+const READ_AGAIN_EVERY: Duration = Duration::from_secs(5);
 /// One cause makes all partitions fail, so each activity logs one failure in this time.
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
@@ -88,6 +90,8 @@ struct Failure {
     last: Monotonic,
     why: String,
     lost: Option<LostObject>,
+    /// The offset at which a client has met the loss.
+    read_at: Option<Offset>,
 }
 
 #[derive(Default)]
@@ -166,7 +170,27 @@ impl Health {
         let waited = outcome.as_ref().err().map_or(Duration::ZERO, |why| self.objects.waited_for(why));
         let earlier = known.failures.get(&key).filter(|it| counts(activity, it, now));
         let since = earlier.map_or(Monotonic(now.0.saturating_sub(waited)), |earlier| earlier.since);
-        known.failures.insert(key, Failure { since, last: now, why, lost });
+        known.failures.insert(key, Failure { since, last: now, why, lost, read_at: None });
+    }
+
+    /// Ends a failure without another attempt.
+    pub fn forget(&self, activity: Activity, log: LogId) {
+        lock(&self.known).failures.remove(&(activity, Some(log)));
+    }
+
+    /// Adds the offset to the failed read that was just noted, if that has met a loss.
+    pub fn note_read_at(&self, log: LogId, offset: Offset) {
+        if let Some(failure) = lock(&self.known).failures.get_mut(&(Activity::Read, Some(log))) {
+            failure.read_at = failure.lost.as_ref().map(|_| offset);
+        }
+    }
+
+    /// The reads that have met a loss, and that no client has repeated for a while.
+    fn idle_losses(&self) -> Vec<(LogId, Offset)> {
+        let (now, known) = (self.runtime.monotonic(), lock(&self.known));
+        let is_idle = |activity, it: &Failure| counts(activity, it, now) && it.last + READ_AGAIN_EVERY <= now;
+        let idle = known.failures.iter().filter(|((activity, _), failure)| is_idle(*activity, failure));
+        idle.filter_map(|((_, log), failure)| log.zip(failure.read_at)).collect()
     }
 
     /// Records up to which offset a partition is uploaded, and up to which it should be.
@@ -195,6 +219,19 @@ fn counts(activity: Activity, failure: &Failure, now: Monotonic) -> bool {
 }
 
 impl Remote {
+    /// Ends the report of a lost object, and the advice to delete its records, once it can be read again. Runs forever.
+    pub(super) async fn read_losses_again(&self) {
+        loop {
+            self.runtime.sleep(READ_AGAIN_EVERY).await;
+            for (log, offset) in self.health.idle_losses() {
+                let Some(pointer) = self.metadata.image().pointer(log) else { continue };
+                if self.reads.read(log, pointer.head, offset, None).await.is_ok() {
+                    self.health.forget(Activity::Read, log);
+                }
+            }
+        }
+    }
+
     pub fn sample(&self) -> RemoteSample {
         let (image, now) = (self.metadata.image(), self.runtime.monotonic());
         let partitions = self.led(&image).filter_map(|(log, _)| {

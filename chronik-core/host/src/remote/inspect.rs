@@ -88,6 +88,25 @@ impl Objects {
         if part.end() == name.end && !part.objects.is_empty() { Ok(part) } else { Err(missing) }
     }
 
+    /// In an older copy of the store, the last manifest before this missing one. Those of other generations may have other
+    /// records. `None` if the store has the last object of the missing one: then only that manifest is needed.
+    #[doc(hidden)]
+    pub async fn manifest_before(&self, log: LogId, missing: Name) -> Result<Option<Manifest>, RemoteError> {
+        let is_of_generation = |name: &Name| generation_of(name.stamp.version) == generation_of(missing.stamp.version);
+        let mut names = self.names(log, Kind::Manifest, |_| false).await?;
+        names.retain(|it| is_of_generation(it) && it.stamp.version < missing.stamp.version && it.end <= missing.end);
+        names.sort_by_key(|name| (rank(name.stamp), name.end));
+        let records = self.names(log, Kind::Records, |_| false).await?;
+        let has_last_object = records.iter().any(|name| is_of_generation(name) && name.end == missing.end);
+        while let Some(name) = names.pop().filter(|name| name.end == missing.end || !has_last_object) {
+            match self.manifest(log, name).await {
+                Err(why) if why.is_loss() => {}
+                outcome => return outcome.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
     /// The objects of a manifest that are missing, and those of its own upload whose footers are damaged. Reads no records.
     pub async fn lost(&self, log: LogId, manifest: &Manifest) -> Result<Vec<RemoteError>, RemoteError> {
         let entries = match self.entries(log, manifest).await {

@@ -196,7 +196,7 @@ impl Remote {
         }
         let (check, purge) = (self.run_checks(), state::purge(&self));
         let save = state::save(&self, &groups, share_states.as_deref());
-        let watch = futures_util::future::join(self.watch_owner(), self.release_idle());
+        let watch = futures_util::future::join3(self.watch_owner(), self.release_idle(), self.read_losses_again());
         futures_util::future::join5(lead, watch, check, purge, save).await;
     }
 

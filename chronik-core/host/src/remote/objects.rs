@@ -278,7 +278,9 @@ impl Objects {
     }
 
     pub async fn footer(&self, log: LogId, object: &Entry) -> Result<Footer, RemoteError> {
-        self.sealed(&object.name(Kind::Records).key(log), Some(object.bytes..object.bytes + object.footer_bytes)).await
+        let key = object.name(Kind::Records).key(log);
+        let footer: Footer = self.sealed(&key, Some(object.bytes..object.bytes + object.footer_bytes)).await?;
+        if footer.matches(object) { Ok(footer) } else { Err(self.damaged(&key, Damage::Mismatch)) }
     }
 
     pub async fn chunk(&self, Place { log, object, footer, chunk }: Place) -> Result<Batches, RemoteError> {

@@ -214,6 +214,9 @@ impl Reads {
                     deletion = Deletion::of(&lost, partition.status().log_start, partition.log_state().start);
                 }
                 reads.health.note_with(Activity::Read, Some((log, partition.topic())), &outcome, deletion);
+                if outcome.is_err() {
+                    reads.health.note_read_at(log, from);
+                }
             }
             if let Err(why) = outcome {
                 lock(&reads.tasks).insert((log, from, kind), Some(why));

@@ -53,6 +53,7 @@ pub(super) async fn save(remote: &Remote, groups: &Groups, share_states: Option<
     let (interval, mut last_removals) = (remote.config.state_interval_ms.duration(), Vec::new());
     let (keep_every, mut next_kept) = (interval * INTERVALS_PER_EARLIER, Monotonic::default());
     let mut schemas = SchemaUploads::default();
+    let mut next_rewrite = remote.runtime.monotonic() + keep_every;
     let mut last_queues = None;
     let mut next_for_queues = Monotonic::default();
     loop {
@@ -86,6 +87,11 @@ pub(super) async fn save(remote: &Remote, groups: &Groups, share_states: Option<
             saved.clear();
         } else if remote.runtime.monotonic() < next && !has_removals && !has_other_queues {
             continue;
+        }
+        // The store may have lost objects whose content does not change.
+        if next_rewrite <= remote.runtime.monotonic() {
+            next_rewrite = remote.runtime.monotonic() + keep_every;
+            saved.values_mut().for_each(|(_, is_written_twice)| *is_written_twice = false);
         }
         let mut outcome = save_once(remote, groups, share_states, &mut saved).await;
         if outcome.is_ok() && keeps && next_kept <= remote.runtime.monotonic() {

@@ -33,6 +33,16 @@ impl Partition {
         Ok(())
     }
 
+    /// False if this replica may have records that the other replicas have deleted, and that the store has lost.
+    pub(in crate::partitions) fn has_followed_trims(&self) -> bool {
+        let is_trim_waiting = lock(&self.trims().waiting).is_some();
+        let driver = lock(&self.driver);
+        match driver.follower() {
+            Some(follower) => follower.has_followed_trims(),
+            None => driver.status().leads && !is_trim_waiting,
+        }
+    }
+
     /// The local records that the leader has uploaded and deleted while this follower was away.
     fn missed_trim(&self) -> Option<Range<Offset>> {
         let tier = self.tier().filter(|_| !self.is_closed())?;
@@ -45,12 +55,15 @@ impl Partition {
 async fn trim_missed(replica: Weak<Partition>, runtime: Runtime) {
     let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
     while let Some(partition) = replica.upgrade() {
+        let uploads = partition.context.totals.uploads.get().and_then(Weak::upgrade);
         let Some(missed) = partition.missed_trim() else {
+            if let Some(uploads) = uploads {
+                uploads.forget_missed_trim(partition.id);
+            }
             partition.trims().reads_missed.store(false, Ordering::SeqCst);
             // The maintenance makes the trims that the leader has asked for meanwhile.
             return partition.note_failed_trim();
         };
-        let uploads = partition.context.totals.uploads.get().and_then(Weak::upgrade);
         let (id, topic) = (partition.id, partition.topic().to_owned());
         drop(partition);
         let covered = match uploads {

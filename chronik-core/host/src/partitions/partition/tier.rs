@@ -62,6 +62,9 @@ pub(crate) trait Uploaded: Send + Sync {
 
     /// The offset below which a follower may delete these local records. A failure is reported in the status.
     async fn covered(&self, log: LogId, topic: &str, offsets: Range<Offset>) -> Offset;
+
+    /// Ends the report of such a failure.
+    fn forget_missed_trim(&self, log: LogId);
 }
 
 impl Partition {

@@ -7,6 +7,7 @@
 use super::opening::Opening;
 use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::LogError;
+use crate::engines::copies::Copies;
 use crate::partitions::Partition;
 use crate::runtime::lock;
 use chronik_core::ids::LogId;
@@ -150,18 +151,26 @@ impl PartitionTable {
     pub async fn delete(&self, storage: &str, ids: impl IntoIterator<Item = LogId>) -> Result<(), LogError> {
         let ids = Vec::from_iter(ids);
         let _guard = self.assigning.lock().await;
-        self.unassign_each(ids.iter().map(|id| (*id, ())).collect(), |_, id, ()| self.remove(id)).await;
+        self.unassign_each(ids.iter().map(|id| (*id, ())).collect(), |_, id, ()| self.remove_for_deletion(id)).await;
         self.delete_logs(ids.into_iter().map(|id| (id, storage.to_owned())).collect()).await
     }
 
     /// Like [`Self::delete`], but only the replicas are gone on return.
     pub(crate) async fn delete_soon(self: &Arc<Self>, storage: &str, ids: Vec<LogId>) {
         let queue = |backlog: &mut Backlog, id, storage| {
-            self.remove(id);
+            self.remove_for_deletion(id);
             backlog.to_delete.insert(id, storage);
         };
         self.unassign_each(ids.into_iter().map(|id| (id, storage.to_owned())).collect(), queue).await;
         self.add_to_backlog(|_| ());
+    }
+
+    fn remove_for_deletion(&self, id: LogId) {
+        let tiered = self.get(id.topic, id.partition).filter(|partition| partition.tier().is_some());
+        if tiered.is_some_and(|partition| partition.has_followed_trims()) {
+            Copies::of(&self.engines, id).note_followed_trims();
+        }
+        self.remove(id);
     }
 
     /// Keeps these replicas assigned while their logs are opened. The caller holds `assigning`.

@@ -7,6 +7,7 @@ pub mod isolated;
 pub(crate) mod notes;
 mod notes_reserve;
 pub mod owners;
+pub(crate) mod pinned;
 pub mod plugin;
 pub mod remote;
 mod removed_files;

@@ -1,13 +1,13 @@
 //! The test write to the data directory. [`chronik_host::partitions::data_directory`] decides what follows from it.
 
 use super::ServeError;
+use crate::assemble::pinned::check_is_same;
 use chronik_core::problems::{Refused, Remedy};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::metadata::settings::absolute;
 use chronik_host::partitions::data_directory;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -34,11 +34,7 @@ pub(super) async fn until_failed(broker: Arc<Broker>) -> ServeError {
 /// `first` keeps the directory of the first test open, so that no other one gets its inode.
 fn test(directory: &Path, first: &OnceLock<File>) -> io::Result<()> {
     let present = File::open(directory)?;
-    let found = present.metadata()?;
-    let expected = first.get_or_init(|| present).metadata()?;
-    if (found.dev(), found.ino()) != (expected.dev(), expected.ino()) {
-        return Err(io::Error::other("it was unmounted, or another directory has taken its place"));
-    }
+    check_is_same(directory, first.get_or_init(|| present))?;
     let path = directory.join(FILE);
     let mut file = File::create(&path)?;
     // Some file systems store a smaller file without a block.

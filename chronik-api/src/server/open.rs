@@ -8,6 +8,7 @@ use crate::assemble::Purpose;
 use crate::assemble::engines::{self, Engines};
 use crate::assemble::isolated::Plugins;
 use crate::assemble::notes::NoteFiles;
+use crate::assemble::pinned::PinnedFiles;
 use crate::certificates::{Certificates, Probe};
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::quorum_monitor::QuorumMonitor;
@@ -178,7 +179,9 @@ async fn open_engines(
     }
     let growth = growth?;
     if config.has_data_dir() {
-        engines.removed_files = Some(Arc::new(NoteFiles(config.node.data_dir.clone())));
+        let files = Arc::new(PinnedFiles::open(&config.node.data_dir).map_err(StartError::Notes)?);
+        engines.removed_files = Some(files.clone());
+        engines.notes = Some(files);
     }
     if let Some(disks) = disks {
         crate::assemble::disks::forget_mistaken_disk(config);
@@ -186,7 +189,6 @@ async fn open_engines(
     }
     engines.orders = bound.options.orders.clone();
     engines.replaces_directory = bound.options.replace;
-    engines.notes = notes.map(|notes| Arc::new(notes) as _);
     if let Some(program) = &bound.options.program {
         engines.shadows = Some(Box::new(ShadowProcesses::with(program.clone(), plugins.clone())));
     }

@@ -135,6 +135,11 @@ fn a_single_broker_does_not_start_anew_beside_its_disks() {
 
     nodes.stop(1);
     rename(&nodes, "data", "lost");
+    // Release 0.4.0 writes its list into the mount point if the data directory is unmounted while it runs.
+    fs::create_dir(nodes.path(1, "data")).expect("created");
+    fs::copy(nodes.path(1, "lost/disks.json"), nodes.path(1, "data/disks.json")).expect("copied");
+    assert_refused(&mut nodes, "the data directory has no metadata");
+    rename(&nodes, "data", "mount-point");
     rename(&nodes, "a/logs", "kept");
     nodes.start_first();
     assert_eq!(column(&nodes, "state"), json!(["online"]));

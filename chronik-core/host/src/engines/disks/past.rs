@@ -34,7 +34,7 @@ pub fn check_single(
     let known = recorded.known();
     for (path, found) in &answers {
         let Found::Disk { identity, has_logs } = found else { continue };
-        if !has_metadata && !recorded.had_list && *has_logs && identity.node == node {
+        if !has_metadata && *has_logs && identity.node == node {
             let why = format!("the data directory has no metadata, but the disk {path} has logs of this broker");
             return Err(Refused::new(why, [Remedy::MountDataDirectory, Remedy::MoveLogsOfDisksAway]));
         }

@@ -156,7 +156,10 @@ impl Task {
             // An operator may have discarded them, and other remains may have got their name.
             Ok(_) if describe().await?.copy != remains.copy => {}
             Ok(_) if self.step(folder, &remains) != step || peer.is_none() && table.totals().damage.holds(id) => {}
-            Ok(_) => self.discard(folder, "an in-sync replica has their records").await?,
+            Ok(_) => {
+                self.discard(folder, "an in-sync replica has their records, or the partition has deleted those offsets")
+                    .await?
+            }
         }
         Ok(None)
     }

@@ -118,6 +118,28 @@ fn an_empty_log_is_allowed_only_after_the_disks_of_all_replicas_were_given_up() 
 }
 
 #[test]
+fn a_disk_that_failed_first_is_not_given_up_with_those_of_a_fallback_and_the_leader() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let log = cluster.one(&[1, 2, 3], MIN_2);
+    for node in [3, 2, 1] {
+        let verdict = Verdict { offline: vec![(cluster.at(node), vec![log])], ..Verdict::default() };
+        cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    }
+    // Node 2 had lost the end of its log before its disk failed.
+    let mut state = cluster.state(log).clone();
+    state.elr = vec![NodeId(1)];
+    state.last_known_elr = vec![NodeId(2)];
+    state.partition_epoch += 1;
+    cluster.apply(&[partition_record(log.topic, log.partition, &state)]);
+    let logs = [(log, cluster.state(log).leader_epoch)];
+    for (node, is_allowed) in [(1, false), (2, false), (3, true)] {
+        cluster.apply(&give_up_logs(&cluster.image, NodeId(node), &logs).records);
+        let replica = crate::copies::choice::Replica::of(&cluster.image, NodeId(1), log).expect("it exists");
+        assert_eq!(replica.are_all_given_up, is_allowed, "after node {node}");
+    }
+}
+
+#[test]
 fn the_election_waits_for_the_spare_of_a_replica_that_is_given_up() {
     let mut cluster = Cluster::with_undo(&[1, 2]);
     cluster.set_level(crate::metadata::features::RELEASE, 1, UpdateKind::Upgrade).expect("supported");

@@ -177,6 +177,10 @@ pub(super) fn next_state(
     if with_spare.is_some() || last_leader.is_none() && eligible.is_empty() && needs_fallbacks {
         let others = is.replicas.iter().copied().filter(is_older);
         fallbacks.extend(others.filter(|_| loss.is_some()));
+    } else if lead == Lead::WithoutSpare && was_first && last_leader.is_none() && eligible.is_empty() {
+        // An offline replica that is no fallback counts as given up, although its disk may return.
+        let is_offline = |node: &NodeId| image.broker(*node).is_some_and(|it| !it.fenced && !it.serves(log));
+        fallbacks.extend(is.replicas.iter().copied().filter(|node| is_older(node) && is_offline(node)));
     }
     fallbacks.extend(with_spare);
     let mut elected = Elected::default();

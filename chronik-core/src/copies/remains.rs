@@ -41,6 +41,8 @@ pub enum Step {
     Wait,
     /// No test will be possible. An operator decides.
     Report,
+    /// The partition has no leader, and this node no replica. The operator must know of them before a loss is accepted.
+    ReportLastCopy,
     /// The topic was erased.
     Erase,
     /// Delete the remains if this node, or else the serving log, covers them.
@@ -60,6 +62,7 @@ pub fn next_step(remains: &Remains, (node, log): (NodeId, LogId), image: &Image,
         _ if local.works && state.isr.contains(&node) => None,
         // Otherwise they stay until the replica has their records, because the others may still be lost.
         Some(leader) if leader != node && (local.lacks_room || !state.replicas.contains(&node)) => Some(leader),
+        None if !state.replicas.contains(&node) => return Step::ReportLastCopy,
         _ => return Step::Wait,
     };
     let basis = Basis {

@@ -1,6 +1,6 @@
 //! Turns logs into remains, and describes those. [`chronik_core::copies::remains`] decides when they are deleted.
 
-use super::copies::{Copies, Listing};
+use super::copies::Copies;
 use super::logs::Replica;
 use super::{Engines, LogError};
 use crate::runtime::lock;
@@ -87,19 +87,6 @@ pub(crate) enum Reason {
 }
 
 impl Copies<'_> {
-    /// Describes the remains of the replica. Those in plug-ins are unknown.
-    pub async fn remains(self) -> Listing {
-        let (folders, unexamined) = folders(self.engines).await;
-        let mut listing = Listing { unexamined, ..Listing::default() };
-        for folder in folders.into_iter().filter(|folder| folder.name.log == self.id) {
-            match folder.describe(self.engines).await {
-                Ok(remains) => listing.copies.push(remains.copy),
-                Err(why) => listing.unexamined.push((folder.place, with_causes(&why))),
-            }
-        }
-        listing
-    }
-
     /// Turns the log in this place into remains. A plug-in would replace what it has set aside before, and deletes that with
     /// the replica. So it refuses an uncovered log, unless the operator has given that up.
     pub(super) async fn keep(self, place: &Place, reason: Reason) -> Result<(), LogError> {
@@ -172,9 +159,12 @@ impl Copies<'_> {
         let has_topic = image.as_ref().is_some_and(|image| image.existing_or_kept(id.topic).is_some());
         // The other replicas may be lost, as when a move is cancelled after the loss of its source.
         let state = image.as_ref().and_then(|image| image.partition(id.topic, id.partition));
-        let lacks_leader = state.is_some_and(|state| state.leader.is_none());
+        let is_given_up = engines.orders.delete_logs.contains(&id.to_string());
+        let lacks_leader = !is_given_up && state.is_some_and(|state| state.leader.is_none());
         if lacks_leader || has_topic && !has_served && replica.has_spares.load(Ordering::Relaxed) {
-            match self.keep(place, Reason::Uncovered).await {
+            let kept =
+                if lacks_leader { self.keep_spare(place).await } else { self.keep(place, Reason::Uncovered).await };
+            match kept {
                 Err(LogError::Engine(EngineError::CannotSetAside)) => {}
                 kept => return kept,
             }

@@ -124,8 +124,11 @@ impl Task {
         let step = self.step(folder, &remains);
         let is_test_due = is_due && matches!(step, Step::Verify(..));
         known.update(folder, |entry| {
+            let offsets = remains.copy.start..remains.to_test().end;
             if step == Step::Report {
-                entry.stays = Some(Stays::Unrelated(remains.copy.start..remains.to_test().end));
+                entry.stays = Some(Stays::Unrelated(offsets));
+            } else if step == Step::ReportLastCopy {
+                entry.stays = Some(Stays::Uncovered(vec![offsets]));
             }
             entry.may_go = is_test_due && entry.stays.is_none() && entry.failures == 0;
             entry.remains = Some(remains);

@@ -33,11 +33,13 @@ impl State {
 
 impl Engines {
     /// Makes a directory a new disk, in the place of the offline disk that is `expected` there. The logs in it count as former ones.
+    /// `prepare` runs once the directory is known to be suitable.
     pub(crate) async fn replace_disk(
         &self,
         row: usize,
         expected: Option<Number>,
         runtime: &Runtime,
+        prepare: impl Future<Output = Result<(), String>>,
     ) -> Result<(), String> {
         let Some(disks) = &self.disks else { return Ok(()) };
         let round = lock(&disks.state).round;
@@ -55,6 +57,9 @@ impl Engines {
                 runtime.timeout(timeout, disks.turns[row].lock()).await.or(Err(STILL_HANGS))?
             }
         };
+        check().await?;
+        prepare.await?;
+        // The mounts may have changed meanwhile.
         check().await?;
         // After the time limit, the disk may still get an identity. The list does not name that, so it is not used.
         runtime.timeout(timeout, disks.add(row, runtime)).await.or(Err(STILL_HANGS))??;

@@ -112,10 +112,9 @@ pub(super) async fn drain(call: Call, DrainDisk { path, drains }: DrainDisk) -> 
 pub(super) async fn replace(call: Call, ReplaceDisk { path, gives_up, dry_run }: ReplaceDisk) -> Outcome<Vec<String>> {
     let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
-        if gives_up {
-            promotions::before_loss(&call.broker, &path, true).await.map_err(invalid)?;
-        }
-        call.broker.disks.replace(&path, gives_up).await.map_err(invalid)?;
+        let promote =
+            async { if gives_up { promotions::before_loss(&call.broker, &path, true).await } else { Ok(()) } };
+        call.broker.disks.replace_after(&path, gives_up, promote).await.map_err(invalid)?;
     }
     Ok(only_copies)
 }

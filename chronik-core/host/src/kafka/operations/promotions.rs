@@ -59,7 +59,8 @@ pub(super) async fn before_loss(broker: &Broker, path: &str, is_replaced: bool) 
                 answering.insert(*node);
             } else if !dry_run && answering.contains(node) {
                 return Err(format!(
-                    "node {node} is still promoting its spare logs. Nothing was given up: repeat the command"
+                    "node {node} has not finished promoting its spare logs. Nothing was given up: repeat the command. If that \
+                     does not help, repair the data directory of node {node}, or stop that node"
                 ));
             } else if !dry_run {
                 tracing::warn!(%node, "a node has not promoted its spare logs: the election may not see them");

@@ -151,6 +151,16 @@ impl Disks {
 
     /// Gives up the offline disk at this path, and makes what is mounted there a new disk.
     pub async fn replace(&self, path: &str, gives_up: bool) -> Result<(), String> {
+        self.replace_after(path, gives_up, async { Ok(()) }).await
+    }
+
+    /// Like [`Self::replace`]. `prepare` runs only if the order is not refused.
+    pub(crate) async fn replace_after(
+        &self,
+        path: &str,
+        gives_up: bool,
+        prepare: impl Future<Output = Result<(), String>>,
+    ) -> Result<(), String> {
         let (row, number) = self.find(path)?;
         if number.is_some_and(|number| number == DATA_DIRECTORY || self.with_state(|state| state.is_online(number))) {
             return Err(format!(
@@ -162,7 +172,7 @@ impl Disks {
             return Err("an earlier release may still run this node: run `chronik cluster upgrade --finalize`".into());
         }
         self.check_loss(path, gives_up)?;
-        let replaced = self.engines().replace_disk(row, number, self.table.runtime()).await;
+        let replaced = self.engines().replace_disk(row, number, self.table.runtime(), prepare).await;
         replaced.map_err(|why| format!("{path} cannot become a new disk: {why}"))?;
         self.record().await
     }

@@ -74,10 +74,13 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
         let cannot_leave = matches!(it.why, Unusable::Missing | Unusable::LacksEngine)
             || facts.image.feature_level(RELEASE) < RELEASE_0_4;
         let is_counted_on = cannot_leave && state.is_some_and(|state| state.depends_on(node));
-        (it.why, it.can_give_up_end, needs_election, has_leader, is_counted_on)
+        let complete = state.iter().flat_map(|state| state.isr.iter().chain(&state.elr)).copied();
+        let is_stopped = |other: &NodeId| facts.image.broker(*other).is_some_and(|broker| broker.fenced);
+        let stopped = BTreeSet::from_iter(complete.filter(|other| has_log(other) && is_stopped(other)));
+        (it.why, it.can_give_up_end, needs_election, has_leader, is_counted_on, stopped)
     };
     let Some(first) = all.first() else { return vec![Remedy::inspect(Kind::LogsFailed.remedy())] };
-    let (why, can_give_up_end, needs_election, has_leader, is_counted_on) = case(first);
+    let (why, can_give_up_end, needs_election, has_leader, is_counted_on, stopped) = case(first);
     let mut topics = BTreeSet::new();
     for alike in all.iter().filter(|it| case(it) == case(first)) {
         if topics.len() < TOPICS_MAX {
@@ -103,6 +106,10 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
         ));
     } else if has_leader {
         remedies.push(Remedy::wait("Otherwise the node fills the log again from an intact leader."));
+    } else if needs_election && !stopped.is_empty() {
+        // No loss is needed while a replica with all committed records is only stopped.
+        remedies.push(Remedy::Start { nodes: stopped, needed: super::remedy::Needed::HasRecords });
+        return remedies;
     } else if needs_election {
         remedies.push(Remedy::ElectUnclean { topics: topics.clone() });
     }

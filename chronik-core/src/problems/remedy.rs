@@ -117,6 +117,8 @@ pub enum Remedy {
     UseLinks { topics: BTreeSet<String> },
     /// Put a missing or damaged object back into the store.
     PutObjectBack,
+    /// Let the follower that reports this lead, so that it uploads its records again.
+    LeadFromFollower { topic: String, partition: i32 },
     /// `chronik remote verify`.
     VerifyStore { topic: String },
     /// `chronik topic delete-records`. The records from `log_start` to `first_lost` may be intact.
@@ -212,8 +214,9 @@ impl fmt::Display for Remedy {
             }
             Self::ForgetDisk { node, path, gives_up } => write!(
                 f,
-                "To continue without the disk, run `chronik disk forget {}`, and leave it out of storage.disks.",
-                disk(*node, path, *gives_up)
+                "To continue without the disk, run `chronik disk forget {}`, and leave it out of storage.disks.{}",
+                disk(*node, path, *gives_up),
+                warning(*gives_up)
             ),
             Self::ExchangeDisk { defect: Defect::Lost, .. } => {
                 f.write_str("If the disk of its data directory is lost, start it with a new one.")
@@ -322,6 +325,11 @@ impl fmt::Display for Remedy {
                 if topics.len() > 1 { ", likewise for the other topics" } else { "" }
             ),
             Self::PutObjectBack => f.write_str("Put the object back from a copy or an earlier version."),
+            Self::LeadFromFollower { topic, partition } => write!(
+                f,
+                "Otherwise make this node the first replica of {topic}-{partition} with kafka-reassign-partitions.sh, and run \
+                 kafka-leader-election.sh. It has kept records of that object, and then uploads them again."
+            ),
             Self::VerifyStore { topic } => write!(
                 f,
                 "Otherwise find the lost offsets with `chronik remote verify {} --config FILE`, and see the manual's page on \

@@ -38,12 +38,15 @@ pub struct LostObject {
     pub why: String,
     /// `None` if the lost offsets are unknown, or if the local log has them.
     pub deletion: Option<Deletion>,
+    /// This node follows, and has kept records that the leader has trimmed.
+    pub is_on_follower: bool,
 }
 
 impl LostObject {
     pub fn remedies(&self) -> [Remedy; 2] {
         let topic = self.topic.clone();
         let otherwise = match self.deletion {
+            None if self.is_on_follower => Remedy::LeadFromFollower { topic, partition: self.partition },
             None => Remedy::VerifyStore { topic },
             Some(Deletion { log_start, first_lost, before }) => Remedy::DeleteRecords {
                 topic,

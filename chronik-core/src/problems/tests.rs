@@ -386,6 +386,37 @@ fn a_missing_log_is_given_up_only_after_the_election_of_another_copy() {
 }
 
 #[test]
+fn no_loss_is_advised_for_a_missing_log_while_a_complete_replica_is_only_stopped() {
+    let log = LogId { topic: crate::ids::TopicId([1; 16]), partition: 0 };
+    let image = image(&[("t", -1, &[2])], &[2]);
+    let refusals = vec![RefusedLog { log, topic: "t".into(), why: Unusable::Missing, can_give_up_end: false }];
+    let logs = LogFacts { refused: vec![("t-0".into(), String::new())], refusals, ..LogFacts::default() };
+    let start = Remedy::Start { nodes: [NodeId(2)].into(), needed: remedy::Needed::HasRecords };
+    let remedies = of_node(&Facts { logs, ..healthy(&image) }).remove(0).remedies;
+    assert_eq!(remedies, [Remedy::PutFilesBack { node: NodeId(1) }, start]);
+}
+
+#[test]
+fn forgetting_the_disk_of_an_only_copy_is_advised_with_a_warning() {
+    let advice = |gives_up| Remedy::ForgetDisk { node: NodeId(1), path: "/a".into(), gives_up }.to_string();
+    assert!(advice(true).ends_with("That gives up records: --dry-run shows which."), "{}", advice(true));
+    assert!(!advice(false).contains("gives up"), "{}", advice(false));
+}
+
+#[test]
+fn a_follower_with_the_last_copy_of_a_lost_object_is_made_the_leader() {
+    let lost = |is_on_follower| remote::LostObject {
+        topic: "t".into(),
+        partition: 2,
+        why: String::new(),
+        deletion: None,
+        is_on_follower,
+    };
+    assert_eq!(lost(true).remedies()[1], Remedy::LeadFromFollower { topic: "t".into(), partition: 2 });
+    assert_eq!(lost(false).remedies()[1], Remedy::VerifyStore { topic: "t".into() });
+}
+
+#[test]
 fn a_refusal_keeps_its_remedies_inside_other_errors() {
     let refused = Refused::new("it is damaged", [Remedy::Restart]);
     assert_eq!(refused.to_string(), "it is damaged. Remove the cause, and start the node again");

@@ -141,7 +141,13 @@ impl Health {
                 let cause = format!("{topic}-{}: {why}", log.partition);
                 let mut text = format!("{cause}{}", activity.advice(why, deletion.is_some()));
                 if why.is_loss() && is_own_store && activity != Activity::TrimDeleted {
-                    let object = LostObject { topic: topic.to_owned(), partition: log.partition, why: cause, deletion };
+                    let object = LostObject {
+                        topic: topic.to_owned(),
+                        partition: log.partition,
+                        why: cause,
+                        deletion,
+                        is_on_follower: activity == Activity::TrimMissed,
+                    };
                     if deletion.is_some() {
                         text = format!("{text}. {}", in_words(&object.remedies()).trim_end_matches('.'));
                     }

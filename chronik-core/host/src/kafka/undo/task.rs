@@ -47,6 +47,8 @@ pub async fn run(broker: Arc<Broker>) {
             pause = make_room(&broker, &image, if had_kept { refused } else { BTreeSet::new() }, &mut freeing).await;
             erase_expired(&broker, &image).await;
             erase_missing(&broker, &image).await;
+        } else {
+            freeing.clear();
         }
         drop(image);
         broker.runtime.sleep(PAUSE_MIN).await;

@@ -177,13 +177,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has set {{ $value }} logs aside that may have the last copy of records"
           action: "run `chronik cluster status`, which names the offsets and the commands that read and discard them"
-      - alert: ChronikRemainsKept
-        expr: chronik_remains_kept > 0
-        for: 1m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.instance }} has set {{ $value }} logs aside that may have the last copy of records"
-          action: "run `chronik cluster status`, which names the offsets and the commands that read and discard them"
       - alert: ChronikRecordsDamaged
         expr: chronik_damaged_partitions > 0
         for: 1m

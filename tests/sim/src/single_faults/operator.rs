@@ -72,8 +72,8 @@ pub(crate) fn status_of(simulation: &Simulation, id: NodeId) -> Vec<Problem> {
 
 /// Whether the advice is wrong while an intact copy exists.
 fn denies_copy(state: &Unrepaired) -> bool {
-    use Unrepaired::{Indispensable, NoCopy, NoIntactLog, Offline, Unreadable};
-    matches!(state, NoCopy | NoIntactLog | Offline | Indispensable | Unreadable)
+    use Unrepaired::{Indispensable, NoCopy, NoIntactLog, NotCommitted, Offline, Unreadable};
+    matches!(state, NoCopy | NoIntactLog | NotCommitted | Offline | Indispensable | Unreadable)
 }
 
 impl Run {

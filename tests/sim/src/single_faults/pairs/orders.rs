@@ -44,15 +44,33 @@ impl Pair {
         logs.map(|(_, batches)| batches).max_by_key(|batches| batches.last().copied()).unwrap_or_default()
     }
 
-    /// An election without promotions must keep what the best replica without a fault has.
+    /// Like [`Self::logs_at_hand`], without the spares.
+    fn serving_logs(&self, log: LogId) -> Vec<(NodeId, BTreeSet<Number>)> {
+        let mut found = Vec::new();
+        for node in self.replicas().iter().copied() {
+            let Some(broker) = self.run.broker(node) else { continue };
+            let reports = broker.disks.report();
+            let Some(report) = reports.iter().find(|disk| disk.replicas.contains(&log)) else { continue };
+            let disks = self.run.disks(node);
+            let disk = if report.is_data_dir { Some(disks.records) } else { disks.further[FURTHER].content().mounted };
+            if let Some(disk) = disk.filter(|_| report.state == DiskState::Online) {
+                found.push((node, batches_on(&disk, &format!("{log}/"))));
+            }
+        }
+        found
+    }
+
+    /// An election without promotions must keep what the best serving log without damage has.
     fn best_serving_log(&self, log: LogId) -> BTreeSet<Number> {
-        self.best_log(log, None, |it| !it.has_damaged_files && !it.may_have_spares)
+        let mut logs = self.serving_logs(log);
+        logs.retain(|(node, _)| self.machine(*node, |it| !it.has_damaged_files));
+        logs.into_iter().map(|(_, batches)| batches).max_by_key(|batches| batches.last().copied()).unwrap_or_default()
     }
 
     /// A spare that has missed a compaction may neither repair nor serve, because it would bring back deleted keys.
     fn in_usable_logs(&self, log: LogId) -> BTreeSet<Number> {
-        let is_usable = |node: &NodeId| log == self.logs[0] || !self.machine(*node, |it| it.may_have_spares);
-        self.logs_at_hand(log, None).into_iter().filter(|(node, _)| is_usable(node)).flat_map(|(_, it)| it).collect()
+        let logs = if log == self.logs[0] { self.logs_at_hand(log, None) } else { self.serving_logs(log) };
+        logs.into_iter().flat_map(|(_, batches)| batches).collect()
     }
 
     /// The batches of these topics that an order may lose, because they are not among those that must `stay`.

@@ -1,7 +1,7 @@
 //! Reads a configuration file: TOML in UTF-8.
 //!
 //! Users save files in other encodings, paste characters that look similar, and pass their existing
-//! `server.properties`. Such a file is refused with the cause and a remedy. If some lines are not valid TOML, the other
+//! `server.properties` or JAAS file. Such a file is refused with the cause and a remedy. If some lines are not valid TOML, the other
 //! lines are still checked, so that all problems are reported together. The file is refused in any case.
 
 use super::kafka_names;
@@ -23,8 +23,10 @@ pub(super) struct File {
 
 /// Decodes a file, or explains why it is not UTF-8.
 pub(super) fn decode(name: &str, bytes: Vec<u8>) -> Result<String, Problem> {
-    // Kafka's properties may be in Latin-1. They are refused for another reason.
-    let properties = || properties::decode(&bytes).ok().filter(|text| from_properties(text).is_some());
+    // Kafka's files may be in Latin-1. They are refused for another reason.
+    let is_of_kafka =
+        |text: &String| kafka_names::of_jaas_file(name, text).is_some() || from_properties(text).is_some();
+    let properties = || properties::decode(&bytes).ok().filter(is_of_kafka);
     let (what, remedy) = match text::decode(&bytes) {
         Ok(text) => return Ok(text.to_owned()),
         Err(NotText::Utf16) => (
@@ -52,12 +54,20 @@ pub(super) fn read(name: String, text: &str) -> File {
         };
         return File { lines: Lines::of(&name, text, table.get_ref()), layer: Layer { name, values }, problems };
     }
-    if let Some(toml) = from_properties(text) {
+    if let Some(problems) = kafka_names::of_jaas_file(&name, text) {
+        return File::refused(name, "", problems);
+    }
+    if let Some(Properties { toml, stray_lines }) = from_properties(text) {
         let problem = Problem {
             suggestion: Some("Write a TOML file with chronik's own keys: below stands which they are.".into()),
             ..unreadable(name.clone(), "is a properties file of Kafka's, and chronik reads TOML".into())
         };
-        return File::refused(name, &toml, vec![problem]);
+        let stray = stray_lines.into_iter().map(|line| Problem {
+            suggestion: Some("If it continues the line before it, end that line with a backslash.".into()),
+            ..unreadable(format!("{name}:{line}"), "is no setting, and Kafka ignores it".into())
+        });
+        let problems = [problem].into_iter().chain(stray).collect();
+        return File::refused(name, &toml, problems);
     }
     let (mut problems, starts) = (Vec::new(), Starts::of(text));
     let mut wrong = BTreeSet::new();
@@ -147,13 +157,27 @@ fn lookalike(line: &str) -> Option<(char, &'static str, &'static str)> {
     None
 }
 
+/// A Kafka `server.properties`.
+struct Properties {
+    toml: String,
+    /// The lines with only a word. They are not shown, since a private key whose lines lack their backslashes looks like that.
+    stray_lines: BTreeSet<usize>,
+}
+
 /// Converts a Kafka `server.properties` to TOML, with each key in its line. Returns `None` if the text is not a Java
 /// properties file with at least one Kafka key.
-fn from_properties(text: &str) -> Option<String> {
+fn from_properties(text: &str) -> Option<Properties> {
+    let mut stray_lines = BTreeSet::new();
     let (mut toml, mut is_of_kafka) = (vec![String::new(); text.lines().count()], false);
     // Of two values for a name, the later one counts.
     let by_name: BTreeMap<_, _> = properties::parse(text).ok()?.into_iter().map(|it| (it.name.clone(), it)).collect();
     for Property { line, name, value } in by_name.values() {
+        let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || ['+', '/', '-'].contains(&c));
+        // Base64 ends with up to two equals signs.
+        if is_word && matches!(value.trim(), "" | "=") && kafka_names::find(name).is_none() {
+            stray_lines.insert(*line);
+            continue;
+        }
         let is_part =
             |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || ['_', '-'].contains(&c));
         if !name.split('.').all(is_part) || name.split('.').count() > KEY_PARTS_MAX {
@@ -166,7 +190,7 @@ fn from_properties(text: &str) -> Option<String> {
         // A line end in the value would move the lines below.
         *toml.get_mut(line - 1)? = format!("{name} = {}", toml::Value::from(value.replace(['\n', '\r'], " ").trim()));
     }
-    is_of_kafka.then(|| toml.join("\n"))
+    is_of_kafka.then(|| Properties { toml: toml.join("\n"), stray_lines })
 }
 
 /// The start offsets of lines.

@@ -45,6 +45,12 @@ pub fn parse(text: &str) -> Vec<Module> {
     }
 }
 
+/// Whether the text begins like a file: with a name and a brace.
+pub(super) fn begins_with_section(text: &str) -> bool {
+    let (name, rest) = until(without_blanks(text), "{};=");
+    !name.is_empty() && without_blanks(rest).starts_with('{')
+}
+
 /// Skips white space and comments.
 fn without_blanks(mut text: &str) -> &str {
     loop {

@@ -2,15 +2,29 @@
 //!
 //! A Kafka key such as `log.dirs` is not a typo, so the error names the corresponding key of chronik. Keys of earlier
 //! Kafka releases are included, also with underscores instead of dots, as TOML and environment variables need them.
+//!
+//! The tables here know settings without a prefix. [`prefix`] removes that of a listener, [`scope`] knows where Kafka applies a
+//! setting, [`values`] and [`logins`] convert values, and [`advice`] writes the sentences.
 
-use super::kafka_variables;
+mod advice;
+mod logins;
+mod prefix;
+mod scope;
+mod values;
+
+pub(super) use logins::of_jaas_file;
+pub(super) use scope::Neighbours;
+
 use super::problem::all_keys;
 use chronik_core::metadata::topic_config::{self, TOPIC_CONFIGS, Unit};
-use chronik_core::metadata::{config_advice, cordons, dynamic_broker_config, guards, unsupported};
+use chronik_core::metadata::{config_advice, dynamic_broker_config, guards, unsupported};
+use prefix::Prefix;
 
 /// A Kafka key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KafkaName {
+    prefix: Prefix,
+    /// Without the prefix.
     name: String,
     equivalent: Equivalent,
 }
@@ -26,6 +40,8 @@ enum Equivalent {
     Addresses(&'static str),
     /// A dynamic broker configuration with this name.
     Dynamic(&'static str),
+    /// It depends on the login module in the value.
+    Login,
     /// None, for this reason.
     Nothing(&'static str),
     /// The behaviour is missing, and this applies instead.
@@ -38,11 +54,11 @@ const PEM_FILES: Equivalent =
     Nothing("certificates and keys are PEM files here; `openssl pkcs12 -nodes -in STORE` writes them");
 const PLAIN_KEY: Equivalent =
     Nothing("the files in kafka.tls have no passwords; let only the broker's user read the key");
-const USERS: Equivalent = Nothing("`chronik user` and `kafka-configs.sh --entity-type users` manage the users");
 const BUILT_IN_TIERS: Equivalent = Nothing("tiered storage is built in; remote.url names its store");
 const METRICS: Equivalent = Nothing("metrics are served for Prometheus at /metrics of admin.listen");
 const NO_ZOOKEEPER: Equivalent =
     Nothing("there is no ZooKeeper; cluster.voters names the nodes that keep the metadata");
+const UNKNOWN: Equivalent = Nothing("Kafka itself has no such setting, and no Java classes are loaded that read it");
 const TUNING: Equivalent = Nothing("it tunes how Kafka works inside, and chronik needs no such setting");
 
 /// Looks up an exact key. It lists only those that [`declared`] lacks, or that need other advice.
@@ -102,8 +118,14 @@ fn exact(name: &str) -> Option<Equivalent> {
         "ssl.keystore.type" | "ssl.truststore.type" => PEM_FILES,
         "ssl.key.password" | "ssl.keystore.password" | "ssl.truststore.password" => PLAIN_KEY,
         "sasl.oauthbearer.clock.skew.seconds" => InUnit("kafka.sasl.oauthbearer.clock_skew_ms", "s"),
-        "sasl.jaas.config" => USERS,
-        "sasl.mechanism.inter.broker.protocol" => Nothing("nodes authenticate with the certificates in cluster.tls"),
+        "ssl.protocol" => Nothing("TLS 1.3 is always offered, and kafka.tls.min_version names the oldest version"),
+        "sasl.jaas.config" => Equivalent::Login,
+        "sasl.server.callback.handler.class" => Equivalent::Unsupported(
+            "no Java classes are loaded. Passwords are those of `chronik user`, and kafka.sasl.oauthbearer checks tokens",
+        ),
+        "sasl.mechanism.inter.broker.protocol" | "sasl.mechanism.controller.protocol" => {
+            Nothing("nodes authenticate with the certificates in cluster.tls")
+        }
         "delegation.token.secret.key" | "delegation.token.master.key" => {
             Nothing("the cluster makes this key itself; delegation_tokens.enabled = true allows tokens")
         }
@@ -226,6 +248,14 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("log.cleaner.enable", "true"),
     ("principal.builder.class", "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"),
     ("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
+    (
+        "sasl.server.callback.handler.class",
+        "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+    ),
+    (
+        "sasl.server.callback.handler.class",
+        "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+    ),
     ("transaction.partition.verification.enable", "true"),
     ("transaction.two.phase.commit.enable", "false"),
     ("unstable.api.versions.enable", "false"),
@@ -238,15 +268,11 @@ pub fn applies_acls(class: &str) -> bool {
     class.rsplit('.').next().is_some_and(|name| known.contains(&name))
 }
 
-/// Looks up a key with dots.
+/// Looks up a key with dots and without a prefix.
 fn equivalent(name: &str) -> Option<Equivalent> {
-    // A listener and a mechanism come before it, and both may have dots.
-    if name.starts_with("listener.name.") && name.ends_with(".sasl.jaas.config") {
-        return Some(USERS);
-    }
-    // The settings of one listener: `listener.name.internal.ssl.client.auth`.
-    if let Some((_, of_listener)) = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')) {
-        return equivalent(of_listener).or(Some(Key("kafka.listeners")));
+    // The tables of DescribeConfigs would remove a second prefix.
+    if name.starts_with(prefix::LISTENER) {
+        return None;
     }
     let of_topics = || {
         let topic = topic_config::definition(name)?;
@@ -265,16 +291,17 @@ fn equivalent(name: &str) -> Option<Equivalent> {
 
 /// Looks up an unknown key as a Kafka key: alone, or inside a section of chronik's.
 pub(super) fn find(key: &str) -> Option<KafkaName> {
-    let name = key.to_ascii_lowercase().replace('_', ".");
     let in_section = key.split_once('.').filter(|(section, _)| {
         let is_section = |known: &String| known.split_once('.').is_some_and(|(first, _)| first == *section);
         all_keys().iter().any(is_section)
     });
-    let in_section = in_section.map(|(_, rest)| rest.to_ascii_lowercase().replace('_', "."));
-    [Some(name), in_section]
-        .into_iter()
-        .flatten()
-        .find_map(|name| Some(KafkaName { equivalent: equivalent(&name)?, name }))
+    with_prefix(key).or_else(|| with_prefix(in_section?.1))
+}
+
+fn with_prefix(key: &str) -> Option<KafkaName> {
+    let (prefix, name) = prefix::split(key, |name| equivalent(name).is_some());
+    let equivalent = equivalent(&name).or(prefix.listener.is_some().then_some(UNKNOWN))?;
+    Some(KafkaName { prefix, name, equivalent })
 }
 
 /// Like [`find`], for an environment variable without its prefix. Names of one word are ignored, since container
@@ -288,63 +315,6 @@ impl KafkaName {
     pub fn is_own(&self) -> bool {
         matches!(self.equivalent, Equivalent::Dynamic(name) if name.starts_with("chronik."))
     }
-
-    /// The advice for a user who has set this key to `value`.
-    pub fn advice(&self, value: &str) -> String {
-        let (name, value) = (&self.name, value.trim());
-        match self.equivalent {
-            _ if name == "authorizer.class.name" && !value.is_empty() && !applies_acls(value) => format!(
-                "A custom {name} is not supported: no Java classes are loaded. Write its rules as ACLs, and set \
-                 authorization.enabled = true."
-            ),
-            _ if BUILT_IN.iter().any(|&(key, usual)| name == key && value.eq_ignore_ascii_case(usual)) => {
-                format!("Leave out Kafka's {name}: chronik always behaves as with {value}.")
-            }
-            Equivalent::Dynamic(own) if self.is_own() => {
-                format!("Set it while the cluster runs: `chronik broker configure {own}={value}`.")
-            }
-            InUnit(key, unit) if value.parse::<u32>().is_ok() => {
-                format!("Kafka's {name} is {key} here: write \"{value}{unit}\".")
-            }
-            Key(key) if name == "log.dirs" => {
-                format!("Kafka's {name} is node.data_dir here; name several directories in {key}.")
-            }
-            Key(key) if keeps_value(name, value) => format!("Kafka's {name} is {key} here: write {value}."),
-            Key(key) | InUnit(key, _) => format!("Kafka's {name} is {key} here."),
-            Addresses(key) => match addresses(value)[..] {
-                [ref one] if name == "listeners" && (value.contains("SSL://") || value.contains("SASL_")) => format!(
-                    "Kafka's {name} is {key} here: write \"{one}\". TLS also needs kafka.tls, and logins need kafka.sasl."
-                ),
-                [ref one] => format!("Kafka's {name} is {key} here: write \"{one}\"."),
-                [] => format!("Kafka's {name} is {key} here."),
-                _ => format!("Kafka's {name} is {key} here; for several write a table [[kafka.listeners]] for each."),
-            },
-            Equivalent::Dynamic(cordons::CORDONED) => {
-                format!("Kafka's {name} is set while the node runs: `chronik broker configure --node ID {name}=PATH`.")
-            }
-            Equivalent::Dynamic(default) => format!(
-                "Kafka's {name} is altered while the cluster runs: kafka-configs.sh --alter --entity-type brokers \
-                 --entity-default --add-config {default}=…"
-            ),
-            Equivalent::Unsupported(instead) => format!("Kafka's {name} is not supported: {instead}."),
-            Nothing(why) => format!("Leave out Kafka's {name}: {why}."),
-        }
-    }
-}
-
-/// Whether the value is a number or a boolean that means the same for chronik's key.
-fn keeps_value(name: &str, value: &str) -> bool {
-    let is_plain = value.parse::<u64>().is_ok() || value.parse::<bool>().is_ok();
-    is_plain && (name == "broker.id" || kafka_variables::has_same_value(name))
-}
-
-/// Converts Kafka's `NAME://host:port,…` to `host:port`, without controller listeners, which correspond to
-/// `raft.listen`.
-fn addresses(listeners: &str) -> Vec<String> {
-    let listeners = listeners.split(',').filter_map(|listener| listener.trim().split_once("://"));
-    let of_clients = listeners.filter(|(name, _)| !name.to_ascii_lowercase().contains("controller"));
-    let with_host = |(_, at): (&str, &str)| if at.starts_with(':') { format!("0.0.0.0{at}") } else { at.to_owned() };
-    of_clients.map(with_host).collect()
 }
 
 #[cfg(test)]

@@ -92,11 +92,6 @@ const VARIABLES: &[(&str, Treatment)] = &[
     ("authorizer.class.name", WithOthers),
 ];
 
-/// Whether chronik's key for this name of Kafka's is known to take the value unchanged.
-pub(super) fn has_same_value(name: &str) -> bool {
-    VARIABLES.iter().any(|&(known, treatment)| known == name && matches!(treatment, Same))
-}
-
 /// Where the images keep their data if no variable says it.
 const DATA_DIRECTORIES: [&str; 6] = [
     "/var/lib/kafka/data",

@@ -1,10 +1,12 @@
 //! Problems of a configuration, each with its key, its origin, and a suggestion. All are reported together.
 
 use super::file::Lines;
+use super::kafka_names::Neighbours;
 use super::setting::{Setting, text_of};
 use super::{kafka_names, later};
 use figment::Figment;
 use figment::value::Value;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::LazyLock;
@@ -58,6 +60,8 @@ impl std::error::Error for ConfigError {}
 pub(super) struct Report<'a> {
     figment: &'a Figment,
     lines: &'a Lines,
+    /// All settings, for the advice on those of Kafka.
+    neighbours: OnceCell<Neighbours>,
     pub problems: Vec<Problem>,
     pub warnings: Vec<Problem>,
     /// The origins of all keys that a source has set.
@@ -66,7 +70,14 @@ pub(super) struct Report<'a> {
 
 impl<'a> Report<'a> {
     pub fn new(figment: &'a Figment, lines: &'a Lines) -> Self {
-        Self { figment, lines, problems: Vec::new(), warnings: Vec::new(), origins: BTreeMap::new() }
+        Self {
+            figment,
+            lines,
+            neighbours: OnceCell::new(),
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            origins: BTreeMap::new(),
+        }
     }
 
     /// Records `value` as the current value of the key.
@@ -105,12 +116,19 @@ impl<'a> Report<'a> {
                 None => "is no section".to_owned(),
             };
             let text = text_of(leaf).or_else(|| leaf.to_bool().map(|truth| truth.to_string())).unwrap_or_default();
-            let suggestion = of_kafka.map(|known| known.advice(&text)).or_else(|| {
+            let suggestion = of_kafka.map(|known| known.advice(&text, self.neighbours())).or_else(|| {
                 nearest(&key, siblings).filter(|near| *near != key).map(|near| format!("Did you mean {near}?"))
             });
             let origin = self.origin(&key, leaf);
             self.problems.push(Problem { key, origin, what, suggestion });
         }
+    }
+
+    fn neighbours(&self) -> &Neighbours {
+        self.neighbours.get_or_init(|| {
+            let mut profiles = figment::Provider::data(self.figment).unwrap_or_default();
+            Neighbours::of(&profiles.remove(&figment::Profile::Default).unwrap_or_default())
+        })
     }
 
     fn origin(&self, key: &str, value: &Value) -> String {

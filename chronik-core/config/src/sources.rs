@@ -117,7 +117,8 @@ impl Sources {
                 layers.problems.push(Problem { suggestion, ..unreadable(origin, what) });
             } else if let Some(known) = kafka_names::of_variable(rest) {
                 let what = "names no key".to_owned();
-                layers.problems.push(Problem { suggestion: Some(known.advice(value)), ..unreadable(origin, what) });
+                let suggestion = Some(known.advice(value, &kafka_names::Neighbours::default()));
+                layers.problems.push(Problem { suggestion, ..unreadable(origin, what) });
             }
         }
         for set in &self.sets {

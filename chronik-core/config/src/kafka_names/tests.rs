@@ -1,5 +1,7 @@
 //! Tests that all of Kafka's broker configurations are recognized.
 
+mod advice;
+
 use super::*;
 
 /// All keys of Kafka 4.4, except those for its own tests.
@@ -152,15 +154,18 @@ fn every_kafka_key_is_recognized_and_its_equivalent_exists() {
 
 #[test]
 fn the_advice_contains_the_value_to_write() {
-    let advice = |key: &str, value: &str| find(key).expect(key).advice(value);
+    let advice = |key: &str, value: &str| find(key).expect(key).advice(value, &Neighbours::default());
     assert_eq!(
         advice("log_retention_hours", "168"),
         "Kafka's log.retention.hours is topics.retention_ms here: write \"168h\"."
     );
-    assert_eq!(advice("log.retention.hours", "-1"), "Kafka's log.retention.hours is topics.retention_ms here.");
+    assert_eq!(
+        advice("log.retention.hours", "-1"),
+        "Kafka's log.retention.hours is topics.retention_ms here: write -1."
+    );
     assert_eq!(advice("broker.id", "7"), "Kafka's broker.id is node.id here: write 7.");
     assert!(advice("auto.create.topics.enable", "false").ends_with("is topics.auto_create here: write false."));
-    assert!(advice("auto.leader.rebalance.enable", "true").ends_with("here."), "that key has other values");
+    assert!(advice("auto.leader.rebalance.enable", "true").ends_with("here: write \"leaders\"."));
     assert!(advice("topics.retention_minutes", "5").ends_with("write \"5m\"."));
     assert!(
         advice("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093")
@@ -178,14 +183,16 @@ fn the_advice_contains_the_value_to_write() {
 
 #[test]
 fn unsupported_behaviour_is_not_called_tuning() {
-    let advice = |key: &str| find(key).expect(key).advice("1");
+    let advice = |key: &str| find(key).expect(key).advice("1", &Neighbours::default());
     for (names, instead) in unsupported::UNSUPPORTED {
         for name in names.iter().map(|name| name.replace('*', "other")) {
             assert_eq!(advice(&name), format!("Kafka's {name} is not supported: {instead}."));
         }
     }
     assert!(advice("listener.name.outside.ssl.cipher.suites").contains("is not supported"));
-    assert!(advice("delete.topic.enable").ends_with("is topics.allow_delete here: write 1."));
+    assert!(
+        advice("delete.topic.enable").ends_with("is topics.allow_delete here, which must be true or false, not \"1\".")
+    );
     assert!(advice("producer.id.expiration.ms").ends_with("is limits.producer_id_expiration_ms here: write 1."));
     for name in OTHER_TUNING.iter().chain(&["log.cleaner.threads"]) {
         assert_eq!(equivalent(name), Some(TUNING), "{name}");
@@ -204,7 +211,7 @@ fn properties_are_translated_if_names_repeat_or_extend_each_other() {
 
 #[test]
 fn the_advice_for_a_secured_listener_keeps_it_secured() {
-    let said = |key: &str, value: &str| super::find(key).expect("known").advice(value);
+    let said = |key: &str, value: &str| super::find(key).expect("known").advice(value, &Neighbours::default());
     assert!(said("listeners", "SASL_SSL://:9093").contains("logins need kafka.sasl"));
     assert!(said("listener.name.sasl_ssl.plain.sasl.jaas.config", "").contains("`chronik user`"));
 }

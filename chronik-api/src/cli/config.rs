@@ -3,6 +3,7 @@
 use super::ConfigArgs;
 use super::broker_user::become_owner;
 use super::client_certificate::{ClientCertificate, Verdicts};
+use super::principal::Users;
 use crate::config::{self, ConfigError, Entry, Problem, Sources};
 use crate::server::trial::{self, Finding};
 use chronik_commands::output::{self, Failure};
@@ -25,6 +26,9 @@ pub(super) enum ConfigCommand {
         /// Also tell whether each listener would accept a client with this certificate (PEM), and as which user
         #[arg(long, value_name = "FILE")]
         client_certificate: Option<PathBuf>,
+        /// Also tell which user this Kerberos principal becomes on each listener, like alice@EXAMPLE.COM
+        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        principal: Option<String>,
     },
     /// Print every key with its effective value and origin, as a valid configuration file
     Print {
@@ -44,7 +48,9 @@ pub(super) enum ConfigCommand {
 
 pub(super) fn run(command: ConfigCommand) -> Result<(), Failure> {
     match command {
-        ConfigCommand::Check { source, json, client_certificate } => check(source, json, client_certificate.as_deref()),
+        ConfigCommand::Check { source, json, client_certificate, principal } => {
+            check(source, json, client_certificate.as_deref(), principal.as_deref())
+        }
         ConfigCommand::Print { source, json, verbose, secrets } => {
             let mut entries = source.load()?.entries();
             for entry in &mut entries {
@@ -67,13 +73,23 @@ struct Checked {
     user: Option<(String, PathBuf)>,
 }
 
-fn check(source: ConfigArgs, json: bool, client_certificate: Option<&Path>) -> Result<(), Failure> {
+fn check(
+    source: ConfigArgs,
+    json: bool,
+    client_certificate: Option<&Path>,
+    principal: Option<&str>,
+) -> Result<(), Failure> {
     // The broker's user need not be able to read this file.
     let certificate = client_certificate.map(ClientCertificate::read).transpose()?;
     let sources = source.sources();
     let checked = names_of(&sources);
     let Checked { problems, warnings, user } = find_problems(&sources)?;
     let verdicts = certificate.map(|certificate| certificate.judge(&sources));
+    let users = principal.map(|name| Users::of(name, &sources));
+    let accepted = || {
+        verdicts.as_ref().map_or(Ok(()), Verdicts::result)?;
+        users.as_ref().map_or(Ok(()), Users::result)
+    };
     if json {
         let shown = |problems: &[Problem]| problems.iter().map(problem_json).collect::<Vec<_>>();
         let (shown, warnings) = (shown(&problems), shown(&warnings));
@@ -82,9 +98,12 @@ fn check(source: ConfigArgs, json: bool, client_certificate: Option<&Path>) -> R
         if let Some(verdicts) = &verdicts {
             result["client_certificate"] = verdicts.json();
         }
+        if let Some(users) = &users {
+            result["principal"] = users.json();
+        }
         output::json(result)?;
         return match problems.len() {
-            0 => verdicts.as_ref().map_or(Ok(()), Verdicts::result),
+            0 => accepted(),
             count => Err(Failure::usage(format!("problems in the configuration: {count}"))),
         };
     }
@@ -102,11 +121,14 @@ fn check(source: ConfigArgs, json: bool, client_certificate: Option<&Path>) -> R
     if let Some(verdicts) = &verdicts {
         write!(out, "{verdicts}")?;
     }
+    if let Some(users) = &users {
+        write!(out, "{users}")?;
+    }
     if !problems.is_empty() {
         return Err(Failure::usage(ConfigError { problems }.to_string()));
     }
     writeln!(out, "The configuration is right.")?;
-    verdicts.as_ref().map_or(Ok(()), Verdicts::result)
+    accepted()
 }
 
 /// Names the sources in the order in which they apply. Values are left out, since they may be secrets.

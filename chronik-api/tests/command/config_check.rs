@@ -268,3 +268,23 @@ fn root_checks_with_the_rights_of_the_owner_of_the_data_directory() {
     fs::set_permissions(&home.broker.key, fs::Permissions::from_mode(0o600)).expect("changed");
     home.refuses(&[], &["kafka.tls cannot be used", "ermission denied"]);
 }
+
+#[test]
+fn it_tells_which_user_a_kerberos_principal_becomes_also_without_the_keytab() {
+    let home = Home::new();
+    let settings = [
+        "kafka.sasl.mechanisms=GSSAPI",
+        "kafka.sasl.gssapi.keytab=missing",
+        "kafka.sasl.gssapi.principal_to_local_rules=RULE:[1:$1@$0](.*@CORP.COM)s/@.*//L",
+    ];
+    let printed = |options: &[&str]| {
+        let words = [&["config", "check", "--principal"][..], options].concat();
+        String::from_utf8(home.command(&words, &settings).output().expect("it runs").stdout).expect("text")
+    };
+    assert!(printed(&["Alice@CORP.COM"]).contains("Listener kafka accepts Alice@CORP.COM as User:alice\n"));
+    let json: serde_json::Value = serde_json::from_str(&printed(&["bob@OTHER.COM", "--json"])).expect("JSON");
+    assert_eq!(json["principal"]["listeners"][0]["reason"], "it matches none of principal_to_local_rules");
+
+    let done = home.command(&["config", "check", "--principal", "alice@CORP.COM"], &[]).output().expect("it runs");
+    assert!(done.status.code() == Some(1) && String::from_utf8_lossy(&done.stderr).contains("GSSAPI"), "{done:?}");
+}

@@ -10,6 +10,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the names of one listener may take to resolve.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn problem(Unusable { key, what }: Unusable) -> Finding {
     Finding { key, what, is_problem: true }
@@ -19,7 +23,7 @@ fn warning(key: String, what: String) -> Finding {
     Finding { key, what, is_problem: false }
 }
 
-pub(super) fn check(config: &Config) -> Vec<Finding> {
+pub(super) async fn check(config: &Config) -> Vec<Finding> {
     let mut found = Vec::new();
     for (section, listener) in kerberos::listeners(config) {
         let gssapi = &listener.sasl.gssapi;
@@ -29,7 +33,8 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
                 let keys = gssapi.keytab.as_deref().and_then(|keytab| chronik_gssapi::keytab_keys(keytab).ok());
                 let principals: Vec<String> = keys.into_iter().flatten().map(|key| key.principal).collect();
                 let hosts = hosts_of(&principals, &gssapi.service);
-                own.extend(missing_host(&section, &listener, &hosts));
+                let alias = with_same_address(&advertised_host(&listener), &hosts).await;
+                own.extend(missing_host(&section, &listener, &hosts, alias));
                 own.extend(shared_keys(config, &section, &listener, &hosts));
             }
             Err(why) => own.push(problem(why)),
@@ -81,8 +86,35 @@ fn advertised_host(listener: &Listener) -> String {
     reach::advertised(listener, bound).host.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// Clients ask for a ticket for the host that the listener advertises.
-fn missing_host(section: &str, listener: &Listener, hosts: &BTreeSet<String>) -> Option<Finding> {
+/// Whether two names are equal, or one is the other without its domain.
+fn is_same_host(one: &str, other: &str) -> bool {
+    let lacks_domain = |short: &str, full: &str| full.strip_prefix(short).is_some_and(|rest| rest.starts_with('.'));
+    one == other || lacks_domain(one, other) || lacks_domain(other, one)
+}
+
+/// A host of the keytab that has an address of `host`. Nothing is resolved if the names show which host is meant.
+async fn with_same_address<'a>(host: &str, hosts: &'a BTreeSet<String>) -> Option<&'a str> {
+    async fn addresses(host: &str) -> BTreeSet<IpAddr> {
+        tokio::net::lookup_host((host, 0)).await.into_iter().flatten().map(|address| address.ip()).collect()
+    }
+    if host.parse::<IpAddr>().is_ok() || hosts.iter().any(|known| is_same_host(host, known)) {
+        return None;
+    }
+    let search = async {
+        let own = Some(addresses(host).await).filter(|own| !own.is_empty())?;
+        for known in hosts {
+            if !own.is_disjoint(&addresses(known).await) {
+                return Some(known.as_str());
+            }
+        }
+        None
+    };
+    tokio::time::timeout(RESOLVE_TIMEOUT, search).await.ok()?
+}
+
+/// Clients ask for a ticket for the host that the listener advertises, or for the name that they resolve it to. `alias` is a host of
+/// the keytab with the same address.
+fn missing_host(section: &str, listener: &Listener, hosts: &BTreeSet<String>, alias: Option<&str>) -> Option<Finding> {
     let host = advertised_host(listener);
     if hosts.contains(&host) {
         return None;
@@ -95,6 +127,13 @@ fn missing_host(section: &str, listener: &Listener, hosts: &BTreeSet<String>) ->
             "is an IP address, {host}, for which clients get no Kerberos ticket. Advertise a host of the keytab: {known}"
         );
         return Some(warning(format!("{section}.advertise"), what));
+    }
+    if let Some(other) = hosts.iter().map(String::as_str).find(|known| is_same_host(&host, known)).or(alias) {
+        let what = format!(
+            "has a key for {service}/{other}, and none for the advertised {host}. Only clients that resolve {host} to \
+             {other} can log in. Set {section}.advertise to {other}, or add a key for {service}/{host}"
+        );
+        return Some(warning(sasl_key(section, "gssapi.keytab"), what));
     }
     let what = format!(
         "has no key for {service}/{host}, for which clients get their tickets. Add that key, or set {section}.advertise to \
@@ -111,11 +150,11 @@ fn shared_keys(config: &Config, section: &str, listener: &Listener, hosts: &BTre
     let own: Vec<String> = config.listeners().iter().map(advertised_host).collect();
     let is_of_other_voter = |host: &str| {
         let mut voters = config.cluster.voters.0.iter();
-        voters.any(|voter| voter.node != config.node.id && voter.address.host.eq_ignore_ascii_case(host))
+        voters.any(|voter| voter.node != config.node.id && is_same_host(&voter.address.host.to_ascii_lowercase(), host))
     };
     let shared: Vec<&str> = hosts
         .iter()
-        .filter(|host| (hosts.len() > 1 && !own.contains(host)) || is_of_other_voter(host))
+        .filter(|host| (hosts.len() > 1 && !own.iter().any(|own| is_same_host(own, host))) || is_of_other_voter(host))
         .map(String::as_str)
         .collect();
     if shared.is_empty() {
@@ -148,12 +187,38 @@ mod tests {
     #[test]
     fn the_keytab_must_have_the_advertised_host() {
         let hosts = hosts(&["kafka/one.example@R", "HTTP/two.example@R"]);
-        let found = |advertise| missing_host("kafka", &node(advertise).listeners()[0], &hosts);
+        let found = |advertise| missing_host("kafka", &node(advertise).listeners()[0], &hosts, None);
         assert_eq!(found("One.example"), None);
         let other = found("two.example").expect("its key is of another service");
         assert!(other.is_problem && other.what.starts_with("has no key for kafka/two.example"), "{other:?}");
         let address = found("127.0.0.1").expect("it has no principal");
         assert!(!address.is_problem && address.key == "kafka.advertise", "{address:?}");
+    }
+
+    #[test]
+    fn another_name_of_a_host_in_the_keytab_is_only_a_warning() {
+        let hosts = hosts(&["kafka/b1.example.test@R", "kafka/short@R"]);
+        let found =
+            |advertise, alias| missing_host("kafka", &node(advertise).listeners()[0], &hosts, alias).expect("no key");
+        for (advertise, alias, known) in [
+            ("b1", None, "b1.example.test"),
+            ("b1.example", None, "b1.example.test"),
+            ("short.example.test", None, "short"),
+            ("kafka.example.test", Some("b1.example.test"), "b1.example.test"),
+        ] {
+            let warning = found(advertise, alias);
+            assert!(!warning.is_problem && warning.what.contains(&format!("advertise to {known},")), "{warning:?}");
+        }
+        for other in ["b", "b10", "b1.other.test"] {
+            assert!(found(other, None).is_problem, "{other}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_host_with_the_same_address_is_found() {
+        let hosts = hosts(&["kafka/127.0.0.0@R", "kafka/127.0.0.1@R"]);
+        assert_eq!(with_same_address("localhost", &hosts).await, Some("127.0.0.1"));
+        assert_eq!(with_same_address("localhost", &["127.0.0.9".to_owned()].into()).await, None);
     }
 
     #[test]
@@ -167,6 +232,7 @@ mod tests {
         let with_balancer = ["kafka/one.example@R", "kafka/balancer.example@R"];
         assert!(!warns(&config, &["kafka/one.example@R"]));
         assert!(warns(&config, &with_balancer));
+        assert!(!warns(&config, &["kafka/one.example@R", "kafka/one@R"]), "both are names of this node");
         assert!(warns(&config, &["kafka/localhost@R"]), "node 2 is on that host");
         assert!(!warns(&node("one.example"), &with_balancer), "a single broker has one replay cache");
         (config.kafka.tls.cert, config.kafka.tls.key) = (Some("cert".into()), Some("key".into()));

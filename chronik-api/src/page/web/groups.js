@@ -10,15 +10,20 @@ const GROUP_STATES = {
   Reconciling: ['warn', 'moving partitions'],
 }
 const groupState = group => (group.share?.waits.paused ? mark('warn', 'paused') : mark(...(GROUP_STATES[group.state] ?? ['none', group.state])))
-const lagOf = group => (group.unknown && group.lag !== null ? `≥ ${number(group.lag)}` : number(group.lag))
+// While the lag of some partitions is unknown, each figure of the group is a lower bound.
+const lagFigure = (group, lag) => (group.unknown && lag !== null ? `≥ ${number(lag)}` : number(lag))
+const lagOf = group => lagFigure(group, group.lag)
 // Charts show the lag in the partitions with an offset. They have a gap while the end of one of these is unknown.
 const drawnLag = group => (group.unknown > group.uncommitted ? null : group.lag)
+// It describes the chart, and is no upper bound: an earlier point may lack partitions, too.
+const highest = (group, known) => `highest point ${lagFigure(group, Math.max(...known))}`
+const course = (group, known) => `at first ${lagFigure(group, known[0])}, ${highest(group, known)}, now ${lagOf(group)}`
 
 function spark(state, group) {
   const values = [...(group.history ?? []), drawnLag(group)]
   const known = values.filter(value => value !== null)
   if (known.length < 2) return ''
-  const label = `Lag since ${timeOfDay(state.history_since ?? state.now)}: at first ${number(known[0])}, at most ${number(Math.max(...known))}, now ${number(known.at(-1))}`
+  const label = `Lag since ${timeOfDay(state.history_since ?? state.now)}: ${course(group, known)}`
   return chart('spark', label, values, 130, 26)
 }
 
@@ -108,11 +113,10 @@ function history(detail, now) {
   if (points.length < 3 || !known.length) {
     return el('p', { class: 'quiet' }, `The lag is recorded every ${detail.sample_seconds} seconds. There is not enough data for a chart yet.`)
   }
-  const most = Math.max(...known)
   const begin = timeOfDay(points[0][0])
   return el('figure', { class: 'history' },
-    el('div', { class: 'axis' }, el('span', null, `at most ${number(most)}`), el('span', null, `now ${lagOf(detail)}`)),
-    chart('chart', `Lag from ${begin} until now: at first ${number(known[0])}, at most ${number(most)}, now ${lagOf(detail)}`, points.map(([, lag]) => lag), 600, 170),
+    el('div', { class: 'axis' }, el('span', null, highest(detail, known)), el('span', null, `now ${lagOf(detail)}`)),
+    chart('chart', `Lag from ${begin} until now: ${course(detail, known)}`, points.map(([, lag]) => lag), 600, 170),
     el('div', { class: 'axis' }, el('span', null, begin), el('span', null, timeOfDay(points[Math.floor(points.length / 2)][0])), el('span', null, 'now')))
 }
 

@@ -334,6 +334,9 @@ const SCENARIOS = {
       await page.getByRole('row', { name: /^orders-1 .*up to 3/ }).waitFor()
       await page.getByRole('row', { name: /^orders-2 / }).waitFor()
       await see(page, 'The group has no offset in 1 partition')
+      // The chart needs two samples, which are 10 seconds apart.
+      await page.getByRole('img', { name: /at first ≥ 1, highest point ≥ 1, now ≥ 1$/ }).waitFor({ timeout: 4 * TIMEOUT_MS })
+      await page.getByText('highest point ≥ 1', { exact: true }).waitFor()
       await checkPage(page, name)
       await picture(page, name)
       await page.context().close()

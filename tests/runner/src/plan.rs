@@ -320,7 +320,7 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["releases"], ..real("upgrade", Full, 1, Tests(&["chronik-e2e upgrade::", "chronik accidents::earlier_commands::"])) },
     Part { needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT], ..real("mirror-traps", Full, 1, Tests(e2e!["mirror::traps::"])) },
     Part { needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT, "chronik-api/docs/mirror.md"],
-        ..real("mirror-rehearsal", Full, 1, Tests(e2e!["mirror::rehearsal::"])) },
+        ..real("mirror-rehearsal", Full, 1, Tests(e2e!["mirror::rehearsal::", "mirror::maker::"])) },
 
     Part { load: PerProcessor(2), ..part("tools", Ci, Rest(TOOLS)) },
     // It needs the program `script`, which not all systems have.

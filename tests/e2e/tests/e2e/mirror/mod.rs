@@ -3,6 +3,7 @@
 mod applications;
 pub mod kafka;
 mod kerberos;
+mod maker;
 mod rehearsal;
 mod round_trips;
 mod speed;

@@ -7,7 +7,7 @@
 //! the connector for records, a task for each processor, and large batches. The records are not compressed, so it does not
 //! compress them again.
 
-use super::kafka::{Kafka, jars};
+use super::kafka::{Kafka, MIRROR_MAKER, jars};
 use super::{Mirror, chronik, connect, create, wait, write};
 use chronik_client::LATEST;
 use chronik_core::batch::{Builder, RecordOut};
@@ -22,8 +22,6 @@ use serde_json::json;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// That of MirrorMaker 2.
-const RELEASE: &str = "4.3.1";
 const TOPIC: &str = "backlog";
 const PARTITIONS: i32 = 12;
 const VALUE_BYTES: usize = 1000;
@@ -105,7 +103,7 @@ impl<'a> MirrorMaker<'a> {
         );
         std::fs::write(source.file("worker.properties"), properties).expect("written");
         let mut java = Command::new("java");
-        java.args([HEAP, "-XX:+UseG1GC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", &jars(RELEASE)]);
+        java.args([HEAP, "-XX:+UseG1GC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", &jars(MIRROR_MAKER)]);
         java.args(["org.apache.kafka.connect.cli.ConnectStandalone", "worker.properties"]).current_dir(source.file(""));
         let worker = Process::spawn_with_log(&mut java, &source.file("worker.log")).expect("it starts");
         let maker = Self { worker, port, source };
@@ -192,7 +190,7 @@ fn beside_mirror_maker() {
     }
     drop(maker);
     println!(
-        "{megabytes} MB in {PARTITIONS} partitions, MirrorMaker {RELEASE}. Medians and ranges of {rounds} rounds:"
+        "{megabytes} MB in {PARTITIONS} partitions, MirrorMaker {MIRROR_MAKER}. Medians and ranges of {rounds} rounds:"
     );
     println!("{:<28}{:<24}{:<24}ratio", "", "MirrorMaker 2", "chronik mirror");
     let rows = ["MB/s", "processor time, s/GB", "memory at its peak, MB", "time of the target, s/GB"];

@@ -150,7 +150,7 @@ impl KafkaName {
             }
             Scope::Controllers(listener) => format!(
                 " But {listener} is a listener of controllers, so do not copy this line. Nodes authenticate with the \
-                 certificates in [cluster]."
+                 certificates in [cluster.tls]."
             ),
             Scope::Listener(_) | Scope::Listeners(_) if self.name == "num.network.threads" => {
                 " All listeners share these threads.".into()

@@ -74,10 +74,13 @@ fn users(module: &Module) -> String {
 
 /// The problems of a JAAS file: that it is one, and the advice for each module of a broker. `None` for other text.
 pub fn of_jaas_file(name: &str, text: &str) -> Option<Vec<Problem>> {
-    if !jaas::begins_with_section(text) {
+    // JAAS has other comments, but people write these, too.
+    let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+    let text = lines.join("\n");
+    if !jaas::begins_with_section(&text) {
         return None;
     }
-    let modules = jaas::parse(text);
+    let modules = jaas::parse(&text);
     let is_of_broker = |module: &&Module| module.section.rsplit('.').next() == Some(BROKER_SECTION);
     let is_login = |module: &Module| {
         is_of_broker(&module) || module.section == CLIENT_SECTION || module.class.ends_with("LoginModule")

@@ -195,7 +195,7 @@ fn a_line_that_kafka_ignores_gets_its_key_and_the_reason() {
             "write \"a\". Write it without `kafka.` in the table [[kafka.listeners]] of out.",
         ),
         ("listener.name.in.max.connections=9", "it is `connections` in its table [[kafka.listeners]]: write 9."),
-        ("listener.name.controller.sasl.enabled.mechanisms=PLAIN", "with the certificates in [cluster]."),
+        ("listener.name.controller.sasl.enabled.mechanisms=PLAIN", "with the certificates in [cluster.tls]."),
         ("listener.name.out.own.option=1", "no Java classes are loaded that read it."),
     ] {
         let said = advice(&format!("{file}{line}"));
@@ -239,7 +239,7 @@ fn a_jaas_file_is_recognized() {
     assert!(plain.starts_with("KafkaServer ") && plain.contains("\"alice\"") && !plain.contains("xyzzy"), "{plain}");
     assert!(kerberos.ends_with("\"/etc/keys/kafka.keytab\". It applies only to the listener outside."), "{kerberos}");
 
-    let of_client = problems(&format!("KafkaClient {{ {KERBEROS} }};"));
+    let of_client = problems(&format!("# Clients\nKafkaClient {{ {KERBEROS} }};"));
     assert!(of_client.len() == 1 && of_client[0].to_string().contains("no section KafkaServer"), "{of_client:#?}");
     assert!(problems("node { id = 1 }")[0].what.starts_with("is not TOML"));
 }

@@ -2,10 +2,11 @@
 
 pub use chronik_client::{TlsClient, connect_tls as connect};
 
+use crate::output;
 use chronik_client::security::{BadSecurity, Tls};
 use chronik_core::text;
 use chronik_link::tls::files::{Authorities, KeyPair};
-use chronik_link::tls::{AnyHost, TlsError};
+use chronik_link::tls::{AnyHost, TlsError, skipped};
 use chronik_tls::certified_key;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring::default_provider;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 /// The configuration for servers whose certificates these authorities have signed; without `ca`, those that the system
 /// knows. `identity` is the client's own certificate and key, for servers that ask for one.
 pub fn config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
+    ca.into_iter().chain(identity.map(|(cert, _)| cert)).for_each(warn_of_skipped);
     let roots = match ca {
         Some(ca) => Authorities::read(ca)?.roots,
         None => system_authorities(),
@@ -64,8 +66,26 @@ pub struct TlsSettings {
     pub checks_host: bool,
 }
 
-/// Reads certificates in PEM format. `source` names them in errors.
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| output::note(&format!("Warning: {warning}.")));
+}
+
+/// Names the parts of a file that look like certificates, and are not read.
+#[doc(hidden)]
+pub fn warn_of_skipped(path: &Path) {
+    warn(&skipped::in_file(path));
+}
+
+/// Reads certificates in PEM format, and warns of skipped ones. `source` names them in messages.
 pub fn certificates(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'static>>, BadSecurity> {
+    warn(&skipped::in_text(pem, source));
+    certificates_without_warnings(pem, source)
+}
+
+pub(crate) fn certificates_without_warnings(
+    pem: &[u8],
+    source: &str,
+) -> Result<Vec<CertificateDer<'static>>, BadSecurity> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::without_mark(pem)).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),

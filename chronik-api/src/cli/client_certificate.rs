@@ -40,6 +40,7 @@ impl ClientCertificate {
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
         let chain = files::certificates(path)
             .map_err(|why| Failure::usage(format!("{why}. --client-certificate takes a certificate in PEM format")))?;
+        chronik_commands::tls::warn_of_skipped(path);
         Ok(Self { path: path.into(), chain })
     }
 

@@ -33,6 +33,8 @@ macro_rules! signatures_by {
 
 mod credentials;
 pub mod files;
+#[doc(hidden)]
+pub mod skipped;
 mod stream;
 
 pub use credentials::{Certified, Credentials};

@@ -105,7 +105,7 @@ fn authorities(properties: &Properties) -> Result<Option<Vec<CertificateDer<'sta
     let Some(path) = properties.get("ssl.truststore.location") else {
         // With this word, librdkafka looks for the authorities of the system.
         let path = properties.get("ssl.ca.location").filter(|path| *path != "probe");
-        return path.map(|path| certificates(&all_in(path)?, path)).transpose();
+        return path.map(|path| all_in(path)).transpose();
     };
     let advice = format!("keytool -list -rfc -keystore {path} > ca.pem");
     let pem = store(properties, "ssl.truststore", path, &advice)?;
@@ -144,10 +144,11 @@ fn file(prefix: &str, path: impl AsRef<Path>) -> Result<Vec<u8>, BadSecurity> {
 }
 
 /// Reads `ssl.ca.location`: a file, or all files of a directory.
-fn all_in(path: &str) -> Result<Vec<u8>, BadSecurity> {
-    let Ok(entries) = std::fs::read_dir(path) else { return file("ssl.ca", path) };
+fn all_in(path: &str) -> Result<Vec<CertificateDer<'static>>, BadSecurity> {
+    let Ok(entries) = std::fs::read_dir(path) else { return certificates(&file("ssl.ca", path)?, path) };
     let files = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file());
-    Ok(files.filter_map(|path| file("ssl.ca", path).ok()).collect::<Vec<_>>().join(&b'\n'))
+    let contents = files.inspect(|path| crate::tls::warn_of_skipped(path)).filter_map(|path| file("ssl.ca", path).ok());
+    crate::tls::certificates_without_warnings(&contents.collect::<Vec<_>>().join(&b'\n'), path)
 }
 
 /// Reads a store in PEM format. Its type is not required, since the content shows it.

@@ -6,16 +6,17 @@
 //! used. Meanwhile the node reports a fault. Probes check the files of Kerberos in a loop of their own, so
 //! that a disk that hangs there stops no renewal.
 //!
-//! Warnings are logged before a certificate or an authority expires.
+//! Warnings are logged before a certificate or an authority expires, and whenever a file is read that has a skipped one.
 
 use chronik_core::causes::with_causes;
 use chronik_core::time::Timestamp;
 use chronik_host::metrics::CertificateSample;
 use chronik_host::runtime::clock::Clock;
 use chronik_host::runtime::lock;
-use chronik_link::tls::{TlsError, Validity};
+use chronik_link::tls::{TlsError, Validity, skipped};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,6 +28,8 @@ pub const WARN_DAYS: i64 = chronik_core::problems::CERTIFICATE_DAYS_MIN;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A probe that takes longer is a fault. It reads a few bytes, but its disk may be busy.
 const PROBE_WITHIN: Duration = Duration::from_secs(30);
+/// So many failures of a probe in a row are lasting. A file may be absent for a moment while it is replaced.
+const FAILURES_LASTING: u32 = 3;
 
 /// Certificates that can be read again.
 pub trait Renewable: Send + Sync {
@@ -41,6 +44,12 @@ pub trait Renewable: Send + Sync {
 
     /// The certificates in use.
     fn in_use(&self) -> Vec<InUse>;
+
+    /// The files with certificates, each with its key in the configuration.
+    #[doc(hidden)]
+    fn certificate_files(&self) -> Vec<(String, PathBuf)> {
+        Vec::new()
+    }
 }
 
 /// A certificate in use, or the authorities in a file.
@@ -92,6 +101,7 @@ pub(crate) type Probe = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 struct Probed {
     probe: Probe,
     failure: Mutex<Option<String>>,
+    failures_in_a_row: AtomicU32,
 }
 
 /// Files that cannot be used now.
@@ -103,29 +113,32 @@ pub(crate) struct Fault {
 }
 
 /// Identifies a version of a file: device, inode, size and times. `None` if the file does not exist.
-type Version = Option<[i64; 7]>;
+pub(crate) type Version = Option<[i64; 7]>;
 
 struct FileVersions {
     /// The versions that were read last.
     read: Vec<Version>,
     /// The versions at the last check.
     last: Vec<Version>,
+    /// The skipped certificates that were logged last.
+    skipped: Vec<(String, String)>,
+}
+
+pub(crate) fn version_of(path: &Path) -> Version {
+    let file = std::fs::metadata(path).ok()?;
+    Some([
+        file.dev().cast_signed(),
+        file.ino().cast_signed(),
+        file.size().cast_signed(),
+        file.mtime(),
+        file.mtime_nsec(),
+        file.ctime(),
+        file.ctime_nsec(),
+    ])
 }
 
 fn current_versions(files: &[PathBuf]) -> Vec<Version> {
-    let version = |path: &PathBuf| {
-        let file = std::fs::metadata(path).ok()?;
-        Some([
-            file.dev().cast_signed(),
-            file.ino().cast_signed(),
-            file.size().cast_signed(),
-            file.mtime(),
-            file.mtime_nsec(),
-            file.ctime(),
-            file.ctime_nsec(),
-        ])
-    };
-    files.iter().map(version).collect()
+    files.iter().map(|path| version_of(path)).collect()
 }
 
 impl Certificates {
@@ -133,7 +146,8 @@ impl Certificates {
     pub fn new(sources: Vec<Arc<dyn Renewable>>) -> Self {
         let watched = |source: Arc<dyn Renewable>| {
             // The first check reads them once more, since they may have changed after they were read.
-            let versions = FileVersions { read: Vec::new(), last: current_versions(&source.files()) };
+            let versions =
+                FileVersions { read: Vec::new(), last: current_versions(&source.files()), skipped: Vec::new() };
             Watched { source, versions: Mutex::new(versions), failure: Mutex::default() }
         };
         Self { watched: Arc::new(sources.into_iter().map(watched).collect()), ..Self::default() }
@@ -141,7 +155,9 @@ impl Certificates {
 
     /// [`Self::watch`] repeats these probes.
     pub(crate) fn with_probes(self, probes: Vec<Probe>) -> Self {
-        let probed = probes.into_iter().map(|probe| Arc::new(Probed { probe, failure: Mutex::default() }));
+        let probed = probes
+            .into_iter()
+            .map(|probe| Arc::new(Probed { probe, failure: Mutex::default(), failures_in_a_row: AtomicU32::new(0) }));
         Self { probed: probed.collect(), ..self }
     }
 
@@ -158,6 +174,26 @@ impl Certificates {
             faults.extend(lock(failure).clone().map(|what| Fault { what, stops_logins }));
         }
         faults
+    }
+
+    /// The failure of a probe that keeps failing.
+    pub(crate) fn lasting_probe_failure(&self) -> Option<String> {
+        let mut lasting =
+            self.probed.iter().filter(|it| it.failures_in_a_row.load(Ordering::Relaxed) >= FAILURES_LASTING);
+        lasting.find_map(|probed| lock(&probed.failure).clone())
+    }
+
+    /// The parts of the files that look like certificates, and are not read. Each has its key, and a warning that continues a
+    /// sentence which begins with the key. Blocks.
+    pub(crate) fn skipped(&self) -> Vec<(String, String)> {
+        self.watched.iter().flat_map(Watched::skipped).collect()
+    }
+
+    /// Logs [`Self::skipped`] at the start. Blocks.
+    pub(crate) fn warn_of_skipped(&self) {
+        for watched in self.watched.iter() {
+            watched.warn_of_skipped(&mut lock(&watched.versions), Repetition::Logged);
+        }
     }
 
     /// Reads the files now, even if they have not changed. Blocks.
@@ -299,11 +335,18 @@ impl Probed {
             Err(_) => {
                 let what = format!("the disk of the keytab or of the replay cache has not answered within {within:?}");
                 record(&self.failure, Some(what), Repetition::Silent);
+                // The probes that were due meanwhile would have failed, too.
+                self.failures_in_a_row.store(FAILURES_LASTING, Ordering::Relaxed);
                 running.await
             }
         };
         match ended {
-            Ok(result) => record(&self.failure, result.err(), Repetition::Silent),
+            Ok(result) => {
+                let before = self.failures_in_a_row.load(Ordering::Relaxed);
+                self.failures_in_a_row
+                    .store(if result.is_ok() { 0 } else { before.saturating_add(1) }, Ordering::Relaxed);
+                record(&self.failure, result.err(), Repetition::Silent);
+            }
             Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
             Err(_) => {}
         }
@@ -320,7 +363,24 @@ impl Watched {
         is_unchanged && is_due && self.read(&mut versions, now, Repetition::Silent)
     }
 
+    fn skipped(&self) -> Vec<(String, String)> {
+        let of_file =
+            |(key, path): (String, PathBuf)| skipped::in_file(&path).into_iter().map(move |it| (key.clone(), it));
+        self.source.certificate_files().into_iter().flat_map(of_file).collect()
+    }
+
+    fn warn_of_skipped(&self, versions: &mut FileVersions, repetition: Repetition) {
+        let skipped = self.skipped();
+        if repetition == Repetition::Logged || skipped != versions.skipped {
+            skipped.iter().for_each(|(key, warning)| tracing::warn!("{key} {warning}"));
+        }
+        versions.skipped = skipped;
+    }
+
     fn read(&self, versions: &mut FileVersions, files: Vec<Version>, repetition: Repetition) -> bool {
+        // The first check, and the attempts after a failure, read files that have not changed.
+        let has_changed = !versions.read.is_empty() && versions.read != files;
+        self.warn_of_skipped(versions, if has_changed { Repetition::Logged } else { repetition });
         versions.read = files;
         let connections = self.source.connections();
         let read = self.source.read_again();
@@ -372,9 +432,22 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert!(certificates.faults()[0].what.contains("has not answered"));
+        assert!(certificates.lasting_probe_failure().is_some());
         release.send(()).expect("the probe waits");
         running.await.expect("no panic");
         assert!(certificates.faults().is_empty());
+    }
+
+    #[tokio::test]
+    async fn only_failures_of_a_probe_in_a_row_are_lasting() {
+        let results = Mutex::new("ff.ffff.f".chars());
+        let probe: Probe =
+            Box::new(move || if lock(&results).next() == Some('f') { Err("gone".into()) } else { Ok(()) });
+        let certificates = Certificates::default().with_probes(vec![probe]);
+        for is_lasting in [false, false, false, false, false, true, true, false, false] {
+            certificates.probed[0].clone().run(PROBE_WITHIN).await;
+            assert_eq!(certificates.lasting_probe_failure().as_deref(), is_lasting.then_some("gone"));
+        }
     }
 
     #[tokio::test]

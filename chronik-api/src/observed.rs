@@ -8,6 +8,7 @@ use crate::cluster::node_requests::NodeRequests;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::cluster::status;
 use crate::readiness::Readiness;
+use crate::server::LackingKeys;
 use crate::upgrade::Upgrade;
 use async_trait::async_trait;
 use chronik_client::status::{MirrorStatus, Status};
@@ -35,6 +36,7 @@ pub struct Observed {
     listeners: OnceLock<Vec<SocketAddr>>,
     /// Set when they are read.
     certificates: OnceLock<Certificates>,
+    pub(crate) lacking_keys: Arc<LackingKeys>,
     /// Set when the broker has started.
     node_requests: OnceLock<Arc<NodeRequests>>,
     /// Set when the broker has started.
@@ -79,6 +81,11 @@ impl Observed {
     /// The certificates and files of Kerberos that cannot be used.
     pub(crate) fn security_faults(&self) -> Vec<Fault> {
         self.certificates.get().map(Certificates::faults).unwrap_or_default()
+    }
+
+    /// Why Kerberos logins fail, if several probes in a row have found that.
+    pub(crate) fn lasting_login_fault(&self) -> Option<String> {
+        self.certificates.get()?.lasting_probe_failure()
     }
 
     pub fn set_node_requests(&self, requests: Arc<NodeRequests>) {

@@ -21,6 +21,8 @@ mod topics;
 pub mod trial;
 mod users;
 
+pub(crate) use kerberos::LackingKeys;
+
 use crate::admin::access::TokenError;
 use crate::assemble;
 use crate::assemble::engines::Engines;

@@ -94,6 +94,11 @@ impl Renewable for NodeCertificates {
         let validities = self.0.get().into_iter().flat_map(|loaded| loaded.credentials.validity());
         ["cert", "ca"].into_iter().zip(validities).map(in_use).collect()
     }
+
+    fn certificate_files(&self) -> Vec<(String, PathBuf)> {
+        let Some(Loaded { files: [cert, _, ca], .. }) = self.0.get() else { return Vec::new() };
+        vec![("cluster.tls.cert".into(), cert.clone()), ("cluster.tls.ca".into(), ca.clone())]
+    }
 }
 
 #[cfg(test)]

@@ -390,6 +390,8 @@ impl Scrape {
     fn certificates(&self, out: &mut Families<'_>) -> fmt::Result {
         let help = "Failed reloads of TLS files, and keytabs and replay caches that this node cannot use";
         out.gauge("chronik_security_files_unusable", help, self.snapshot.security_faults)?;
+        let help = "Keys that recent Kerberos tickets have asked for, and that the keytabs of this node lack";
+        out.gauge("chronik_keytab_lacking_keys", help, self.metrics.lacking_keys.get())?;
         if self.snapshot.certificates.is_empty() {
             return Ok(());
         }

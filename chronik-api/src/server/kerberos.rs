@@ -1,20 +1,34 @@
 //! Gives the listeners with GSSAPI their keytabs and the node's replay cache, through MIT's library.
 //!
 //! The library reads the keytab at each login, so a new one needs no restart.
+//!
+//! **Invariant:** only the node's own [`probes`] make it hand over its partitions. Anybody can send a ticket, so refused ones
+//! are only reported.
 
+mod lacking_keys;
 mod replay_cache;
 
+pub(crate) use lacking_keys::LackingKeys;
 pub use replay_cache::{ReplayCache, open_existing};
 
 use super::ServeError;
-use crate::certificates::Probe;
+use crate::certificates::{Probe, version_of};
 use crate::config::{Config, Gssapi, Listener, SaslMechanism};
-use chronik_gssapi::{Acceptor, ErrorKind};
+use crate::observed::Observed;
+use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
+use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::vitals::Episode;
+use chronik_gssapi::{Acceptor, ClaimedKey, ErrorKind};
+use chronik_host::kafka::broker::Broker;
 use chronik_host::sasl::gssapi::{Accepted, Kerberos, SessionKey, TicketError, Tickets};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How often a node looks at the results of its probes and logins.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A key of the configuration that cannot be used.
 #[derive(Debug)]
@@ -30,44 +44,56 @@ impl From<Unusable> for ServeError {
     }
 }
 
+/// What a node remembers of the logins on all its listeners.
+#[derive(Default)]
+pub struct Logins {
+    pub cache: ReplayCache,
+    pub(crate) lacking_keys: Arc<LackingKeys>,
+}
+
 /// The files and the service of one listener.
 struct Keytab {
     path: PathBuf,
     service: String,
+    /// The host that the listener advertises.
+    host: String,
     cache_path: PathBuf,
-    cache: Arc<ReplayCache>,
-}
-
-impl Keytab {
-    fn acceptor(&self) -> Result<Acceptor, chronik_gssapi::Error> {
-        Acceptor::new(&self.path, &self.service, &self.cache_path)
-    }
+    logins: Arc<Logins>,
 }
 
 /// Fails unless the keytab can be read and has a key of the service. The error names the file.
-fn check_keytab(path: &Path, service: &str) -> Result<(), String> {
-    let keys = chronik_gssapi::keytab_keys(path).map_err(|why| why.to_string())?;
-    let principals: BTreeSet<String> = keys.into_iter().map(|key| key.principal).collect();
-    let prefix = format!("{service}/");
-    if principals.iter().any(|principal| principal.starts_with(&prefix)) {
-        return Ok(());
+fn acceptor(keytab: &Path, service: &str, cache: &Path) -> Result<Acceptor, String> {
+    Acceptor::new(keytab, service, cache).map_err(|why| match why.kind() {
+        ErrorKind::Keytab => why.to_string(),
+        _ => format!("the keytab {} cannot be used: {why}", keytab.display()),
+    })
+}
+
+impl Keytab {
+    fn acceptor(&self) -> Result<Acceptor, String> {
+        acceptor(&self.path, &self.service, &self.cache_path)
     }
-    let others = Vec::from_iter(principals).join(", ");
-    let only = if others.is_empty() { others } else { format!(", only for {others}") };
-    Err(format!("the keytab {} has no key for {service}/HOST{only}", path.display()))
 }
 
 impl Tickets for Keytab {
     fn accept(&self, token: &[u8]) -> Result<Accepted, TicketError> {
+        let Logins { cache, lacking_keys } = &*self.logins;
+        // Before the keytab is read, so that a change during this login counts as a later one.
+        let file = version_of(&self.path);
         // The file may be absent for a moment while it is replaced.
-        let mut acceptor = self.acceptor().map_err(|why| {
-            let cause = check_keytab(&self.path, &self.service).err();
-            let unexplained = || format!("the keytab {} cannot be used: {why}", self.path.display());
-            TicketError::NotNow(cause.unwrap_or_else(unexplained))
-        })?;
-        let checked = self.cache.guard(&self.cache_path, || acceptor.step(token)).map_err(|why| {
+        let mut acceptor = self.acceptor().map_err(TicketError::NotNow)?;
+        let checked = cache.guard(&self.cache_path, || acceptor.step(token)).map_err(|why| {
             TicketError::NotNow(format!("the replay cache {} cannot be used: {why}", self.cache_path.display()))
         })?;
+        match (&checked, ClaimedKey::of(token).filter(|claimed| claimed.service == self.service)) {
+            (Ok(_), Some(claimed)) => lacking_keys.accepted(&self.path, &claimed),
+            (Err(why), Some(claimed)) if why.kind() == ErrorKind::NoKey => {
+                if let Some(key) = lacking_keys::lacking(&self.path, acceptor.keys(), &self.host, &claimed) {
+                    lacking_keys.refused(&self.path, file, key, Instant::now());
+                }
+            }
+            _ => {}
+        }
         let step = checked.map_err(ticket_error)?;
         // An ordinary ticket needs one step.
         let Some(principal) = acceptor.client().map(str::to_owned) else {
@@ -110,20 +136,20 @@ pub fn sasl_key(section: &str, key: &str) -> String {
 }
 
 /// Loads the library, and checks the keytab of a listener. It writes nothing.
-pub fn load(config: &Config, section: &str, gssapi: &Gssapi, cache: &Arc<ReplayCache>) -> Result<Kerberos, Unusable> {
+pub fn load(config: &Config, section: &str, gssapi: &Gssapi, logins: &Arc<Logins>) -> Result<Kerberos, Unusable> {
     let unusable = |key: &str, what: String| Unusable { key: sasl_key(section, key), what };
     chronik_gssapi::load()
         .map_err(|why| unusable("mechanisms", format!("has \"GSSAPI\", which cannot be used: {why}")))?;
     let missing = |key: &str| unusable(key, "is missing".into());
+    let listener = config.listeners_with_sections().into_iter().find(|(at, _)| at == section);
     let keytab = Keytab {
         path: gssapi.keytab.clone().ok_or_else(|| missing("gssapi.keytab"))?,
         service: gssapi.service.clone(),
         cache_path: config.replay_cache(gssapi).ok_or_else(|| missing("gssapi.replay_cache"))?,
-        cache: cache.clone(),
+        host: listener.map(|(_, it)| it.advertise.map_or(it.listen.host, |to| to.host)).unwrap_or_default(),
+        logins: logins.clone(),
     };
-    let bad_keytab = |why: String| unusable("gssapi.keytab", format!("cannot be used: {why}"));
-    check_keytab(&keytab.path, &keytab.service).map_err(bad_keytab)?;
-    keytab.acceptor().map_err(|why| bad_keytab(format!("{why}. It needs a key for {}/HOST", gssapi.service)))?;
+    keytab.acceptor().map_err(|why| unusable("gssapi.keytab", format!("cannot be used: {why}")))?;
     let rules = gssapi.principal_to_local_rules.clone();
     let default_realm = match chronik_gssapi::default_realm() {
         Ok(realm) => Some(realm),
@@ -136,14 +162,14 @@ pub fn load(config: &Config, section: &str, gssapi: &Gssapi, cache: &Arc<ReplayC
         }
         Err(_) => None,
     };
-    Ok(Kerberos { service: keytab.service.clone(), tickets: Arc::new(keytab), rules, default_realm })
+    Ok(Kerberos { tickets: Arc::new(keytab), rules, default_realm })
 }
 
 /// Loads all listeners with GSSAPI, by their names. Without one, the library is not loaded.
-pub fn load_all(config: &Config, cache: &Arc<ReplayCache>) -> Result<BTreeMap<String, Kerberos>, Unusable> {
+pub fn load_all(config: &Config, logins: &Arc<Logins>) -> Result<BTreeMap<String, Kerberos>, Unusable> {
     let mut loaded = BTreeMap::new();
     for (section, listener) in listeners(config) {
-        loaded.insert(listener.name, load(config, &section, &listener.sasl.gssapi, cache)?);
+        loaded.insert(listener.name, load(config, &section, &listener.sasl.gssapi, logins)?);
     }
     Ok(loaded)
 }
@@ -157,7 +183,7 @@ pub fn create_replay_cache(config: &Config, cache: &ReplayCache) -> Result<(), U
 }
 
 /// The checks of the keytabs and of the replay cache, which a running node repeats.
-pub fn probes(config: &Config, cache: &Arc<ReplayCache>) -> Vec<Probe> {
+pub fn probes(config: &Config, logins: &Arc<Logins>) -> Vec<Probe> {
     // The external listener has the same key as the first one, and all listeners have the same cache.
     let mut keytabs = BTreeMap::new();
     let mut cache_path = None;
@@ -168,22 +194,45 @@ pub fn probes(config: &Config, cache: &Arc<ReplayCache>) -> Vec<Probe> {
             keytabs.insert(sasl_key(&section, "gssapi.keytab"), (path, gssapi.service));
         }
     }
+    let Some(cache_path) = cache_path else { return Vec::new() };
     let mut probes: Vec<Probe> = Vec::new();
     for (key, (path, service)) in keytabs {
+        let cache_path = cache_path.clone();
+        let lacking_keys = logins.lacking_keys.clone();
         probes.push(Box::new(move || {
-            check_keytab(&path, &service).map_err(|why| format!("Kerberos logins fail: {key} cannot be used: {why}"))
+            lacking_keys.review(&path, version_of(&path), Instant::now());
+            let checked = acceptor(&path, &service, &cache_path);
+            checked.map(drop).map_err(|why| format!("Kerberos logins fail: {key} cannot be used: {why}"))
         }));
     }
-    if let Some(path) = cache_path {
-        let cache = cache.clone();
-        probes.push(Box::new(move || {
-            let checked = cache.check(&path);
-            checked.map_err(|why| {
-                format!("Kerberos logins fail: the replay cache {} cannot be used: {why}", path.display())
-            })
-        }));
-    }
+    let logins = logins.clone();
+    probes.push(Box::new(move || {
+        let checked = logins.cache.check(&cache_path);
+        checked.map_err(|why| {
+            format!("Kerberos logins fail: the replay cache {} cannot be used: {why}", cache_path.display())
+        })
+    }));
     probes
+}
+
+/// Counts the lacking keys, and reports an obstacle while the probes keep failing. Runs forever.
+pub async fn watch(broker: Arc<Broker>, observed: Arc<Observed>) {
+    // The probes have been repeated already.
+    let mut episode = Episode::new(Duration::ZERO);
+    loop {
+        broker.metrics.lacking_keys.set(observed.lacking_keys.all().len() as i64);
+        if let Some(cluster) = &broker.cluster {
+            // Until then, the heartbeats leave the obstacle out, and nothing is handed over.
+            let is_understood = broker.metadata.image().feature_level(RELEASE) >= RELEASE_0_5;
+            let fault = observed.lasting_login_fault().filter(|_| is_understood);
+            cluster.obstacles.observe(Obstacle::Kerberos, &mut episode, broker.runtime.monotonic(), fault.clone());
+            // The cause may have changed, and a run that has panicked may have left the obstacle.
+            if fault.is_some() || !episode.is_on() {
+                cluster.obstacles.set(Obstacle::Kerberos, fault);
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
 }
 
 pub fn unusable_cache(section: &str, path: &Path, why: &io::Error) -> Unusable {

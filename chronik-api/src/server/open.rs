@@ -61,11 +61,12 @@ pub async fn open(
     bound: &Bound,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
-    let replay_cache = Arc::new(kerberos::ReplayCache::default());
-    let kerberos_listeners = kerberos::load_all(config, &replay_cache)?;
+    let lacking_keys = bound.monitoring.observed.lacking_keys.clone();
+    let logins = Arc::new(kerberos::Logins { lacking_keys, ..Default::default() });
+    let kerberos_listeners = kerberos::load_all(config, &logins)?;
     let plugins = Arc::new(Plugins::new(config, bound.options.program.clone()).watched_by(bound.runtime.tasks()));
     let (engines, defaults, growth) = open_engines(&plugins, bound).await?;
-    if let Err(why) = kerberos::create_replay_cache(config, &replay_cache) {
+    if let Err(why) = kerberos::create_replay_cache(config, &logins.cache) {
         // Frees the directory for a start with a corrected configuration.
         engines.close().await?;
         return Err(why.into());
@@ -73,7 +74,7 @@ pub async fn open(
     let remote_store = crate::assemble::remote::store(config, Purpose::Serve)?;
     let stream_store = crate::assemble::remote::for_replication(config)?;
     bound.options.node_certificates.load(config)?;
-    watch_certificates(config, bound, kerberos::probes(config, &replay_cache));
+    watch_certificates(config, bound, kerberos::probes(config, &logins));
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
     let (joined, metadata) = if let Some(quorum_monitor) = &bound.monitoring.quorum_monitor {
         let joining = join(config, defaults, growth, &engines, bound, quorum_monitor);
@@ -203,6 +204,7 @@ fn watch_certificates(config: &Config, bound: &Bound, probes: Vec<Probe>) {
     let has_node_certificates = config.is_cluster() || config.cluster.tls.files().is_some();
     let for_nodes = has_node_certificates.then(|| bound.options.node_certificates.renewable());
     let certificates = Certificates::new(for_nodes.into_iter().chain(for_clients).collect()).with_probes(probes);
+    certificates.warn_of_skipped();
     let _ = bound.options.certificates.set(certificates.clone());
     bound.monitoring.observed.set_certificates(certificates.clone());
     let clock = bound.clock;

@@ -3,7 +3,7 @@
 use super::bind::Bound;
 use super::open::Opened;
 use super::{ServeError, Up, clients, topics, users};
-use super::{client_port, data_directory};
+use super::{client_port, data_directory, kerberos};
 use crate::cluster::node_requests::NodeRequests;
 use crate::config::{Config, Engine, Listener, reach};
 use crate::faults::copies::{self, Copies};
@@ -125,6 +125,12 @@ pub async fn serve(
     if let Some(cluster) = &broker.cluster {
         let hosts = clients::tls_hosts(&listeners);
         serving.watch_listeners(broker, hosts, &cluster.obstacles);
+    }
+    if !kerberos::listeners(config).is_empty() {
+        let observed = monitoring.observed.clone();
+        let watched = broker.clone();
+        let watch = move || kerberos::watch(watched.clone(), observed.clone());
+        serving.tasks.spawn(broker.runtime.tasks().restarting("Kerberos logins", watch));
     }
     serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
     serving.accepting.extend(bound.registry.take().map(|registry| registry.serve(broker.clone())));

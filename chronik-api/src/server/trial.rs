@@ -61,7 +61,7 @@ pub async fn run(config: &Config) -> Vec<Finding> {
     let clock = Clock::start();
     let mut trial = Trial { is_in_use: assemble::is_in_use(config), ..Trial::default() };
     trial.listeners(config).await;
-    trial.found.extend(kerberos::check(config));
+    trial.found.extend(kerberos::check(config).await);
     trial.admin_endpoint(config).await;
     trial.registry(config).await;
     trial.nodes(config).await;
@@ -69,7 +69,11 @@ pub async fn run(config: &Config) -> Vec<Finding> {
     if let Err(why) = Audit::check(&config.audit) {
         trial.unusable("audit.file", &why);
     }
-    for expiring in Certificates::new(std::mem::take(&mut trial.certificates)).expiring(clock.wall()) {
+    let certificates = Certificates::new(std::mem::take(&mut trial.certificates));
+    for (key, warning) in certificates.skipped() {
+        trial.add(&key, warning, false);
+    }
+    for expiring in certificates.expiring(clock.wall()) {
         let InUse { section, key, validity, .. } = &expiring.certificate;
         // Of several authorities, one that is valid is enough. A listed certificate concerns only its client.
         let (now, is_only_one) = (clock.wall().0 / 1_000, key != "ca");

@@ -12,6 +12,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::problems::{
     CertificateFacts, CompactionFacts, Facts, GroupFacts, Kind, NodeFacts, Problem, not_ready, of_cluster, of_node,
+    security,
 };
 use chronik_host::kafka::broker::Broker;
 use chronik_host::partitions::Partition;
@@ -50,10 +51,10 @@ impl Sampler {
     }
 
     fn own_problems(&self, facts: &Facts<'_>) -> Vec<status::Problem> {
-        let of_files = self.observed.security_faults().into_iter().map(|Fault { what, stops_logins }| {
-            Problem::of(Kind::SecurityFilesUnusable, stops_logins, format!("On node {}, {what}.", facts.node))
-        });
-        of_node(facts).into_iter().chain(of_files).map(report).collect()
+        let faults = self.observed.security_faults().into_iter();
+        let of_files = faults.filter_map(|Fault { what, stops_logins }| security::of_files(facts, &what, stops_logins));
+        let of_keys = self.observed.lacking_keys.all().into_iter().map(|key| key.problem(facts.node));
+        of_node(facts).into_iter().chain(of_files).chain(of_keys).map(report).collect()
     }
 
     /// All problems, from what this broker knows now and what the others have answered. `image` may be newer than the

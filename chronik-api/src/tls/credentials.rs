@@ -158,6 +158,13 @@ impl Renewable for ServerCredentials {
     fn in_use(&self) -> Vec<InUse> {
         self.present().in_use.clone()
     }
+
+    fn certificate_files(&self) -> Vec<(String, PathBuf)> {
+        let Source { settings, section, pairs, .. } = &self.0.source;
+        let own = pairs.iter().map(|(key, [cert, _])| (key.as_str(), Some(cert)));
+        let of_clients = [("ca", settings.ca.as_ref()), ("client_certificates", settings.client_certificates.as_ref())];
+        own.chain(of_clients).filter_map(|(key, path)| Some((format!("{section}.{key}"), path?.clone()))).collect()
+    }
 }
 
 impl Loaded {

@@ -4,11 +4,11 @@
 //! request.
 
 use super::error::TlsFault;
-use super::kerberos::renews_tickets;
 use super::security::{Login, Mechanism, Security};
 use super::stream::Stream;
-use super::{ClientError, check, sasl};
+use super::{ClientError, check, kerberos, sasl};
 use bytes::Bytes;
+use chronik_gssapi::HostName;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
 use chronik_proto_kafka::api::chronik_mirror::ChronikMirrorRequest;
@@ -91,6 +91,8 @@ pub(super) struct Connection {
     pub paused_until: Instant,
     /// When and how the client must log in again (KIP-368).
     next_login: Option<(Instant, Mechanism)>,
+    /// What the Kerberos tickets of all its logins are for.
+    host_name: HostName,
 }
 
 impl Connection {
@@ -101,7 +103,7 @@ impl Connection {
         timeout: Duration,
         security: &Security,
     ) -> Result<Self, ClientError> {
-        let log_in = |mechanism| {
+        let log_in_with = |mechanism, host_name| {
             let mut connection = Self {
                 address: address.to_owned(),
                 stream: connect()?,
@@ -114,20 +116,22 @@ impl Connection {
                 has_failed: false,
                 paused_until: Instant::now(),
                 next_login: None,
+                host_name,
             };
             connection.fetch_versions()?;
             connection.log_in(mechanism).map(|()| connection)
         };
+        let log_in = |mechanism| log_in_with(mechanism, HostName::Given);
         let chosen = match &security.login {
             Some(Login::Password { mechanism, .. }) => *mechanism,
-            Some(Login::Kerberos(_)) => Some(Mechanism::Gssapi),
+            Some(Login::Kerberos(login)) => {
+                return kerberos::log_in(address, login, timeout, |host_name| {
+                    log_in_with(Mechanism::Gssapi, host_name)
+                });
+            }
             Some(Login::Token(_)) | None => Some(Mechanism::OAuthBearer),
         };
-        let began = Instant::now();
         let refused = match log_in(chosen.unwrap_or(Mechanism::ScramSha512)) {
-            Err(ClientError::Login { .. }) if renews_tickets(security.login.as_ref(), began) => {
-                return log_in(Mechanism::Gssapi);
-            }
             Err(refused) if chosen.is_none() => refused,
             done => return done,
         };
@@ -157,7 +161,7 @@ impl Connection {
             return Err(no_such(answer.mechanisms.iter().map(|name| name.to_string()).collect()));
         }
         let version = self.version::<SaslAuthenticateRequest>(i16::MAX)?;
-        sasl::exchange(&address, &login, mechanism, self.timeout, |message| {
+        sasl::exchange(&address, &login, mechanism, self.host_name, self.timeout, |message| {
             let asked = Instant::now();
             let answer = self.ask(&SaslAuthenticateRequest { auth_bytes: Secret(message.into()) }, version)?;
             if answer.error_code != 0 {

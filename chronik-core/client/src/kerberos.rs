@@ -3,10 +3,10 @@
 //! The library waits for DNS and the KDC, and cannot be interrupted. So a thread of its own gets the ticket, and the client
 //! waits for that thread only until its timeout.
 
-use crate::security::{Kerberos, Login};
+use crate::security::Kerberos;
 use crate::{ClientError, printable};
 use bytes::Bytes;
-use chronik_gssapi::{Error, ErrorKind, Initiator, Tickets};
+use chronik_gssapi::{Error, ErrorKind, HostName, Initiator, Tickets};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -25,13 +25,14 @@ const NO_LAYER: u8 = 1;
 pub(super) fn exchange(
     address: &str,
     login: &Kerberos,
+    host_name: HostName,
     timeout: Duration,
     mut ask: impl FnMut(Vec<u8>) -> Result<Bytes, ClientError>,
 ) -> Result<(), ClientError> {
     let host = host(address);
     let begin = {
         let (login, host) = (login.clone(), host.to_owned());
-        move || Initiator::begin(&login.identity, &login.service, &host)
+        move || Initiator::begin(&login.identity, &login.service, &host, host_name)
     };
     let (mut initiator, ticket) =
         within(timeout, &WAITING, begin).map_err(|why| without_ticket(address, login, &why))?;
@@ -44,10 +45,39 @@ pub(super) fn exchange(
     ask(initiator.wrap(&choice).map_err(invalid)?).map(drop)
 }
 
-/// After a broker has refused a login that began at `began`: discards the client's own tickets, and returns whether another
-/// attempt has a newer one.
-pub(super) fn renews_tickets(login: Option<&Login>, began: Instant) -> bool {
-    matches!(login, Some(Login::Kerberos(login)) if login.identity.discard_refused_tickets(began))
+/// Logs in with up to three tickets. `attempt` opens a new connection, since a broker closes it after a refusal.
+pub(super) fn log_in<T>(
+    address: &str,
+    login: &Kerberos,
+    timeout: Duration,
+    attempt: impl FnMut(HostName) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let began = Instant::now();
+    let host = host(address).to_owned();
+    let has_other_name = || within(timeout, &WAITING, move || chronik_gssapi::has_other_canonical_name(&host));
+    in_turn(attempt, || login.identity.discard_refused_tickets(began), || has_other_name() == Ok(true))
+}
+
+/// Begins with the host as it was named. If the broker refuses, it tries a newer ticket if `renews_tickets` has made way for
+/// one, and then the host's canonical name if that is another one.
+fn in_turn<T>(
+    mut attempt: impl FnMut(HostName) -> Result<T, ClientError>,
+    renews_tickets: impl FnOnce() -> bool,
+    has_other_name: impl FnOnce() -> bool,
+) -> Result<T, ClientError> {
+    let is_refused = |result: &Result<T, ClientError>| matches!(result, Err(ClientError::Login { .. }));
+    let mut result = attempt(HostName::Given);
+    if is_refused(&result) && renews_tickets() {
+        result = attempt(HostName::Given);
+    }
+    if !is_refused(&result) || !has_other_name() {
+        return result;
+    }
+    match attempt(HostName::Canonical) {
+        // The broker's refusal says more than the lack of a ticket for a name that the user has not chosen.
+        Err(ClientError::Kerberos { is_transient: false, .. }) => result,
+        other => other,
+    }
 }
 
 /// The answer to the broker's offer of security layers. It names no identity, so the user is that of the ticket.
@@ -142,6 +172,32 @@ mod tests {
         for offer in [&[][..], &[1], &[1, 0, 0, 0, 0]] {
             assert!(choice(offer).is_err_and(|why| why.contains("invalid")), "{offer:?}");
         }
+    }
+
+    #[test]
+    fn only_a_refusal_of_the_broker_is_followed_by_a_new_ticket_and_then_by_the_canonical_name() {
+        use HostName::{Canonical, Given};
+        let refusal = |why: &str| ClientError::Login { address: "a:1".into(), user: "app".into(), why: why.into() };
+        let no_ticket = || ClientError::Kerberos { address: "a:1".into(), why: "unknown".into(), is_transient: false };
+        let run = |renews: bool, has_other_name: bool, results: Vec<Result<(), ClientError>>| {
+            let mut results = results.into_iter();
+            let mut asked = Vec::new();
+            let attempt = |host_name| {
+                asked.push(host_name);
+                results.next().expect("no further attempt")
+            };
+            let result = in_turn(attempt, || renews, || has_other_name);
+            (asked, result.map_err(|why| why.to_string()))
+        };
+        let failed = |why: ClientError| Err(why.to_string());
+        assert_eq!(run(true, true, vec![Ok(())]), (vec![Given], Ok(())));
+        assert_eq!(run(true, true, vec![Err(no_ticket())]), (vec![Given], failed(no_ticket())));
+        assert_eq!(run(true, true, vec![Err(refusal("a")), Ok(())]), (vec![Given, Given], Ok(())));
+        assert_eq!(run(false, false, vec![Err(refusal("a"))]), (vec![Given], failed(refusal("a"))));
+        let twice_refused = vec![Err(refusal("a")), Err(refusal("b")), Ok(())];
+        assert_eq!(run(true, true, twice_refused), (vec![Given, Given, Canonical], Ok(())));
+        let unknown_name = vec![Err(refusal("a")), Err(no_ticket())];
+        assert_eq!(run(false, true, unknown_name), (vec![Given, Canonical], failed(refusal("a"))));
     }
 
     #[test]

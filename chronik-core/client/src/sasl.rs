@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use chronik_core::security::ScramMechanism;
+use chronik_gssapi::HostName;
 use std::time::Duration;
 
 /// The error for a login that has failed.
@@ -22,17 +23,18 @@ pub(super) fn refused(address: &str, login: &Login, why: impl ToString) -> Clien
     ClientError::Login { address: address.to_owned(), user, why: why.to_string() }
 }
 
-/// Exchanges the messages of one login. `ask` sends a message to the server at `address`, and returns its answer. `timeout`
-/// limits the wait for a KDC.
+/// Exchanges the messages of one login. `ask` sends a message to the server at `address`, and returns its answer. `host_name`
+/// chooses a Kerberos ticket, and `timeout` limits the wait for it.
 pub(super) fn exchange(
     address: &str,
     login: &Login,
     mechanism: Mechanism,
+    host_name: HostName,
     timeout: Duration,
     mut ask: impl FnMut(Vec<u8>) -> Result<Bytes, ClientError>,
 ) -> Result<(), ClientError> {
     let (user, password, is_delegation_token) = match login {
-        Login::Kerberos(login) => return kerberos::exchange(address, login, timeout, ask),
+        Login::Kerberos(login) => return kerberos::exchange(address, login, host_name, timeout, ask),
         Login::Token(file) => {
             if ask(format!("n,,\x01auth=Bearer {}\x01\x01", security::token(file)?.reveal()).into())?.is_empty() {
                 return Ok(());
@@ -76,7 +78,7 @@ mod tests {
             let login = Login::Password { user, password, mechanism: Some(mechanism), is_delegation_token };
             let stored = credential(of_server, &salt_password(of_server, b"secret", b"salt", 4_096), b"salt", 4_096);
             let mut challenge: Option<Challenge> = None;
-            let done = exchange("a:1", &login, mechanism, Duration::ZERO, |message| {
+            let done = exchange("a:1", &login, mechanism, HostName::Given, Duration::ZERO, |message| {
                 if let Some(challenge) = &challenge {
                     let last =
                         challenge.verify(of_server, &stored, &message).expect("valid").expect("the right password");

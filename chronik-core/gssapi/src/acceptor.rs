@@ -1,8 +1,12 @@
-//! The server's side of one login. It reads the keytab and writes the replay cache, and never asks the KDC.
+//! The server's side of one login. It reads the keytab and writes the replay cache, and asks neither the KDC nor DNS.
+//!
+//! Given the name of a service, the library would look up the machine's own name. Given no name, it accepts each key of its
+//! keytab. So it gets no name, and a keytab in memory that has only the keys of the service.
 
 use crate::context::{Context, Name, Output, Step, typed_name};
-use crate::library::{ACCEPT, ANONYMOUS, Buffer, Library, Oid};
-use crate::{Error, ErrorKind};
+use crate::krb5::ServiceKeytab;
+use crate::library::{ACCEPT, ANONYMOUS, Buffer, Library};
+use crate::{Error, ErrorKind, Key};
 use std::path::{Path, PathBuf};
 use std::ptr::null_mut;
 
@@ -25,6 +29,7 @@ const FILE_ERRORS: [i32; 13] = [
 
 pub struct Acceptor {
     context: Context,
+    keys: Vec<Key>,
     replay_cache: PathBuf,
     client: Option<String>,
     flags: u32,
@@ -34,11 +39,17 @@ impl Acceptor {
     /// Accepts tickets for each principal `service/HOST` in the keytab, and for no other service. Fails if the keytab has none.
     /// The first step creates the file `replay_cache`, but not its directory.
     pub fn new(keytab: &Path, service: &str, replay_cache: &Path) -> Result<Self, Error> {
-        let name = Name::import(Library::get()?, service, Oid::HOST_BASED_SERVICE)?;
-        let keytab = typed_name("FILE:", keytab)?;
+        let name = Name::none(Library::get()?);
+        let (keytab, keys) = ServiceKeytab::read(keytab, service)?;
         let cache = typed_name("file2:", replay_cache)?;
-        let context = Context::new(&name, ACCEPT, &[(c"keytab", &keytab), (c"rcache", &cache)])?;
-        Ok(Self { context, replay_cache: replay_cache.to_owned(), client: None, flags: 0 })
+        // The credential opens the keytab, which keeps it in memory.
+        let context = Context::new(&name, ACCEPT, &[(c"keytab", &keytab.name), (c"rcache", &cache)])?;
+        Ok(Self { context, keys, replay_cache: replay_cache.to_owned(), client: None, flags: 0 })
+    }
+
+    /// The keys of the service, as they were in the keytab when this login began.
+    pub fn keys(&self) -> &[Key] {
+        &self.keys
     }
 
     /// Takes the client's next token. The first one is its ticket.
@@ -70,6 +81,9 @@ impl Acceptor {
             )
         };
         let step = self.context.end_step(major, minor, &output).map_err(|why| {
+            if Error::is_lack_of_key(minor) {
+                return Error::new(ErrorKind::NoKey, why.to_string());
+            }
             if !FILE_ERRORS.contains(&minor.cast_signed()) {
                 return why;
             }

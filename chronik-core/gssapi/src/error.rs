@@ -7,9 +7,12 @@ use std::fmt;
 
 /// Codes of `krb5.h`.
 const SERVICE_UNAVAILABLE: i32 = -1_765_328_355;
+const BAD_INTEGRITY: i32 = -1_765_328_353;
 const TICKET_EXPIRED: i32 = -1_765_328_352;
 const TICKET_NOT_YET_VALID: i32 = -1_765_328_351;
 const REPEAT: i32 = -1_765_328_350;
+const NOT_US: i32 = -1_765_328_349;
+const BAD_KEY_VERSION: i32 = -1_765_328_340;
 const KDC_UNREACHABLE: i32 = -1_765_328_228;
 const KDC_NOT_RESOLVED: i32 = -1_765_328_164;
 
@@ -34,6 +37,8 @@ pub enum ErrorKind {
     ReplayCache,
     /// The keytab cannot be read, or lacks the principal.
     Keytab,
+    /// No key of the acceptor decrypts the ticket.
+    NoKey,
     /// No KDC of the realm answers.
     KdcUnreachable,
     Other,
@@ -57,6 +62,11 @@ impl Error {
 
     pub(crate) fn other(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Other, message)
+    }
+
+    /// Whether this minor status of an acceptor means [`ErrorKind::NoKey`].
+    pub(crate) fn is_lack_of_key(minor: u32) -> bool {
+        matches!(minor.cast_signed(), BAD_INTEGRITY | NOT_US | BAD_KEY_VERSION)
     }
 
     /// Describes the statuses of the latest call of this thread: the library keeps the details for each thread.

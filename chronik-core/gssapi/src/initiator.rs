@@ -59,6 +59,23 @@ impl Identity {
     }
 }
 
+/// The name of the server's host in a ticket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HostName {
+    /// The name that was given, as with Java. If the KDC gives no ticket for it, the canonical one.
+    Given,
+    /// The name that the library makes of it. By default it asks DNS, forwards and in reverse.
+    Canonical,
+}
+
+/// The server that a ticket is for.
+#[derive(Clone, Copy)]
+struct Server<'a> {
+    service: &'a str,
+    host: &'a str,
+    host_name: HostName,
+}
+
 pub struct Initiator {
     context: Context,
     target: Name,
@@ -67,61 +84,79 @@ pub struct Initiator {
 impl Initiator {
     /// Gets a ticket for `service/host`, and returns the first token for the server. This may ask DNS and the KDC, for as long
     /// as the library wants: about half a minute for each KDC that is silent.
-    pub fn begin(identity: &Identity, service: &str, host: &str) -> Result<(Self, Vec<u8>), Error> {
-        let first = Self::attempt(identity, service, host);
+    pub fn begin(
+        identity: &Identity,
+        service: &str,
+        host: &str,
+        host_name: HostName,
+    ) -> Result<(Self, Vec<u8>), Error> {
+        let server = Server { service, host, host_name };
+        let first = Self::attempt(identity, server);
         let Tickets::Keytab(keytab) = &identity.tickets else { return first };
         match first.as_ref().map_err(Error::kind) {
             // If a renewal fails, the library hides the cause and does not try again for 30 seconds, unless the cache is empty.
             Err(ErrorKind::Expired) => {
                 krb5::destroy_cache(&memory_cache(identity, keytab)?)?;
-                Self::attempt(identity, service, host).map_err(|why| explained(why, identity, keytab))
+                Self::attempt(identity, server).map_err(|why| explained(why, identity, keytab))
             }
             _ => first.map_err(|why| explained(why, identity, keytab)),
         }
     }
 
-    fn attempt(identity: &Identity, service: &str, host: &str) -> Result<(Self, Vec<u8>), Error> {
+    fn attempt(identity: &Identity, server: Server<'_>) -> Result<(Self, Vec<u8>), Error> {
         if identity.principal.is_some() {
-            return Self::attempt_as(identity.principal.as_deref(), identity, service, host);
+            return Self::attempt_as(identity.principal.as_deref(), identity, server);
         }
         let first_principals = || FIRST_PRINCIPALS.lock().unwrap_or_else(PoisonError::into_inner);
         let keeps = |first: &str| format!("this command has logged in as {first}, and keeps that principal");
         let known = first_principals().get(&identity.tickets).cloned();
         if let Some(first) = known {
-            return Self::attempt_as(Some(&first), identity, service, host)
+            return Self::attempt_as(Some(&first), identity, server)
                 .map_err(|why| Error::new(why.kind(), format!("{why} ({})", keeps(&first))));
         }
-        let (initiator, token) = Self::attempt_as(None, identity, service, host)?;
+        let (initiator, token) = Self::attempt_as(None, identity, server)?;
         let principal = initiator.context.own_principal()?;
         // Another login may have been faster.
         let first = first_principals().entry(identity.tickets.clone()).or_insert_with(|| principal.clone()).clone();
         if first == principal { Ok((initiator, token)) } else { Err(Error::other(keeps(&first))) }
     }
 
-    fn attempt_as(
-        principal: Option<&str>,
-        identity: &Identity,
-        service: &str,
-        host: &str,
-    ) -> Result<(Self, Vec<u8>), Error> {
+    fn attempt_as(principal: Option<&str>, identity: &Identity, server: Server<'_>) -> Result<(Self, Vec<u8>), Error> {
+        let library = Library::get()?;
+        let Server { service, host, host_name } = server;
+        if host_name == HostName::Given {
+            let context = Self::credential(principal, identity)?;
+            let target = Name::import(library, &krb5::principal_on(service, host)?, Oid::PRINCIPAL)?;
+            let mut initiator = Self { context, target };
+            match initiator.step(&[]) {
+                Ok(first) => return Ok((initiator, first.token)),
+                // The client has no valid tickets at all. A second attempt with a wrong key would count against its account.
+                Err(why) if initiator.context.own_principal().is_err() => return Err(why),
+                Err(_) => {}
+            }
+        }
+        let context = Self::credential(principal, identity)?;
+        let target = Name::import(library, &format!("{service}@{host}"), Oid::HOST_BASED_SERVICE)?;
+        let mut initiator = Self { context, target };
+        let first = initiator.step(&[])?;
+        Ok((initiator, first.token))
+    }
+
+    fn credential(principal: Option<&str>, identity: &Identity) -> Result<Context, Error> {
         let library = Library::get()?;
         let name = match principal {
             Some(principal) => Name::import(library, principal, Oid::PRINCIPAL)?,
             None => Name::none(library),
         };
-        let context = match &identity.tickets {
-            Tickets::OfUser => Context::new(&name, INITIATE, &[])?,
-            Tickets::Cache(cache) => Context::new(&name, INITIATE, &[(c"ccache", &typed_name("", cache)?)])?,
+        match &identity.tickets {
+            Tickets::OfUser => Context::new(&name, INITIATE, &[]),
+            Tickets::Cache(cache) => Context::new(&name, INITIATE, &[(c"ccache", &typed_name("", cache)?)]),
             Tickets::Keytab(keytab) => {
                 let cache = memory_cache(identity, keytab)?;
                 let keytab = typed_name("FILE:", keytab)?;
-                Context::new(&name, INITIATE, &[(c"client_keytab", &keytab), (c"ccache", &cache)])?
+                Context::new(&name, INITIATE, &[(c"client_keytab", &keytab), (c"ccache", &cache)])
             }
-        };
-        let target = Name::import(library, &format!("{service}@{host}"), Oid::HOST_BASED_SERVICE)?;
-        let mut initiator = Self { context, target };
-        let first = initiator.step(&[])?;
-        Ok((initiator, first.token))
+        }
     }
 
     /// Takes the server's next token, with which it proves that it has the service's key. This does not ask the KDC.

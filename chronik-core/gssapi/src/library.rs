@@ -37,7 +37,7 @@ impl Oid {
     pub const KERBEROS: &Self = &Self::of(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
     /// The type of names like `alice@EXAMPLE.COM`.
     pub const PRINCIPAL: &Self = &Self::of(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01");
-    /// The type of names like `kafka@host`, or `kafka` for any host.
+    /// The type of names like `kafka@host`. By default, the library asks DNS when it imports one.
     pub const HOST_BASED_SERVICE: &Self = &Self::of(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04");
 
     const fn of(encoded: &'static [u8]) -> Self {
@@ -165,12 +165,17 @@ functions! {
     fn krb5_free_error_message(context: Handle, message: *const c_char);
     fn krb5_get_default_realm(context: Handle, realm: *mut *mut c_char) -> i32;
     fn krb5_free_default_realm(context: Handle, realm: *mut c_char);
+    fn krb5_get_host_realm(context: Handle, host: *const c_char, realms: *mut *mut *mut c_char) -> i32;
+    fn krb5_free_host_realm(context: Handle, realms: *const *mut c_char) -> i32;
+    fn krb5_expand_hostname(context: Handle, host: *const c_char, canonical: *mut *mut c_char) -> i32;
+    fn krb5_free_string(context: Handle, text: *mut c_char);
     fn krb5_unparse_name(context: Handle, principal: Handle, text: *mut *mut c_char) -> i32;
     fn krb5_free_unparsed_name(context: Handle, text: *mut c_char);
     fn krb5_kt_resolve(context: Handle, name: *const c_char, keytab: *mut Handle) -> i32;
     fn krb5_kt_start_seq_get(context: Handle, keytab: Handle, cursor: *mut Handle) -> i32;
     fn krb5_kt_next_entry(context: Handle, keytab: Handle, entry: *mut KeytabEntry, cursor: *mut Handle) -> i32;
     fn krb5_kt_end_seq_get(context: Handle, keytab: Handle, cursor: *mut Handle) -> i32;
+    fn krb5_kt_add_entry(context: Handle, keytab: Handle, entry: *mut KeytabEntry) -> i32;
     fn krb5_kt_close(context: Handle, keytab: Handle) -> i32;
     fn krb5_free_keytab_entry_contents(context: Handle, entry: *mut KeytabEntry) -> i32;
     fn krb5_cc_resolve(context: Handle, name: *const c_char, cache: *mut Handle) -> i32;

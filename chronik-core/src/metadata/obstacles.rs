@@ -37,10 +37,13 @@ pub enum Obstacle {
     /// None of its disks takes new replicas. Releases before 0.5.0 refuse messages with this.
     #[doc(hidden)]
     NoDisk,
+    /// Its own probes of its keytab or of its replay cache keep failing. Releases before 0.5.0 refuse messages with this.
+    #[doc(hidden)]
+    Kerberos,
 }
 
 impl Obstacle {
-    pub const ALL: [Obstacle; 8] = [
+    pub const ALL: [Obstacle; 9] = [
         Self::NoRoom,
         Self::Certificate,
         Self::Clock,
@@ -49,6 +52,7 @@ impl Obstacle {
         Self::ClientPort,
         Self::ReadErrors,
         Self::NoDisk,
+        Self::Kerberos,
     ];
 
     /// The name in metrics.
@@ -62,6 +66,7 @@ impl Obstacle {
             Obstacle::ClientPort => "client_port",
             Obstacle::ReadErrors => "read_errors",
             Obstacle::NoDisk => "no_disk",
+            Obstacle::Kerberos => "kerberos",
         }
     }
 
@@ -75,6 +80,12 @@ impl Obstacle {
     #[doc(hidden)]
     pub fn is_known_to_0_2(self) -> bool {
         self < Self::Clock
+    }
+
+    /// Release 0.4.0 refuses messages with other obstacles.
+    #[doc(hidden)]
+    pub fn is_known_to_0_4(self) -> bool {
+        self < Self::NoDisk
     }
 
     /// Whether acknowledgements would wait for the broker, and its metadata may be late.

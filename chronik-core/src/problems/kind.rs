@@ -278,4 +278,10 @@ kinds! {
     RecordsLost: "records_lost", Some("ChronikRecordsLost"),
         "The storage of a partition's only copy has lost acknowledged records, and new records get their offsets.",
         "Check the disk, and produce again what is needed. Then check all records with `chronik cluster scrub`, which ends the report.";
+    #[doc(hidden)]
+    KeytabOutdated: "keytab_outdated", Some("ChronikKeytabOutdated"),
+        "A node has refused a ticket for its own principal, because its keytab lacks the key. The report ends when the keytab \
+         changes, or after 10 minutes without such a ticket.",
+        "Anybody can send such tickets, so test the keytab with `kinit` and `kvno -k KEYTAB PRINCIPAL`. If the KDC has another \
+         key, give the node a keytab with it. No restart is needed.";
 }

@@ -38,6 +38,8 @@ pub mod remedy;
 mod remote;
 pub(crate) mod retained;
 #[doc(hidden)]
+pub mod security;
+#[doc(hidden)]
 pub mod tasks;
 #[cfg(test)]
 mod tests;

@@ -23,6 +23,7 @@ fn kind_of(obstacle: Obstacle) -> Kind {
         Obstacle::ClientPort => Kind::ClientPortUnreachable,
         Obstacle::ReadErrors => Kind::ReadErrors,
         Obstacle::NoDisk => Kind::DiskTakesNoReplicas,
+        Obstacle::Kerberos => Kind::SecurityFilesUnusable,
     }
 }
 

@@ -123,6 +123,8 @@ pub enum Remedy {
     VerifyStore { topic: String },
     /// `chronik topic delete-records`. The records from `log_start` to `first_lost` may be intact.
     DeleteRecords { topic: String, partition: i32, log_start: i64, first_lost: i64, before: i64 },
+    /// Give the keytab at `path` the current key of this principal.
+    RenewKeytab { #[serde(with = "ids")] node: NodeId, path: String, principal: String },
 }
 
 impl Remedy {
@@ -323,6 +325,14 @@ impl fmt::Display for Remedy {
                 "To stay on the links, run `chronik topic configure {} chronik.replication.via=link`{}.",
                 topics.first().map_or_else(String::new, |topic| shell_quoted(topic)),
                 if topics.len() > 1 { ", likewise for the other topics" } else { "" }
+            ),
+            Self::RenewKeytab { node, path, principal } => write!(
+                f,
+                "If the KDC has another key, copy the keytab that was exported last to {path} on node {node}. If you do not have \
+                 it, run `kadmin ktadd -k {} {}` there. That makes a new key, which all nodes with this principal need. No \
+                 restart is needed.",
+                quoted(path),
+                quoted(principal)
             ),
             Self::PutObjectBack => f.write_str("Put the object back from a copy or an earlier version."),
             Self::LeadFromFollower { topic, partition } => write!(

@@ -424,3 +424,33 @@ fn a_refusal_keeps_its_remedies_inside_other_errors() {
     let error = crate::wal::EngineError::Io { doing: "reading".into(), source };
     assert_eq!(remedy::remedies_of(&error), [Remedy::Restart]);
 }
+
+#[test]
+fn an_unusable_keytab_is_one_urgent_problem_with_and_without_its_obstacle() {
+    const FAULT: &str = "Kerberos logins fail: the keytab is empty";
+    let image = image(&[], &[]);
+    let shown = |facts: &Facts<'_>| {
+        let all = find(facts).into_iter().chain(security::of_files(facts, FAULT, true));
+        Vec::from_iter(all.filter(|it| it.kind == Kind::SecurityFilesUnusable).map(|it| (it.urgent, it.what)))
+    };
+    let own = [(true, format!("On node 1, {FAULT}."))];
+    let mut facts = healthy(&image);
+    assert_eq!(shown(&facts), own);
+    let brokers = [(NodeId(1), [(Obstacle::Kerberos, FAULT.to_owned())].into())].into();
+    facts.obstacles = Arc::new(Obstacles { brokers, ..Obstacles::default() });
+    assert_eq!(
+        shown(&facts),
+        [(true, format!("Node 1: {FAULT}. In-sync replicas on other nodes lead its partitions."))]
+    );
+    facts.quorum = quorum(&[1]);
+    assert_eq!(shown(&facts), own, "obstacles are not shown without a controller");
+}
+
+#[test]
+fn a_key_that_tickets_ask_for_is_not_urgent() {
+    let key =
+        security::LackingKey { keytab: "/a b".into(), principal: "kafka/a@R".into(), version: 3, newest: Some(2) };
+    let problem = key.problem(NodeId(2));
+    assert!(!problem.urgent && problem.what.contains("ends at version 2"), "{problem:?}");
+    assert!(problem.todo.contains("`kadmin ktadd -k '/a b' kafka/a@R`"), "{problem:?}");
+}

@@ -48,9 +48,9 @@ pub(super) fn shell_quoted(name: &str) -> String {
     format!("-- '{}'", name.replace('\'', r"'\''"))
 }
 
-/// Quotes an absolute path for a shell, if it needs that.
+/// Quotes a path or a principal for a shell, if it needs that.
 pub(super) fn quoted(path: &str) -> String {
-    if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+    if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-@".contains(c)) {
         return path.to_owned();
     }
     format!("'{}'", path.replace('\'', r"'\''"))

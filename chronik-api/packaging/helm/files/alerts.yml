@@ -259,6 +259,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload its TLS files, or cannot use its keytab or its replay cache"
           action: "repair the file that `chronik cluster status` names"
+      - alert: ChronikKeytabOutdated
+        expr: chronik_keytab_lacking_keys > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses Kerberos tickets, because its keytab lacks their key"
+          action: "`chronik cluster status` names the keytab and the principal; test the keytab with `kvno -k`, and renew it"
       - alert: ChronikUpgradeNotFinalized
         expr: chronik_upgrade_unfinalized_seconds > 604800
         labels: { severity: warning }

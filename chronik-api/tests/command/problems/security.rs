@@ -124,6 +124,48 @@ fn a_broken_list_of_clients_is_named_until_it_is_repaired() {
     nodes.ends(Kind::SecurityFilesUnusable);
 }
 
+#[test]
+fn the_check_the_start_and_each_reload_warn_of_a_skipped_certificate() {
+    let mut nodes = with_tls("");
+    let authority = Authority::new();
+    let home = nodes.path(1, "");
+    let files = authority.issue(&home, "broker", &["127.0.0.1"]);
+    let [alice, bob] = ["alice", "bob"].map(|name| authority.issue(&home, name, &[]).cert);
+    let list = nodes.path(1, "clients.pem");
+    fs::copy(&alice, &list).expect("copied");
+    let clients = format!("client_auth = 'required', client_certificates = {list:?}");
+    add_listener(&nodes, &format!("tls = {{ cert = {:?}, key = {:?}, {clients} }}", files.cert, files.key));
+    // Joins bob's certificate to a file without a line end, and returns the warning.
+    let join = |path: &std::path::Path| {
+        let before = fs::read_to_string(path).expect("it exists");
+        fs::write(path, before.trim_end().to_owned() + &fs::read_to_string(&bob).expect("it exists")).expect("written");
+        format!("{}, line {}: a certificate is skipped", path.display(), before.trim_end().lines().count())
+    };
+    let warnings = [
+        format!("tls.client_certificates {}", join(&list)),
+        format!("tls.cert {}", join(&files.cert)),
+        format!("cluster.tls.ca {}", join(&home.join("certs/ca.pem"))),
+    ];
+
+    let check = |client: &std::path::Path| {
+        let mut command = Command::new(PROGRAM);
+        command.args(["config", "check", "--config"]).arg(nodes.path(1, "chronik.toml"));
+        let output = command.arg("--client-certificate").arg(client).output().expect("it runs");
+        (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let (is_accepted, said) = check(&alice);
+    assert!(is_accepted && warnings.iter().all(|warning| said.contains(warning)), "{said}");
+    assert!(!check(&bob).0, "it stays untrusted");
+
+    nodes.start_first();
+    let counts = || warnings.each_ref().map(|it| read_log(&nodes.path(1, "log"), usize::MAX).matches(it).count());
+    nodes.wait("the start has warned", || counts() == [1; 3]);
+    nodes.process(1).signal(Signal::HUP);
+    nodes.wait("the reload has warned", || counts() == [2; 3]);
+    fs::write(&list, fs::read_to_string(&list).expect("it exists") + "# a comment\n").expect("written");
+    nodes.wait("the change of a file has warned", || counts()[0] == 3);
+}
+
 #[tokio::test]
 async fn wrong_passwords_are_named_until_their_client_stops() {
     let mut nodes = with_tls("");

@@ -67,11 +67,11 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::SecurityFilesUnusable, "problems/security", "a_broken_list_of_clients_is_named_until_it_is_repaired"),
 ];
 
-/// The faults of these kinds need the tools of the end-to-end tests. `check` in that file asks another node, and ends the fault.
-const END_TO_END_FILE: &str = "tests/e2e/tests/e2e/impaired.rs";
-const END_TO_END: &[(Kind, &str)] = &[
-    (Kind::WrongClock, "a_clock_that_is_ahead_deletes_nothing"),
-    (Kind::LargePacketsLost, "a_node_that_loses_large_packets_hands_over"),
+/// The faults of these kinds need the tools of the end-to-end tests. Each of these asks another node, and ends the fault.
+const END_TO_END: &[(Kind, &str, &str)] = &[
+    (Kind::WrongClock, "impaired", "a_clock_that_is_ahead_deletes_nothing"),
+    (Kind::LargePacketsLost, "impaired", "a_node_that_loses_large_packets_hands_over"),
+    (Kind::KeytabOutdated, "kerberos/nodes", "an_outdated_keytab_is_named_until_it_is_renewed_and_moves_no_leader"),
 ];
 
 fn body(file: &str, test: &str) -> String {
@@ -90,8 +90,9 @@ fn each_kind_has_a_test_that_sees_it_begin_and_end() {
         assert!(is_seen, "{test} does not wait for {kind:?}");
         assert!(body.contains(&format!(".ends(Kind::{kind:?})")), "{test} does not wait for the end of {kind:?}");
     }
-    for (kind, test) in END_TO_END {
-        assert!(body(END_TO_END_FILE, test).contains(&format!("\"{}\"", kind.name())), "{test} does not name {kind:?}");
+    for (kind, module, test) in END_TO_END {
+        let body = body(&format!("tests/e2e/tests/e2e/{module}.rs"), test);
+        assert!(body.contains(&format!("\"{}\"", kind.name())), "{test} does not name {kind:?}");
     }
     let is_tested = |kind: &Kind| TESTS.iter().any(|row| row.0 == *kind) || END_TO_END.iter().any(|row| row.0 == *kind);
     let untested = Vec::from_iter(Kind::ALL.into_iter().filter(|kind| !is_tested(kind)));

@@ -237,6 +237,9 @@ pub struct Metrics {
     pub authentication_failures: Count,
     /// Closed because the client has not authenticated again in time (KIP-368).
     pub sessions_expired: Count,
+    /// Keys that recent Kerberos tickets have asked for, and that the keytabs lack.
+    #[doc(hidden)]
+    pub lacking_keys: Gauge,
     pub received_bytes: Count,
     pub sent_bytes: Count,
     /// The part of these that the kernel sent directly from log files.

@@ -3,7 +3,10 @@
 //! 1. The client sends its ticket. If it has asked the broker to prove its identity, it gets that proof, and confirms it with an
 //!    empty token.
 //! 2. The broker sends a signed offer: no security layer. Encryption is the job of TLS.
-//! 3. The client sends its signed choice, with the identity that it wants. Only now is it logged in.
+//! 3. The client sends its signed choice. Only now is it logged in.
+//!
+//! **Invariant:** the user comes from the ticket alone. The choice ends with a name, which is ignored, as in Kafka: Java sends
+//! its principal as it is configured, librdkafka on Windows adds a zero byte, and kafka-python sends the broker's name.
 //!
 //! The Kerberos library is behind [`Tickets`], so that tests need no KDC.
 
@@ -80,7 +83,6 @@ fn printable(text: &str) -> String {
 /// What a listener with GSSAPI needs.
 pub struct Kerberos {
     pub tickets: Arc<dyn Tickets>,
-    pub service: String,
     pub rules: KerberosRules,
     pub default_realm: Option<String>,
 }
@@ -145,7 +147,7 @@ impl Stage {
             }
             Stage::Choice(client) => {
                 peer.user = printable(&client.principal);
-                kerberos.finish(*client, token)
+                finish(*client, token)
             }
         }
     }
@@ -203,29 +205,21 @@ impl Kerberos {
         }
         Ok(Step::Continue(Exchange::Gssapi(Stage::Confirmation(client)), proof))
     }
+}
 
-    fn finish(&self, client: Client, token: &[u8]) -> Result<Step, AuthenticationError> {
-        if token.len() > CHOICE_BYTES_MAX {
-            return Err(bad_message("the last token of GSSAPI is too long"));
-        }
-        let Client { principal, user, key, .. } = client;
-        let choice = key.into_inner().unwrap_or_else(PoisonError::into_inner).unwrap(token).map_err(refusal)?;
-        let Some(([layers, ..], wanted)) = choice.split_first_chunk::<4>() else {
-            return Err(bad_message("the last token of GSSAPI names no security layer"));
-        };
-        if *layers != NO_SECURITY_LAYER {
-            return Err(refusal(KerberosError::SecurityLayer));
-        }
-        // Java asks for its principal as it is configured, and Active Directory may have changed the case.
-        let is_own = wanted.eq_ignore_ascii_case(principal.as_bytes()) || wanted == user.as_bytes();
-        // kafka-python sends the broker's name here. It gets its own user, as in Kafka.
-        let after_service = wanted.strip_prefix(self.service.as_bytes());
-        let is_brokers = after_service.is_some_and(|rest| matches!(rest.first(), Some(b'@' | b'/')));
-        if !(wanted.is_empty() || is_own || is_brokers) {
-            return Err(AuthenticationError::OtherIdentity);
-        }
-        let identity = Identity { principal: Principal::user(&user), method: AuthenticationMethod::Gssapi };
-        // As in Kafka, a session does not end with its ticket.
-        Ok(Step::Done(Vec::new(), Authenticated { identity, expires: None, has_old_password: false }))
+fn finish(client: Client, token: &[u8]) -> Result<Step, AuthenticationError> {
+    if token.len() > CHOICE_BYTES_MAX {
+        return Err(bad_message("the last token of GSSAPI is too long"));
     }
+    let Client { user, key, .. } = client;
+    let choice = key.into_inner().unwrap_or_else(PoisonError::into_inner).unwrap(token).map_err(refusal)?;
+    let Some([layers, ..]) = choice.first_chunk::<4>() else {
+        return Err(bad_message("the last token of GSSAPI names no security layer"));
+    };
+    if *layers != NO_SECURITY_LAYER {
+        return Err(refusal(KerberosError::SecurityLayer));
+    }
+    let identity = Identity { principal: Principal::user(&user), method: AuthenticationMethod::Gssapi };
+    // As in Kafka, a session does not end with its ticket.
+    Ok(Step::Done(Vec::new(), Authenticated { identity, expires: None, has_old_password: false }))
 }

@@ -221,6 +221,7 @@ enum ObstacleCode {
     ClientPort = 6,
     ReadErrors = 7,
     NoDisk = 8,
+    Kerberos = 9,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -320,6 +321,7 @@ fn obstacle_fields(obstacles: &BrokerObstacles) -> Vec<ObstacleField> {
             Obstacle::ClientPort => ObstacleCode::ClientPort,
             Obstacle::ReadErrors => ObstacleCode::ReadErrors,
             Obstacle::NoDisk => ObstacleCode::NoDisk,
+            Obstacle::Kerberos => ObstacleCode::Kerberos,
         };
         ObstacleField { code: code.into(), description: description.clone() }
     };
@@ -338,6 +340,7 @@ fn obstacles_from(fields: Vec<ObstacleField>) -> Result<BrokerObstacles, NotAReq
             ObstacleCode::ClientPort => Obstacle::ClientPort,
             ObstacleCode::ReadErrors => Obstacle::ReadErrors,
             ObstacleCode::NoDisk => Obstacle::NoDisk,
+            ObstacleCode::Kerberos => Obstacle::Kerberos,
             ObstacleCode::None => return Err(NotARequest::BadField("an obstacle")),
         };
         if obstacles.last_key_value().is_some_and(|(last, _)| *last >= obstacle) {

@@ -114,12 +114,8 @@ async fn start_broker() -> Running {
         compaction: Default::default(),
     });
     let running = begun.await.expect("it begins").finish().await;
-    let kerberos = Kerberos {
-        tickets: Arc::new(Fake),
-        service: "kafka".into(),
-        rules: KerberosRules::default(),
-        default_realm: Some("R".into()),
-    };
+    let kerberos =
+        Kerberos { tickets: Arc::new(Fake), rules: KerberosRules::default(), default_realm: Some("R".into()) };
     running.broker.authentication.accept_tickets([("kafka".to_owned(), kerberos)].into());
     running
 }

@@ -67,7 +67,7 @@ fn kerberos() -> (Kerberos, mpsc::Sender<()>) {
     let (gate, closed) = mpsc::channel();
     let rules = KerberosRules::new(r"RULE:[1:$1@$0](.*@EXAMPLE\.COM)s/@.*//L,DEFAULT").expect("valid");
     let tickets = Arc::new(Fake(Mutex::new(closed)));
-    (Kerberos { tickets, service: "kafka".into(), rules, default_realm: Some("EXAMPLE.COM".into()) }, gate)
+    (Kerberos { tickets, rules, default_realm: Some("EXAMPLE.COM".into()) }, gate)
 }
 
 async fn start() -> (TestBroker, mpsc::Sender<()>) {
@@ -196,17 +196,20 @@ async fn tokens_without_requests_work_with_and_without_a_handshake() {
 }
 
 #[tokio::test]
-async fn a_client_gets_only_its_own_identity() {
+async fn the_user_is_that_of_the_ticket_whatever_the_last_token_names() {
     let (broker, _gate) = start().await;
-    for wanted in [ALICE, "alice@EXAMPLE.COM", "alice", "kafka@localhost"] {
+    // librdkafka on Windows ends the name with a zero byte, and kafka-python names the broker.
+    let of_clients = [ALICE, "alice@EXAMPLE.COM", "alice", "Alice@EXAMPLE.COM\0", "\0", "kafka@localhost"];
+    for wanted in of_clients.into_iter().chain(["admin", "admin@EXAMPLE.COM", "admin@EXAMPLE.COM\0", "kafka"]) {
         let mut client = Client::new(&broker);
-        assert_eq!(client.log_in(&ticket("simple", ALICE), &choice(wanted)).await, Ok(()), "{wanted}");
+        assert_eq!(client.log_in(&ticket("simple", ALICE), &choice(wanted)).await, Ok(()), "{wanted:?}");
+        let events = broker.take_events();
+        assert!(matches!(&events[..], [event] if &*event.principal.name == "alice"), "{events:?}");
         assert_eq!(client.user().await.as_deref(), Some("alice"));
+        broker.take_events();
     }
-    for wanted in ["admin", "admin@EXAMPLE.COM", "kafka"] {
-        let refused = Client::new(&broker).log_in(&ticket("simple", ALICE), &choice(wanted)).await;
-        assert!(refused.expect_err(wanted).contains("another identity"));
-    }
+    let refused = Client::new(&broker).log_in(&ticket("simple", "bob@OTHER"), &choice(ALICE)).await;
+    assert!(refused.expect_err("the name gives no user").contains("matches none"));
 }
 
 #[tokio::test]

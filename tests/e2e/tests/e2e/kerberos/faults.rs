@@ -87,6 +87,11 @@ fn replayed_foreign_and_expired_tickets_are_refused() {
         assert_eq!(secured.present(&secured.token(&franz_go, "app", "HTTP")), Answer::Refused);
         secured.audited("denied", "HTTP/localhost");
 
+        // The whole name of the service counts.
+        realm.administer(&["addprinc", "-randkey", "kafka2/localhost"]);
+        realm.change_keys("kafka2/localhost", &realm.keytab("kafka"));
+        assert_eq!(secured.present(&secured.token(&franz_go, "app", "kafka2")), Answer::Refused);
+
         assert_eq!(secured.present(&[0x60; 60_000]), Answer::Refused);
 
         realm.add("deep/er/name", &[]);

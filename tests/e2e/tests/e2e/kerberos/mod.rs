@@ -2,6 +2,8 @@
 
 mod faults;
 mod logins;
+mod names;
+mod nodes;
 mod running;
 
 use chronik_e2e::broker::{Broker, binary};

@@ -47,3 +47,18 @@ async fn a_file_to_which_standard_output_is_redirected_is_not_replaced() {
     assert_eq!(fs::read_to_string(&path).expect("text"), "earlier\na,0,0\n");
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_description_of_another_group_is_used_with_a_warning() {
+    let broker = start(|_| {}).await;
+    let home = tempfile::tempdir().expect("a directory");
+    let path = home.path().join("described");
+    command(&broker, "topic create a").ok();
+    command(&broker, "group reset-offsets old -t a --to-start").ok();
+    fs::write(&path, command(&broker, "group describe old").ok().out).expect("written");
+    let reset = |group| command(&broker, &format!("group reset-offsets {group} --to-file {}", path.display())).ok().err;
+    assert!(!reset("old").contains("warning"));
+    assert!(reset("new").contains("has the offsets of group old, not of group new"));
+    assert_eq!(command(&broker, "group export-offsets new").ok().out, "a,0,0\n");
+    broker.stop().await;
+}

@@ -6,9 +6,14 @@
 //!
 //! **Invariant:** a line that may mean something else is refused. A wrong offset makes a group skip records.
 
-use crate::output::Failure;
+mod aligned;
+mod remarks;
+
+use crate::output::{Failure, note};
+use aligned::Line;
 use chronik_core::text;
 use chronik_schema::text::excerpt;
+use remarks::Remark;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -32,6 +37,31 @@ struct Entry {
     partition: i32,
     /// `None` if the file says that the group has none.
     offset: Option<i64>,
+}
+
+#[derive(Default)]
+struct Content {
+    entries: Vec<Entry>,
+    /// Those that the file names. They may have no entries.
+    groups: BTreeSet<String>,
+}
+
+/// The groups that a file names besides the one that is set.
+#[derive(Debug, PartialEq, Eq)]
+enum OtherGroups {
+    None,
+    /// It is the only group of the file.
+    Used(String),
+    /// Their names, separated by commas. One may be a misspelling of the right name.
+    Ignored(String),
+}
+
+/// What a line has in the columns that matter.
+struct Cells<'a> {
+    group: Option<String>,
+    topic: &'a str,
+    partition: &'a str,
+    offset: &'a str,
 }
 
 /// Which field of a line has what.
@@ -58,7 +88,21 @@ pub(super) fn read(path: &Path, group: &str) -> Result<ByPartition, Failure> {
         }
         Err(why) => Err(why.to_string()),
     };
-    parsed.map_err(|why| Failure::usage(format!("cannot read the offsets in {}: {why}", name(path))))
+    let name = name(path);
+    let (offsets, others) =
+        parsed.map_err(|why| Failure::usage(format!("cannot read the offsets in {name}: {why}")))?;
+    match others {
+        OtherGroups::None => {}
+        OtherGroups::Used(other) => note(&format!(
+            "chronik: warning: {name} has the offsets of group {}, not of group {group}. They are used for {group}.",
+            excerpt(&other)
+        )),
+        OtherGroups::Ignored(others) => note(&format!(
+            "chronik: warning: {name} also names other groups ({}). Only the offsets of group {group} are used.",
+            excerpt(&others)
+        )),
+    }
+    Ok(offsets)
 }
 
 /// The file in a message.
@@ -70,16 +114,17 @@ fn is_standard_input(path: &Path) -> bool {
     path == Path::new("-")
 }
 
-fn parse(bytes: &[u8], group: &str) -> Result<ByPartition, String> {
+fn parse(bytes: &[u8], group: &str) -> Result<(ByPartition, OtherGroups), String> {
     let text = match chronik_schema::text::from_file(bytes) {
         Ok(text) if !text.contains('\0') => text,
         // Topics and numbers are ASCII, so an old encoding matters only in titles and comments.
         Err(_) if !bytes.contains(&0) => bytes.iter().copied().map(char::from).collect(),
         _ => return Err("it is no text in UTF-8. Save it as CSV in UTF-8".to_owned()),
     };
-    let entries = if text.trim_start().starts_with('{') { from_json(&text)? } else { from_lines(&text)? };
+    let mut content = if text.trim_start().starts_with('{') { from_json(&text)? } else { from_lines(&text)? };
+    let others = content.keep_group(group)?;
     let mut found: BTreeMap<(String, i32), (i64, String)> = BTreeMap::new();
-    for Entry { place, topic, partition, offset, .. } in of_group(entries, group)? {
+    for Entry { place, topic, partition, offset, .. } in content.entries {
         let Some(offset) = offset else { continue };
         let (first, first_place) = found.entry((topic.clone(), partition)).or_insert((offset, place.clone()));
         if *first != offset {
@@ -91,27 +136,34 @@ fn parse(bytes: &[u8], group: &str) -> Result<ByPartition, String> {
     if found.is_empty() {
         return Err("it has none. Write a line like orders,0,1200 for each partition".to_owned());
     }
-    Ok(found.into_iter().map(|(partition, (offset, _))| (partition, offset)).collect())
+    Ok((found.into_iter().map(|(partition, (offset, _))| (partition, offset)).collect(), others))
 }
 
-/// The offsets of a single group may be given to any group. A file with several groups must have the one that is set.
-fn of_group(mut entries: Vec<Entry>, group: &str) -> Result<Vec<Entry>, String> {
-    let groups: BTreeSet<&str> = entries.iter().filter_map(|entry| entry.group.as_deref()).collect();
-    if groups.len() <= 1 {
-        return Ok(entries);
+impl Content {
+    /// The offsets of a single group may be given to any group. A file with several groups must have the one that is set.
+    fn keep_group(&mut self, group: &str) -> Result<OtherGroups, String> {
+        self.groups.extend(self.entries.iter().filter_map(|entry| entry.group.clone()));
+        if self.groups.len() <= 1 {
+            let other = self.groups.pop_first().filter(|name| !name.is_empty() && name != group);
+            return Ok(other.map_or(OtherGroups::None, OtherGroups::Used));
+        }
+        let has_group = self.groups.remove(group);
+        let others = self.groups.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        if !has_group {
+            return Err(format!(
+                "it has several groups ({}), but not {group}. Keep only the lines of one group",
+                excerpt(&others)
+            ));
+        }
+        self.entries.retain(|entry| entry.group.as_deref().is_none_or(|name| name == group));
+        if self.entries.is_empty() {
+            return Err(format!("it has offsets of other groups, but none of group {group}"));
+        }
+        Ok(OtherGroups::Ignored(others))
     }
-    if !groups.contains(group) {
-        let names = Vec::from_iter(groups).join(", ");
-        return Err(format!(
-            "it has several groups ({}), but not {group}. Keep only the lines of one group",
-            excerpt(&names)
-        ));
-    }
-    entries.retain(|entry| entry.group.as_deref().is_none_or(|name| name == group));
-    Ok(entries)
 }
 
-fn from_json(text: &str) -> Result<Vec<Entry>, String> {
+fn from_json(text: &str) -> Result<Content, String> {
     let json: Value = serde_json::from_str(text).map_err(|why| format!("it is not valid JSON: {why}"))?;
     let like = "like the output of `chronik group export-offsets --json`";
     let elements =
@@ -129,10 +181,10 @@ fn from_json(text: &str) -> Result<Vec<Entry>, String> {
         let offset = if offset.is_null() { "-".to_owned() } else { digits(offset) };
         entries.push(Entry::new(place, None, topic, &digits(partition), &offset)?);
     }
-    Ok(entries)
+    Ok(Content { entries, groups: json["group"].as_str().map(str::to_owned).into_iter().collect() })
 }
 
-fn from_lines(text: &str) -> Result<Vec<Entry>, String> {
+fn from_lines(text: &str) -> Result<Content, String> {
     let text = text.replace("\r\n", "\n");
     let mut lines = Vec::new();
     for (number, line) in (1_usize..).zip(text.split(['\n', '\r'])) {
@@ -147,43 +199,74 @@ fn from_lines(text: &str) -> Result<Vec<Entry>, String> {
     }
     let has_header = lines.iter().any(|(_, _, fields)| Columns::of_header(fields).is_some());
     let mut is_title = has_header;
-    let mut columns = None;
-    let mut entries: Vec<Entry> = Vec::new();
-    for (number, line, mut fields) in lines {
+    let mut columns: Option<Columns> = None;
+    // The header, if spaces align it.
+    let mut header: Option<Line<'_>> = None;
+    let mut group_of_title: Option<&str> = None;
+    let mut content = Content::default();
+    let mut lines = lines.into_iter().peekable();
+    while let Some((number, line, mut fields)) = lines.next() {
         let place = format!("line {number}");
+        let separator = separator(line);
         if let Some(named) = Columns::of_header(&fields) {
             columns = Some(named.map_err(|why| format!("{place} {why}"))?);
+            header = Some(Line::new(line)).filter(|header| separator.is_none() && header.count() == fields.len());
             is_title = false;
             continue;
         }
-        let separator = separator(line);
+        match Remark::read(line, lines.peek().map_or("", |(_, next, _)| *next)) {
+            Some(Remark::Title(group)) => {
+                content.groups.insert(group.to_owned());
+                group_of_title = Some(group);
+                columns = None;
+                header = None;
+                is_title = has_header;
+                continue;
+            }
+            Some(Remark::Note(group)) => {
+                content.groups.extend(group.map(str::to_owned));
+                continue;
+            }
+            None => {}
+        }
         // Tabs may align the fields. Below a header, two in a row are an empty cell.
         if separator == Some('\t') && !has_header {
             fields.retain(|field| !field.is_empty());
         }
-        // Between spaces an empty cell leaves no trace, and the next one would take its place.
-        let fits = |columns: &Columns| columns.fit(&fields) && (separator.is_some() || fields.len() == columns.count);
-        let Some(of_line) = columns.or_else(|| Columns::without_header(fields.len())).filter(fits) else {
+        let of_line = columns.or_else(|| Columns::without_header(fields.len()));
+        let cells = of_line.and_then(|of_line| {
+            let counted = || of_line.counted(&fields, separator);
+            match &header {
+                Some(header) if !line.contains('\t') => of_line.aligned(header, &Line::new(line), counted),
+                _ => counted(),
+            }
+        });
+        let Some(Cells { group, topic, partition, offset }) = cells else {
             if is_title {
                 continue;
             }
             let wanted = match columns {
+                Some(columns) if header.is_some() => {
+                    format!("{} fields, or its topic, partition and offset exactly below their headings", columns.count)
+                }
                 Some(columns) => format!("the {} fields of the lines before it", columns.count),
                 None => "a topic, a partition and an offset, like orders,0,1200".to_owned(),
             };
             return Err(format!("{place} is \"{}\", but needs {wanted}", excerpt(line)));
         };
-        let field = |column: usize| fields.get(column).map_or("", String::as_str);
-        let group = of_line.group.map(|column| field(column).to_owned());
-        match Entry::new(place, group, field(of_line.topic), field(of_line.partition), field(of_line.offset)) {
-            Ok(entry) => entries.push(entry),
+        // Kafka's tools print such a row for a member without partitions.
+        if [topic, partition, offset] == ["-"; 3] {
+            continue;
+        }
+        match Entry::new(place, group.or_else(|| group_of_title.map(str::to_owned)), topic, partition, offset) {
+            Ok(entry) => content.entries.push(entry),
             Err(_) if is_title => continue,
             Err(why) => return Err(why),
         }
-        columns = Some(of_line);
+        columns = of_line;
         is_title = false;
     }
-    Ok(entries)
+    Ok(content)
 }
 
 /// `None` stands for spaces.
@@ -245,10 +328,37 @@ impl Columns {
         Some(Ok(Self { group: column(&["group", "groupid"]), topic, partition, offset, count: fields.len() }))
     }
 
-    /// A further field may be a part of a number like 1,200. Empty columns at the end of a table have no field.
-    fn fit(&self, fields: &[String]) -> bool {
-        let last = self.topic.max(self.partition).max(self.offset);
-        (last + 1..=self.count).contains(&fields.len())
+    /// Finds the cells by counting the fields.
+    fn counted<'a>(&self, fields: &'a [String], separator: Option<char>) -> Option<Cells<'a>> {
+        // A further field may be a part of a number like 1,200. Empty columns at the end of a table have no field.
+        // Between spaces an empty cell leaves no trace, and the next one would take its place.
+        if fields.len() > self.count || separator.is_none() && fields.len() < self.count {
+            return None;
+        }
+        Some(Cells {
+            group: self.group.map(|column| fields.get(column).cloned().unwrap_or_default()),
+            topic: fields.get(self.topic)?,
+            partition: fields.get(self.partition)?,
+            offset: fields.get(self.offset)?,
+        })
+    }
+
+    /// Finds the cells by their places. A row that is not aligned with the header is `counted`.
+    fn aligned<'a>(
+        &self,
+        header: &Line<'_>,
+        row: &Line<'a>,
+        counted: impl FnOnce() -> Option<Cells<'a>>,
+    ) -> Option<Cells<'a>> {
+        let cell = |column| row.cell(header, column).map(|text| text.trim_matches('"'));
+        match [self.topic, self.partition, self.offset].map(cell) {
+            [Some(topic), Some(partition), Some(offset)] => {
+                let group = self.group.map(|column| unquoted(&row.text(header, column)));
+                Some(Cells { group, topic, partition, offset })
+            }
+            [Some(_), Some(_), None] if row.is_empty_at(header, self.offset) => None,
+            _ => counted(),
+        }
     }
 }
 
@@ -273,78 +383,4 @@ impl Entry {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn wanted() -> Result<ByPartition, String> {
-        Ok(ByPartition::from([(("a.b".to_owned(), 0), 1_200), (("c".to_owned(), 11), 9_007_199_254_740_993)]))
-    }
-
-    #[test]
-    fn the_formats_of_kafka_rpk_and_chronik_give_the_same_offsets() {
-        for text in [
-            "a.b,0,1200\nc,11,MAX\n",
-            "a.b 0 1200\n\nc\t11\tMAX",
-            "old,a.b,0,1200\nold,c,11,MAX\n",
-            "\"x,y\",a.b,0,7\ng,a.b,0,1200\ng,c,11,MAX\n",
-            "group g: Empty, members: 0, lag: 3\n\nTOPIC  PARTITION  COMMITTED   END  LAG  MEMBER\n\
-             a.b  0  1200  1203  3  -\na.b  1  -  5  -  -\nc  11  MAX  -  -  -\n",
-            "Consumer group 'g' has no active members.\n\nGROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG HOST\n\
-             g a.b 0 1200 1203 3 -\ng c 11 MAX MAX 0 -\n",
-            r#"{"partitions": [{"topic": "a.b", "partition": 0, "committed": 1200, "end": 1203},
-                {"topic": "a.b", "partition": 1, "committed": null}, {"topic": "c", "partition": 11, "start": MAX}]}"#,
-        ] {
-            assert_eq!(parse(text.replace("MAX", "9007199254740993").as_bytes(), "g"), wanted(), "{text}");
-        }
-    }
-
-    #[test]
-    fn files_of_editors_and_spreadsheets_give_the_same_offsets() {
-        for text in [
-            "\u{feff}a.b,0,1200\r\n\u{feff}c,11,MAX\r\n",
-            "a.b,0,1200\rc,11,MAX\r",
-            "sep=;\na.b;0;1200;;\n;;;;\nc;11;MAX;;\n",
-            "# before the release\n \"a.b\" , \"0\" , 1200 \nc, 11, MAX\nc, 11, MAX\n",
-            "Offsets of May,,\n\nOffset,Topic,Partition,Note\n1200,a.b,0,\"a, b\"\nMAX,c,11,\n",
-            "note\ttopic\tpartition\toffset\n\ta.b\t0\t1200\nlate\tc\t11\tMAX\n",
-            "a.b\t\t0\t1200\n\tc\t\t11\tMAX\n",
-            ",topic,partition,offset\n0,a.b,0,1200\n1,c,11,MAX\n",
-            "| Topic | Partition | Offset |\n|---|---|---|\n| a.b | 0 | 1200 |\n| c | 11 | MAX |\n",
-        ] {
-            let text = text.replace("MAX", "9007199254740993");
-            assert_eq!(parse(text.as_bytes(), "g"), wanted(), "{text}");
-            let utf16 = "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(u16::to_le_bytes);
-            assert_eq!(parse(&Vec::from_iter(utf16), "g"), wanted(), "{text} in UTF-16");
-        }
-        assert_eq!(parse(b"# M\xe4rz\na.b,0,1200\nc,11,9007199254740993", "g"), wanted());
-    }
-
-    #[test]
-    fn what_may_mean_something_else_is_refused_with_its_line() {
-        for (text, said) in [
-            ("", "it has none"),
-            ("topic,partition,offset\na,0,-\n", "it has none"),
-            ("a,0,5\n\na,1,1,200\n", "line 3 is \"a,1,1,200\", but needs the 3 fields"),
-            ("topic,partition,offset\na,1,1,200\n", "line 2 is"),
-            ("a,0,5\na,1\n", "line 2 is"),
-            ("a,0,5\na,1,x\ntopic,partition,offset\n", "line 2 has the offset \"x\""),
-            ("topic\tpartition\toffset\tend\na\t0\t\t1203\n", "line 2 has the offset \"\""),
-            ("topic partition offset end\na     0                1203\n", "line 2 is"),
-            ("topic\t\tpartition\toffset\tend\norders-eu\t0\t5\t9\n", "line 1 has a column without a name"),
-            ("a 0 1,200\n", "line 1 is"),
-            ("a;0;1.200\n", "line 1 has the offset \"1.200\""),
-            ("a,0,1.23E+11\n", "line 1 has the offset"),
-            ("a,0,-1\n", "line 1 has the offset"),
-            ("a,4294967296,1\n", "line 1 has the partition"),
-            ("a b,0,1\n", "no name of a topic"),
-            ("a,0,5\r\na,0,6\r\n", "offset 5 in line 1, and 6 in line 2"),
-            ("x,a,0,5\ny,a,0,6\n", "several groups (x, y), but not g"),
-            ("TOPIC PARTITION COMMITTED BEFORE COMMITTED LAG\na 0 1 2 3\n", "line 1 has several columns"),
-            (r#"{"partitions": [{"topic": "a", "partition": 0}]}"#, "element 1 needs"),
-            ("PK\u{3}\u{4}\0\0", "no text"),
-        ] {
-            let why = parse(text.as_bytes(), "g").expect_err(text);
-            assert!(why.contains(said), "{text}: {why}");
-        }
-    }
-}
+mod tests;

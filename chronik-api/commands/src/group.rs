@@ -3,6 +3,7 @@
 
 pub(crate) mod delete_offsets;
 mod export;
+mod lags;
 pub(crate) mod losses;
 mod offsets_file;
 mod reset;
@@ -21,8 +22,8 @@ use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
-use clap::Subcommand;
 use clap::builder::Resettable;
+use clap::{Arg, ArgAction, Subcommand};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -35,6 +36,7 @@ pub enum GroupCommand {
     },
     /// Show a group's members, and its lag in each partition
     Describe {
+        /// The group
         name: String,
         #[command(flatten)]
         client: ClientArgs,
@@ -46,6 +48,7 @@ pub enum GroupCommand {
         values.required_unless_present(Resettable::Reset).help("New values, like share.delivery.count.limit=3")
     }))]
     Configure {
+        /// The group
         name: String,
         #[command(flatten)]
         changes: ChangeArgs,
@@ -56,12 +59,14 @@ pub enum GroupCommand {
     ///
     /// Its workers stay connected, and can finish the records that they have.
     Pause {
+        /// The share group
         name: String,
         #[command(flatten)]
         client: ClientArgs,
     },
     /// Continue the deliveries to a paused share group
     Resume {
+        /// The share group
         name: String,
         #[command(flatten)]
         client: ClientArgs,
@@ -80,6 +85,7 @@ pub enum GroupCommand {
     DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
     /// Delete groups without members, and their offsets
     Delete {
+        /// The groups
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
@@ -89,9 +95,22 @@ pub enum GroupCommand {
     },
 }
 
+/// `group list --lags`. It is no field of [`GroupCommand::List`], since a new field would break programs that use this type.
+#[doc(hidden)]
+pub fn lags_option() -> Arg {
+    let help = "Also the total lag of each group. 12+ means that it is unknown in some partitions";
+    Arg::new("lags").long("lags").alias("lag").action(ArgAction::SetTrue).help(help)
+}
+
 pub fn run(command: GroupCommand) -> Result<(), Failure> {
+    run_with(command, false)
+}
+
+/// Like [`run`], with the value of [`lags_option`].
+#[doc(hidden)]
+pub fn run_with(command: GroupCommand, with_lags: bool) -> Result<(), Failure> {
     match command {
-        GroupCommand::List { client } => list(&client),
+        GroupCommand::List { client } => list(with_lags, &client),
         GroupCommand::Describe { name, client } => describe(&name, &client),
         GroupCommand::Configure { name, changes, client } if changes.is_empty() => {
             configs::print(Owner::Group(&name).describe(&mut client.connect()?, To::Any, &[])?, &client)
@@ -142,7 +161,7 @@ pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: 
     Ok(missing == 0)
 }
 
-fn list(args: &ClientArgs) -> Result<(), Failure> {
+fn list(with_lags: bool, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let groups = all(&mut client)?;
     let is_complete = note_missing_coordinators(&mut client, CONSUMER_OFFSETS, "groups")?;
@@ -150,8 +169,17 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
         return acl::say_none(&mut client, "groups", "`chronik consume TOPIC --group NAME` makes one.");
     }
     let row = |it: &ListedGroup| json!({ "group": *it.group_id, "state": *it.group_state, "type": *it.group_type, "protocol_type": *it.protocol_type });
-    let rows: Vec<_> = groups.iter().map(row).collect();
-    let columns = [("GROUP", "group"), ("STATE", "state"), ("PROTOCOL", "protocol_type"), ("TYPE", "type")];
+    let mut rows: Vec<_> = groups.iter().map(row).collect();
+    let mut columns = vec![("GROUP", "group"), ("STATE", "state"), ("PROTOCOL", "protocol_type"), ("TYPE", "type")];
+    if with_lags {
+        let names: Vec<&str> = groups.iter().map(|group| &*group.group_id).collect();
+        for (row, lag) in rows.iter_mut().zip(lags::read(&mut client, &names)?) {
+            row["lag"] = if args.json { json!(lag.total) } else { json!(lag.to_string()) };
+            row["lag_is_complete"] = json!(lag.is_complete);
+        }
+        columns.push(("#LAG", "lag"));
+        acl::note_hidden_topics(&mut client);
+    }
     args.show(json!(rows), &Table::of(&rows, &columns))
 }
 

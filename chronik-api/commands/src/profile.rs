@@ -35,6 +35,7 @@ pub enum ProfileCommand {
     },
     /// Choose the profile for commands that name no cluster
     Use {
+        /// The profile
         #[arg(required_unless_present = "none")]
         name: Option<String>,
         /// Use no profile
@@ -42,11 +43,15 @@ pub enum ProfileCommand {
         none: bool,
     },
     /// Delete a profile
-    Delete { name: String },
+    Delete {
+        /// The profile
+        name: String,
+    },
 }
 
 #[derive(Args, Debug)]
 pub struct CreateArgs {
+    /// A name for the profile, like prod
     #[arg(value_parser = name)]
     name: String,
     /// Addresses of one or more brokers, separated by commas

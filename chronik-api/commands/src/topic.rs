@@ -10,6 +10,7 @@ mod guards;
 mod reduce;
 mod replicas;
 mod show;
+mod sizes;
 mod undo;
 
 use super::announce::{DryRun, amount_of_topic};
@@ -22,7 +23,7 @@ use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest};
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use chronik_proto_kafka::{ErrorCode, Str};
-use clap::Subcommand;
+use clap::{Arg, ArgAction, Subcommand};
 use create::NewTopic;
 use serde_json::json;
 use show::Selection;
@@ -33,6 +34,7 @@ use std::time::Duration;
 pub enum TopicCommand {
     /// Create topics
     Create {
+        /// A name for the topic: letters, digits, dots, underscores and hyphens
         name: String,
         /// Further topics, with the same options
         #[doc(hidden)]
@@ -76,6 +78,7 @@ pub enum TopicCommand {
     ///
     /// Of the defaults, it shows those for retention, compaction, replicas in sync and the size of batches. JSON has all.
     Describe {
+        /// The topic
         name: String,
         /// Further topics
         #[doc(hidden)]
@@ -93,6 +96,7 @@ pub enum TopicCommand {
     },
     /// Change the configuration of a topic
     Configure {
+        /// The topic
         name: String,
         #[command(flatten)]
         changes: ChangeArgs,
@@ -104,6 +108,7 @@ pub enum TopicCommand {
     /// The number cannot be reduced later. Records that are in the topic stay where they are, but new records with the
     /// same key may go to another partition.
     AddPartitions {
+        /// The topic
         name: String,
         /// How many partitions the topic has afterwards
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(1..))]
@@ -122,6 +127,7 @@ pub enum TopicCommand {
     DeleteRecords(change::DeleteRecordsArgs),
     /// Compact a topic now, on all its replicas, instead of when min.cleanable.dirty.ratio is reached
     Compact {
+        /// The topic
         name: String,
         /// Wait until all replicas are done: for an hour at most, or for a time like --wait 5m
         #[doc(hidden)]
@@ -148,6 +154,7 @@ pub enum TopicCommand {
     ///
     /// `chronik topic restore` undoes this for a time: chronik.undo.ms, 24 hours by default, or less if a disk needs the room.
     Delete {
+        /// The topics. Patterns are refused
         #[arg(required = true)]
         names: Vec<String>,
         /// Succeed if one does not exist
@@ -170,7 +177,20 @@ pub enum TopicCommand {
     Erase(undo::EraseArgs),
 }
 
+/// `topic list --sizes`. It is no field of [`TopicCommand::List`], since a new field would break programs that use this type.
+#[doc(hidden)]
+pub fn sizes_option() -> Arg {
+    let help = "Also the bytes on the brokers' disks: of the leaders, and of all replicas";
+    Arg::new("sizes").long("sizes").alias("size").action(ArgAction::SetTrue).conflicts_with("deleted").help(help)
+}
+
 pub fn run(command: TopicCommand) -> Result<(), Failure> {
+    run_with(command, false)
+}
+
+/// Like [`run`], with the value of [`sizes_option`].
+#[doc(hidden)]
+pub fn run_with(command: TopicCommand, with_sizes: bool) -> Result<(), Failure> {
     match command {
         TopicCommand::Create { name, more_names, partitions, replication_factor, config, if_not_exists, client } => {
             let new = NewTopic { partitions, replication_factor, configs: config, if_not_exists };
@@ -180,7 +200,7 @@ pub fn run(command: TopicCommand) -> Result<(), Failure> {
             undo::list(&Selection::new(names, regex)?, &client)
         }
         TopicCommand::List { names, regex, internal, client, .. } => {
-            show::list(&Selection::new(names, regex)?, internal, &client)
+            show::list(&Selection::new(names, regex)?, internal, with_sizes, &client)
         }
         TopicCommand::Describe { name, more_names, regex, all, client } => {
             show::describe(&Selection::new([vec![name], more_names].concat(), regex)?, all, &client)

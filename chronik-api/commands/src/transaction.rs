@@ -25,6 +25,7 @@ pub enum TransactionCommand {
     },
     /// Show the producer of a transactional id, and the partitions of its transaction
     Describe {
+        /// The transactional id
         id: String,
         #[command(flatten)]
         client: ClientArgs,
@@ -36,6 +37,7 @@ pub enum TransactionCommand {
     /// `chronik cluster status` names such transactions. The decision to commit or abort stays. Afterwards, give the producer a
     /// new transactional.id.
     Complete {
+        /// The transactional id
         id: String,
         #[command(flatten)]
         client: ClientArgs,

@@ -13,6 +13,7 @@ Examples:
   fish  chronik completions fish > ~/.config/fish/completions/chronik.fish
   zsh   chronik completions zsh > DIRECTORY/_chronik    (a directory in $fpath)")]
 pub(super) struct CompletionsArgs {
+    /// The shell that will load the script
     #[arg(value_enum, ignore_case = true)]
     shell: clap_complete::Shell,
 }

@@ -9,6 +9,7 @@
 //! - [`dump`]: reads a log's files.
 //! - [`plugin`]: creates and checks storage plug-ins.
 //! - [`completions`]: completions for shells, and manual pages.
+//! - `help`, `familiar`: arrange the help, and name chronik's commands for those of other tools.
 //!
 //! **Conventions.** Results go to standard output, as a table or with `--json` as JSON. Everything else goes to
 //! standard error. Exit codes: 0 success, 1 failure, 2 invalid arguments or configuration. Errors contain a hint.
@@ -23,10 +24,14 @@ mod config;
 mod dev;
 mod disk_wait;
 mod dump;
+#[doc(hidden)]
+pub mod familiar;
 pub mod greeting;
+mod help;
 mod inventory;
 mod options_file;
 mod plugin;
+mod principal;
 mod reload;
 mod remote;
 mod serve;
@@ -57,6 +62,9 @@ struct Cli {
     command: Option<Command>,
     #[command(flatten)]
     serve: ServeArgs,
+    /// `topic list --sizes` or `group list --lags`. The types of these commands have no fields for them.
+    #[arg(skip)]
+    has_long_list: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -78,10 +86,10 @@ enum Command {
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
     /// Create, describe, change and delete topics
-    #[command(subcommand)]
+    #[command(subcommand, mut_subcommand("list", |list| with_option(list, topic::sizes_option())))]
     Topic(topic::TopicCommand),
     /// List, describe and configure consumer, share and streams groups, and reset or delete their offsets
-    #[command(subcommand)]
+    #[command(subcommand, mut_subcommand("list", |list| with_option(list, group::lags_option())))]
     Group(group::GroupCommand),
     /// List, describe and abort transactions
     #[command(subcommand)]
@@ -133,6 +141,11 @@ enum Command {
     Manual(completions::ManualArgs),
 }
 
+/// Adds an option as the first one in the help.
+fn with_option(command: clap::Command, option: clap::Arg) -> clap::Command {
+    command.arg(option.help_heading(None).display_order(0))
+}
+
 /// The sources of the configuration.
 #[derive(Args, Clone, Debug)]
 struct ConfigArgs {
@@ -162,11 +175,11 @@ struct ServeArgs {
     first_user: Option<PathBuf>,
     /// Replace the node's former data directory at once, without waiting for it to come back. Records of which it has
     /// the only copy are lost
-    #[arg(long)]
+    #[arg(long, help_heading = help::RESCUE)]
     replace: bool,
     /// If the data directory has this id, first do what `chronik cluster recover --confirm` does. That changes the id, so later
     /// starts are as usual. Without an id, show what the node has, and exit
-    #[arg(long, value_name = "DIRECTORY_ID", require_equals = true)]
+    #[arg(long, value_name = "DIRECTORY_ID", require_equals = true, help_heading = help::RESCUE)]
     recover: Option<Option<Uuid>>,
     /// Read further options from this file, one in each line, like --set=node.rack=a. ${NAME} is the value of an environment
     /// variable, and $$ is $
@@ -174,13 +187,13 @@ struct ServeArgs {
     options_file: Option<PathBuf>,
     /// Serve what is left of this topic: the copy of a move whose other engine is gone, a log whose damage keeps it offline, or
     /// an empty log for a missing one. The other records are lost
-    #[arg(long, value_name = "TOPIC")]
+    #[arg(long, value_name = "TOPIC", help_heading = help::RESCUE)]
     serve_copy: Vec<String>,
     /// Only show what --replace, --serve-copy or --recover would lose on this stopped node, and exit
-    #[arg(long)]
+    #[arg(long, help_heading = help::RESCUE)]
     dry_run: bool,
     /// Delete this log, which the broker keeps although the metadata does not name it, or give up one that a plug-in cannot keep aside
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", help_heading = help::RESCUE)]
     delete_log: Vec<String>,
     /// Before the start, wait at most this long for disks of storage.disks that are not mounted, like 30s. The broker then starts
     /// without them
@@ -222,16 +235,19 @@ impl Cli {
     /// Parses a command line. Options of the broker may precede the command that they apply to: `chronik --config FILE
     /// config print`.
     fn read<Word: Into<OsString> + Clone>(words: impl IntoIterator<Item = Word>) -> Result<Self, clap::Error> {
-        let mut grammar = Self::command();
+        let mut grammar = help::shortened(grammar());
         let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
         move_profile_behind_command(&grammar, &mut words);
-        let mut matches = grammar.try_get_matches_from_mut(&words)?;
+        let matches = grammar.try_get_matches_from_mut(&words);
+        let mut matches = matches.map_err(|wrong| familiar::with_hints(wrong, &grammar, &words))?;
         if let Ok(Some(file)) = innermost(&matches).try_get_one::<PathBuf>("options_file") {
             words.extend(options_file::read(file).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?);
             matches = grammar.try_get_matches_from_mut(&words)?;
         }
         check_paths(&matches).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|wrong| wrong.format(&mut grammar))?;
+        let is_on = |flag: &str| matches!(innermost(&matches).try_get_one::<bool>(flag), Ok(Some(true)));
+        cli.has_long_list = is_on("sizes") || is_on("lags");
         let Some(command) = &mut cli.command else { return Ok(cli) };
         check_lengths(innermost(&matches)).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?;
         let only_behind = [
@@ -377,7 +393,7 @@ fn version() -> &'static str {
 
 /// The definition of the command line, for completions, manual pages and the test of the manual.
 pub fn grammar() -> clap::Command {
-    Cli::command()
+    help::with_headings(Cli::command())
 }
 
 /// Runs the command line of this process.
@@ -390,8 +406,8 @@ pub fn main() -> ExitCode {
         Command::Disk(command) => chronik_commands::disk::run(command),
         Command::Config(command) => config::run(command),
         Command::Broker(command) => broker::run(command),
-        Command::Topic(command) => topic::run(command),
-        Command::Group(command) => group::run(command),
+        Command::Topic(command) => topic::run_with(command, cli.has_long_list),
+        Command::Group(command) => group::run_with(command, cli.has_long_list),
         Command::Transaction(command) => transaction::run(command),
         Command::Schema(command) => chronik_commands::schema::run(command),
         Command::Client(command) => chronik_commands::client::run(command),

@@ -8,7 +8,7 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 
 #[test]
 fn the_command_definition_is_valid() {
-    Cli::command().debug_assert();
+    help::shortened(grammar()).debug_assert();
 }
 
 #[test]
@@ -119,6 +119,8 @@ fn client_commands_are_parsed_and_conflicting_options_refused() {
         "chronik broker describe",
         "chronik group reset-offsets g --topic t -p 1 -p 2 --to-time 2026-05-01T08:00:00Z",
         "chronik group list",
+        "chronik group list --lags",
+        "chronik topic list orders --sizes",
         "chronik group configure workers",
         "chronik group configure workers share.auto.offset.reset=earliest",
         "chronik group reset-offsets workers --share --topic jobs --to-start",
@@ -139,6 +141,7 @@ fn client_commands_are_parsed_and_conflicting_options_refused() {
         "chronik topic create",
         "chronik topic create x --config retention.ms",
         "chronik topic delete",
+        "chronik topic list --sizes --deleted",
         "chronik topic configure orders",
         "chronik topic delete-records orders",
         "chronik topic delete-records orders --all --before-offset 3",

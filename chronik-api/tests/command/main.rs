@@ -57,6 +57,7 @@ mod stores;
 mod dev;
 #[cfg(target_os = "linux")]
 mod image_tools;
+mod long_lists;
 mod many_commits;
 mod many_schemas;
 #[cfg(target_os = "linux")]

@@ -1,5 +1,6 @@
 //! Tests that the pages under `docs/` match the code. `CHRONIK_UPDATE_DOCS=1` updates their generated parts.
 
+use chronik_api::cli::familiar::table::{JOBS, OPTIONS};
 use chronik_api::config;
 use chronik_core::metadata::config_advice;
 use chronik_core::metadata::config_roles::Role;
@@ -134,6 +135,26 @@ fn every_unsupported_setting_is_documented() {
         let _ = writeln!(table, "| `{}` | {} |", names.join("`, `"), cell(instead));
     }
     check_part("compatibility.md", "<!-- generated: settings -->\n", &(table + "\n"));
+}
+
+/// The manual has the texts of the hints.
+#[test]
+fn every_command_and_option_of_other_tools_is_documented() {
+    let listed = |prefix: &str, all: &[&str], none: &str| match all {
+        [] => none.to_owned(),
+        _ => all.iter().map(|words| format!("`{prefix}{words}`")).collect::<Vec<_>>().join(", "),
+    };
+    let mut table = "\n| rpk | Kafka | chronik |\n|---|---|---|\n".to_owned();
+    for job in JOBS {
+        let _ = writeln!(table, "| {} | {} | {} |", listed("rpk ", job.rpk, "–"), listed("", job.kafka, "–"), job.own);
+    }
+    check("familiar-commands.md", &(table + "\n"));
+    let mut table = "\n| In these commands of chronik | Instead of | Write |\n|---|---|---|\n".to_owned();
+    for row in OPTIONS {
+        let commands = listed("", row.commands, "all that connect");
+        let _ = writeln!(table, "| {commands} | {} | {} |", listed("", row.other, "–"), row.own);
+    }
+    check_part("familiar-commands.md", "<!-- generated: options -->\n", &(table + "\n"));
 }
 
 #[test]

@@ -46,6 +46,7 @@ use typed::Typing;
 
 #[derive(Args, Debug)]
 pub struct ConsumeArgs {
+    /// The topics to read
     #[arg(required_unless_present = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
     /// Another way to name a topic, as in Kafka's console consumer; repeatable

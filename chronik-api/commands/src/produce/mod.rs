@@ -39,6 +39,7 @@ const LINE_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Args, Debug)]
 pub struct ProduceArgs {
+    /// The topic to write to
     topic: String,
     /// Read from a file instead of standard input
     #[arg(long, short, value_name = "FILE")]

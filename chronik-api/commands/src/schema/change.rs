@@ -14,6 +14,7 @@ const LEVELS: [&str; 7] =
 
 #[derive(Args, Debug)]
 pub struct DeleteArgs {
+    /// The subject, like orders-value
     #[arg(value_parser = subject)]
     subject: String,
     /// Only this version

@@ -24,6 +24,7 @@ pub struct ListArgs {
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("schema").required(true).args(["subject", "id", "guid"])))]
 pub struct GetArgs {
+    /// The subject, like orders-value
     #[arg(value_parser = subject)]
     subject: Option<String>,
     /// The version of the subject [default: latest]

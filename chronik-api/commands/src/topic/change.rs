@@ -37,6 +37,7 @@ pub(super) fn add_partitions(name: &str, total: i32, dry_run: DryRun, args: &Cli
 
 #[derive(Args, Debug)]
 pub struct DeleteRecordsArgs {
+    /// The topic
     name: String,
     /// Delete the records before this offset of each partition. It must not be beyond the end of one
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]

@@ -1,5 +1,6 @@
 //! `chronik topic list|describe`.
 
+use super::sizes;
 use crate::configs::{self, Described, Owner, shown};
 use crate::hints::explained;
 use crate::output::{self, Failure, Table};
@@ -55,7 +56,7 @@ impl Selection {
     }
 }
 
-pub(super) fn list(selection: &Selection, internal: bool, args: &ClientArgs) -> Result<(), Failure> {
+pub(super) fn list(selection: &Selection, internal: bool, with_sizes: bool, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let mut topics = client.metadata(None, false)?.topics;
     topics.retain(|topic| selection.has(topic.name.as_deref().unwrap_or_default(), topic.is_internal && !internal));
@@ -69,10 +70,19 @@ pub(super) fn list(selection: &Selection, internal: bool, args: &ClientArgs) -> 
             "internal": topic.is_internal,
         })
     });
-    let rows: Vec<_> = rows.collect();
+    let mut rows: Vec<_> = rows.collect();
+    let mut columns = vec![("TOPIC", "topic"), ("#PARTITIONS", "partitions"), ("#REPLICAS", "replicas")];
+    if with_sizes {
+        let shown = |bytes: Option<u64>| if args.json { json!(bytes) } else { json!(bytes.map(output::size)) };
+        for (row, size) in rows.iter_mut().zip(sizes::read(&mut client, &topics)?) {
+            row["bytes"] = shown(size.of_leaders);
+            row["bytes_of_all_replicas"] = shown(size.of_all_replicas);
+        }
+        columns.extend([("#SIZE", "bytes"), ("#ALL REPLICAS", "bytes_of_all_replicas")]);
+    }
+    columns.push(("ID", "id"));
     let is_shown = args.json || !rows.is_empty();
     if is_shown {
-        let columns = [("TOPIC", "topic"), ("#PARTITIONS", "partitions"), ("#REPLICAS", "replicas"), ("ID", "id")];
         args.show(json!(rows), &Table::of(&rows, &columns))?;
     }
     match selection {

@@ -17,6 +17,7 @@ use std::io::{self, Write};
 
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
+    /// The topic, as `chronik topic list --deleted` shows it
     name: String,
     /// The id that `chronik topic list --deleted` shows; the newest entry of the name if not given
     #[arg(long, allow_hyphen_values = true)]
@@ -35,6 +36,7 @@ pub struct RestoreArgs {
 
 #[derive(Args, Debug)]
 pub struct EraseArgs {
+    /// The topic, as `chronik topic list --deleted` shows it
     name: String,
     /// The id that `chronik topic list --deleted` shows; all entries of the name if not given
     #[arg(long, allow_hyphen_values = true)]

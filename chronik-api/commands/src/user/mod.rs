@@ -34,12 +34,14 @@ pub enum UserCommand {
     },
     /// Show the mechanisms of a user
     Describe {
+        /// The user
         name: String,
         #[command(flatten)]
         client: ClientArgs,
     },
     /// Delete users. Their open connections stay
     Delete {
+        /// The users
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
@@ -51,6 +53,7 @@ pub enum UserCommand {
 
 #[derive(Args, Debug)]
 pub struct CreateArgs {
+    /// The name that the user logs in with
     name: String,
     /// Read the password from this file; - is standard input. A line end at the end of the file does not belong to the
     /// password. Without this option, the terminal asks for it

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub struct RotateArgs {
+    /// The user
     name: String,
     /// How long the old password stays valid, such as 1h or 7d; at most 90d
     #[arg(long = "for", value_name = "TIME", value_parser = time)]

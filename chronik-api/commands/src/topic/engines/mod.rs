@@ -20,6 +20,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Args, Debug)]
 pub struct ShadowArgs {
+    /// The topic
     name: String,
     /// Start a shadow with this engine: segment, memory, or a name in [[storage.plugins]]
     #[arg(group = "action")]
@@ -39,6 +40,7 @@ pub struct ShadowArgs {
 
 #[derive(Args, Debug)]
 pub struct MoveArgs {
+    /// The topic
     name: String,
     /// The new engine: segment, or a name in [[storage.plugins]]
     #[arg(group = "action")]

@@ -286,6 +286,8 @@ pub const PARTS: &[Part] = &[
         "chronik command_line::topics_",
         "chronik consume::",
         "chronik everyday::",
+        "chronik long_lists::groups_have",
+        "chronik long_lists::topics_have",
         "chronik produced::",
         "chronik records_by_command::",
     ])) },

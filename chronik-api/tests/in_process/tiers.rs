@@ -308,8 +308,10 @@ async fn intact_objects_stay_readable_if_the_log_is_lost_during_a_replacement() 
     let mut options = StartOptions::default();
     options.orders.serve_copies.push("t".into());
     let mut test = Test::open_with(test.home, test.id, options).await;
-    test.until_offset(EARLIEST_LOCAL, 12).await;
-    test.check(4..12).await;
+    // The last record may have been uploaded before the stop.
+    until("the log begins after the uploads", async || (12..=13).contains(&test.offset(EARLIEST_LOCAL).await)).await;
+    let uploaded_end = test.offset(EARLIEST_LOCAL).await;
+    test.check(4..uploaded_end).await;
     test.broker.stop().await;
 }
 

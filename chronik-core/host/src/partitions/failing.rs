@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 /// A test that fails while it holds a replacement must still end.
 const HOLD_MAX: Duration = Duration::from_secs(120);
 
+type SyncDone = Done<Result<Offset, WalError>>;
+
 /// The operations that fail.
 #[derive(Default)]
 pub(crate) struct Failures {
@@ -30,7 +32,7 @@ pub(crate) struct Failures {
     /// `meta_put`, with `Full`.
     pub writes_of_values: AtomicBool,
     /// While this is set, it gets the syncs, as if they waited for room.
-    pub held_syncs: Mutex<Option<Vec<Done<Result<Offset, WalError>>>>>,
+    pub held_syncs: Mutex<Option<Vec<SyncDone>>>,
     /// Each opening that may create a log, with `Full`.
     pub creations: AtomicBool,
     pub free_inodes: Mutex<Option<u64>>,

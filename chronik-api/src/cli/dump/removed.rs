@@ -113,9 +113,14 @@ fn heading(show: &mut Show<impl Write>, range: &RemovedRange, path: &Path) -> io
     writeln!(show.out, "{}: topic id {topic}, partition {partition}, removed {offsets}{remark}", path.display())
 }
 
+/// A link is none, also with a slash at its end: it may lead to a log that serves.
+fn is_folder(path: &Path) -> bool {
+    fs::symlink_metadata(path.components().as_path()).is_ok_and(|found| found.is_dir())
+}
+
 /// The folders of remains at this path in order, of all logs or of one. `None` if the path is something else.
 fn remains_at(path: &Path, log: Option<&str>) -> Result<Option<Vec<PathBuf>>, Failure> {
-    let named = |path: PathBuf| Some((Name::parse(path.file_name()?.to_str()?)?, path)).filter(|(_, it)| it.is_dir());
+    let named = |path: PathBuf| Some((Name::parse(path.file_name()?.to_str()?)?, path)).filter(|(_, it)| is_folder(it));
     let mut folders = Vec::from_iter(named(path.to_owned()));
     if path.ends_with(LOGS_DIRECTORY) {
         for entry in fs::read_dir(path).map_err(cannot("read", path))? {
@@ -171,4 +176,22 @@ pub(super) fn discard(args: &DiscardArgs) -> Result<(), Failure> {
         output::json(json!({ "deleted": paths, "dry_run": args.dry_run }))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_with_the_name_of_remains_is_not_followed() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let segment = directory.path().join("serving/0.log");
+        fs::create_dir(directory.path().join("serving")).expect("created");
+        fs::write(&segment, "records").expect("written");
+        let link = directory.path().join(format!("{}-0.damaged", "ab".repeat(16)));
+        std::os::unix::fs::symlink("serving", &link).expect("linked");
+        let path = PathBuf::from(format!("{}/", link.display()));
+        assert!(discard(&DiscardArgs { path, log: None, dry_run: false, json: true }).is_err());
+        assert!(segment.exists());
+    }
 }

@@ -387,7 +387,12 @@ impl Engine {
             outcome => outcome?,
         }
         self.logs().forget(id);
-        self.shared.disk.sync_dir(Path::new(ROOT)).map(|()| name)
+        self.shared.disk.sync_dir(Path::new(ROOT))?;
+        // A crash may have left names in the folder that are not durable, and no start recovers remains.
+        match self.shared.disk.sync_dir(&remains::folder(name)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(name),
+        }
     }
 
     /// Removes the directories of a log that does not exist: its creation may have failed, or it may have been set aside.

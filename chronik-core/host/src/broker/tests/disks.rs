@@ -122,6 +122,24 @@ async fn an_older_copy_is_served_only_when_the_later_records_are_given_up() {
 }
 
 #[tokio::test]
+async fn what_may_be_a_second_name_of_a_used_directory_does_not_become_a_new_disk() {
+    let (mut cluster, node) = running(&[1]).await;
+    node.stop().await;
+    fs::remove_dir_all(cluster.path("b")).expect("unmounted");
+    copy(Path::new(&cluster.path("a")), Path::new(&cluster.path("b")));
+    let node = cluster.start_on(BOTH).await;
+    let refusal = node.disks.replace(&cluster.path("b"), true).await.expect_err("it may be the disk a");
+    assert!(refusal.contains("identity of another disk"), "{refusal}");
+
+    fs::remove_dir_all(cluster.path("b")).expect("unmounted");
+    let metadata = format!("{}/logs/{}", cluster.path("b"), crate::metadata::log::METADATA_LOG);
+    fs::create_dir_all(metadata).expect("created");
+    let refusal = node.disks.replace(&cluster.path("b"), true).await.expect_err("it may be the data directory");
+    assert!(refusal.contains("metadata log"), "{refusal}");
+    assert_eq!(node.disk("a").state, DiskState::Online);
+}
+
+#[tokio::test]
 async fn a_disk_that_is_newer_than_the_data_directory_waits_for_a_restart() {
     let mut cluster = stopped(&[1]).await;
     copy(Path::new(&cluster.path("data")), Path::new(&cluster.path("snapshot")));
@@ -354,6 +372,7 @@ async fn orders_name_what_is_wrong_and_a_new_replica_gets_its_ordered_disk() {
     assert_eq!(cluster.holders(LOG), ["b"]);
     assert!(node.disks.forget(&cluster.path("b"), true).await.is_err_and(|why| why.contains("drain")));
     assert!(node.disks.replace(&cluster.path("b"), true).await.is_err_and(|why| why.contains("online")));
+    assert!(node.disks.check_forget(&cluster.path("b")).is_err_and(|why| why.contains("drain")), "a dry run");
 }
 
 #[tokio::test]

@@ -1,13 +1,17 @@
 //! Puts a new disk in the place of an offline one, also while calls to that one hang.
 
+use super::Directory;
 use super::state::{ROUNDS_PER_TIMEOUT, State};
 use crate::engines::Engines;
+use crate::metadata::log::METADATA_LOG;
 use crate::runtime::{Runtime, lock};
 use chronik_core::disks::identity::{Found, Verdict};
 use chronik_core::disks::{DiskState, Number};
 
 const STILL_HANGS: &str =
     "it does not answer. Unmount it with `umount --lazy`, mount an empty disk there, and repeat this";
+const SECOND_NAME: &str =
+    "If it is a second name for that directory, remove it from storage.disks. Otherwise mount an empty disk there";
 
 impl State {
     /// Whether what a directory has may replace the disk that is `expected` there.
@@ -21,6 +25,10 @@ impl State {
             }
             _ if verdict.number() != expected => {
                 Err("the mounts have just changed. Check them, and repeat this".into())
+            }
+            // A file system such as FUSE can hide that both paths lead to one directory.
+            (_, Verdict::Offline(DiskState::Clone, _)) => {
+                Err(format!("it has the identity of another disk of this node. {SECOND_NAME}"))
             }
             (Found::Unreadable(why), _) => Err(format!("{why}. Mount a working disk there first")),
             (Found::Disk { has_logs: true, .. }, Verdict::Offline(DiskState::Foreign, _)) => {
@@ -58,6 +66,11 @@ impl Engines {
             }
         };
         check().await?;
+        let listed = disks.run(row, |directory: &dyn Directory| directory.folders());
+        let folders = runtime.timeout(timeout, listed).await.or(Err(STILL_HANGS))?.map_err(|why| why.to_string())?;
+        if folders.map_err(|why| format!("it cannot be read: {why}"))?.contains(&METADATA_LOG.to_string()) {
+            return Err(format!("it has the metadata log of a data directory. {SECOND_NAME}"));
+        }
         prepare.await?;
         // The mounts may have changed meanwhile.
         check().await?;

@@ -110,6 +110,7 @@ pub(super) async fn drain(call: Call, DrainDisk { path, drains }: DrainDisk) -> 
 }
 
 pub(super) async fn replace(call: Call, ReplaceDisk { path, gives_up, dry_run }: ReplaceDisk) -> Outcome<Vec<String>> {
+    call.broker.disks.check_replace(&path).map_err(invalid)?;
     let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
         let promote =
@@ -120,6 +121,7 @@ pub(super) async fn replace(call: Call, ReplaceDisk { path, gives_up, dry_run }:
 }
 
 pub(super) async fn forget(call: Call, ForgetDisk { path, gives_up, dry_run }: ForgetDisk) -> Outcome<Vec<String>> {
+    call.broker.disks.check_forget(&path).map_err(invalid)?;
     let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
         if gives_up {

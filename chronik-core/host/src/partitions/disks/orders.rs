@@ -149,6 +149,21 @@ impl Disks {
         Ok(())
     }
 
+    /// The refusals of [`Self::replace`] that no new mount ends. Returns the directory, and the disk that is expected there.
+    pub(crate) fn check_replace(&self, path: &str) -> Result<(usize, Option<Number>), String> {
+        let (row, number) = self.find(path)?;
+        if number.is_some_and(|number| number == DATA_DIRECTORY || self.with_state(|state| state.is_online(number))) {
+            return Err(format!(
+                "{path} is online. To exchange a working disk, run `chronik disk drain` and `chronik disk forget`, and then mount the new one"
+            ));
+        }
+        let row = row.ok_or_else(|| format!("storage.disks does not name {path}. Run `chronik disk forget` for it"))?;
+        if !self.engines().has_release(RELEASE_0_4) {
+            return Err("an earlier release may still run this node: run `chronik cluster upgrade --finalize`".into());
+        }
+        Ok((row, number))
+    }
+
     /// Gives up the offline disk at this path, and makes what is mounted there a new disk.
     pub async fn replace(&self, path: &str, gives_up: bool) -> Result<(), String> {
         self.replace_after(path, gives_up, async { Ok(()) }).await
@@ -161,28 +176,28 @@ impl Disks {
         gives_up: bool,
         prepare: impl Future<Output = Result<(), String>>,
     ) -> Result<(), String> {
-        let (row, number) = self.find(path)?;
-        if number.is_some_and(|number| number == DATA_DIRECTORY || self.with_state(|state| state.is_online(number))) {
-            return Err(format!(
-                "{path} is online. To exchange a working disk, run `chronik disk drain` and `chronik disk forget`, and then mount the new one"
-            ));
-        }
-        let row = row.ok_or_else(|| format!("storage.disks does not name {path}. Run `chronik disk forget` for it"))?;
-        if !self.engines().has_release(RELEASE_0_4) {
-            return Err("an earlier release may still run this node: run `chronik cluster upgrade --finalize`".into());
-        }
+        let (row, number) = self.check_replace(path)?;
         self.check_loss(path, gives_up)?;
         let replaced = self.engines().replace_disk(row, number, self.table.runtime(), prepare).await;
         replaced.map_err(|why| format!("{path} cannot become a new disk: {why}"))?;
         self.record().await
     }
 
+    /// The refusals of [`Self::forget`] that `--give-up` does not end.
+    pub(crate) fn check_forget(&self, path: &str) -> Result<(), String> {
+        match self.find(path)?.1 {
+            None => Ok(()),
+            Some(DATA_DIRECTORY) => {
+                Err(format!("{path} is the data directory, which has the metadata. It can only be drained"))
+            }
+            Some(number) => self.engines().disk_state().map_or(Ok(()), |state| check_unused(&state, path, number)),
+        }
+    }
+
     /// Gives up an offline disk, or stops using a drained one. Nothing on it is deleted.
     pub async fn forget(&self, path: &str, gives_up: bool) -> Result<(), String> {
         let Some(number) = self.find(path)?.1 else { return Ok(()) };
-        if number == DATA_DIRECTORY {
-            return Err(format!("{path} is the data directory, which has the metadata. It can only be drained"));
-        }
+        self.check_forget(path)?;
         let set_aside = self.set_aside(number);
         if !set_aside.is_empty() && !gives_up {
             return Err(format!(
@@ -195,10 +210,7 @@ impl Disks {
         }
         let engine = {
             let Some(mut state) = self.engines().disk_state() else { return Ok(()) };
-            let logs = state.places.count(number) + state.former.iter().filter(|(_, on)| *on == number).count();
-            if state.is_online(number) && (logs > 0 || state.moves.values().any(|running| running.to == number)) {
-                return Err(format!("{path} is online, and has {logs} logs. Run `chronik disk drain` first"));
-            }
+            check_unused(&state, path, number)?;
             state.remove(number).and_then(|disk| disk.engine)
         };
         tracing::warn!(path, "a disk was forgotten");
@@ -208,4 +220,13 @@ impl Disks {
         }
         self.record().await
     }
+}
+
+/// An online disk may be forgotten only without logs.
+fn check_unused(state: &State, path: &str, number: Number) -> Result<(), String> {
+    let logs = state.places.count(number) + state.former.iter().filter(|(_, on)| *on == number).count();
+    if state.is_online(number) && (logs > 0 || state.moves.values().any(|running| running.to == number)) {
+        return Err(format!("{path} is online, and has {logs} logs. Run `chronik disk drain` first"));
+    }
+    Ok(())
 }

@@ -69,7 +69,12 @@ impl Pair {
 
     /// A spare that has missed a compaction may neither repair nor serve, because it would bring back deleted keys.
     fn in_usable_logs(&self, log: LogId) -> BTreeSet<Number> {
-        let logs = if log == self.logs[0] { self.logs_at_hand(log, None) } else { self.serving_logs(log) };
+        let mut logs = self.logs_at_hand(log, None);
+        if log != self.logs[0] {
+            logs = self.serving_logs(log);
+            // If the serving log was removed, the disk of the replica may have only a spare.
+            logs.retain(|(node, _)| !self.machine(*node, |it| it.may_have_spares && it.has_damaged_files));
+        }
         logs.into_iter().flat_map(|(_, batches)| batches).collect()
     }
 

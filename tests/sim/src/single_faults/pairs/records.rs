@@ -3,6 +3,7 @@
 //! Each batch has a marker in a value. Faults damage only markers, so a file with the marker has an intact copy of the batch.
 //! That is judged from the bytes on the disks, without the broker's code.
 
+use super::case::Fault;
 use super::{NODES, Pair, TOPICS};
 use crate::check::{Violation, violation};
 use crate::clients::transactions::committed_batches;
@@ -45,6 +46,8 @@ pub struct Written {
 #[derive(Default)]
 pub struct Ledger {
     requests: Number,
+    /// The last request before the last look at the disks.
+    requests_at_look: Number,
     pub acknowledged: BTreeMap<Number, Written>,
     /// The batches that had an intact copy at the last look, or were acknowledged since.
     intact: BTreeSet<Number>,
@@ -132,9 +135,14 @@ impl Pair {
         let response = self.client.call(leader, 13, &request, PATIENCE).await?;
         let (_, base) = outcome(&response).filter(|(code, _)| *code == 0)?;
         self.note(|| format!("batch {number} is acknowledged at offset {base} of {}", self.topic_of(log)));
+        // A fault may have taken its disk while the answer was on its way.
+        let was_in_flight = number <= self.ledger.borrow().requests_at_look;
+        let is_intact = !was_in_flight || self.batches_on_disks().contains(&number);
         let mut ledger = self.ledger.borrow_mut();
         ledger.acknowledged.insert(number, Written { log, offset: Offset(base), deletes });
-        ledger.intact.insert(number);
+        if is_intact {
+            ledger.intact.insert(number);
+        }
         Some(())
     }
 
@@ -169,6 +177,7 @@ impl Pair {
         let mut ledger = self.ledger.borrow_mut();
         found.retain(|number| ledger.acknowledged.contains_key(number));
         ledger.intact = found;
+        ledger.requests_at_look = ledger.requests;
     }
 
     fn describe<'a>(&self, numbers: impl IntoIterator<Item = &'a Number>) -> String {
@@ -244,8 +253,12 @@ impl Pair {
 
     /// A serving log that has missed a tombstone keeps its key, as in Kafka, and other replicas can copy it from there.
     fn check_keys(&self, returned: &BTreeMap<NodeId, BTreeSet<Number>>) -> Result<(), Violation> {
-        let without_spares =
-            returned.iter().filter(|(node, _)| !self.machine(**node, |it| it.may_have_spares && !it.has_lost_list));
+        // The serving log misses a tombstone if it loses its end. The other log of a move is no older than that.
+        let has_fault = |fault| self.case.faults.contains(&fault);
+        let loses_end = has_fault(Fault::LastSegment) || has_fault(Fault::LostEnd);
+        let loses_end_in_move = loses_end && has_fault(Fault::Move) && self.case.is_on_one_node;
+        let may_use_spare = |node: NodeId| self.machine(node, |it| it.may_have_spares && !it.has_lost_list);
+        let without_spares = returned.iter().filter(|(node, _)| loses_end_in_move || !may_use_spare(**node));
         let of_serving_logs = BTreeSet::from_iter(without_spares.flat_map(|(_, keys)| keys).copied());
         for (node, keys) in returned {
             if !keys.is_subset(&of_serving_logs) && !self.ledger.borrow().is_warned {

@@ -95,8 +95,16 @@ struct Watched {
     failure: Mutex<Option<String>>,
 }
 
-/// Checks a file that each login needs. It may block. The error is a sentence without a full stop.
-pub(crate) type Probe = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
+/// Checks a file that each login needs. It may block.
+pub(crate) type Probe = Box<dyn Fn() -> Result<(), ProbeFailure> + Send + Sync>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct ProbeFailure {
+    /// A sentence without a full stop.
+    pub what: String,
+    /// The process lacks descriptors or memory. Clients can cause that, so it never makes a failure lasting.
+    pub is_shortage: bool,
+}
 
 struct Probed {
     probe: Probe,
@@ -328,7 +336,13 @@ impl Probed {
     /// Waits for the probe even after `within`, so that a disk that hangs holds only one thread.
     async fn run(self: Arc<Self>, within: Duration) {
         let own = self.clone();
-        let mut running = tokio::task::spawn_blocking(move || (own.probe)());
+        let (begin, begun) = tokio::sync::oneshot::channel();
+        let mut running = tokio::task::spawn_blocking(move || {
+            let _ = begin.send(());
+            (own.probe)()
+        });
+        // Clients can keep all threads busy, so the wait for one does not count.
+        let _ = begun.await;
         let in_time = tokio::time::timeout(within, &mut running).await;
         let ended = match in_time {
             Ok(ended) => ended,
@@ -341,15 +355,23 @@ impl Probed {
             }
         };
         match ended {
-            Ok(result) => {
-                let before = self.failures_in_a_row.load(Ordering::Relaxed);
-                self.failures_in_a_row
-                    .store(if result.is_ok() { 0 } else { before.saturating_add(1) }, Ordering::Relaxed);
-                record(&self.failure, result.err(), Repetition::Silent);
-            }
+            Ok(result) => self.count(result.err()),
             Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
             Err(_) => {}
         }
+    }
+
+    fn count(&self, failure: Option<ProbeFailure>) {
+        let before = self.failures_in_a_row.load(Ordering::Relaxed);
+        let count = match &failure {
+            None => 0,
+            // It says nothing about the file, so a lasting failure stays, with its cause.
+            Some(failure) if failure.is_shortage && before >= FAILURES_LASTING => return,
+            Some(failure) if failure.is_shortage => before,
+            Some(_) => before.saturating_add(1),
+        };
+        self.failures_in_a_row.store(count, Ordering::Relaxed);
+        record(&self.failure, failure.map(|failure| failure.what), Repetition::Silent);
     }
 }
 
@@ -416,6 +438,10 @@ fn days(seconds: i64) -> i64 {
 mod tests {
     use super::*;
 
+    fn failure(what: &str) -> ProbeFailure {
+        ProbeFailure { what: what.into(), is_shortage: false }
+    }
+
     #[test]
     fn a_certificate_that_expired_a_moment_ago_has_no_day_left() {
         assert_eq!([86_401, 86_399, 0, -1].map(days), [1, 0, 0, -1]);
@@ -425,7 +451,7 @@ mod tests {
     async fn a_probe_that_hangs_is_a_fault_until_it_returns() {
         let (release, released) = std::sync::mpsc::channel::<()>();
         let released = Mutex::new(released);
-        let probe: Probe = Box::new(move || lock(&released).recv().map_err(|why| why.to_string()));
+        let probe: Probe = Box::new(move || lock(&released).recv().map_err(|why| failure(&why.to_string())));
         let certificates = Certificates::default().with_probes(vec![probe]);
         let running = tokio::spawn(certificates.probed[0].clone().run(Duration::ZERO));
         while certificates.faults().is_empty() {
@@ -442,7 +468,7 @@ mod tests {
     async fn only_failures_of_a_probe_in_a_row_are_lasting() {
         let results = Mutex::new("ff.ffff.f".chars());
         let probe: Probe =
-            Box::new(move || if lock(&results).next() == Some('f') { Err("gone".into()) } else { Ok(()) });
+            Box::new(move || if lock(&results).next() == Some('f') { Err(failure("gone")) } else { Ok(()) });
         let certificates = Certificates::default().with_probes(vec![probe]);
         for is_lasting in [false, false, false, false, false, true, true, false, false] {
             certificates.probed[0].clone().run(PROBE_WITHIN).await;
@@ -451,8 +477,39 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_shortage_is_a_fault_that_neither_begins_nor_ends_a_lasting_failure() {
+        let results = Mutex::new("ssssffsfs.".chars());
+        let probe: Probe = Box::new(move || match lock(&results).next() {
+            Some('s') => Err(ProbeFailure { is_shortage: true, ..failure("no descriptor") }),
+            Some('f') => Err(failure("gone")),
+            _ => Ok(()),
+        });
+        let certificates = Certificates::default().with_probes(vec![probe]);
+        for round in 0..10 {
+            certificates.probed[0].clone().run(PROBE_WITHIN).await;
+            assert_eq!(certificates.lasting_probe_failure().as_deref(), matches!(round, 7 | 8).then_some("gone"));
+            assert_eq!(certificates.faults().len(), usize::from(round < 9));
+        }
+    }
+
+    #[test]
+    fn a_probe_that_waits_for_a_thread_does_not_hang() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().max_blocking_threads(1).build().expect("a runtime");
+        runtime.block_on(async {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || released.recv());
+            let certificates = Certificates::default().with_probes(vec![Box::new(|| Ok(()))]);
+            let running = certificates.probed[0].clone().run(Duration::ZERO);
+            assert!(tokio::time::timeout(Duration::from_millis(50), running).await.is_err());
+            assert_eq!(certificates.lasting_probe_failure(), None);
+            drop(release);
+        });
+    }
+
+    #[tokio::test]
     async fn a_failing_probe_is_a_fault_until_it_passes() {
-        let result = Arc::new(Mutex::new(Err("it is gone".to_owned())));
+        let result = Arc::new(Mutex::new(Err(failure("it is gone"))));
         let shared = result.clone();
         let probe: Probe = Box::new(move || lock(&shared).clone());
         let certificates = Certificates::default().with_probes(vec![probe]);

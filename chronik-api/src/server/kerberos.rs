@@ -3,7 +3,7 @@
 //! The library reads the keytab at each login, so a new one needs no restart.
 //!
 //! **Invariant:** only the node's own [`probes`] make it hand over its partitions. Anybody can send a ticket, so refused ones
-//! are only reported.
+//! are only reported. So is a lack of descriptors or memory.
 
 mod lacking_keys;
 mod replay_cache;
@@ -12,7 +12,7 @@ pub(crate) use lacking_keys::LackingKeys;
 pub use replay_cache::{ReplayCache, open_existing};
 
 use super::ServeError;
-use crate::certificates::{Probe, version_of};
+use crate::certificates::{Probe, ProbeFailure, version_of};
 use crate::config::{Config, Gssapi, Listener, SaslMechanism};
 use crate::observed::Observed;
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
@@ -61,17 +61,18 @@ struct Keytab {
     logins: Arc<Logins>,
 }
 
-/// Fails unless the keytab can be read and has a key of the service. The error names the file.
-fn acceptor(keytab: &Path, service: &str, cache: &Path) -> Result<Acceptor, String> {
-    Acceptor::new(keytab, service, cache).map_err(|why| match why.kind() {
+/// Why there is no acceptor. It names the file.
+fn explain(keytab: &Path, why: &chronik_gssapi::Error) -> String {
+    match why.kind() {
         ErrorKind::Keytab => why.to_string(),
         _ => format!("the keytab {} cannot be used: {why}", keytab.display()),
-    })
+    }
 }
 
 impl Keytab {
+    /// Fails unless the keytab can be read and has a key of the service.
     fn acceptor(&self) -> Result<Acceptor, String> {
-        acceptor(&self.path, &self.service, &self.cache_path)
+        Acceptor::new(&self.path, &self.service, &self.cache_path).map_err(|why| explain(&self.path, &why))
     }
 }
 
@@ -119,6 +120,7 @@ impl SessionKey for Established {
 fn ticket_error(why: chronik_gssapi::Error) -> TicketError {
     match why.kind() {
         ErrorKind::Replay | ErrorKind::NotYetValid | ErrorKind::ReplayCache => TicketError::NotNow(why.to_string()),
+        _ if why.is_shortage() => TicketError::NotNow(why.to_string()),
         _ => TicketError::Refused(why.to_string()),
     }
 }
@@ -201,15 +203,17 @@ pub fn probes(config: &Config, logins: &Arc<Logins>) -> Vec<Probe> {
         let lacking_keys = logins.lacking_keys.clone();
         probes.push(Box::new(move || {
             lacking_keys.review(&path, version_of(&path), Instant::now());
-            let checked = acceptor(&path, &service, &cache_path);
-            checked.map(drop).map_err(|why| format!("Kerberos logins fail: {key} cannot be used: {why}"))
+            Acceptor::new(&path, &service, &cache_path).map(drop).map_err(|why| ProbeFailure {
+                what: format!("Kerberos logins fail: {key} cannot be used: {}", explain(&path, &why)),
+                is_shortage: why.is_shortage(),
+            })
         }));
     }
     let logins = logins.clone();
     probes.push(Box::new(move || {
-        let checked = logins.cache.check(&cache_path);
-        checked.map_err(|why| {
-            format!("Kerberos logins fail: the replay cache {} cannot be used: {why}", cache_path.display())
+        logins.cache.check(&cache_path).map_err(|why| ProbeFailure {
+            what: format!("Kerberos logins fail: the replay cache {} cannot be used: {why}", cache_path.display()),
+            is_shortage: chronik_gssapi::is_shortage(&why),
         })
     }));
     probes

@@ -82,13 +82,13 @@ impl Acceptor {
         };
         let step = self.context.end_step(major, minor, &output).map_err(|why| {
             if Error::is_lack_of_key(minor) {
-                return Error::new(ErrorKind::NoKey, why.to_string());
+                return why.reworded(ErrorKind::NoKey, why.to_string());
             }
             if !FILE_ERRORS.contains(&minor.cast_signed()) {
                 return why;
             }
             let message = format!("the replay cache {} cannot be used: {why}", self.replay_cache.display());
-            Error::new(ErrorKind::ReplayCache, message)
+            why.reworded(ErrorKind::ReplayCache, message)
         })?;
         if step.is_complete {
             self.client = Some(client.text()?);

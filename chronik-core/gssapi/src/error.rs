@@ -3,7 +3,7 @@
 use crate::context::Output;
 use crate::library::{COMPLETE, Library, Oid};
 use std::ffi::c_int;
-use std::fmt;
+use std::{fmt, io};
 
 /// Codes of `krb5.h`.
 const SERVICE_UNAVAILABLE: i32 = -1_765_328_355;
@@ -15,6 +15,10 @@ const NOT_US: i32 = -1_765_328_349;
 const BAD_KEY_VERSION: i32 = -1_765_328_340;
 const KDC_UNREACHABLE: i32 = -1_765_328_228;
 const KDC_NOT_RESOLVED: i32 = -1_765_328_164;
+
+/// Codes of `profile.h`: `krb5.conf` includes a file or a directory that cannot be opened.
+const INCLUDED_FILE: i32 = -1_429_577_697;
+const INCLUDED_DIRECTORY: i32 = -1_429_577_696;
 
 /// `GSS_S_CREDENTIALS_EXPIRED`.
 const CREDENTIALS_EXPIRED: u32 = 11 << 16;
@@ -49,15 +53,45 @@ pub enum ErrorKind {
 pub struct Error {
     kind: ErrorKind,
     message: String,
+    /// From [`cause_of`], or zero.
+    code: i32,
+}
+
+/// Whether the process lacks descriptors or memory. Clients can cause that, and it says nothing about a file.
+pub fn is_shortage(why: &io::Error) -> bool {
+    why.kind() == io::ErrorKind::OutOfMemory || matches!(why.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
+/// The code of the call that has just failed, or the system's error behind it. The library's own codes are negative.
+pub(crate) fn cause_of(code: i32) -> i32 {
+    match code {
+        // The library leaves the cause only in `errno`.
+        INCLUDED_FILE | INCLUDED_DIRECTORY => io::Error::last_os_error().raw_os_error().unwrap_or(code),
+        _ => code,
+    }
 }
 
 impl Error {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), code: 0 }
     }
 
     pub fn kind(&self) -> ErrorKind {
         self.kind
+    }
+
+    /// See [`is_shortage`].
+    pub fn is_shortage(&self) -> bool {
+        self.code > 0 && is_shortage(&io::Error::from_raw_os_error(self.code))
+    }
+
+    pub(crate) fn with_code(self, code: i32) -> Self {
+        Self { code, ..self }
+    }
+
+    /// The same cause in other words.
+    pub(crate) fn reworded(&self, kind: ErrorKind, message: String) -> Self {
+        Self { kind, message, code: self.code }
     }
 
     pub(crate) fn other(message: impl Into<String>) -> Self {
@@ -71,6 +105,7 @@ impl Error {
 
     /// Describes the statuses of the latest call of this thread: the library keeps the details for each thread.
     pub(crate) fn of_status(library: &'static Library, major: u32, minor: u32) -> Self {
+        let code = cause_of(minor.cast_signed());
         let kind = match minor.cast_signed() {
             REPEAT => ErrorKind::Replay,
             TICKET_NOT_YET_VALID => ErrorKind::NotYetValid,
@@ -84,6 +119,7 @@ impl Error {
         let cause = cause.filter(|text| text != "Success" && !text.starts_with("Unknown "));
         let message = cause.or_else(|| describe(library, major, MAJOR));
         Self::new(kind, message.unwrap_or_else(|| format!("GSSAPI status {major:#x}, minor status {minor}")))
+            .with_code(code)
     }
 }
 

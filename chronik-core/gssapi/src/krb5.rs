@@ -1,6 +1,7 @@
 //! What GSSAPI has no call for: realms, the names of hosts, the content of a keytab, and the removal of a cache.
 
 use crate::context::typed_name;
+use crate::error::cause_of;
 use crate::library::{Handle, KeytabEntry, Library};
 use crate::{Error, ErrorKind};
 use std::collections::BTreeSet;
@@ -116,7 +117,7 @@ fn read_keytab(krb5: &Krb5, keytab: &Path, copy: Option<&ServiceKeytab<'_>>) -> 
     };
     keys.map_err(|why| {
         let what = wrong_content(keytab).map_or_else(|| format!("cannot be read: {why}"), str::to_owned);
-        Error::new(ErrorKind::Keytab, format!("the keytab {} {what}", keytab.display()))
+        why.reworded(ErrorKind::Keytab, format!("the keytab {} {what}", keytab.display()))
     })
 }
 
@@ -195,7 +196,7 @@ impl Krb5 {
         let mut krb5 = Self { library: Library::get()?, context: null_mut() };
         // SAFETY: the pointer is valid during the call. After a failure, the context is null.
         let code = unsafe { (krb5.library.krb5_init_context)(&mut krb5.context) };
-        krb5.check(code).map_err(|why| Error::other(format!("krb5.conf cannot be used: {why}")))?;
+        krb5.check(code).map_err(|why| why.reworded(ErrorKind::Other, format!("krb5.conf cannot be used: {why}")))?;
         Ok(krb5)
     }
 
@@ -203,12 +204,13 @@ impl Krb5 {
         if code == 0 {
             return Ok(());
         }
+        let cause = cause_of(code);
         // SAFETY: both calls accept a null context. The message is never null, and is freed once.
         unsafe {
             let message = (self.library.krb5_get_error_message)(self.context, code);
             let copy = copy_text(message);
             (self.library.krb5_free_error_message)(self.context, message);
-            Err(Error::other(copy))
+            Err(Error::other(copy).with_code(cause))
         }
     }
 

@@ -19,7 +19,7 @@ mod ticket;
 pub use {
     acceptor::Acceptor,
     context::Step,
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, is_shortage},
     initiator::{HostName, Identity, Initiator, Tickets},
     krb5::{Key, default_realm, has_other_canonical_name, keytab_keys},
     library::load,

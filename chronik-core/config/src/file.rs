@@ -160,24 +160,21 @@ fn lookalike(line: &str) -> Option<(char, &'static str, &'static str)> {
 /// A Kafka `server.properties`.
 struct Properties {
     toml: String,
-    /// The lines with only a word. They are not shown, since a private key whose lines lack their backslashes looks like that.
+    /// The lines that [`is_stray`] finds. They are not shown.
     stray_lines: BTreeSet<usize>,
 }
 
 /// Converts a Kafka `server.properties` to TOML, with each key in its line. Returns `None` if the text is not a Java
 /// properties file with at least one Kafka key.
 fn from_properties(text: &str) -> Option<Properties> {
-    let mut stray_lines = BTreeSet::new();
-    let (mut toml, mut is_of_kafka) = (vec![String::new(); text.lines().count()], false);
+    let lines: Vec<&str> = text.lines().collect();
+    let (mut toml, mut is_of_kafka) = (vec![String::new(); lines.len()], false);
+    let all = properties::parse(text).ok()?.into_iter();
+    let (stray, settings): (Vec<_>, Vec<_>) = all.partition(|it| is_stray(it, &lines));
+    let stray_lines = stray.iter().map(|it| it.line).collect();
     // Of two values for a name, the later one counts.
-    let by_name: BTreeMap<_, _> = properties::parse(text).ok()?.into_iter().map(|it| (it.name.clone(), it)).collect();
+    let by_name: BTreeMap<_, _> = settings.into_iter().map(|it| (it.name.clone(), it)).collect();
     for Property { line, name, value } in by_name.values() {
-        let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || ['+', '/', '-'].contains(&c));
-        // Base64 ends with up to two equals signs.
-        if is_word && matches!(value.trim(), "" | "=") && kafka_names::find(name).is_none() {
-            stray_lines.insert(*line);
-            continue;
-        }
         let is_part =
             |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || ['_', '-'].contains(&c));
         if !name.split('.').all(is_part) || name.split('.').count() > KEY_PARTS_MAX {
@@ -191,6 +188,16 @@ fn from_properties(text: &str) -> Option<Properties> {
         *toml.get_mut(line - 1)? = format!("{name} = {}", toml::Value::from(value.replace(['\n', '\r'], " ").trim()));
     }
     is_of_kafka.then(|| Properties { toml: toml.join("\n"), stray_lines })
+}
+
+/// Whether the name may be a part of a private key in which a line lacks its backslash. The value is the rest of the key then.
+fn is_stray(Property { line, name, .. }: &Property, lines: &[&str]) -> bool {
+    let is_of_pem = |text: &str| {
+        text.chars().all(|c| c.is_ascii_alphanumeric() || c.is_whitespace() || ['+', '/', '-', '\\'].contains(&c))
+    };
+    // A backslash can join a line of the key with the name of the next setting.
+    let begins_in_key = lines.get(line - 1).is_some_and(|first| is_of_pem(first));
+    (is_of_pem(name) || begins_in_key) && kafka_names::find(name).is_none()
 }
 
 /// The start offsets of lines.

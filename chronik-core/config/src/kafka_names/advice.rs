@@ -80,7 +80,7 @@ impl KafkaName {
             );
         }
         let caveat = match self.prefix.listener {
-            None if asks => {
+            None if asks && !matches!(scope, Scope::Controllers(_)) => {
                 " Set it only for listeners without SASL: Kafka does not apply this line to those with SASL_SSL."
             }
             _ => "",
@@ -148,6 +148,10 @@ impl KafkaName {
             Scope::Ignored(why) => {
                 format!(" But Kafka ignores this line: {why}. Copy it only if it should take effect.")
             }
+            Scope::Controllers(listener) if self.prefix.listener.is_none() => format!(
+                " But Kafka applies this line only to {listener}, a listener of controllers, so do not copy it. Nodes \
+                 authenticate with the certificates in [cluster.tls]."
+            ),
             Scope::Controllers(listener) => format!(
                 " But {listener} is a listener of controllers, so do not copy this line. Nodes authenticate with the \
                  certificates in [cluster.tls]."

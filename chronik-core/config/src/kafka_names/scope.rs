@@ -151,6 +151,15 @@ impl Neighbours {
         endpoints
     }
 
+    /// The names of the controllers' listeners for which this node reads a setting, in lower case.
+    fn listeners_of_controllers(&self, setting: &str) -> Vec<String> {
+        let own = items(self.get("listeners").unwrap_or_default()).filter_map(|item| Some(item.split_once("://")?.0));
+        // A broker connects to the controllers with the settings of their listener, but accepts no client there.
+        let connected = self.get("controller.listener.names").filter(|_| setting != CLIENT_AUTH).unwrap_or_default();
+        let names = own.chain(items(connected)).map(str::to_ascii_lowercase);
+        names.filter(|name| self.is_for_controllers(name)).collect()
+    }
+
     pub(super) fn scope(&self, prefix: &Prefix, setting: &str) -> Scope {
         if let Some(why) = wrong_prefix(prefix, setting) {
             return Scope::Ignored(why);
@@ -190,11 +199,16 @@ impl Neighbours {
         if let Some((_, preferred)) = preferred {
             return Scope::Ignored(format!("{preferred} overrides it"));
         }
-        if !is_of_protocol(setting) || all.is_empty() {
+        if !is_of_protocol(setting) || self.get("listeners").is_none() {
             return Scope::Node;
         }
         let suits =
             |protocol: Protocol| protocol.lacks(setting).is_none() && !(setting == CLIENT_AUTH && protocol.has_sasl);
+        let takes_it = |name: &String| self.protocol(name).is_some_and(suits) && self.own(name, setting).is_none();
+        let of_controllers = self.listeners_of_controllers(setting).into_iter().find(takes_it).map(Scope::Controllers);
+        if all.is_empty() {
+            return of_controllers.unwrap_or(Scope::Node);
+        }
         let suited: Vec<&Endpoint> = all.iter().filter(|it| it.protocol.is_none_or(suits)).collect();
         if suited.is_empty() {
             let needed = match setting {
@@ -202,12 +216,13 @@ impl Neighbours {
                 _ if setting.starts_with("ssl.") => "TLS",
                 _ => "SASL",
             };
-            return Scope::Ignored(format!("no listener for clients has {needed}"));
+            return of_controllers.unwrap_or_else(|| Scope::Ignored(format!("no listener for clients has {needed}")));
         }
         let names = suited.into_iter().map(|it| it.name.clone());
         let names: Vec<String> = names.filter(|name| self.own(name, setting).is_none()).collect();
         match (names.len(), all.len()) {
-            (0, _) => Scope::Ignored("each listener for clients that could use it has its own".into()),
+            (0, _) => of_controllers
+                .unwrap_or_else(|| Scope::Ignored("each listener for clients that could use it has its own".into())),
             (_, 1) => Scope::Node,
             _ => Scope::Listeners(names),
         }

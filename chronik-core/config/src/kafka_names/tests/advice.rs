@@ -152,6 +152,54 @@ fn no_password_or_key_is_printed() {
 }
 
 #[test]
+fn no_line_of_a_key_is_printed_whichever_backslashes_are_missing() {
+    for body in [["xyzzyA", "xyzzyB"], ["xyzzy+A/", "/xyzzy=="], ["xyzzyA", "xyzzy="]] {
+        let with_end = ["ssl.keystore.key=-----BEGIN PRIVATE KEY-----", body[0], body[1], "-----END PRIVATE KEY-----"];
+        for (lines, end) in [&with_end[..], &with_end[..3]]
+            .into_iter()
+            .flat_map(|lines| ["\\\n", " \\\n", "\\n\\\n", "\\\r\n", "\\ \n"].map(|end| (lines, end)))
+        {
+            for missing in 0..1_usize << lines.len() {
+                let mut file = "log.dirs=/a\n".to_owned();
+                for (index, line) in lines.iter().enumerate() {
+                    file.push_str(line);
+                    file.push_str(if (missing >> index) & 1 == 1 { "\n" } else { end });
+                }
+                file.push_str("num.partitions=3\n");
+                let said = format!("{:#?}", problems(&file));
+                assert!(said.contains("is kafka.tls.key here") && !said.contains("xyzzy"), "{file}{said}");
+                // With this line it is no properties file, and is reported as broken TOML.
+                let said = format!("{:#?}", problems(&format!("{file}[kafka]\n")));
+                assert!(said.contains("is not TOML") && !said.contains("xyzzy"), "{file}{said}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_line_that_only_the_listener_of_controllers_uses_is_not_said_to_be_ignored() {
+    let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OUT:SSL,CONTROLLER:SSL\ncontroller.listener.names=CONTROLLER";
+    let applied = "Kafka applies this line only to controller, a listener of controllers, so do not copy it.";
+    let ignored = "Kafka ignores this line";
+    let both = "listeners=PLAINTEXT://:1,CONTROLLER://:2";
+    let store = "ssl.keystore.location=/a.jks";
+    let client_auth = "ssl.client.auth=required";
+    for (others, line, wanted) in [
+        (both, store, applied),
+        (both, client_auth, applied),
+        (both, "sasl.enabled.mechanisms=PLAIN", ignored),
+        (&format!("{both}\nlistener.name.controller.{store}"), store, ignored),
+        (&format!("listeners=OUT://:1,CONTROLLER://:2\nlistener.name.out.{store}"), store, applied),
+        ("listeners=CONTROLLER://:2", store, applied),
+        ("listeners=PLAINTEXT://:1", store, applied),
+        ("listeners=PLAINTEXT://:1", client_auth, ignored),
+    ] {
+        let said = advice(&format!("{map}\n{others}\n{line}"));
+        assert!(said.contains(wanted) && !said.contains("Set it only"), "{others} {line}: {said}");
+    }
+}
+
+#[test]
 fn client_auth_without_a_prefix_is_not_copied_to_listeners_with_sasl() {
     let only_sasl = advice("listeners=SASL_SSL://:9092\nssl.client.auth=required");
     assert!(only_sasl.contains("kafka.tls.client_auth here. Leave it out"), "{only_sasl}");

@@ -99,7 +99,7 @@ pub async fn check(settings: &OAuthBearer) -> Result<(), KeysError> {
 async fn read(source: &str, settings: &OAuthBearer) -> Result<KeySet, KeysError> {
     let document = match source.strip_prefix("https://") {
         Some(_) => {
-            let tls = Some(client::config(settings.jwks_ca.as_deref(), None)?);
+            let tls = Some(client::config_without_warnings(settings.jwks_ca.as_deref(), None)?);
             let proxy = Proxy::new(settings.jwks_proxy.as_deref()).map_err(KeysError::Proxy)?;
             Get { url: source, tls, token: None, timeout: TIMEOUT, bytes_max: BYTES_MAX }.send_through(&proxy).await?
         }

@@ -22,6 +22,15 @@ use std::sync::Arc;
 /// knows. `identity` is the client's own certificate and key, for servers that ask for one.
 pub fn config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
     ca.into_iter().chain(identity.map(|(cert, _)| cert)).for_each(warn_of_skipped);
+    config_without_warnings(ca, identity)
+}
+
+/// Like [`config`], but it prints nothing. A broker logs skipped certificates itself.
+#[doc(hidden)]
+pub fn config_without_warnings(
+    ca: Option<&Path>,
+    identity: Option<(&Path, &Path)>,
+) -> Result<Arc<ClientConfig>, TlsError> {
     let roots = match ca {
         Some(ca) => Authorities::read(ca)?.roots,
         None => system_authorities(),

@@ -29,8 +29,14 @@ pub(crate) fn for_replication(config: &Config) -> Result<Option<Arc<dyn RemoteSt
 
 /// The bucket of a backup, with the credentials and the other keys of `[remote]`.
 pub(crate) fn for_backups(url: String, config: &Config) -> Result<Bucket, OpenError> {
+    warn_command_of_skipped(config);
     let (options, bucket) = options(url, config, Purpose::Trial)?;
     Bucket::open(&options, &bucket)
+}
+
+/// Prints the skipped certificates of `remote.ca`, for a command that opens the store.
+pub(crate) fn warn_command_of_skipped(config: &Config) {
+    config.remote.ca.as_deref().into_iter().for_each(client::warn_of_skipped);
 }
 
 fn options(url: String, config: &Config, purpose: Purpose) -> Result<(Options, BucketOptions), OpenError> {
@@ -48,7 +54,7 @@ fn options(url: String, config: &Config, purpose: Purpose) -> Result<(Options, B
     let tls = match remote.ca.as_deref() {
         // Only a provider of credentials may need the authorities.
         None if is_plain => client::with_any_system_authorities(),
-        ca => client::config(ca, None),
+        ca => client::config_without_warnings(ca, None),
     };
     let has_cache = purpose == Purpose::Serve && config.has_data_dir();
     let options = Options {

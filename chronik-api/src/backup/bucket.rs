@@ -93,6 +93,7 @@ async fn folders(store: &dyn RemoteStore, timeout: Duration) -> Result<Vec<Strin
 
 /// The store of the configuration, with its URL.
 fn store(config: &Config) -> Result<(Arc<dyn RemoteStore>, &String), BackupError> {
+    assemble::remote::warn_command_of_skipped(config);
     let store = assemble::remote::store(config, Purpose::Trial).map_err(|why| BackupError::Refused(why.to_string()))?;
     let unset = "remote.url is not set: name the configuration of a node with --config";
     store.zip(config.remote.url.as_ref()).ok_or_else(|| BackupError::Refused(unset.into()))

@@ -17,6 +17,7 @@ use crate::cluster::directory::{self, DirectoryError};
 use crate::config::reach::{self, Advertised};
 use crate::config::{Config, Engine, ListenAddress, Listener, SaslMechanism, Transport};
 use crate::tls::credentials::ServerCredentials;
+use crate::tls::outgoing;
 use crate::{admin, jwks};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
@@ -70,7 +71,7 @@ pub async fn run(config: &Config) -> Vec<Finding> {
         trial.unusable("audit.file", &why);
     }
     let certificates = Certificates::new(std::mem::take(&mut trial.certificates));
-    for (key, warning) in certificates.skipped() {
+    for (key, warning) in certificates.skipped().into_iter().chain(outgoing::skipped(config)) {
         trial.add(&key, warning, false);
     }
     for expiring in certificates.expiring(clock.wall()) {

@@ -3,12 +3,13 @@
 //! - [`credentials`]: the certificates of an endpoint. `verifier`: which clients it accepts.
 //! - [`handshakes`]: bounds the handshakes in progress. [`refused`]: explains to operators why one has failed.
 //! - [`distinguished_name`]: the name in a client's certificate.
-//! - [`client`]: connections that this program opens, except for those between nodes.
+//! - [`client`]: connections that this program opens, except for those between nodes. `outgoing`: a broker's warnings for them.
 
 pub mod credentials;
 pub mod distinguished_name;
 pub mod handshakes;
 pub mod host_names;
+pub(crate) mod outgoing;
 pub mod refused;
 mod verifier;
 

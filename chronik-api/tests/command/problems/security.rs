@@ -166,6 +166,47 @@ fn the_check_the_start_and_each_reload_warn_of_a_skipped_certificate() {
     nodes.wait("the change of a file has warned", || counts()[0] == 3);
 }
 
+#[test]
+fn skipped_authorities_of_the_store_and_of_a_provider_are_logged_only_at_the_start_and_at_reloads() {
+    let mut nodes = with_tls("");
+    let ca = Authority::new().write(&nodes.path(1, "servers.pem"));
+    let pem = fs::read_to_string(&ca).expect("it exists");
+    fs::write(&ca, format!("{pem}  {pem}")).expect("written");
+    // The port is this test's, and closes each connection.
+    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("https://{}", server.local_addr().expect("an address"));
+    std::thread::spawn(move || server.incoming().for_each(drop));
+    let provider = format!("jwks = '{url}/keys', jwks_ca = {ca:?}, issuer = 'i', audience = ['a']");
+    add_listener(&nodes, &format!("sasl = {{ mechanisms = ['OAUTHBEARER'], oauthbearer = {{ {provider} }} }}"));
+    let credentials = nodes.path(1, "credentials");
+    fs::write(&credentials, "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n").expect("written");
+    let remote = format!(
+        "remote = {{ url = 's3://bucket', region = 'r', endpoint = '{url}', ca = {ca:?}, credentials = 'file', \
+         credentials_file = {credentials:?} }}\nkafka.listeners ="
+    );
+    nodes.edit(1, "kafka.listeners =", &remote);
+    let skipped = format!("{}, line {}: a certificate is skipped", ca.display(), pem.lines().count() + 1);
+    let keys = ["kafka.listeners[1].sasl.oauthbearer.jwks_ca", "remote.ca"];
+
+    let mut check = Command::new(PROGRAM);
+    check.args(["config", "check", "--json", "--config"]).arg(nodes.path(1, "chronik.toml"));
+    let output = check.output().expect("it runs");
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let warnings = Vec::from_iter(report["warnings"].as_array().expect("a list").iter().map(ToString::to_string));
+    for key in keys {
+        assert_eq!(warnings.iter().filter(|it| it.contains(key) && it.contains(&skipped)).count(), 1, "{report}");
+    }
+
+    nodes.start_first();
+    let count = |text: &str| read_log(&nodes.path(1, "log"), usize::MAX).matches(text).count();
+    let counts = || keys.map(|key| count(&format!("{key} {skipped}")));
+    nodes.wait("the keys were read twice", || count("the keys for OAUTHBEARER cannot be read") >= 2);
+    assert_eq!((counts(), count(&skipped)), ([1, 1], 2));
+    nodes.process(1).signal(Signal::HUP);
+    nodes.wait("the reload has warned", || counts() == [2, 2]);
+}
+
 #[tokio::test]
 async fn wrong_passwords_are_named_until_their_client_stops() {
     let mut nodes = with_tls("");

@@ -129,6 +129,17 @@ mod tests {
     ";
 
     #[test]
+    fn an_anonymous_principal_is_refused_as_at_a_login() {
+        let config = config::load_text("file", LISTENERS, &Sources::default()).expect("valid").config;
+        for realm in ["", "@HOME.TEST", "@WELLKNOWN:ANONYMOUS"] {
+            let users = Users::judge(&format!("WELLKNOWN/ANONYMOUS{realm}"), &config, Ok("HOME.TEST"));
+            let refused = |listener: &str| (listener.to_owned(), Verdict::Refused("is anonymous".into()));
+            assert_eq!(users.listeners, ["home", "corp"].map(refused));
+            assert!(users.result().is_err());
+        }
+    }
+
+    #[test]
     fn each_listener_with_kerberos_applies_its_own_rules() {
         let config = config::load_text("file", LISTENERS, &Sources::default()).expect("valid").config;
         let judged = |name: &str| Users::judge(name, &config, Ok("HOME.TEST"));

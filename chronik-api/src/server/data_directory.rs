@@ -1,8 +1,12 @@
-//! The test write to the data directory. [`chronik_host::partitions::data_directory`] decides what follows from it.
+//! The test write to the data directory, and the refusal of a start if that is full.
+//! [`chronik_host::partitions::data_directory`] decides what follows from a test.
 
 use super::ServeError;
 use crate::assemble::pinned::check_is_same;
+use crate::config::Config;
+use chronik_core::ids::NodeId;
 use chronik_core::problems::{Refused, Remedy};
+use chronik_core::wal::WalEngine;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::metadata::settings::absolute;
 use chronik_host::partitions::data_directory;
@@ -13,6 +17,27 @@ use std::sync::{Arc, OnceLock};
 
 /// A test that passes removes it.
 const FILE: &str = "test-write";
+
+/// The registration has a record for each partition. The engine lets it use half of the free space.
+const PARTITIONS_PER_MIB: usize = 4096;
+
+/// Why a single broker does not start whose metadata has refused a write. `None` if the data directory has room.
+pub(super) fn lacks_room(config: &Config, engine: &dyn WalEngine, partitions: usize) -> Option<ServeError> {
+    let free = engine.usage().device_free_bytes.filter(|_| config.has_data_dir())?;
+    let needed_mib = 1 + (partitions / PARTITIONS_PER_MIB) as u64;
+    if free >= needed_mib << 20 {
+        return None;
+    }
+    let directory = absolute(&config.node.data_dir);
+    let why = format!(
+        "its data directory {directory} is full: {} KiB are free, and a start needs {needed_mib} MiB for the metadata",
+        free >> 10
+    );
+    let advice = "Make that room on its file system: enlarge it, or move files of other programs away. Then start the broker, \
+                  which can delete topics and records.";
+    let remedy = Remedy::MakeRoom { node: NodeId(config.node.id), advice: advice.into() };
+    Some(ServeError::DataDirectory(Refused::new(why, [remedy])))
+}
 
 /// Returns when the data directory has failed. Never returns for a broker without one.
 pub(super) async fn until_failed(broker: Arc<Broker>) -> ServeError {

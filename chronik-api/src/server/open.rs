@@ -3,7 +3,7 @@
 use super::ServeError;
 use super::bind::Bound;
 use super::clients::{self, BoundListener};
-use super::kerberos;
+use super::{data_directory, kerberos};
 use crate::assemble::Purpose;
 use crate::assemble::engines::{self, Engines};
 use crate::assemble::isolated::Plugins;
@@ -21,10 +21,11 @@ use crate::tls::credentials::ServerCredentials;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::replication::ReplicationChannel;
+use chronik_core::wal::Refused;
 use chronik_host::cluster::growth::Growth;
 use chronik_host::kafka::authorizer;
 use chronik_host::kafka::broker::ClusterHandles;
-use chronik_host::metadata::{self, MetadataLog, OpenError, super_users};
+use chronik_host::metadata::{self, MetadataLog, OpenError, ProposeError, super_users};
 use chronik_host::partitions::{NoPeers, PartitionTable};
 use chronik_host::runtime::TaskHandle;
 use chronik_host::start::{self, ClusterParts, Running, StartError};
@@ -248,13 +249,19 @@ async fn open_metadata(
         authorization: config.authorization.clone(),
         ..metadata::Options::new(NodeId(config.node.id), defaults)
     };
+    let lacks_room = |partitions| data_directory::lacks_room(config, &**engines.for_metadata(), partitions);
     let opened = MetadataLog::open(engines.for_metadata().clone(), options, bound.runtime.clone()).await;
     let metadata = opened.map_err(|why| match why {
         OpenError::NoSuperUser(why) => ServeError::NoSuperUser(why),
+        why @ OpenError::Bootstrap(_) => lacks_room(0).unwrap_or_else(|| why.into()),
         why => why.into(),
     })?;
     let registration = metadata.register(config.node.rack.clone(), listeners, false, Vec::new());
-    registration.await.map_err(|why| ServeError::Register(why.to_string()))?;
+    registration.await.map_err(|why| {
+        let is_full = matches!(why, ProposeError::Unavailable(Refused::Full));
+        let refusal = lacks_room(metadata.image().topics_and_partitions()).filter(|_| is_full);
+        refusal.unwrap_or_else(|| ServeError::Register(why.to_string()))
+    })?;
     Ok(metadata)
 }
 

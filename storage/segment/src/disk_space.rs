@@ -14,10 +14,15 @@ const SAMPLE_BYTES: u64 = 64 << 20;
 /// Below this free space, it is sampled after every write.
 const SCARCE_BYTES: i64 = 256 << 20;
 
+/// What the metadata leaves free in any case, unless that is more than half of `free_bytes_min`. It is for the files of a start.
+const FLOOR_BYTES_MIN: u64 = 512 << 10;
+
 pub struct SpaceBudget {
     unwritten_bytes: AtomicU64,
     unwritten_bytes_max: u64,
     free_bytes_min: u64,
+    /// The most free space that a sample has found.
+    most_free_bytes: AtomicU64,
     /// Free space of the device at the last sample, without the reserved space and without the bytes ordered since.
     left_bytes: AtomicI64,
     since_sample_bytes: AtomicU64,
@@ -37,6 +42,7 @@ impl SpaceBudget {
             unwritten_bytes: AtomicU64::new(0),
             unwritten_bytes_max,
             free_bytes_min,
+            most_free_bytes: AtomicU64::new(0),
             left_bytes: AtomicI64::new(0),
             since_sample_bytes: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
@@ -47,8 +53,16 @@ impl SpaceBudget {
         self.unwritten_bytes.load(Ordering::Relaxed)
     }
 
-    /// Reserves space for a frame that is about to be ordered. The metadata may use half of `free_bytes_min`: deletions and
-    /// uploads must be recorded there before they free the disk.
+    /// How much of `free_bytes_min` the metadata may use: deletions and uploads must be recorded there before they free the disk.
+    ///
+    /// It leaves half of that space free. If the engine has never had all of it, it leaves half of what there was. A single broker
+    /// could otherwise not start, and so could delete nothing.
+    fn bytes_for_metadata(&self) -> u64 {
+        let floor = (self.most_free_bytes.load(Ordering::Relaxed) / 2).max(FLOOR_BYTES_MIN);
+        (self.free_bytes_min / 2).max(self.free_bytes_min.saturating_sub(floor))
+    }
+
+    /// Reserves space for a frame that is about to be ordered.
     pub fn take(&self, frame_bytes: u64, is_metadata: bool) -> Result<(), NoSpace> {
         if self.is_full.load(Ordering::Relaxed) {
             return Err(NoSpace::Device);
@@ -60,7 +74,7 @@ impl SpaceBudget {
             return Err(NoSpace::Memory);
         }
         let bytes = i64::try_from(frame_bytes).unwrap_or(i64::MAX);
-        let reserve = if is_metadata { (self.free_bytes_min / 2).cast_signed() } else { 0 };
+        let reserve = if is_metadata { self.bytes_for_metadata().cast_signed() } else { 0 };
         if self.left_bytes.fetch_sub(bytes, Ordering::Relaxed) < bytes - reserve {
             self.left_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.unwritten_bytes.fetch_sub(frame_bytes, Ordering::Relaxed);
@@ -92,17 +106,51 @@ impl SpaceBudget {
     /// by its writes.
     pub fn sample(&self, disk: &dyn Disk) {
         self.since_sample_bytes.store(0, Ordering::Relaxed);
-        self.left_bytes.store(self.balance(disk), Ordering::Relaxed);
+        self.note_sample(free_bytes(disk));
+    }
+
+    fn note_sample(&self, free: i64) {
+        self.most_free_bytes.fetch_max(free.cast_unsigned(), Ordering::Relaxed);
+        self.left_bytes.store(self.balance(free), Ordering::Relaxed);
     }
 
     /// The free space now, without the reserved space and that of the runs that wait to be written.
     pub fn left(&self, disk: &dyn Disk) -> u64 {
-        self.balance(disk).max(0).cast_unsigned()
+        self.balance(free_bytes(disk)).max(0).cast_unsigned()
     }
 
     /// Like [`Self::left`], but negative if a part of the reserved space is used.
-    fn balance(&self, disk: &dyn Disk) -> i64 {
-        let free = disk.space().map_or(i64::MAX, |space| i64::try_from(space.free).unwrap_or(i64::MAX));
+    fn balance(&self, free: i64) -> i64 {
         free.saturating_sub_unsigned(self.free_bytes_min).saturating_sub_unsigned(self.unwritten_bytes())
+    }
+}
+
+fn free_bytes(disk: &dyn Disk) -> i64 {
+    disk.space().map_or(i64::MAX, |space| i64::try_from(space.free).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_metadata_may_use_half_of_the_reserve_or_of_what_there_was() {
+        // The samples, and what the metadata may then take, in KiB.
+        let table: [(&[i64], u64); 7] = [
+            (&[16_384], 8192),
+            (&[100_000, 9000], 808),
+            (&[8192], 4096),
+            (&[1024], 512),
+            (&[600], 88),
+            (&[512], 0),
+            (&[1024, 100_000, 8192], 0),
+        ];
+        for (samples, usable) in table {
+            let budget = SpaceBudget::new(u64::MAX, 16 << 20);
+            samples.iter().for_each(|free| budget.note_sample(free << 10));
+            assert_eq!(budget.take(1, false), Err(NoSpace::Device), "{samples:?}");
+            assert_eq!(budget.take(usable << 10, true), Ok(()), "{samples:?}");
+            assert_eq!(budget.take(1, true), Err(NoSpace::Device), "{samples:?}");
+        }
     }
 }

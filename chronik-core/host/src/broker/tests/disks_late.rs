@@ -8,6 +8,8 @@ use chronik_core::disks::DiskState;
 use chronik_core::metadata::records::PartitionRecord;
 use chronik_core::metadata::requests::Request;
 use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
+use std::fs;
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 #[tokio::test]
@@ -31,6 +33,28 @@ async fn a_start_waits_longer_than_one_time_out_only_for_a_disk_that_accepts_wri
         let (node, ()) = tokio::join!(start, release);
         node.until("it serves", |node| node.end() == Some(Offset(1))).await;
     }
+}
+
+#[tokio::test]
+async fn while_the_data_directory_hangs_a_disk_goes_offline_if_it_fails_but_not_if_it_hangs_too() {
+    let (cluster, node) = running(&[1]).await;
+    fs::write(cluster.path("data/hangs"), "").expect("written");
+    while !Path::new(&cluster.path("data/waits")).exists() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    *lock(&node.mounts[1].hung) = Some(Vec::new());
+    cluster.rename("a", "unmounted");
+    // Four time-outs.
+    tokio::time::sleep(Duration::from_millis(800)).await;
+    assert_eq!([node.disk("a").state, node.disk("b").state].map(|it| it == DiskState::Online), [false, true]);
+
+    let late = lock(&node.mounts[1].hung).take().unwrap_or_default();
+    assert_eq!(late.len(), 1, "a disk that hangs keeps one thread");
+    late.into_iter().for_each(|job| job());
+    fs::remove_file(cluster.path("data/hangs")).expect("removed");
+    cluster.rename("unmounted", "a");
+    node.until("it returns", |node| node.disk("a").state == DiskState::Online && node.end() == Some(Offset(1))).await;
+    assert_eq!(node.disk("b").state, DiskState::Online);
 }
 
 #[tokio::test]

@@ -137,6 +137,7 @@ impl Folder for Logs {
 }
 
 /// The notes of the data directory. The list of the disks is among the writes that [`Failures::writes_left`] counts.
+/// Writes wait while the directory has a file named `hangs`, and create the file `waits`.
 struct NoteFolder(PathBuf, Arc<Failures>);
 
 impl Notes for NoteFolder {
@@ -145,6 +146,10 @@ impl Notes for NoteFolder {
     }
 
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        while self.0.join("hangs").exists() {
+            fs::write(self.0.join("waits"), "")?;
+            std::thread::sleep(Duration::from_millis(5));
+        }
         if name == crate::engines::notes::DISKS && self.1.has_ended::<()>().is_some() {
             return Err(io::Error::other("the process has ended"));
         }

@@ -3,6 +3,7 @@
 //!
 //! A disk goes offline if its test fails. It also does if the test and its logs make no progress for a whole time-out. Only
 //! rounds count in which the data directory has completed a write, so a pause of the whole machine takes no disk offline.
+//! The tests continue while the data directory hangs, so a disk that fails then still goes offline.
 //!
 //! The engine of an offline disk is abandoned, as if its process had crashed. A returning disk gets a new one.
 
@@ -19,8 +20,9 @@ use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::wal::{Cause, Usage, Wal, WalError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -177,12 +179,12 @@ impl Engines {
             if count.is_multiple_of(SIZES_EVERY_ROUNDS) && std::mem::take(&mut have_sizes_changed) {
                 lock(&disks.state).places.note_change();
             }
-            let _is_repeated = self.record_disks(None).await;
-            let _is_repeated = self.record_counters().await;
+            let just_tested = self.record_while_testing(disks, round, &runtime).await;
             let mut busy = Vec::new();
             for (row, turn) in disks.turns.iter().enumerate() {
                 let Ok(turn) = turn.clone().try_lock_owned() else {
-                    busy.push(row);
+                    // Such a test may have begun a moment ago.
+                    busy.extend(Some(row).filter(|row| !just_tested.contains(row)));
                     continue;
                 };
                 let (engines, own_runtime) = (self.clone(), runtime.clone());
@@ -193,6 +195,40 @@ impl Engines {
             }
             have_sizes_changed |= self.measure(&busy, &runtime);
         }
+    }
+
+    /// Writes the notes, and tests the online disks after each `round` of that wait. Returns the directories whose tests it began.
+    /// These raise no counter by more than one above the recorded one.
+    async fn record_while_testing(
+        self: &Arc<Self>,
+        disks: &DiskSet,
+        round: Duration,
+        runtime: &Runtime,
+    ) -> BTreeSet<usize> {
+        let mut recording = pin!(async {
+            let _is_repeated = self.record_disks(None).await;
+            let _is_repeated = self.record_counters().await;
+        });
+        let mut tested = BTreeSet::new();
+        while runtime.timeout(round, &mut recording).await.is_err() {
+            for (row, turn) in disks.turns.iter().enumerate() {
+                let Ok(turn) = turn.clone().try_lock_owned() else { continue };
+                let online = {
+                    let state = lock(&disks.state);
+                    state.online_at(row).filter(|_| !state.is_closing)
+                };
+                let Some(number) = online else { continue };
+                tested.insert(row);
+                let (engines, own_runtime) = (self.clone(), runtime.clone());
+                runtime.spawn(async move {
+                    if let Some(disks) = &engines.disks {
+                        engines.test(disks, row, number, &own_runtime).await;
+                    }
+                    drop(turn);
+                });
+            }
+        }
+        tested
     }
 
     /// Waits until the new disks are online, once the feature level allows them. A new cluster reaches that level with its first

@@ -196,8 +196,9 @@ pub(crate) fn setup(config: &Config) -> Result<Option<Setup>, Refused> {
     if !config.has_data_dir() {
         return Ok(None);
     }
-    names::check_data_dir(config)?;
     let data_dir = &config.node.data_dir;
+    NoteFiles(data_dir.clone()).check_device()?;
+    names::check_data_dir(config)?;
     if config.further_disks().is_empty() && ![DISKS, DISK_COUNTERS].iter().any(|note| data_dir.join(note).exists()) {
         return Ok(None);
     }

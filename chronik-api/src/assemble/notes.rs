@@ -1,10 +1,15 @@
 //! Writes the small files of the data directory, which [`chronik_host::engines::notes`] lists. Each is replaced as a whole.
 
+use chronik_core::problems::{Refused, Remedy};
 use chronik_host::engines::notes::{self, Content, MARKED_LOGS, Notes};
+use chronik_host::metadata::settings::absolute;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+
+/// Each data directory that was used has this empty file, even one with a single note.
+const ENGINE_LOCK: &str = "logs/LOCK";
 
 /// The file that has the new content until that is complete.
 pub(crate) fn draft_of(path: &Path) -> PathBuf {
@@ -52,10 +57,35 @@ pub(super) fn report_emptied(directory: &Path) {
     tracing::error!(log = %directory.display(), "all files of a log are missing");
 }
 
+/// Whether the device or the file system has failed, as opposed to a missing right or a shortage.
+fn is_of_device(why: &io::Error) -> bool {
+    matches!(why.raw_os_error(), Some(libc::EIO | libc::ENXIO | libc::ENODEV | libc::ENOTCONN | libc::ESTALE))
+}
+
 /// The directory of the files.
 pub(crate) struct NoteFiles(pub PathBuf);
 
 impl NoteFiles {
+    /// Refuses a directory that has failed as a whole: it cannot be listed, or several files are unreadable and none is readable.
+    /// The remedy for a single file would not work there.
+    pub fn check_device(&self) -> Result<(), Refused> {
+        let refused = |why: io::Error| {
+            let why = format!("the data directory {} cannot be read: {why}", absolute(&self.0));
+            Err(Refused::new(why, [Remedy::MountDataDirectory]))
+        };
+        if let Err(why) = fs::read_dir(&self.0).and_then(|mut entries| entries.next().transpose()) {
+            return if is_of_device(&why) { refused(why) } else { Ok(()) };
+        }
+        let mut failures = Vec::new();
+        for name in notes::NOTES.iter().chain(&[notes::DISKS, notes::DISK_COUNTERS, ENGINE_LOCK]) {
+            match File::open(self.0.join(name)).and_then(|mut file| file.read_exact(&mut [0])) {
+                Ok(()) => return Ok(()),
+                Err(why) => failures.extend(Some(why).filter(is_of_device)),
+            }
+        }
+        failures.into_iter().nth(1).map_or(Ok(()), refused)
+    }
+
     /// Makes a log whose files were all deleted a missing one. The engine would take its directory for a new log.
     pub fn remove_emptied_logs(&self) -> io::Result<()> {
         let logs = self.0.join(super::LOGS_DIRECTORY);

@@ -91,6 +91,78 @@ fn a_full_data_directory_is_an_obstacle_until_it_has_room() {
     nodes.ends(Kind::DiskFull);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_single_broker_names_the_room_that_its_start_needs_and_then_deletes_topics() {
+    struct Mounted(PathBuf);
+    impl Drop for Mounted {
+        fn drop(&mut self) {
+            let _the_test_has_ended = Command::new("umount").arg("--lazy").arg(&self.0).status();
+        }
+    }
+
+    let mut nodes = single("");
+    let (data, filler) = (nodes.path(1, "data"), nodes.path(1, "data/filler"));
+    fs::create_dir(&data).expect("created");
+    let mount = Command::new("mount").args(["-t", "tmpfs", "-o", "size=24m", "chronik-full"]).arg(&data).output();
+    if !mount.is_ok_and(|mount| mount.status.success()) {
+        return eprintln!("NOT RUN: this test needs permission to mount file systems");
+    }
+    let _mounted = Mounted(data);
+    nodes.start_first();
+    nodes.run("produce t", "0\n");
+    nodes.stop(1);
+    fs::write(&filler, vec![0; 24 << 20]).expect_err("it fills the file system");
+    nodes.start(1);
+    nodes.wait("the start is refused", || !nodes.is_running(1));
+    let text = "1/data is full: 0 KiB are free, and a start needs 1 MiB for the metadata. Make that room";
+    assert!(nodes.log(1).contains(text), "{}", nodes.log(1));
+
+    let file = fs::File::options().write(true).open(filler).expect("opened");
+    file.metadata().and_then(|it| file.set_len(it.len() - (1 << 20))).expect("shortened");
+    drop(file);
+    nodes.start_first();
+    assert_eq!(nodes.records("t"), "0\n");
+    nodes.run("topic delete t", "");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_start_tells_a_failed_data_directory_from_an_unreadable_file() {
+    let mut nodes = single_with_disk();
+    let all =
+        fs::read_dir(nodes.path(1, "data")).expect("listed").flatten().flat_map(|it| it.file_name().into_string());
+    let notes = Vec::from_iter(all.filter(|name| name.ends_with(".json")));
+    let one = ["disk-counters.json".to_owned()];
+    for (unreadable, text) in [
+        (&one[..], "move disk-counters.json away"),
+        (&notes[..], "1/data cannot be read: Input/output error (os error 5). Mount or repair"),
+    ] {
+        for name in unreadable {
+            rename(&nodes, &format!("data/{name}"), name);
+            // A read at its start fails with EIO.
+            symlink("/proc/self/mem", nodes.path(1, "data").join(name)).expect("linked");
+        }
+        assert_refused(&mut nodes, text);
+        unreadable.iter().for_each(|name| rename(&nodes, name, &format!("data/{name}")));
+    }
+    nodes.start_first();
+    assert_eq!(nodes.records("t"), "0\n");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_start_recognizes_a_failed_data_directory_with_one_note_and_no_further_disk() {
+    let mut nodes = single("");
+    fs::create_dir_all(nodes.path(1, "data/logs")).expect("created");
+    for name in ["data/created-logs.json", "data/logs/LOCK"] {
+        symlink("/proc/self/mem", nodes.path(1, name)).expect("linked");
+    }
+    nodes.start(1);
+    nodes.wait("the start is refused", || !nodes.is_running(1));
+    assert!(nodes.log(1).contains("Mount or repair the node's own data directory"), "{}", nodes.log(1));
+}
+
 #[test]
 fn a_hanging_data_directory_is_named_and_the_broker_continues() {
     let mut nodes = single(TESTS_OFTEN);

@@ -194,6 +194,8 @@ impl Cover {
             (Filler(_) | Deleted | Absent, _) => return true,
             (_, Deleted) => true,
             (_, Damaged) => return false,
+            // A rebuild has given these records up. A plug-in cannot keep remains, so its log would block the move back.
+            (Damaged, Filler(_)) if self.copy.is_readable && self.copy.place.disk().is_none() && is_lossless => true,
             (Damaged, Filler(_)) if !compacts => return false,
             (Damaged, Filler(_) | Records(_) | Marker(_)) if !is_lossless => return false,
             (Damaged, Filler(_) | Records(_) | Marker(_)) => true,
@@ -250,7 +252,11 @@ mod tests {
 
     /// The uncovered offsets of a copy that knows its first record to be committed. `None` if it is covered.
     fn uncovered(own: &str, other: &str, basis: Basis) -> Option<Vec<i64>> {
-        let mut copy = Copy::unreadable(Place::Disk(1), Kind::Spare);
+        uncovered_in(Place::Disk(1), own, other, basis)
+    }
+
+    fn uncovered_in(place: Place, own: &str, other: &str, basis: Basis) -> Option<Vec<i64>> {
+        let mut copy = Copy::unreadable(place, Kind::Spare);
         if own != "?" {
             copy.is_readable = true;
             copy.end = Offset(own.len() as i64);
@@ -263,6 +269,14 @@ mod tests {
             cover.add(side, spans(log).into_iter().skip(from.0 as usize).take(count));
         }
         Some(cover.finish().err()?.ranges.into_iter().flat_map(|range| range.start.0..range.end.0).collect())
+    }
+
+    #[test]
+    fn only_damage_in_a_plugin_is_covered_by_the_fillers_of_a_rebuild() {
+        let clean = Basis { is_complete: true, ..Basis::default() };
+        assert_eq!(uncovered_in(Place::of_engine("cold"), "1x1", "1_1", clean), None);
+        assert_eq!(uncovered_in(Place::of_engine("cold"), "111", "1_1", clean), Some(vec![1]));
+        assert_eq!(uncovered_in(Place::of_engine("cold"), "?", "1_1", clean), Some(vec![]));
     }
 
     #[test]

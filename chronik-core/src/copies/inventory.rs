@@ -141,6 +141,9 @@ pub struct Unexamined {
     pub had: Option<Extent>,
     /// What is mounted there has logs. They become spares if it replaces the disk.
     pub has_logs: bool,
+    /// It is a disk that may have the serving log. The replica uses no other log instead, unless that disk is given up.
+    #[serde(default)]
+    pub is_awaited: bool,
 }
 
 /// What one node has of a partition.
@@ -150,6 +153,12 @@ pub struct Holding {
     pub unexamined: Vec<Unexamined>,
     /// The epoch of the last accepted loss. A log that ends before it may have other records than the partition.
     pub lossy_epoch: Option<i32>,
+    /// The start has taken another log for the serving one, which was missing. It may lack records.
+    #[serde(default)]
+    pub is_doubted: bool,
+    /// Its disk was given up, and it has no other one yet. The replica of a deleted topic gets one only after a restore.
+    #[serde(default)]
+    pub is_given_up: bool,
 }
 
 impl Holding {

@@ -168,7 +168,7 @@ fn notes(disk: &Disk) -> Vec<String> {
         (disk.moves_out > 0).then(|| format!("{} from it", counted(disk.moves_out, "move"))),
         disk.stuck.clone(),
         disk.same_file_system_as.as_ref().map(|other| format!("shares its room with {other}")),
-        (!disk.set_aside.is_empty()).then(|| format!("{} set aside", counted(disk.set_aside.len(), "damaged log"))),
+        (!disk.set_aside.is_empty()).then(|| format!("{} that no replica uses", counted(disk.set_aside.len(), "log"))),
     ];
     notes.into_iter().flatten().collect()
 }

@@ -191,3 +191,66 @@ fn records_that_a_returned_disk_lacks_are_named_until_a_scrub() {
     nodes.restart(1, &[]);
     nodes.ends(Kind::RecordsLost);
 }
+
+#[test]
+fn a_disk_that_fails_during_a_move_shows_what_it_had() {
+    let (nodes, [a, b]) = with_disks();
+    create_beside(&nodes, &a, "t", 1);
+    nodes.run("produce t", &format!("{}\n", "x".repeat(500_000)).repeat(6));
+    nodes.run(&format!("disk drain 1 {b} --rate 1KiB --no-wait"), "");
+    nodes.wait("the copy has begun", || find(Path::new(&a), "t-record-0").is_some());
+    fs::rename(&b, format!("{b}-away")).expect("moved");
+    nodes.wait_for_log(1, "could not be opened: they are tried again");
+    let errors = |words: &str| {
+        let mut command = nodes.command(words);
+        command.arg("--dry-run");
+        let [_, errors] = outputs(command);
+        errors
+    };
+    let forget = format!("disk forget 1 {b} --give-up");
+    let inventory = errors(&forget);
+    assert!(inventory.contains("It had offsets 0 to 8") && inventory.contains("\n  lost "), "{inventory}");
+
+    nodes.run("topic delete t", "");
+    nodes.run(&forget, "");
+    let inventory = errors("topic restore t --allow-loss");
+    assert!(inventory.contains(&format!("continues     the spare on node 1, {a}\n  may be lost ")), "{inventory}");
+    nodes.run("topic restore t --allow-loss", "");
+    nodes.wait("the spare serves", || nodes.try_run("produce t", "later\n").is_ok());
+    assert!(nodes.records("t").starts_with("t-record-0\n"));
+}
+
+#[test]
+fn a_disk_stays_needed_while_it_or_its_only_copy_is_missing() {
+    let (mut nodes, [a, b]) = with_disks();
+    create_beside(&nodes, &a, "t", 1);
+    nodes.stop(1);
+    let (log, away) = (folder(&b, "t"), nodes.path(1, "away"));
+    fs::rename(&b, &away).expect("moved");
+    let waits = format!("continues     not known: the replica on node 1 may wait for {b}\n  may be lost ");
+    let mut dry_run = Command::new(PROGRAM);
+    dry_run.current_dir(nodes.path(1, "")).args(["serve", "--config=chronik.toml", "--serve-copy=t", "--dry-run"]);
+    let [_, errors] = outputs(dry_run);
+    assert!(errors.contains(&waits), "{errors}");
+    nodes.start_without_bootstrap(1, &["--serve-copy=t"]);
+    nodes.wait_until_ready(1);
+    nodes.wait_for_log(1, &format!("not known: the replica on node 1 may wait for {b}"));
+
+    nodes.stop(1);
+    fs::rename(&away, &b).and_then(|()| fs::rename(&log, &away)).expect("moved");
+    nodes.join(1);
+    assert_eq!(column(&nodes, "replicas"), json!([0, 1]));
+    nodes.run(&format!("disk drain 1 {b} --no-wait"), "");
+    let refusal = nodes.try_run(&format!("disk drain 1 {b} --check"), "").expect_err("the log may be put back");
+    assert!(refusal.contains("it has 1 replica"), "{refusal}");
+
+    // Remains and logs that the metadata does not name need not be damaged.
+    fs::create_dir(format!("{a}/logs/former.damaged")).expect("created");
+    nodes.wait("the folder is listed", || nodes.run("disk list 1", "").contains("1 log that no replica uses"));
+
+    nodes.stop(1);
+    fs::rename(&away, &log).expect("moved");
+    nodes.join(1);
+    nodes.run(&format!("disk drain 1 {b}"), "");
+    assert_eq!(nodes.records("t"), records("t", &[0, 1, 2]));
+}

@@ -48,7 +48,7 @@ crate::reports! {
         pub bytes_to_move: u64,
         /// Why its replicas cannot get to other disks now.
         pub stuck: Option<String>,
-        /// The folders of damaged logs that the node has set aside.
+        /// The folders of logs that no replica uses: remains, and logs that the metadata does not name.
         pub set_aside: Vec<String>,
     }
 }

@@ -16,7 +16,7 @@ use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::log_marks::LogMark;
 use chronik_core::pending::Pending;
-use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Segmented, Wal, WalError};
+use chronik_core::wal::{Cause, EngineError, LogState, OpenMode, OpenOptions, Segmented, Wal, WalError};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -30,6 +30,8 @@ pub(super) struct Replica {
     /// The engines, or their places on disks, that may have a log.
     pub(super) kept_by: Mutex<BTreeSet<Place>>,
     open: Mutex<Option<Arc<PairedLog>>>,
+    /// The place and the state of a log that was retired, while the attempts to open the replica again fail.
+    retired: Mutex<Option<(Place, LogState)>>,
     /// The mark of the log that was last opened or refused.
     pub(super) mark: Mutex<Option<LogMark>>,
     /// The replica was removed, and had other logs than the one that served.
@@ -131,6 +133,12 @@ impl Engines {
         lock(&lock(&self.replicas).get(&id)?.open).clone()
     }
 
+    /// The place and the state of the log that serves a replica, or that has last served it and is not open again.
+    pub(crate) fn last_state(&self, id: LogId) -> Option<(Place, LogState)> {
+        let open = self.paired_log(id).map(|log| log.serving()).map(|named| (named.place, named.log.state()));
+        open.or_else(|| lock(&lock(&self.replicas).get(&id)?.retired).clone())
+    }
+
     /// The engines other than this one that may have a log of the replica.
     pub fn others_with(&self, id: LogId, engine: &str) -> Vec<String> {
         Copies::of(self, id).listed().iter().map(Place::to_string).filter(|name| name != engine).collect()
@@ -149,6 +157,8 @@ impl Engines {
         let _turn = replica.turn.lock().await;
         let retired = lock(&replica.open).take_if(|open| open.is_retired());
         if let Some(retired) = retired {
+            let NamedLog { place, log, .. } = retired.serving();
+            *lock(&replica.retired) = Some((place, log.state()));
             // Its pending calls must end before another replica uses the log.
             let _has_failed_or_is_closed = Pending::start(|done| retired.close(done)).await;
         }
@@ -182,6 +192,7 @@ impl Engines {
             }
             open.get_or_insert_with(|| Arc::new(PairedLog::new(serving))).clone()
         };
+        lock(&replica.retired).take();
         if let Some(Err(why)) = self.engine_of_disk(&log.serving().place) {
             // The disk has failed meanwhile, and this log was not yet among those that fail with it.
             log.retire(WalError::Failed(Cause::new(why.to_string())));
@@ -345,6 +356,7 @@ impl Engines {
 
     async fn remove_in_turn(&self, replica: &Replica, name: &str, id: LogId, how: Removal) -> Result<(), LogError> {
         let open = lock(&replica.open).take();
+        lock(&replica.retired).take();
         open.iter().for_each(|open| open.retire(WalError::Closed));
         let (copies, serving) = (Copies::of(self, id), open.map(|open| open.serving().place));
         replica.has_spares.fetch_or(how == Removal::Delete && copies.listed().len() > 1, Ordering::Relaxed);

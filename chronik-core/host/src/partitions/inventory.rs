@@ -79,13 +79,16 @@ impl PartitionTable {
             serving.damaged = ranges.map(|range| range.start.0..range.end.0).collect();
         }
         // A log that has failed with its disk still knows its offsets.
-        let failed = self.engines().paired_log(id).filter(|_| !facts.works).map(|log| log.serving());
+        let failed = self.engines().last_state(id).filter(|_| !facts.works);
         let had = |place: Place| {
-            let state = failed.as_ref().filter(|log| log.place == place)?.log.state();
+            let (_, state) = failed.as_ref().filter(|(own, _)| *own == place)?;
             let last_epoch = (state.start < state.end).then_some(state.last_epoch.0);
             Some(Extent { start: state.start.0, end: state.end.0, last_epoch, high_watermark })
         };
         let Some(state) = self.engines().disk_state() else { return holding };
+        holding.is_doubted = state.places.is_doubted(id);
+        let own = state.places.disks(id);
+        holding.is_given_up = state.is_given_up(id) && own.iter().any(|number| !state.is_online(*number));
         for number in state.disks.keys().copied().filter(|number| !state.is_online(*number)) {
             let found = state.row_of(number).map(|row| &row.found);
             holding.unexamined.push(Unexamined {
@@ -93,6 +96,7 @@ impl PartitionTable {
                 why: "the disk is offline".into(),
                 had: had(Place::Disk(number)),
                 has_logs: matches!(found, Some(Found::Unidentified | Found::Disk { has_logs: true, .. })),
+                is_awaited: own.contains(&number),
             });
         }
         holding
@@ -156,7 +160,9 @@ pub async fn loss_of_stopped(
             facts.copies.extend(listing.copies.into_iter().map(on_disk));
         }
         let listed = facts.copies.iter_mut().filter(|copy| copy.is_listed);
-        if let Some(serving) = listed.max_by_key(|copy| (copy.mark != Mark::Copy, copy.mark.number())) {
+        let best = listed.max_by_key(|copy| (copy.mark != Mark::Copy, copy.mark.number()));
+        // The source of a move may be on another disk.
+        if let Some(serving) = best.filter(|copy| copy.mark != Mark::Copy || unexamined.is_empty()) {
             serving.kind = Kind::Serving;
         }
         let path = |place: &Place| (0..).zip(&disks).find(|(number, _)| Place::Disk(*number) == *place);
@@ -165,6 +171,7 @@ pub async fn loss_of_stopped(
         holding.unexamined.extend(unexamined.map(|(path, why)| Unexamined {
             place: Some(path),
             why,
+            is_awaited: holdings.contains_key(&node),
             ..Default::default()
         }));
         for ((disk, engines), remains) in disks.iter().zip(&remains) {

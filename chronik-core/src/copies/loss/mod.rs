@@ -33,8 +33,6 @@ pub struct PartitionLoss {
     /// What the metadata names in the object store, and why that cannot be used now.
     pub upload: Option<(Extent, Option<String>)>,
     pub continues: Continues,
-    /// A log with unknown offsets takes part, so another copy may continue.
-    pub is_uncertain: bool,
     pub lost: Vec<Range<i64>>,
     /// Offsets at which acknowledged records may be lost, too. Only a place that was not examined could show that.
     pub doubtful: Vec<Range<i64>>,
@@ -58,6 +56,13 @@ pub enum Continues {
     /// With the log of a node that was not examined.
     Unexamined {
         node: i32,
+    },
+    /// A log with unknown offsets takes part.
+    Unknown,
+    /// The replica that would lead stays offline if its log is on this disk.
+    Waits {
+        node: i32,
+        place: String,
     },
 }
 
@@ -120,7 +125,8 @@ impl Case<'_> {
         // The metadata of a node that has stopped does not show what the others have done since.
         let is_current = !matches!(self.inventory.order, Order::Recover { .. } | Order::ServeCopy { .. });
         let is_verified = is_current && !comparison.unverified.contains(&node) && comparison.awaited.is_empty();
-        self.is_eligible(node) && (is_verified || self.state.is_only_copy(node))
+        let is_doubted = self.holdings.get(&node).is_some_and(|holding| holding.is_doubted);
+        !is_doubted && self.is_eligible(node) && (is_verified || self.state.is_only_copy(node))
     }
 
     /// The log with which a replica would continue.
@@ -134,15 +140,34 @@ impl Case<'_> {
                 let promotes = is_asked && self.state.leader.is_none() && !self.is_eligible(node);
                 promotable().filter(|_| promotes).or(holding.serving())
             }
+            Order::Restore { .. } if self.resumes_without_disk(node) => holding.serving().or_else(promotable),
             Order::Unregister { node: own } if node.0 == *own => None,
             // The controller does not count on the logs of a new data directory, even if further disks have kept them.
             Order::ReplaceNode { node: own } if node.0 == *own && !self.state.is_only_copy(node) => None,
             Order::ServeCopy { .. } => {
                 let copies = holding.copies.iter().filter(|copy| copy.is_servable_copy);
-                holding.serving().or(copies.max_by_key(|copy| copy.extent.map(|it| it.end)))
+                // The order lets a log with a damaged end be opened, so it may be the one that continues.
+                let unopened = holding.copies.iter().find(|copy| copy.kind == Kind::Spare && copy.extent.is_none());
+                holding.serving().or(unopened).or(copies.max_by_key(|copy| copy.extent.map(|it| it.end)))
             }
             _ => holding.serving(),
         }
+    }
+
+    /// Whether it is an only copy whose disk was given up before this order.
+    fn resumes_without_disk(&self, node: NodeId) -> bool {
+        self.state.is_only_copy(node) && self.holdings.get(&node).is_some_and(|holding| holding.is_given_up)
+    }
+
+    /// A disk that may keep the replica offline after the order.
+    fn awaited_disk(&self, node: NodeId) -> Option<&String> {
+        let holding = self.holdings.get(&node).filter(|holding| holding.serving().is_none())?;
+        let given_up = match self.inventory.order {
+            Order::GiveUpDisk { node: own, path, .. } if node.0 == *own => Some(path),
+            _ => None,
+        };
+        let awaited = holding.unexamined.iter().filter(|it| it.is_awaited);
+        awaited.filter_map(|it| it.place.as_ref()).find(|place| Some(*place) != given_up)
     }
 
     fn candidates(&self) -> BTreeMap<NodeId, Candidate> {
@@ -170,6 +195,9 @@ impl Case<'_> {
                 Some(NodeId(*node))
             }
             Order::ServeCopy { .. } | Order::ReplaceNode { .. } => None,
+            Order::Restore { .. } => {
+                state.leader.or(self.holdings.keys().copied().find(|node| self.resumes_without_disk(*node)))
+            }
             _ => state.leader,
         };
         let mut loss = PartitionLoss {
@@ -198,6 +226,9 @@ impl Case<'_> {
     }
 
     fn continues(&self, node: NodeId) -> Continues {
+        if let Some(place) = self.awaited_disk(node) {
+            return Continues::Waits { node: node.0, place: place.clone() };
+        }
         match self.log_of(node) {
             Some(log) => Continues::Copy { node: node.0, place: log.place.clone(), kind: log.kind },
             None if self.holdings.get(&node).is_none_or(Holding::is_unknown) => Continues::Unexamined { node: node.0 },
@@ -261,9 +292,11 @@ impl Case<'_> {
         }
         let has_mounted_logs = self.has_mounted_logs();
         let cannot_be_opened = log.is_some_and(|log| log.extent.is_none());
-        loss.is_uncertain =
-            leader.is_some() && (has_mounted_logs || cannot_be_opened || self.has_unexamined_candidate());
-        let is_certain = leader.is_some() && !loss.is_uncertain;
+        let waits = matches!(loss.continues, Continues::Waits { .. });
+        if leader.is_some() && !waits && (has_mounted_logs || cannot_be_opened || self.has_unexamined_candidate()) {
+            loss.continues = Continues::Unknown;
+        }
+        let is_certain = !waits && !matches!(loss.continues, Continues::Undecided | Continues::Unknown);
 
         // A log that ends below the uploads continues after them.
         let uploaded_end = loss.upload.as_ref().map_or(0, |(upload, _)| upload.end);

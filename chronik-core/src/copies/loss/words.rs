@@ -117,15 +117,14 @@ impl PartitionLoss {
     }
 
     fn result(&self) -> Vec<(&'static str, String)> {
-        let mut continues = match &self.continues {
+        let continues = match &self.continues {
             Continues::Undecided => "no copy yet: a later election decides".to_owned(),
             Continues::Copy { node, place, kind } => format!("the {} on node {node}, {place}", word(*kind)),
             Continues::Empty { node } => format!("an empty log on node {node}"),
             Continues::Unexamined { node } => format!("the log of node {node}"),
+            Continues::Unknown => "not known: a log that could not be examined may continue".to_owned(),
+            Continues::Waits { node, place } => format!("not known: the replica on node {node} may wait for {place}"),
         };
-        if self.is_uncertain {
-            continues += ", or another one: not all offsets are known";
-        }
         let mut lines = vec![("continues", continues)];
         if !self.lost.is_empty() || self.doubtful.is_empty() {
             lines.push(("lost", if self.lost.is_empty() { "nothing".into() } else { offsets(&self.lost) }));

@@ -20,7 +20,13 @@ fn logs(logs: &[(Kind, i64, i32)]) -> Holding {
 }
 
 fn without_disk(had: Option<Extent>, holding: Holding) -> Holding {
-    let disk = Unexamined { place: Some("/a".into()), why: "the disk is offline".into(), had, has_logs: false };
+    let disk = Unexamined {
+        place: Some("/a".into()),
+        why: "the disk is offline".into(),
+        had,
+        has_logs: false,
+        is_awaited: true,
+    };
     Holding { unexamined: vec![disk], ..holding }
 }
 
@@ -102,12 +108,13 @@ fn what_only_an_unexamined_place_can_show_may_be_lost() {
     let holdings = [without_disk(None, logs(&[])), behind, logs(&[(Serving, 50, 0)])];
     let found = cluster.loss(&give_up(), &holdings);
     assert_eq!((&found.continues, bounds(&found.doubtful)), (&on(2, Serving), vec![(90, OPEN)]));
-    assert!(found.lost.is_empty() && !found.is_uncertain && found.deleted_can_return);
+    assert!(found.lost.is_empty() && found.deleted_can_return);
 
     // Node 3 runs, and may win.
     let holdings = [without_disk(Some(extent(200, 0)), logs(&[])), logs(&[(Serving, 100, 0)])];
     let found = cluster.loss(&give_up(), &holdings);
-    assert_eq!((bounds(&found.lost), bounds(&found.doubtful), found.is_uncertain), (vec![], vec![(100, 200)], true));
+    assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![], vec![(100, 200)]));
+    assert_eq!(found.continues, Continues::Unknown);
 }
 
 #[test]
@@ -123,7 +130,41 @@ fn an_only_copy_continues_with_its_spare_or_an_empty_log() {
     older_disk.unexamined[0].has_logs = true;
     let mounted = cluster.loss(&give_up(), &[older_disk]);
     assert_eq!((bounds(&mounted.lost), bounds(&mounted.doubtful)), (vec![], vec![(0, 30)]));
-    assert!(mounted.is_uncertain && mounted.deleted_can_return);
+    assert!(mounted.continues == Continues::Unknown && mounted.deleted_can_return);
+    let line = mounted.in_one_line();
+    assert!(line.contains("continues: not known") && line.contains("may be lost") && !line.contains("empty"), "{line}");
+}
+
+#[test]
+fn a_restored_only_copy_continues_with_its_spare_if_its_disk_was_given_up() {
+    for is_known_offline in [false, true] {
+        let mut cluster = Cluster::with_undo(&[1]);
+        let log = cluster.one(&[1], &[]);
+        cluster.delete("t0", 1);
+        let offline = vec![(cluster.at(1), Vec::from_iter(is_known_offline.then_some(log)))];
+        cluster.carry_out(update_broker_states(&cluster.image, &Verdict { offline, ..Verdict::default() }));
+        let order = Order::Restore { topic_id: log.topic.0 };
+        let spare = logs(&[(Spare, 200, 0)]);
+        let found = cluster.loss(&order, &[Holding { is_given_up: true, ..spare.clone() }]);
+        assert_eq!((&found.continues, bounds(&found.doubtful)), (&on(1, Spare), vec![(200, OPEN)]));
+        assert!(found.lost.is_empty() && found.deleted_can_return);
+
+        let found = cluster.loss(&order, &[without_disk(None, spare)]);
+        assert!(matches!(found.continues, Continues::Waits { .. } | Continues::Undecided), "{found:?}");
+        assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![], vec![(0, OPEN)]));
+    }
+}
+
+#[test]
+fn no_log_continues_while_a_replica_waits_for_a_disk() {
+    let cluster = Cluster::after_failed_disk(&[1], &[], 0);
+    let serve_copy = Order::ServeCopy { node: 1, topics: vec!["t0".into()] };
+    let other_disk = Order::GiveUpDisk { node: 1, path: "/c".into(), is_replaced: false };
+    for order in [serve_copy, other_disk] {
+        let found = cluster.loss(&order, &[without_disk(Some(extent(30, 0)), logs(&[]))]);
+        assert_eq!(found.continues, Continues::Waits { node: 1, place: "/a".into() });
+        assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![], vec![(0, 30)]));
+    }
 }
 
 #[test]
@@ -198,4 +239,20 @@ fn the_text_is_short_for_thousands_of_partitions() {
     assert_eq!(lines[0], "Inventory: 40000 offsets are lost in 4000 partitions.");
     assert_eq!(lines.last().expect("there are lines"), "Not shown: 39500 offsets are lost in 3950 partitions.");
     assert_eq!(lines.len(), 102);
+}
+
+#[test]
+fn serving_a_copy_names_no_certain_loss_if_the_log_that_continues_is_unknown() {
+    let mut cluster = Cluster::with_undo(&[1]);
+    cluster.one(&[1], &[]);
+    let order = Order::ServeCopy { node: 1, topics: vec!["t0".into()] };
+
+    let mut with_unopened = logs(&[(Spare, 12, 0)]);
+    with_unopened.copies.push(Examined::new("/a".into(), Spare, None));
+    let loss = cluster.loss(&order, &[with_unopened]);
+    assert_eq!((bounds(&loss.lost), bounds(&loss.doubtful)), (vec![], vec![(0, OPEN)]));
+
+    let adopted = Holding { is_doubted: true, ..logs(&[(Serving, 9, 0)]) };
+    let loss = cluster.loss(&order, &[adopted]);
+    assert_eq!((bounds(&loss.lost), bounds(&loss.doubtful)), (vec![], vec![(9, OPEN)]));
 }

@@ -167,6 +167,10 @@ impl Places {
         self.entries.get(&id)?.ordered
     }
 
+    pub fn is_doubted(&self, id: LogId) -> bool {
+        self.entries.get(&id).is_some_and(|entry| entry.is_doubted)
+    }
+
     pub fn promoted_from(&self, id: LogId) -> Option<&[Number]> {
         self.entries.get(&id)?.promoted_from.as_deref()
     }

@@ -26,6 +26,7 @@ use chronik_core::disks::identity::{Found, Known, Owner, Verdict};
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::problems::Refused;
 use chronik_core::room::Room;
@@ -300,6 +301,7 @@ impl Engines {
             may_be_absent || Copies::of(self, *id).is_in_other_engine()
         };
         let in_other_engines = BTreeSet::from_iter(found.keys().copied().filter(may_be_in_other_engine));
+        let missing = self.missing_only_copies(node, image, &found);
         let kept_by = {
             let mut state = lock(&disks.state);
             if let Some(number) = unread.first().filter(|_| is_rebuilt) {
@@ -321,6 +323,9 @@ impl Engines {
             state.former.extend(in_data_dir.map(|(id, _)| (*id, DATA_DIRECTORY)));
             state.reconcile(&found, &unread, &in_other_engines, is_rebuilt, |id| is_loss_reported(image, node, id))
         };
+        for (id, number) in missing {
+            lock(&disks.state).places.change(id, |entry| entry.disks = vec![number]);
+        }
         for (id, numbers) in kept_by {
             let replica = self.replica(id);
             let mut kept_by = lock(&replica.kept_by);
@@ -334,6 +339,33 @@ impl Engines {
         // It also runs while the logs are closed, and then ends by itself.
         runtime.spawn_restarting("disks", move || engines.clone().watch_disks(own_runtime.clone()));
         Ok(())
+    }
+
+    /// The only copies whose logs are gone from their online disks. The list keeps naming these, so that no drain takes them for
+    /// empty while the files may still be put back.
+    fn missing_only_copies(
+        &self,
+        node: NodeId,
+        image: &Image,
+        found: &BTreeMap<LogId, Vec<Number>>,
+    ) -> Vec<(LogId, Number)> {
+        let mut missing = Vec::new();
+        if let Some(state) = self.disk_state() {
+            for (id, entry) in state.places.iter().filter(|(id, _)| !found.contains_key(id)) {
+                let [number] = entry.disks[..] else { continue };
+                missing.extend((number != DATA_DIRECTORY && state.is_online(number)).then_some((id, number)));
+            }
+        }
+        missing.retain(|(id, _)| {
+            let Some(topic) = image.topic_by_id(id.topic) else { return false };
+            topic.config.storage == BUILT_IN
+                && !self.may_be_absent(image, topic)
+                && image.replica_of(node, *id).is_some()
+                && !is_loss_reported(image, node, *id)
+                && !Copies::of(self, *id).is_in_other_engine()
+                && self.was_created(*id)
+        });
+        missing
     }
 
     /// Looks at all directories, or with `may_add` takes them into use. That continues if the result is dropped.

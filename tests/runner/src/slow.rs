@@ -55,7 +55,6 @@ pub const SLOW: &[(&str, &[&str])] = &[
     ("chronik-e2e transactions::", &["a_transaction_that_takes_too_long"]),
     ("chronik-link-grpc mixed_", &[]),
     ("chronik-sim restore::an_interrupted_restore", &[]),
-    ("chronik-sim runs::a_consumer_follows", &[]),
     ("chronik-sim runs::a_share_group", &[]),
     ("chronik-sim runs::mirrored_topics", &[]),
     ("chronik-sim runs::nodes_return", &[]),

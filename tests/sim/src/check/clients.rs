@@ -242,3 +242,28 @@ impl Rule for Positions {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::ids::{NodeId, TopicId};
+
+    /// A topic is deleted, created again, and replaced by the restored one. The consumer begins again in each.
+    #[test]
+    fn a_consumer_may_go_back_only_after_it_has_read_another_topic() {
+        let [first, second] = [1, 2].map(|id| LogId { topic: TopicId([id; 16]), partition: 0 });
+        let mut cluster = ClusterState::default();
+        cluster.histories.entry(first).or_default().start = Offset(5);
+        cluster.histories.entry(second).or_default();
+        let mut rule = Reads::default();
+        let mut may_read = |log, from| {
+            let epoch = LeaderEpoch(0);
+            let fact = Fact::Read { consumer: 1, node: NodeId(1), epoch, log, from: Offset(from), batches: Vec::new() };
+            rule.observe(&fact, &cluster).is_ok()
+        };
+        assert!(may_read(first, 5));
+        assert!(!may_read(first, 0));
+        assert!(may_read(second, 0));
+        assert!(may_read(first, 0));
+    }
+}

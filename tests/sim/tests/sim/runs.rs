@@ -109,14 +109,6 @@ fn a_copy_of_a_marker_ends_no_later_transaction() {
     assert_eq!(outcome.violation, None, "{}", outcome.described);
 }
 
-/// A topic is deleted, created again, and replaced by the restored one. The consumer begins again in each.
-#[test]
-fn a_consumer_follows_its_name_back_to_a_restored_topic() {
-    let outcome = run_reduced(99_928_553_451, TraceOutput::Silent, &"after=19081".parse().expect("a part"), None);
-    assert_eq!(outcome.violation, None, "{}", outcome.described);
-    assert!(outcome.seen["consumer continues in a new topic of the same name"] >= 2);
-}
-
 #[test]
 fn a_cluster_spares_a_store_that_it_does_not_own() {
     /// Not every run starts a node at the right time.

@@ -42,7 +42,9 @@ fn each_option_of_the_table_gets_its_hint_and_names_options_that_exist() {
                 line = format!("{line} {}", inner.get_name());
                 command = inner;
             }
-            for own in row.own.split(['`', ' ']).filter_map(|word| word.strip_prefix("--")) {
+            // The test of the manual parses whole commands.
+            let parts = row.own.split('`').filter(|part| !part.starts_with("chronik "));
+            for own in parts.flat_map(|part| part.split(' ')).filter_map(|word| word.strip_prefix("--")) {
                 assert!(command.get_arguments().any(|arg| arg.get_long() == Some(own)), "{line} --{own}");
             }
             for other in row.other {
@@ -66,6 +68,13 @@ fn commands_are_recognised_as_people_type_them() {
         ("group --reset-offsets --group g --export", "chronik group export-offsets"),
         ("configs --entity-type=brokers --alter", "chronik broker configure"),
         ("config --alter --topic t", "chronik topic configure"),
+        ("kafka-topics.sh --alter --topic t --config retention.ms=1", "chronik topic configure"),
+        ("kafka-topics.sh --alter --topic t --partitions 3 --command-config c", "chronik topic add-partitions"),
+        ("group reset-offsets g --to-current", "a group keeps its offsets"),
+        ("group describe --all-groups", "chronik group list --lags"),
+        ("group describe g --members", "no option"),
+        ("topic add-partitions t -n 3", "`--total NUMBER`"),
+        ("user create alice -p word", "`--new-password-file FILE`"),
         ("topic list --brokers=a:1", "`--bootstrap HOST:PORT`"),
         ("-X brokers=a:1 topic list", "behind the command"),
     ] {

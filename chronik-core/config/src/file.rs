@@ -67,7 +67,9 @@ pub(super) fn read(name: String, text: &str) -> File {
             ..unreadable(format!("{name}:{line}"), "is no setting, and Kafka ignores it".into())
         });
         let problems = [problem].into_iter().chain(stray).collect();
-        return File::refused(name, &toml, problems);
+        let mut file = File::refused(name, &toml, problems);
+        file.lines.is_properties = true;
+        return file;
     }
     let (mut problems, starts) = (Vec::new(), Starts::of(text));
     let mut wrong = BTreeSet::new();
@@ -220,6 +222,8 @@ impl Starts {
 pub(super) struct Lines {
     file: String,
     of_key: BTreeMap<String, usize>,
+    /// Whether it is a properties file, which has names with dots instead of tables.
+    pub is_properties: bool,
 }
 
 impl Lines {
@@ -230,7 +234,7 @@ impl Lines {
 
     /// Collects the lines of all keys of a parsed file.
     fn of(name: &str, text: &str, table: &DeTable<'_>) -> Self {
-        let mut lines = Self { file: name.to_owned(), of_key: BTreeMap::new() };
+        let mut lines = Self { file: name.to_owned(), ..Self::default() };
         lines.note("", table, &Starts::of(text));
         lines
     }

@@ -50,8 +50,10 @@ enum Equivalent {
 
 use Equivalent::{Addresses, InUnit, Key, Nothing};
 
-const PEM_FILES: Equivalent =
-    Nothing("certificates and keys are PEM files here; `openssl pkcs12 -nodes -in STORE` writes them");
+const PEM_FILES: Equivalent = Nothing(
+    "certificates and keys are PEM files here; `keytool -importkeystore` converts a JKS store to PKCS12, which \
+     `openssl pkcs12 -nodes -in STORE` writes as PEM",
+);
 const PLAIN_KEY: Equivalent =
     Nothing("the files in kafka.tls have no passwords; let only the broker's user read the key");
 const BUILT_IN_TIERS: Equivalent = Nothing("tiered storage is built in; remote.url names its store");
@@ -133,6 +135,8 @@ fn exact(name: &str) -> Option<Equivalent> {
         "group.coordinator.rebalance.protocols" => {
             Nothing("`kafka-features.sh upgrade --feature group.version=1` enables the new protocol of consumer groups")
         }
+        "quota.producer.default" => Nothing("`chronik quota set client-id --produce BYTES` limits each client id"),
+        "quota.consumer.default" => Nothing("`chronik quota set client-id --fetch BYTES` limits each client id"),
         "metric.reporters" | "auto.include.jmx.reporter" => METRICS,
         "inter.broker.protocol.version" | "log.message.format.version" => {
             Nothing("nodes say to each other what they speak")

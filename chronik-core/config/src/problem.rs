@@ -99,25 +99,31 @@ impl<'a> Report<'a> {
     pub fn unknown(&mut self, key: &str, value: &Value, siblings: &[&str]) {
         // Kafka's keys with dots are parsed as nested tables: `log.dirs` is the key `dirs` in the table `log`.
         let mut leaves = Vec::new();
-        collect_leaves(key, value, &mut leaves);
+        collect_leaves(key, value, self.lines.is_properties, &mut leaves);
         if let Some(sentence) = later::sentence(key)
             && !leaves.iter().any(|(key, _)| key == "authorizer.class.name")
         {
             return self.wrong(key, value, sentence.to_owned());
         }
+        let unknown = key;
         for (key, leaf) in leaves {
             let of_kafka = kafka_names::find(&key);
+            // Its parts are no tables, so `siblings` are not similar to its last part.
+            let is_property = self.lines.is_properties && key != unknown;
             let what = match key.rsplit_once('.') {
                 _ if of_kafka.as_ref().is_some_and(kafka_names::KafkaName::is_own) => {
                     "is no key of the configuration file".to_owned()
                 }
                 _ if of_kafka.is_some() => "is a key of Kafka's, and none of chronik's".to_owned(),
+                _ if is_property => "is no key of chronik's, and no known key of Kafka's".to_owned(),
                 Some((table, _)) => format!("is no key that [{table}] has"),
                 None => "is no section".to_owned(),
             };
             let text = text_of(leaf).or_else(|| leaf.to_bool().map(|truth| truth.to_string())).unwrap_or_default();
             let suggestion = of_kafka.map(|known| known.advice(&text, self.neighbours())).or_else(|| {
-                nearest(&key, siblings).filter(|near| *near != key).map(|near| format!("Did you mean {near}?"))
+                nearest(&key, siblings)
+                    .filter(|near| *near != key && !is_property)
+                    .map(|near| format!("Did you mean {near}?"))
             });
             let origin = self.origin(&key, leaf);
             self.problems.push(Problem { key, origin, what, suggestion });
@@ -140,19 +146,25 @@ impl<'a> Report<'a> {
     }
 }
 
-/// Collects the values in an unknown table: one by one if they are Kafka keys, otherwise the table as one problem.
-fn collect_leaves<'v>(key: &str, value: &'v Value, leaves: &mut Vec<(String, &'v Value)>) {
+/// Collects the values in an unknown table: one by one if they are Kafka keys or properties, otherwise the table as one problem.
+fn collect_leaves<'v>(key: &str, value: &'v Value, is_properties: bool, leaves: &mut Vec<(String, &'v Value)>) {
     if let Value::Dict(_, table) = value {
         let mut below = Vec::new();
         for (name, value) in table {
-            collect_leaves(&format!("{key}.{name}"), value, &mut below);
+            collect_leaves(&format!("{key}.{name}"), value, is_properties, &mut below);
         }
-        if below.iter().any(|(key, _)| kafka_names::find(key).is_some()) {
+        let are_properties = is_properties && below.iter().all(|(key, value)| looks_like_property(key, value));
+        if are_properties || below.iter().any(|(key, _)| kafka_names::find(key).is_some()) {
             leaves.append(&mut below);
             return;
         }
     }
     leaves.push((key.to_owned(), value));
+}
+
+/// A secret in a line of its own is read as a name, too. It has capital letters or no value.
+fn looks_like_property(name: &str, value: &Value) -> bool {
+    !name.contains(|c: char| c.is_ascii_uppercase()) && value.as_str().is_some_and(|text| !text.is_empty())
 }
 
 /// The type of a value, for messages such as "not …".

@@ -7,7 +7,9 @@ use super::values::{self, INLINE_PEM, Written};
 use super::{BUILT_IN, Equivalent, KafkaName, applies_acls, logins};
 use chronik_core::metadata::cordons;
 
-const FROM_STORE: &str = "`openssl pkcs12 -nodes -in STORE` writes the content of a store as PEM.";
+const FROM_STORE: &str = "`keytool -importkeystore -srckeystore STORE -destkeystore store.p12 -deststoretype PKCS12` \
+                          converts a JKS store to PKCS12. In that format, `openssl pkcs12 -nodes -in store.p12` writes \
+                          the content of a store as PEM.";
 
 impl KafkaName {
     /// The advice for a user who has set this key to `value`, beside these other settings.
@@ -31,6 +33,9 @@ impl KafkaName {
                 logins::Login { advice, names_key: false } => return advice,
                 logins::Login { advice, .. } => advice,
             },
+            Equivalent::Key(key) | Equivalent::InUnit(key, _) if matches!(scope, Scope::Unneeded(_)) => {
+                format!("Kafka's {name} is {key} here.")
+            }
             Equivalent::Key(key) if name == CLIENT_AUTH => return self.of_client_auth(key, value, &scope),
             Equivalent::Key(key) if self.key_of_listener().is_some() => return self.of_limit(key, value, &scope),
             Equivalent::Key(key) => self.of_key(key, "", value, neighbours),
@@ -57,6 +62,9 @@ impl KafkaName {
         let is_pem = |kind: &str| neighbours.value(&self.prefix, kind).is_some_and(|it| it.eq_ignore_ascii_case("PEM"));
         match name {
             "log.dirs" => format!("Kafka's {name} is node.data_dir here; name several directories in {key}."),
+            "log.message.timestamp.difference.max.ms" => {
+                format!("{is}{} Give topics.message_timestamp_after_max_ms the same value.", written())
+            }
             "ssl.keystore.location" if is_pem("ssl.keystore.type") => {
                 format!(
                     "{is}{} kafka.tls.key names the file with the private key, which must have no password.",
@@ -148,6 +156,7 @@ impl KafkaName {
             Scope::Ignored(why) => {
                 format!(" But Kafka ignores this line: {why}. Copy it only if it should take effect.")
             }
+            Scope::Unneeded(which) => format!(" Leave it out, since it applies to no listener {which}."),
             Scope::Controllers(listener) if self.prefix.listener.is_none() => format!(
                 " But Kafka applies this line only to {listener}, a listener of controllers, so do not copy it. Nodes \
                  authenticate with the certificates in [cluster.tls]."

@@ -51,14 +51,24 @@ fn of_module(subject: &str, module: Option<&Module>) -> Login {
 
 fn kerberos(subject: &str, module: &Module) -> String {
     let option = |name: &str| module.options.get(name).map(String::as_str);
-    let keytab = option("keyTab").map_or(Written::Nothing, |path| values::written(KEYTAB, &path_of_url(path)));
-    let mut advice = format!("The keytab of {subject} is {KEYTAB} here{}", keytab.ending());
+    let keytab = ending(KEYTAB, &path_of_url(option("keyTab").unwrap_or_default()));
+    let mut advice = format!("The keytab of {subject} is {KEYTAB} here{keytab}");
     // Kafka accepts the tickets for its principal, whatever `serviceName` says.
     let of_principal = option("principal").and_then(|principal| principal.split_once('/')).map(|(service, _)| service);
     if let Some(service) = of_principal.or(option("serviceName")).filter(|service| *service != "kafka") {
-        advice.push_str(&format!(" Its service is {SERVICE}{}", values::written(SERVICE, service).ending()));
+        advice.push_str(&format!(" Its service is {SERVICE}{}", ending(SERVICE, service)));
     }
     advice
+}
+
+/// The end of a sentence that has named the key for this option. Java replaces `${NAME}` by a system property.
+fn ending(key: &str, option: &str) -> String {
+    match values::written(key, option) {
+        Written::Toml(_) | Written::Refused(_) if option.contains("${") => {
+            ": write it with the value of Java's system property in place of each ${…}.".into()
+        }
+        written => written.ending(),
+    }
 }
 
 /// A sentence with the users that PLAIN lists; empty if there are none.

@@ -4,6 +4,7 @@
 //! chronik has an effect. The rules are those of Kafka's `ChannelBuilders` and `JaasContext`.
 
 use super::prefix::{LISTENER, Prefix};
+use super::values::is_reference;
 use crate::sasl::items;
 use crate::setting::text_of;
 use figment::value::{Dict, Value};
@@ -13,6 +14,7 @@ pub(super) const CLIENT_AUTH: &str = "ssl.client.auth";
 pub(super) const JAAS: &str = "sasl.jaas.config";
 const REAUTHENTICATION: &str = "connections.max.reauth.ms";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const DEFAULT_MECHANISM: &str = "GSSAPI";
 
 /// A setting, and one that Kafka prefers to it.
 const OVERRIDDEN: [(&str, &str); 6] = [
@@ -79,6 +81,22 @@ pub(super) enum Scope {
     Controllers(String),
     /// Nowhere, for this reason.
     Ignored(String),
+    /// Only to listeners for which chronik refuses its key. The text describes the others, and follows "no listener".
+    Unneeded(&'static str),
+}
+
+impl Scope {
+    /// Keeps the listeners that need the setting. `which` describes them.
+    fn only(self, all: &[Endpoint], which: &'static str, needs_it: impl Fn(&str) -> bool) -> Self {
+        match (self, all) {
+            (Self::Node, [only]) if !needs_it(&only.name) => Self::Unneeded(which),
+            (Self::Listeners(mut names), _) => {
+                names.retain(|name| needs_it(name));
+                if names.is_empty() { Self::Unneeded(which) } else { Self::Listeners(names) }
+            }
+            (scope, _) => scope,
+        }
+    }
 }
 
 /// Whether it is a setting of TLS or SASL.
@@ -165,10 +183,30 @@ impl Neighbours {
             return Scope::Ignored(why);
         }
         let listeners = self.endpoints(self.get("listeners").unwrap_or_default());
-        match &prefix.listener {
+        let scope = match &prefix.listener {
             Some(listener) => self.scope_with_prefix(listener, prefix.mechanism.as_deref(), setting, &listeners),
             None => self.scope_without_prefix(setting, &listeners),
+        };
+        if setting.starts_with("ssl.truststore.") {
+            scope.only(&listeners, "that asks clients for certificates", |name| self.asks_for_certificates(name))
+        } else if setting.starts_with("sasl.oauthbearer.") {
+            scope.only(&listeners, "with OAUTHBEARER", |name| self.may_have_mechanism(name, "OAUTHBEARER"))
+        } else if setting.starts_with("sasl.kerberos.") {
+            scope.only(&listeners, "with GSSAPI", |name| self.may_have_mechanism(name, "GSSAPI"))
+        } else {
+            scope
         }
+    }
+
+    fn asks_for_certificates(&self, listener: &str) -> bool {
+        let has_sasl = self.protocol(listener).is_some_and(|protocol| protocol.has_sasl);
+        let client_auth = self.own(listener, CLIENT_AUTH).or_else(|| self.get(CLIENT_AUTH).filter(|_| !has_sasl));
+        client_auth.is_some_and(|value| !value.eq_ignore_ascii_case("none"))
+    }
+
+    fn may_have_mechanism(&self, listener: &str, mechanism: &str) -> bool {
+        let enabled = self.own(listener, MECHANISMS).or_else(|| self.get(MECHANISMS)).unwrap_or(DEFAULT_MECHANISM);
+        is_reference(enabled) || items(enabled).any(|it| it.eq_ignore_ascii_case(mechanism))
     }
 
     fn scope_with_prefix(&self, listener: &str, mechanism: Option<&str>, setting: &str, all: &[Endpoint]) -> Scope {

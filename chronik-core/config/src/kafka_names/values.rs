@@ -100,7 +100,7 @@ pub(super) fn path_of_url(text: &str) -> String {
 }
 
 /// Whether a provider of Kafka's `config.providers` replaces a part of the value.
-fn is_reference(value: &str) -> bool {
+pub(super) fn is_reference(value: &str) -> bool {
     value.split("${").skip(1).filter_map(|rest| rest.split_once('}')).any(|(inside, _)| inside.contains(':'))
 }
 

@@ -291,3 +291,62 @@ fn a_jaas_file_is_recognized() {
     assert!(of_client.len() == 1 && of_client[0].to_string().contains("no section KafkaServer"), "{of_client:#?}");
     assert!(problems("node { id = 1 }")[0].what.starts_with("is not TOML"));
 }
+
+#[test]
+fn a_key_is_advised_only_for_listeners_that_accept_it() {
+    let several = "listeners=A://:1,B://:2,C://:3\nlistener.security.protocol.map=A:SASL_SSL,B:SSL,C:SASL_SSL\n\
+                   listener.name.c.sasl.enabled.mechanisms=OAUTHBEARER";
+    let asking = format!("{several}\nssl.client.auth=required");
+    let store = "ssl.truststore.location=/t.jks";
+    let no_ca =
+        "is kafka.tls.ca here. Leave it out, since it applies to no listener that asks clients for certificates.";
+    let issuer = "sasl.oauthbearer.expected.issuer=me";
+    let no_tokens = "here. Leave it out, since it applies to no listener with OAUTHBEARER.";
+    let sasl = "listeners=SASL_SSL://:1";
+    for (others, line, end) in [
+        (several, store, no_ca),
+        (&asking, store, "[[kafka.listeners]] of b."),
+        (&asking, "listener.name.a.ssl.truststore.certificates=x", no_ca),
+        (&format!("{asking}\nlistener.name.b.ssl.client.auth=none"), store, no_ca),
+        (&format!("{asking}\nlistener.name.a.ssl.client.auth=requested"), store, "]] of a and of b."),
+        (&format!("{sasl}\nssl.client.auth=required"), store, no_ca),
+        ("listeners=SSL://:1\nssl.client.auth=required", store, "as PEM."),
+        (several, issuer, "[[kafka.listeners]] of c."),
+        (several, "sasl.kerberos.service.name=a", "[[kafka.listeners]] of a."),
+        (sasl, issuer, no_tokens),
+        (sasl, "sasl.oauthbearer.clock.skew.seconds=5", no_tokens),
+        (&format!("{sasl}\nsasl.enabled.mechanisms=${{env:ALL}}"), issuer, "write \"me\"."),
+    ] {
+        let said = advice(&format!("{others}\n{line}"));
+        assert!(said.ends_with(end), "{others} {line}: {said}");
+    }
+}
+
+#[test]
+fn the_advice_names_each_step() {
+    let in_home = KERBEROS.replace("/etc/keys", "${kafka.home}");
+    for (line, wanted) in [
+        ("ssl.keystore.location=/k.jks", "`keytool -importkeystore -srckeystore STORE"),
+        ("ssl.truststore.location=/t.jks", "`keytool -importkeystore -srckeystore STORE"),
+        ("ssl.keystore.type=JKS", "`keytool -importkeystore`"),
+        ("quota.producer.default=1000", "`chronik quota set client-id --produce BYTES`"),
+        ("quota.consumer.default=1000", "`chronik quota set client-id --fetch BYTES`"),
+        ("log.message.timestamp.difference.max.ms=5", "write 5. Give topics.message_timestamp_after_max_ms the same"),
+        (&format!("sasl.jaas.config={in_home}"), "keytab here: write it with the value of Java's system property"),
+    ] {
+        let said = advice(&format!("zookeeper.connect=z:2181\n{line}"));
+        assert!(said.contains(wanted), "{line}: {said}");
+    }
+}
+
+#[test]
+fn an_unknown_property_has_its_whole_name_unless_that_may_be_a_secret() {
+    let file = "log.dirs=/a\npassword.encoder.secret=xyzzy\nnum.partition=3\nfirst.xyzzy\nsecond.xyzzyA==\n";
+    let said: Vec<String> = problems(file).iter().map(ToString::to_string).collect();
+    for (name, line) in [("password.encoder.secret", 2), ("num.partition", 3)] {
+        let wanted = format!("{name} is no key of chronik's, and no known key of Kafka's (from file:{line})");
+        assert!(said.contains(&wanted), "{said:#?}");
+    }
+    assert!(!said.concat().contains("xyzzy"), "{said:#?}");
+    assert_eq!(problems("[nodes]\nid = \"1\"")[0].what, "is no section");
+}

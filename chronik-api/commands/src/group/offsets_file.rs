@@ -72,6 +72,8 @@ struct Columns {
     partition: usize,
     offset: usize,
     count: usize,
+    /// Whether the heading says that the offsets are those of commits.
+    has_commits: bool,
 }
 
 /// Reads the offsets for this group from a file, or from standard input if the path is `-`.
@@ -258,6 +260,8 @@ fn from_lines(text: &str) -> Result<Content, String> {
         if [topic, partition, offset] == ["-"; 3] {
             continue;
         }
+        // rpk prints -1 for a partition without a commit. Elsewhere, -1 may mean the end of the log.
+        let offset = if offset == "-1" && of_line.is_some_and(|it| it.has_commits) { "-" } else { offset };
         match Entry::new(place, group.or_else(|| group_of_title.map(str::to_owned)), topic, partition, offset) {
             Ok(entry) => content.entries.push(entry),
             Err(_) if is_title => continue,
@@ -304,8 +308,8 @@ fn unquoted(field: &str) -> String {
 impl Columns {
     fn without_header(count: usize) -> Option<Self> {
         match count {
-            3 => Some(Self { group: None, topic: 0, partition: 1, offset: 2, count }),
-            4 => Some(Self { group: Some(0), topic: 1, partition: 2, offset: 3, count }),
+            3 => Some(Self { group: None, topic: 0, partition: 1, offset: 2, count, has_commits: false }),
+            4 => Some(Self { group: Some(0), topic: 1, partition: 2, offset: 3, count, has_commits: false }),
             _ => None,
         }
     }
@@ -325,7 +329,15 @@ impl Columns {
         if fields[..topic.max(partition).max(offset)].iter().skip_while(|it| it.is_empty()).any(String::is_empty) {
             return Some(Err("has a column without a name. Name it, or remove it"));
         }
-        Some(Ok(Self { group: column(&["group", "groupid"]), topic, partition, offset, count: fields.len() }))
+        let has_commits = column(&["committed", "committedoffset", "currentoffset"]).is_some();
+        Some(Ok(Self {
+            group: column(&["group", "groupid"]),
+            topic,
+            partition,
+            offset,
+            count: fields.len(),
+            has_commits,
+        }))
     }
 
     /// Finds the cells by counting the fields.

@@ -170,3 +170,14 @@ fn a_word_that_may_belong_to_another_column_is_no_offset() {
     let single_spaces = parse(b"TOPIC PARTITION OFFSET END LAG\norder 0 1234567 7654321 5", "g");
     assert_eq!(single_spaces, Ok(ByPartition::from([(("order".into(), 0), 1_234_567)])));
 }
+
+#[test]
+fn minus_one_means_no_offset_only_in_a_column_of_commits() {
+    let table = "TOPIC   PARTITION  PRIOR-OFFSET  CURRENT-OFFSET\n\
+                 orders  0          13            -1\n\
+                 orders  1          13            2\n";
+    assert_eq!(parse(table.as_bytes(), "g"), Ok(ByPartition::from([(("orders".to_owned(), 1), 2)])));
+    for text in [table.replace("-1", "-2"), table.replace("CURRENT-OFFSET", "NEW-OFFSET")] {
+        assert!(parse(text.as_bytes(), "g").is_err_and(|why| why.starts_with("line 2 has the offset")), "{text}");
+    }
+}

@@ -203,6 +203,7 @@ fn is_gssapi(name: &str) -> bool {
 }
 
 fn read<T>(file: &Path, parse: fn(&[u8], &str) -> Result<T, BadSecurity>) -> Result<T, BadSecurity> {
+    text::check_not_pem(&file.to_string_lossy()).map_err(|why| BadSecurity(format!("a setting for TLS {why}")))?;
     let (content, name) = (File::open(file).and_then(text::read_file), file.display().to_string());
     parse(&content.map_err(|why| BadSecurity(format!("{name} cannot be read: {why}")))?, &name)
 }

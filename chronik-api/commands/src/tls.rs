@@ -146,6 +146,42 @@ mod tests {
     use chronik_kit::authority::{Authority, Files};
 
     #[test]
+    fn no_error_quotes_a_private_key() {
+        let home = tempfile::tempdir().expect("a directory");
+        let Files { cert, key } = Authority::new().issue(home.path(), "alice", &["localhost"]);
+        let pem = "-----BEGIN PRIVATE KEY-----\nxyzzy\n-----END PRIVATE KEY-----\n";
+        for (broken, cause) in [
+            (pem.replace('\n', " "), "line breaks"),
+            (pem.replace('\n', ""), "line breaks"),
+            (pem.replace('\n', "\\n"), "line breaks"),
+            (pem.replacen('\n', " ", 1), "line breaks"),
+            ("-----BEGIN PRIVATE KEY xyzzy-----".into(), "has no line -----END …-----"),
+            ("-----BEGIN PRIVATE KEY-----\nxyzzy".into(), "has no line -----END PRIVATE KEY-----"),
+        ] {
+            std::fs::write(&key, &broken).expect("written");
+            for why in [
+                private_key(broken.as_bytes(), "key").expect_err("broken").0,
+                certificates(broken.as_bytes(), "cert").expect_err("broken").0,
+                KeyPair::read(&cert, &key, &default_provider()).expect_err("broken").to_string(),
+                Authorities::read(&key).expect_err("broken").to_string(),
+            ] {
+                assert!(why.contains(cause) && !why.contains("xyzzy"), "{why}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_file_in_der_is_refused_with_the_command_that_converts_it() {
+        let home = tempfile::tempdir().expect("a directory");
+        let Files { cert, key } = Authority::new().issue(home.path(), "alice", &["localhost"]);
+        let pair = || KeyPair::read(&cert, &key, &default_provider()).expect_err("not PEM").to_string();
+        std::fs::write(&key, PrivateKeyDer::from_pem_file(&key).expect("PEM").secret_der()).expect("written");
+        assert!(pair().contains(&format!("openssl pkey -inform der -in {}", key.display())), "{}", pair());
+        std::fs::write(&cert, CertificateDer::from_pem_file(&cert).expect("PEM")).expect("written");
+        assert!(pair().contains(&format!("openssl x509 -inform der -in {}", cert.display())), "{}", pair());
+    }
+
+    #[test]
     fn files_may_begin_with_a_byte_order_mark() {
         let home = tempfile::tempdir().expect("a directory");
         let Files { cert, key } = Authority::new().issue(home.path(), "alice", &["localhost"]);

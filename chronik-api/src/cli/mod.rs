@@ -41,7 +41,7 @@ use crate::config::Sources;
 use crate::config::kafka_variables::Container;
 use chronik_commands::output::Failure;
 use chronik_commands::{acl, broker, consume, group, produce, quota, topic, transaction, user, with_commit};
-use chronik_core::text::check_path;
+use chronik_core::text::{check_not_pem, check_path};
 use chronik_proto_kafka::Uuid;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -239,6 +239,12 @@ impl Cli {
         let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
         move_profile_behind_command(&grammar, &mut words);
         let matches = grammar.try_get_matches_from_mut(&words);
+        // PEM begins with dashes, so the parser would quote it as an unknown option.
+        if matches.as_ref().is_err_and(|wrong| wrong.kind() == ErrorKind::UnknownArgument)
+            && let Err(why) = words.iter().try_for_each(|word| check_not_pem(&word.to_string_lossy()))
+        {
+            return Err(grammar.error(ErrorKind::InvalidValue, format!("an argument {why}")));
+        }
         let mut matches = matches.map_err(|wrong| familiar::with_hints(wrong, &grammar, &words))?;
         if let Ok(Some(file)) = innermost(&matches).try_get_one::<PathBuf>("options_file") {
             words.extend(options_file::read(file).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?);

@@ -12,6 +12,15 @@ fn the_command_definition_is_valid() {
 }
 
 #[test]
+fn a_private_key_as_an_argument_is_not_shown() {
+    let pem = "-----BEGIN PRIVATE KEY-----\nxyzzy\n-----END PRIVATE KEY-----";
+    for option in [["--key", pem], ["--tls", &format!("--key={pem}")]] {
+        let why = Cli::read(["chronik", "topic", "list"].into_iter().chain(option)).expect_err("no path").to_string();
+        assert!(why.contains("a path is needed") && !why.contains("xyzzy"), "{why}");
+    }
+}
+
+#[test]
 fn the_default_command_is_serve() {
     for line in ["chronik --set node.id=2 --set a=b", "chronik serve --set node.id=2 --set a=b"] {
         let cli = parse(line).expect(line);

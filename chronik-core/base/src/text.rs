@@ -29,9 +29,20 @@ pub fn scheme_of(text: &str) -> Option<&str> {
     (scheme.starts_with(|it: char| it.is_ascii_alphabetic()) && scheme.chars().all(is_allowed)).then_some(scheme)
 }
 
-/// Refuses a URL. As a path, it would name a local folder `SCHEME:`. The error omits the rest, which may have a password.
+/// Refuses the content of a PEM file in place of its path, also in Base64. The error omits it, since it may be a private key.
+#[doc(hidden)]
+pub fn check_not_pem(text: &str) -> Result<(), String> {
+    if ["-----BEGIN", "-----END", "LS0tLS1CRUdJTi"].iter().any(|mark| text.contains(mark)) {
+        return Err("is the content of a PEM file, but a path is needed. Save it as a file, and name that file".into());
+    }
+    Ok(())
+}
+
+/// Refuses PEM and a URL. As a path, a URL would name a local folder `SCHEME:`. The error omits the rest, which may have a
+/// password.
 #[doc(hidden)]
 pub fn check_path(text: &str) -> Result<(), String> {
+    check_not_pem(text)?;
     let Some(scheme) = scheme_of(text) else { return Ok(()) };
     Err(format!("begins with {scheme}://, but must be a local path. For a folder `{scheme}:`, write ./{scheme}:/…"))
 }

@@ -18,6 +18,7 @@ impl Leaf for Disks {
         "a list of paths".into()
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
+        chronik_core::text::check_not_pem(text).map_err(Some)?;
         Ok(Self(items(text).map(|path| Path::new(path).components().collect()).collect()))
     }
     fn json(&self) -> serde_json::Value {

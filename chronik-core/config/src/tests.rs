@@ -56,6 +56,25 @@ fn origin(loaded: &Loaded, key: &str) -> String {
 }
 
 #[test]
+fn a_private_key_in_place_of_a_path_is_refused_and_not_shown() {
+    let pem = "-----BEGIN PRIVATE KEY-----\nxyzzy\n-----END PRIVATE KEY-----";
+    let paths = ["kafka.tls.key", "cluster.tls.key", "node.data_dir", "storage.disks", "kafka.sasl.oauthbearer.jwks"];
+    for key in paths {
+        for value in [pem, &pem.replace('\n', " "), "LS0tLS1CRUdJTiBQxyzzy"] {
+            let bearer = "kafka.sasl.mechanisms=OAUTHBEARER";
+            let in_file = refused(&format!("{key} = '''{value}'''"), &[bearer]);
+            for problems in [in_file, refused("", &[bearer, &format!("{key}={value}")])] {
+                assert!(
+                    problems.iter().any(|it| it.key == key && it.what.contains("a path is needed")),
+                    "{problems:?}"
+                );
+                assert!(!format!("{problems:?}").contains("xyzzy"), "{problems:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn an_empty_configuration_has_the_defaults() {
     let loaded = read(None, &[], &[]).expect("defaults are right");
     assert_eq!(loaded.config, Config::default());

@@ -516,6 +516,13 @@ fn check_sasl(at: &str, listener: &Listener, found: &mut Vec<Conflict>) {
     for (key, _, suggestion) in missing.into_iter().filter(|(_, is_missing, _)| *is_missing) {
         found.push(Conflict::missing(&format!("{at}.oauthbearer.{key}"), suggestion));
     }
+    if bearer.jwks.as_deref().is_some_and(|jwks| chronik_core::text::check_not_pem(jwks).is_err()) {
+        found.push(Conflict::new(
+            &[&format!("{at}.oauthbearer.jwks")],
+            "is the content of a PEM file, but a URL or a path is needed",
+            "Name the provider's JSON Web Key Set.",
+        ));
+    }
     let proxy = format!("{at}.oauthbearer.jwks_proxy");
     found.extend(super::remote::proxy_conflict(&proxy, bearer.jwks_proxy.as_deref()));
     if bearer.jwks_proxy.is_some() && bearer.jwks.as_ref().is_some_and(|jwks| !jwks.starts_with("https://")) {

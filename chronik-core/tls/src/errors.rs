@@ -13,15 +13,28 @@ pub const UNKNOWN_AUTHORITY: &str = "its certificate is not signed by a known au
 /// The maximum number of a certificate's host names in a text.
 const HOSTS_SHOWN: usize = 8;
 
-/// Why a text is not valid PEM. The library prints lines as lists of numbers.
+/// The labels that a text may name. Any other label is content of the file.
+const LABELS: [&str; 5] = ["CERTIFICATE", "PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY", "ENCRYPTED PRIVATE KEY"];
+
+/// Why a text is not valid PEM. It quotes no content: without line breaks, a label or a line contains the whole key.
 pub fn explain_pem(why: &pem::Error) -> String {
+    // Text follows the dashes that close the label.
+    let continues = |line: &[u8]| {
+        let line = String::from_utf8_lossy(line);
+        line.trim_matches(['-', ' ', '\t']).contains("-----")
+    };
     match why {
-        pem::Error::MissingSectionEnd { end_marker } => {
-            let label = String::from_utf8_lossy(end_marker);
-            let label = label.trim_start_matches("-----END ").trim_end_matches('-');
-            format!("a PEM block has no line -----END {}-----", label.escape_debug())
+        pem::Error::MissingSectionEnd { end_marker: line } | pem::Error::IllegalSectionStart { line }
+            if continues(line) =>
+        {
+            "the line breaks of a PEM block are missing: put -----BEGIN …----- and -----END …----- on lines \
+             of their own"
+                .into()
         }
-        // The line is not shown: without line ends, it contains the whole key.
+        pem::Error::MissingSectionEnd { end_marker } => {
+            let label = LABELS.into_iter().find(|label| label.as_bytes() == end_marker.as_slice());
+            format!("a PEM block has no line -----END {}-----", label.unwrap_or("…"))
+        }
         pem::Error::IllegalSectionStart { .. } => "a line that begins with -----BEGIN does not end with -----".into(),
         pem::Error::Base64Decode(_) => "a PEM block is not valid Base64".into(),
         other => other.to_string(),

@@ -59,9 +59,14 @@ pub const NODE_URI: &str = "urn:chronik:node:";
 pub enum TlsError {
     #[error("{path} cannot be read: {why}")]
     Unreadable { path: PathBuf, why: String },
-    #[error("{path} holds no certificate")]
+    #[error(
+        "{path} holds no certificate in PEM format: convert DER with `openssl x509 -inform der -in {path} -out FILE`, and \
+         PKCS #7 with `openssl pkcs7 -print_certs -in {path} -out FILE`"
+    )]
     NoCertificate { path: PathBuf },
-    #[error("{path} holds no private key")]
+    #[error(
+        "{path} holds no private key in PEM format: convert DER with `openssl pkey -inform der -in {path} -out FILE`"
+    )]
     NoKey { path: PathBuf },
     #[error(
         "the private key in {path} is encrypted: remove its password with `openssl pkey -in {path} -out FILE`, and let only the \

@@ -57,12 +57,42 @@ fn parse(text: &str) -> Result<Properties, properties::NotProperties> {
     };
     let all = properties::parse(&text.split_inclusive(['\n', '\r']).map(line).collect::<String>())?.into_iter();
     let mut all: Properties = all.map(|one| (one.name, one.value.trim_end().to_owned())).collect();
+    for name in ["ssl.keystore.certificate.chain", "ssl.keystore.key", "ssl.truststore.certificates"] {
+        if let Some(pem) = all.get_mut(name) {
+            *pem = with_line_breaks(pem);
+        }
+    }
     for (alias, name) in ALIASES {
         if let Some(value) = all.remove(alias) {
             all.entry(name.into()).or_insert(value);
         }
     }
     Ok(all)
+}
+
+/// Puts each delimiter of PEM on a line of its own, except in comments. Continued lines of a property have no line breaks.
+fn with_line_breaks(pem: &str) -> String {
+    let mut lines = Vec::new();
+    for mut line in pem.lines() {
+        while !line.trim_start().starts_with('#')
+            && let Some((before, delimiter, after)) = split_at_delimiter(line)
+        {
+            lines.extend([before, delimiter]);
+            line = after;
+        }
+        lines.push(line);
+    }
+    lines.retain(|line| !line.trim().is_empty());
+    lines.join("\n")
+}
+
+/// The first `-----BEGIN …-----` or `-----END …-----`, with the text before and after it.
+fn split_at_delimiter(line: &str) -> Option<(&str, &str, &str)> {
+    const DASHES: &str = "-----";
+    let mut places = line.match_indices(DASHES).map(|(at, _)| line.split_at(at));
+    let (before, rest) = places.find(|(_, rest)| rest.starts_with("-----BEGIN ") || rest.starts_with("-----END "))?;
+    let (delimiter, after) = rest.split_at(rest[DASHES.len()..].find(DASHES)? + 2 * DASHES.len());
+    Some((before, delimiter, after))
 }
 
 /// Whether a protocol of Kafka has TLS, and whether it has a login.
@@ -139,6 +169,8 @@ fn identity(
 
 /// Reads the file in the property `PREFIX.location`.
 fn file(prefix: &str, path: impl AsRef<Path>) -> Result<Vec<u8>, BadSecurity> {
+    text::check_not_pem(&path.as_ref().to_string_lossy())
+        .map_err(|why| BadSecurity(format!("{prefix}.location {why}")))?;
     let content = File::open(&path).and_then(text::read_file);
     content.map_err(|why| BadSecurity(format!("{prefix}.location: {}: {why}", path.as_ref().display())))
 }
@@ -246,6 +278,41 @@ mod tests {
         read(&format!("ssl.ca.location={}", dir.path().display())).expect("a directory has authorities");
         assert!(read("ssl.ca.location=missing").expect_err("no file").contains("ssl.ca.location: missing"));
         assert!(read("enable.ssl.certificate.verification=false").expect_err("refused").contains("not supported"));
+    }
+
+    #[test]
+    fn pem_in_a_property_needs_no_line_breaks() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let files = chronik_kit::authority::Authority::new().issue(dir.path(), "alice", &["localhost"]);
+        let [cert, key] = [files.cert, files.key].map(|path| std::fs::read_to_string(path).expect("readable"));
+        let one = certificates(cert.as_bytes(), "cert").expect("valid");
+        let two = [one.clone(), one].concat();
+        for line_end in [" \\\n", " \\\r\n    ", "\\\n", " ", "\\n", "\\n \\\n  "] {
+            let inline = |pem: &str| pem.trim_end().replace('\n', line_end);
+            let chain = inline(&cert.repeat(2));
+            let text = format!(
+                "ssl.truststore.certificates={chain}\nssl.keystore.certificate.chain={chain}\nssl.keystore.key={}",
+                inline(&key)
+            );
+            let settings = tls(&parse(&text).expect("right")).expect(line_end);
+            assert_eq!(settings.authorities.as_ref(), Some(&two));
+            assert_eq!(settings.identity, Some((two.clone(), private_key(key.as_bytes(), "key").expect("valid"))));
+        }
+        let comment = format!("# {}", cert.replace('\n', " "));
+        assert_eq!(with_line_breaks(&comment), comment);
+    }
+
+    #[test]
+    fn a_private_key_in_place_of_a_path_is_not_shown() {
+        for name in ["ssl.keystore.location", "ssl.truststore.location", "ssl.ca.location"] {
+            let text = format!("{name}=-----BEGIN PRIVATE KEY----- xyzzy");
+            let why = tls(&parse(&text).expect("right")).expect_err("no path").0;
+            assert!(why.contains("a path is needed") && !why.contains("xyzzy"), "{why}");
+        }
+        let pem = Some(PathBuf::from("-----BEGIN PRIVATE KEY----- xyzzy"));
+        let of_variables = crate::security::SecurityArgs { cert: pem.clone(), key: pem, ..Default::default() };
+        let why = of_variables.without_login().expect_err("no path").0;
+        assert!(why.contains("a path is needed") && !why.contains("xyzzy"), "{why}");
     }
 
     #[test]

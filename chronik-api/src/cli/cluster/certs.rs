@@ -238,7 +238,13 @@ fn name(common: &str) -> DistinguishedName {
 
 fn read_key(path: &Path) -> Result<KeyPair, Failure> {
     let pem = fs::read_to_string(path).map_err(cannot("read", path))?;
-    KeyPair::from_pem(&pem).map_err(cannot("read", path))
+    KeyPair::from_pem(&pem).map_err(|why| match why {
+        // The library's text quotes the file.
+        rcgen::Error::PemError(_) => {
+            cannot("read", path)("it is not valid PEM: check its line breaks and its first and last line")
+        }
+        why => cannot("read", path)(why),
+    })
 }
 
 fn new_key(path: &Path) -> Result<KeyPair, Failure> {
@@ -359,6 +365,15 @@ mod tests {
         fs::write(&key, KeyPair::generate().expect("a key").serialize_pem()).expect("written");
         assert_eq!(done(&args(dir.path(), &[1], None)), [Kept, Renewed]);
         assert_eq!(done(&args(dir.path(), &[1], None)), [Kept, Kept]);
+    }
+
+    #[test]
+    fn a_broken_key_is_not_quoted() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let key = dir.path().join("ca.key");
+        fs::write(&key, "-----BEGIN PRIVATE KEY-----\nxyzzy\n\nAAAA\n-----END PRIVATE KEY-----\n").expect("written");
+        let refused = update(&args(dir.path(), &[1], None)).expect_err("the key is broken");
+        assert!(refused.text().contains("not valid PEM") && !refused.text().contains("xyzzy"), "{refused:?}");
     }
 
     /// OpenSSL looks for an authority by its name, and by the key identifier if there are several.

@@ -31,18 +31,24 @@ enum Cause {
     TextBefore,
     #[error("it is in UTF-16. Save it as UTF-8")]
     Utf16,
-    #[error("it is in the binary format DER. Convert it with `openssl x509 -inform der`")]
+    #[error("it is in the binary format DER. {}", convert("openssl x509 -inform der"))]
     Der,
-    #[error("it is in the format PKCS #7. Convert it with `openssl pkcs7 -print_certs`")]
+    #[error("it is in the format PKCS #7. {}", convert("openssl pkcs7 -print_certs"))]
     Pkcs7,
     #[error(
-        "its first line is not exactly -----BEGIN CERTIFICATE-----. Correct that line, or convert it with `openssl x509`"
+        "its first line is not exactly -----BEGIN CERTIFICATE-----. Correct that line, or convert it. {}",
+        convert("openssl x509")
     )]
     OtherBegin,
     #[error("the line -----BEGIN CERTIFICATE----- is missing before it. Add that line")]
     NoBegin,
     #[error("the line -----END CERTIFICATE----- is missing after it. Add that line")]
     NoEnd,
+}
+
+/// OpenSSL reads only one block of a file. On the whole file, it fails or drops the other certificates.
+fn convert(command: &str) -> String {
+    format!("Copy that block into a file of its own, run `{command} -in FILE`, and replace the block with the output")
 }
 
 /// Like [`in_text`]. A file that cannot be read has none: its reader reports that.
@@ -219,6 +225,13 @@ mod tests {
             format!("\u{feff}{ONE}\n{text}{KEY}{}{request}{}{ONE}", with_prefix(" ", KEY), with_prefix(" ", &request));
         for pem in [pem.replace('\n', "\r\n"), pem.replace('\n', "\r"), pem.replace("-\n", "- \n"), pem] {
             assert_eq!((count_read(pem.as_bytes()), in_text(pem.as_bytes(), "file")), (2, Vec::new()), "{pem}");
+        }
+    }
+
+    #[test]
+    fn a_block_is_converted_in_a_file_of_its_own() {
+        for cause in [Cause::Der, Cause::Pkcs7, Cause::OtherBegin] {
+            assert!(cause.to_string().contains("Copy that block into a file of its own, run `openssl "), "{cause}");
         }
     }
 

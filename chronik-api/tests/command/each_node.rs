@@ -27,7 +27,9 @@ const ROWS: &[(&str, bool, &str)] = &[
     ("cluster drain {node} --dry-run", true, "Node {node} has"),
     ("cluster drain {node} --check", false, "node {node}"),
     ("cluster unregister {node}", false, "node {node} votes"),
+    ("cluster remove-voter {node} --dry-run", true, "would take the vote of node {node} away"),
     ("cluster remove-voter {node}", true, "Voters: {others}\n"),
+    ("cluster add-voter {node} --dry-run", true, "would give node {node} a vote"),
     ("cluster add-voter {node}", true, "Voters: 1, 2, 3\n"),
 ];
 

@@ -74,7 +74,7 @@ pub enum ClusterCommand {
     /// Take a node's vote on the metadata away; the node stays in the cluster
     RemoveVoter(voters::VoterArgs),
     /// Remove a stopped node from the cluster
-    Unregister(voters::UnregisterArgs),
+    Unregister(voters::VoterArgs),
 }
 
 pub fn run(command: ClusterCommand) -> Result<(), Failure> {

@@ -23,14 +23,16 @@ pub struct VoterArgs {
     node: i32,
     #[command(flatten)]
     client: ClientArgs,
-}
-
-#[derive(Args, Debug)]
-pub struct UnregisterArgs {
-    #[command(flatten)]
-    voter: VoterArgs,
     #[command(flatten)]
     dry_run: DryRun,
+}
+
+impl VoterArgs {
+    /// Ends a dry run.
+    fn only_announce(&self, client: &mut Client, what: &str) -> Result<(), Failure> {
+        self.dry_run.announce(client, what)?;
+        self.dry_run.print(&self.client, json!({ "node": self.node }))
+    }
 }
 
 /// The voters and observers of the metadata quorum.
@@ -88,6 +90,9 @@ pub(super) fn add(args: &VoterArgs) -> Result<(), Failure> {
     let observer = quorum.observer(node).ok_or_else(absent)?;
     let known = quorum.nodes.iter().find(|known| known.node_id == node).and_then(|known| known.listeners.first());
     let at = known.ok_or_else(absent)?;
+    if args.dry_run.is_on {
+        return args.only_announce(&mut client, &format!("give node {node} a vote"));
+    }
     let request = AddRaftVoterRequest {
         timeout_ms: args.client.timeout_ms(),
         voter_id: node,
@@ -105,6 +110,9 @@ pub(super) fn remove(args: &VoterArgs) -> Result<(), Failure> {
     let (node, mut client) = (args.node, args.client.connect()?);
     let quorum = Quorum::fetch(&mut client)?;
     let voter = quorum.voter(node).ok_or_else(|| Failure::failed(format!("node {node} has no vote")))?;
+    if args.dry_run.is_on {
+        return args.only_announce(&mut client, &format!("take the vote of node {node} away"));
+    }
     let request =
         RemoveRaftVoterRequest { voter_id: node, voter_directory_id: voter.replica_directory_id, ..Default::default() };
     let answer = client.ask(To::Any, &request)?;
@@ -113,7 +121,7 @@ pub(super) fn remove(args: &VoterArgs) -> Result<(), Failure> {
 }
 
 /// Removes a node permanently.
-pub(super) fn unregister(UnregisterArgs { voter: args, dry_run }: &UnregisterArgs) -> Result<(), Failure> {
+pub(super) fn unregister(args: &VoterArgs) -> Result<(), Failure> {
     let (node, mut client) = (args.node, args.client.connect()?);
     if Quorum::fetch(&mut client)?.voter(node).is_some() {
         return Err(Failure::failed(format!(
@@ -121,14 +129,13 @@ pub(super) fn unregister(UnregisterArgs { voter: args, dry_run }: &UnregisterArg
         )));
     }
     inventory(&mut client, Order::Unregister { node });
-    if dry_run.is_on {
+    if args.dry_run.is_on {
         if !crate::broker::all(&mut client)?.iter().any(|broker| broker.broker_id == node) {
             return Err(Failure::failed(format!(
                 "node {node} is not registered. `chronik broker list` shows all nodes"
             )));
         }
-        dry_run.announce(&mut client, &format!("unregister node {node}"))?;
-        return dry_run.print(&args.client, json!({ "node": node }));
+        return args.only_announce(&mut client, &format!("unregister node {node}"));
     }
     let request = UnregisterBrokerRequest { broker_id: node };
     let answer = client.ask(To::Any, &request)?;

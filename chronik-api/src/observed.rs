@@ -1,6 +1,8 @@
 //! The data of the health, status and metrics endpoints from the start of the process, so that a node that waits for
 //! its cluster can report its state.
 
+pub(crate) mod lacking_keys;
+
 use crate::certificates::{Certificates, Expiring, Fault};
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::moves::Moves;
@@ -8,7 +10,6 @@ use crate::cluster::node_requests::NodeRequests;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::cluster::status;
 use crate::readiness::Readiness;
-use crate::server::LackingKeys;
 use crate::upgrade::Upgrade;
 use async_trait::async_trait;
 use chronik_client::status::{MirrorStatus, Status};
@@ -18,6 +19,7 @@ use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::own_requests::OwnRequests;
 use chronik_host::kafka::{group_lag, share_lag};
 use chronik_host::metrics::{MetricsSource, Snapshot};
+use lacking_keys::LackingKeys;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -16,12 +16,11 @@ mod data_directory;
 mod kerberos;
 mod monitoring;
 mod open;
+pub(crate) mod outgoing;
 mod serve;
 mod topics;
 pub mod trial;
 mod users;
-
-pub(crate) use kerberos::{LackingKeys, sasl_key};
 
 use crate::admin::access::TokenError;
 use crate::assemble;
@@ -199,7 +198,7 @@ async fn phases(
     if options.faults.is_some() {
         faults::guard::check(config)?;
     }
-    crate::tls::outgoing::warn_of_skipped(config);
+    outgoing::warn_of_skipped(config);
     let mut bound = bind::bind(config, options).await?;
     let Some(mut opened) = open::open(config, &bound, shutdown.as_mut()).await? else { return Ok(()) };
     let mut serving = serve::serve(config, &mut bound, &opened, shutdown.as_mut(), ready).await;

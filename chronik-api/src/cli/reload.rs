@@ -46,7 +46,7 @@ impl Reload {
         if let Some(certificates) = self.options.certificates.get() {
             certificates.read_again();
         }
-        crate::tls::outgoing::warn_of_skipped(&self.started);
+        crate::server::outgoing::warn_of_skipped(&self.started);
         self.options.manager.reloaded();
     }
 

@@ -5,16 +5,15 @@
 //! **Invariant:** only the node's own [`probes`] make it hand over its partitions. Anybody can send a ticket, so refused ones
 //! are only reported. So is a lack of descriptors or memory.
 
-mod lacking_keys;
 mod replay_cache;
 
-pub(crate) use lacking_keys::LackingKeys;
 pub use replay_cache::{ReplayCache, open_existing};
 
 use super::ServeError;
 use crate::certificates::{Probe, ProbeFailure, version_of};
 use crate::config::{Config, Gssapi, Listener, SaslMechanism};
 use crate::observed::Observed;
+use crate::observed::lacking_keys::{self, LackingKeys};
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::vitals::Episode;

@@ -7,6 +7,7 @@ mod disks;
 mod kerberos;
 
 use super::clients;
+use super::outgoing;
 use crate::admin::access::Access;
 use crate::assemble::engines::{self, Engines};
 use crate::assemble::{self, Purpose, StorageError};
@@ -17,7 +18,6 @@ use crate::cluster::directory::{self, DirectoryError};
 use crate::config::reach::{self, Advertised};
 use crate::config::{Config, Engine, ListenAddress, Listener, SaslMechanism, Transport};
 use crate::tls::credentials::ServerCredentials;
-use crate::tls::outgoing;
 use crate::{admin, jwks};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;

@@ -9,7 +9,6 @@ pub mod credentials;
 pub mod distinguished_name;
 pub mod handshakes;
 pub mod host_names;
-pub(crate) mod outgoing;
 pub mod refused;
 mod verifier;
 

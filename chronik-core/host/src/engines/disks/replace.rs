@@ -3,15 +3,15 @@
 use super::Directory;
 use super::state::{ROUNDS_PER_TIMEOUT, State};
 use crate::engines::Engines;
-use crate::metadata::log::METADATA_LOG;
 use crate::runtime::{Runtime, lock};
 use chronik_core::disks::identity::{Found, Verdict};
 use chronik_core::disks::{DiskState, Number};
+use chronik_core::ids::{LogId, TopicId};
 
 const STILL_HANGS: &str =
     "it does not answer. Unmount it with `umount --lazy`, mount an empty disk there, and repeat this";
 const SECOND_NAME: &str =
-    "If it is a second name for that directory, remove it from storage.disks. Otherwise mount an empty disk there";
+    "If it is that directory under another name, remove it from storage.disks. Otherwise mount an empty disk there";
 
 impl State {
     /// Whether what a directory has may replace the disk that is `expected` there.
@@ -68,7 +68,8 @@ impl Engines {
         check().await?;
         let listed = disks.run(row, |directory: &dyn Directory| directory.folders());
         let folders = runtime.timeout(timeout, listed).await.or(Err(STILL_HANGS))?.map_err(|why| why.to_string())?;
-        if folders.map_err(|why| format!("it cannot be read: {why}"))?.contains(&METADATA_LOG.to_string()) {
+        let metadata_log = LogId { topic: TopicId::METADATA, partition: 0 };
+        if folders.map_err(|why| format!("it cannot be read: {why}"))?.contains(&metadata_log.to_string()) {
             return Err(format!("it has the metadata log of a data directory. {SECOND_NAME}"));
         }
         prepare.await?;

@@ -2,8 +2,8 @@
 //!
 //! Those files are read whenever a client is created, which is too often for a warning.
 
+use super::kerberos::sasl_key;
 use crate::config::{Config, SaslMechanism};
-use crate::server::sasl_key;
 use chronik_link::tls::skipped;
 use std::collections::BTreeMap;
 

@@ -25,7 +25,7 @@ struct Refusal {
 
 /// The key that a keytab with these `keys` should have for a refused ticket. `None` if the client is at fault: its ticket is
 /// older than the keytab, or is for another host than the advertised one.
-pub(super) fn lacking(keytab: &Path, keys: &[Key], host: &str, claimed: &ClaimedKey) -> Option<LackingKey> {
+pub(crate) fn lacking(keytab: &Path, keys: &[Key], host: &str, claimed: &ClaimedKey) -> Option<LackingKey> {
     let principal = claimed.principal();
     let newest = keys.iter().filter(|key| key.principal == principal).map(|key| key.version).max();
     let principal = match newest {
@@ -42,12 +42,12 @@ fn without_realm(claimed: &ClaimedKey) -> String {
 }
 
 impl LackingKeys {
-    pub(super) fn refused(&self, keytab: &Path, file: Version, key: LackingKey, at: Instant) {
+    pub(crate) fn refused(&self, keytab: &Path, file: Version, key: LackingKey, at: Instant) {
         lock(&self.0).insert((keytab.to_owned(), key.principal.clone()), Refusal { key, file, at });
     }
 
     /// An accepted ticket shows that the keytab has its key.
-    pub(super) fn accepted(&self, keytab: &Path, claimed: &ClaimedKey) {
+    pub(crate) fn accepted(&self, keytab: &Path, claimed: &ClaimedKey) {
         lock(&self.0).retain(|(path, principal), refusal| {
             let is_same_principal = || [claimed.principal(), without_realm(claimed)].contains(principal);
             !(path == keytab && refusal.key.version == claimed.version && is_same_principal())
@@ -55,7 +55,7 @@ impl LackingKeys {
     }
 
     /// Forgets the refusals of a keytab that are old, or that an earlier `file` has caused.
-    pub(super) fn review(&self, keytab: &Path, file: Version, now: Instant) {
+    pub(crate) fn review(&self, keytab: &Path, file: Version, now: Instant) {
         lock(&self.0).retain(|(path, _), refusal| {
             path != keytab || (refusal.file == file && now.duration_since(refusal.at) < LACKING_KEY_REPORTED_FOR)
         });

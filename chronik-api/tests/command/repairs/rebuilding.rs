@@ -68,6 +68,15 @@ fn a_rebuilt_log_moves_back_after_a_crash() {
         }
         nodes.start_all();
         write(&nodes, 25..26);
+        // This plug-in does not open its damaged log again. So nothing shows that it lacks the record that was given up.
+        let rebuilt = || find(&nodes.path(1, "data/logs"), "record-00");
+        nodes.wait("it moves back or names a remedy", || rebuilt().is_none() || nodes.log(1).contains("--delete-log"));
+        if let Some((segment, _)) = rebuilt() {
+            assert!(!is_deleted, "only the former log can be in the way");
+            let log = segment.parent().and_then(|folder| folder.file_name()?.to_str()).expect("a folder");
+            nodes.stop(1);
+            nodes.start_with(1, &["--delete-log", log]);
+        }
         wait_until_only_the_plugin_has_records(&nodes);
         assert!(nodes.records("t") == records(0..4) + &records(5..26));
     }

@@ -1,4 +1,6 @@
-//! A lack of descriptors is told apart from a broken file. The test uses up those of its process, so it has one of its own.
+//! Tests that errors distinguish a lack of file descriptors from a broken file.
+//!
+//! The test uses all file descriptors of its process, so it is a separate test program.
 
 use chronik_gssapi::{Acceptor, is_shortage};
 use std::fs::{self, File};

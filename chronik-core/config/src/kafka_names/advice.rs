@@ -1,4 +1,4 @@
-//! The sentences for a user who has set a key of Kafka's: chronik's key, the value to write, and where Kafka applies it.
+//! Builds the advice for a Kafka setting. It names chronik's key, the converted value, and the listeners that the setting affects.
 //!
 //! A prefix never changes the first of these.
 
@@ -12,7 +12,7 @@ const FROM_STORE: &str = "`keytool -importkeystore -srckeystore STORE -destkeyst
                           the content of a store as PEM.";
 
 impl KafkaName {
-    /// The advice for a user who has set this key to `value`, beside these other settings.
+    /// Returns the advice for this Kafka setting and its `value`. `neighbours` are the other settings of the same configuration.
     pub fn advice(&self, value: &str, neighbours: &Neighbours) -> String {
         let name = &self.name;
         let value = value.trim();

@@ -146,6 +146,7 @@ impl Copies {
         config.registry = Registry { listen: None, listener: None, tls: Default::default(), ..config.registry };
         config.kafka = Kafka { listen, advertise: Some(advertise), ..Kafka::default() };
         config.admin.enabled = false;
+        config.http = Default::default();
         config.audit = Default::default();
         config.remote = Default::default();
         config.topics.create = Default::default();

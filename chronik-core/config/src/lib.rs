@@ -15,6 +15,8 @@ mod disks;
 pub mod expressions;
 mod file;
 mod group_times;
+mod http;
+mod http_listeners;
 pub mod jaas;
 mod kafka_names;
 pub mod kafka_variables;
@@ -56,6 +58,8 @@ pub use consumer_groups::*;
 pub use delegation_tokens::*;
 pub use disks::Disks;
 pub use group_times::{Bounded, GroupTimes};
+#[doc(hidden)]
+pub use http::Http;
 #[doc(hidden)]
 pub use kafka_names::applies_acls;
 #[doc(hidden)]

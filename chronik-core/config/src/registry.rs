@@ -1,9 +1,10 @@
 //! The configuration of the schema registry.
 
-use super::address::{AdvertisedAddress, ListenAddress};
+use super::address::ListenAddress;
+use super::http_listeners::HttpKeys;
 use super::sasl::Names;
 use super::setting::section;
-use super::tls::{ClientAuth, HostCertificate};
+use super::tls::HostCertificate;
 use super::validate::Conflict;
 use super::{Config, Listener, SaslMechanism};
 
@@ -30,89 +31,34 @@ section! {
     }
 }
 
+impl Registry {
+    fn keys(&self) -> Option<HttpKeys<'_>> {
+        Some(HttpKeys {
+            section: "registry",
+            service: "the registry",
+            listen: self.listen.as_ref()?,
+            listener: self.listener.as_ref(),
+            tls: &self.tls,
+            hosts: &self.hosts,
+            connections: self.connections,
+        })
+    }
+}
+
 impl Config {
     /// The registry's listener: its address, with the name, the TLS and the SASL of a Kafka listener. `None` if it is off.
     pub fn registry_listener(&self) -> Option<Listener> {
-        let Registry { listen, listener: name, tls, connections, .. } = &self.registry;
-        let listen = listen.clone()?;
-        let protection = |listener: &Listener| {
-            let needs_login = listener.sasl.is_on() || listener.tls.client_auth == ClientAuth::Required;
-            let suits_http = !listener.sasl.has_only_kerberos();
-            (name.as_ref() == Some(&listener.name), needs_login, suits_http, listener.tls.is_on())
-        };
-        // Of several equal ones, `max_by_key` returns the last.
-        let model = self.listeners().into_iter().rev().max_by_key(protection)?;
-        let mut own = Listener { listen, advertise: None, connections: *connections, ..model };
-        if *tls != HostCertificate::default() {
-            (own.tls.cert, own.tls.key) = (tls.cert.clone(), tls.key.clone());
-            own.tls.certificates.clear();
-        }
-        Some(own)
+        self.registry.keys()?.listener(self)
     }
 
     pub(super) fn registry_conflicts(&self, found: &mut Vec<Conflict>) {
-        let registry = &self.registry;
-        let Some(own) = self.registry_listener() else { return };
-        let listeners = self.listeners_with_sections();
-        if let Some(name) = registry.listener.as_ref().filter(|name| **name != own.name) {
-            let known: Vec<String> = listeners.iter().map(|(_, listener)| format!("{:?}", listener.name)).collect();
-            let (what, suggestion) = (format!("is {name:?}, but no Kafka listener has that name"), known.join(" or "));
-            return found.push(Conflict::new(&["registry.listener"], what, format!("Write {suggestion}.")));
-        }
-        if registry.tls.cert.is_some() != registry.tls.key.is_some() {
-            let key = if registry.tls.key.is_none() { "registry.tls.key" } else { "registry.tls.cert" };
-            return found.push(Conflict::new(&[key], "is missing", "TLS for clients takes cert and key together."));
-        }
-        if own.sasl.has_only_kerberos() {
-            return found.push(Conflict::new(
-                &["registry.listen", "registry.listener"],
-                format!(
-                    "is set, but no client could log in: the listener {:?} has only \"GSSAPI\", and the registry takes no \
-                     Kerberos tickets",
-                    own.name
-                ),
-                "Add \"SCRAM-SHA-512\" or \"OAUTHBEARER\" to its mechanisms, or name another one in registry.listener.",
-            ));
+        let (Some(keys), Some(own)) = (self.registry.keys(), self.registry_listener()) else { return };
+        if let Some(conflict) = keys.unusable(self, &own) {
+            return found.push(conflict);
         }
         // The operator has said that this network is safe for passwords.
         let has_plain = own.sasl.has(SaslMechanism::Plain) && own.sasl.unsafe_plain_without_tls;
-        let is_protected =
-            own.tls.is_on() || own.listen.is_loopback() || registry.unsafe_login_without_tls || has_plain;
-        if own.sasl.is_on() && !is_protected {
-            found.push(Conflict::new(
-                &["registry.listen", "registry.tls"],
-                format!(
-                    "is {}, where clients would send their passwords or tokens without encryption: the listener {:?} needs a \
-                     login and has no TLS",
-                    own.listen, own.name
-                ),
-                "Set registry.tls.cert and key, or listen on loopback. Behind a proxy that adds TLS, set \
-                 registry.unsafe_login_without_tls.",
-            ));
-        }
-        for host in &registry.hosts.0 {
-            if !host.parse::<AdvertisedAddress>().is_ok_and(|address| address.port.is_none()) {
-                let suggestion = "Write whole names without a scheme or a port, like \"schemas.example.org\".";
-                found.push(Conflict::new(
-                    &["registry.hosts"],
-                    format!("has {host:?}, which is no host name"),
-                    suggestion,
-                ));
-            }
-        }
-        let mut others: Vec<_> = listeners.iter().map(|(at, listener)| (at.as_str(), &listener.listen)).collect();
-        others.extend(self.admin.enabled.then_some(("admin", &self.admin.listen)));
-        if self.is_cluster() {
-            others.extend([("raft", &self.raft.listen), ("replication", &self.replication.listen)]);
-        }
-        let overlaps =
-            |other: &ListenAddress| other.host == own.listen.host || other.is_wildcard() || own.listen.is_wildcard();
-        let is_same = |other: &ListenAddress| other.port == own.listen.port && other.port != 0 && overlaps(other);
-        if let Some((at, _)) = others.into_iter().find(|(_, other)| is_same(other)) {
-            let other = format!("{at}.listen");
-            let what = format!("has the same port as {other}");
-            found.push(Conflict::new(&["registry.listen", &other], what, "Give each its own port."));
-        }
+        keys.conflicts(self, &own, self.registry.unsafe_login_without_tls || has_plain, None, found);
     }
 }
 

@@ -6,6 +6,7 @@ use super::authorization::Authorization;
 use super::cluster::{Cluster, Raft, Replication};
 use super::consumer_groups::ConsumerGroups;
 use super::delegation_tokens::DelegationTokens;
+use super::http::Http;
 use super::registry::Registry;
 use super::remote::Remote;
 use super::sasl::{Names, Sasl};
@@ -28,6 +29,8 @@ section! {
         admin: Admin = Admin::default();
         /// The schema registry.
         registry: Registry = Registry::default();
+        /// Writing and reading records over HTTP.
+        http: Http = Http::default();
         /// A cluster of several nodes.
         cluster: Cluster = Cluster::default();
         /// The connections between nodes for metadata.

@@ -11,7 +11,7 @@ pub const HIDDEN: &str = "(hidden)";
 /// How the descriptions of types begin whose values are shown: choices, lists of them, paths and addresses.
 const TYPES: [&str; 5] = ["\"", "a list of \"", "a path", "a list of paths", "an address like"];
 /// How the keys end whose texts are shown.
-const TEXTS: [&str; 21] = [
+const TEXTS: [&str; 23] = [
     "audit.except_users",
     "audit.topic",
     "authorization.super_users",
@@ -19,6 +19,8 @@ const TEXTS: [&str; 21] = [
     "groups.share.dead_letter_prefix",
     "gssapi.principal_to_local_rules",
     "gssapi.service",
+    "http.listener",
+    "http.stored_headers",
     "log.level",
     "node.rack",
     "oauthbearer.audience",

@@ -5,10 +5,12 @@ use super::listeners::{self, Configured, Listeners};
 use super::{ClusterError, advertised_text};
 use crate::config::Config;
 use async_trait::async_trait;
+use bytes::Bytes;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::{Change, Delta, Image};
 use chronik_core::pending::{Done, Started};
 use chronik_core::replication::{Event, Message, Permit, ReplicationChannel};
+use chronik_host::kafka::callers::{CallChannel, Exchange, Slices};
 use chronik_host::metadata::{MetadataListener, MetadataLog};
 use chronik_host::partitions::PartitionTable;
 use chronik_link::Endpoint;
@@ -17,7 +19,7 @@ use chronik_link::hub::Hub;
 use chronik_link::replication::{Events, ReplicationLanes};
 use chronik_link::session::PeerStatus;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The channel that partitions are created with. Its lanes are set by [`Replication::start`], before the first session
 /// exists. Partitions send only to nodes with a session.
@@ -41,6 +43,16 @@ impl ReplicationChannel for Channel {
 
     fn passes_large_packets(&self, to: NodeId, done: Done<Option<bool>>) -> Started<Option<bool>> {
         self.0.get().map_or(Started::Now(None), |lanes| lanes.passes_large_packets(to, done))
+    }
+}
+
+/// The lanes for the requests of callers. They own the receiver of these requests, so the reference is weak.
+#[derive(Default)]
+struct CallLanes(OnceLock<Weak<ReplicationLanes>>);
+
+impl CallChannel for CallLanes {
+    fn send(&self, to: NodeId, kind: u8, number: u64, body: Slices) -> bool {
+        self.0.get().and_then(Weak::upgrade).is_some_and(|lanes| lanes.send_call(to, kind, number, body))
     }
 }
 
@@ -68,6 +80,7 @@ pub async fn bind(config: &Config, certificates: &NodeCertificates) -> Result<Bo
 pub struct Replication {
     node: NodeId,
     lanes: Arc<ReplicationLanes>,
+    pub(crate) calls: Arc<Exchange>,
 }
 
 impl Replication {
@@ -90,14 +103,17 @@ impl Replication {
         let mut settings = chronik_link::replication::settings(config.replication.lanes);
         settings.falls_back = config.replication.fallback;
         let tasks = partitions.runtime().tasks().clone();
-        let events = Arc::new(Host { metadata: metadata.clone(), partitions });
+        let call_lanes = Arc::new(CallLanes::default());
+        let calls = Exchange::new(call_lanes.clone(), partitions.runtime().seed());
+        let events = Arc::new(Host { metadata: metadata.clone(), partitions, calls: calls.clone() });
         let lanes = ReplicationLanes::new(link, own, settings, events);
         // Set before the listener accepts sessions: peers may already be waiting to connect.
         let _ = channel.0.set(lanes.clone());
+        let _ = call_lanes.0.set(Arc::downgrade(&lanes));
         super::links::report_panics(lanes.hub(), tasks);
         listeners.serve(lanes.hub());
         lanes.listen(incoming);
-        Arc::new(Self { node, lanes })
+        Arc::new(Self { node, lanes, calls })
     }
 
     /// Keeps sessions with all registered brokers.
@@ -139,11 +155,19 @@ impl MetadataListener for Replication {
 struct Host {
     metadata: MetadataLog,
     partitions: Arc<PartitionTable>,
+    calls: Arc<Exchange>,
 }
 
 impl Events for Host {
     fn take(&self, event: Event) {
+        if let Event::Down { peer } = &event {
+            self.calls.session_ended(*peer);
+        }
         self.partitions.handle(event);
+    }
+
+    fn take_call(&self, from: NodeId, kind: u8, number: u64, body: Bytes) {
+        self.calls.receive(from, kind, number, body);
     }
 
     fn awaits_watermarks(&self, peer: NodeId) -> bool {

@@ -17,8 +17,8 @@ use crate::tls::credentials::ServerCredentials;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_host::cluster::obstacles::OwnObstacles;
 use chronik_host::kafka::broker::Broker;
+use chronik_host::kafka::callers::Callers;
 use chronik_host::kafka::forwarded::Serve;
-use chronik_host::runtime::memory_budget::MemoryBudget;
 use chronik_host::runtime::watch;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -102,11 +102,13 @@ pub async fn serve(
     if serving.stops_early || serving.failure.is_some() {
         return serving;
     }
+    let exchange = membership.map(|membership| membership.links.replication.calls.clone());
+    Callers::open(broker, contexts.clone(), elements_max, exchange);
     let faults = bound.options.faults.as_ref();
     let control = faults.map(|faults| Control::new(node_requests, copies(bound, faults, broker)));
     let shared = Shared {
         limits: clients::limits(config),
-        memory: MemoryBudget::new(config.limits.memory_bytes.as_usize() / 2),
+        memory: broker.callers.request_memory.clone(),
         metrics: bound.metrics.clone(),
         audit: bound.audit.log.clone(),
         admission: opened.admission.clone(),

@@ -18,6 +18,7 @@ use crate::engines::Engines;
 use crate::groups::Groups;
 use crate::kafka::authorizer::Authorizer;
 use crate::kafka::broker::{Broker, ClusterHandles};
+use crate::kafka::callers::Callers;
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::quotas::Quotas;
 use crate::kafka::shares::Shares;
@@ -398,6 +399,7 @@ impl Begun {
                 authentication: Authentication::new(&config, runtime.clone(), metadata.clone()),
                 // Requests use the other half, so that requests and responses cannot exhaust the memory of each other.
                 answer_memory: MemoryBudget::new(limits.memory_bytes.as_usize() / 2),
+                callers: Callers::new(limits),
                 computations: Arc::new(Semaphore::new(processors)),
                 config,
             });

@@ -12,6 +12,7 @@
 //! | [`ATTACH`], [`ATTACHED`], [`RECORDS`], [`PROGRESS`] | replication | topic id (16 bytes), partition (4), fixed fields in network byte order, and for records the batches as they are stored |
 //! | [`FILE_PART`] | replication | the same beginning, and bytes of a segment's file |
 //! | `STORED`, `UNREAD` | replication | the same beginning, and a reference to batches in the object store, or why they were not read |
+//! | `CALL`, `CALLED`, `ABANDON` | replication | a caller and a Kafka request; a result and the response; empty |
 //!
 //! New kinds are only sent to nodes that know them: see [`crate::greeting::PROTOCOL_REVISION`], and from release 0.4.0 on the
 //! feature `chronik.release`.
@@ -48,6 +49,13 @@ pub const FILE_PART: u8 = 36;
 pub const STORED: u8 = 37;
 #[doc(hidden)]
 pub const UNREAD: u8 = 38;
+/// A Kafka request for a caller, its answer with the same number, and the notice that the caller no longer waits for it.
+#[doc(hidden)]
+pub const CALL: u8 = 39;
+#[doc(hidden)]
+pub const CALLED: u8 = 40;
+#[doc(hidden)]
+pub const ABANDON: u8 = 41;
 
 /// Requests the node's id, its data directory and what it knows of the cluster. This request and the next one are valid
 /// before the nodes are in the same cluster.

@@ -1,5 +1,6 @@
 //! The protocol between chronik's nodes, in Protocol Buffers.
 //!
+//! - `calls`: Kafka requests for callers.
 //! - [`frames`]: the kinds of frames.
 //! - [`greeting`]: the handshake of a lane.
 //! - [`raft`]: Raft messages, compatible on the wire with those of the `raft` crate.
@@ -10,6 +11,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod calls;
 pub mod frames;
 pub mod greeting;
 pub mod raft;

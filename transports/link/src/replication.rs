@@ -7,6 +7,8 @@
 //!
 //! Records keep their permits while they wait, so a slow lane makes the leaders read less. All other messages are answers or
 //! updates, of which a partition has only a few waiting.
+//!
+//! The lanes also carry Kafka requests for callers, and their answers. Their sender bounds them, and they yield to records.
 
 use crate::handshake::{Identity, Peer, Plane};
 use crate::hub::Hub;
@@ -23,9 +25,10 @@ use chronik_core::replication::{
 };
 use chronik_core::time::Timestamp;
 use chronik_core::wal::FileInfo;
+use chronik_proto_cluster::frames::{ABANDON, CALL, CALLED, STORED, UNREAD};
 pub use chronik_proto_cluster::frames::{ATTACH, ATTACHED, FILE_PART, PROGRESS, RECORDS};
-use chronik_proto_cluster::frames::{STORED, UNREAD};
 use chronik_proto_cluster::greeting::FILES_SINCE;
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -60,6 +63,10 @@ pub trait Events: Send + Sync + 'static {
     fn byte_counter(&self, _peer: NodeId) -> Option<Arc<AtomicU64>> {
         None
     }
+
+    /// Takes a frame of [`ReplicationLanes::send_call`].
+    #[doc(hidden)]
+    fn take_call(&self, _from: NodeId, _kind: u8, _number: u64, _body: Bytes) {}
 }
 
 /// The lanes of the replication plane.
@@ -96,6 +103,19 @@ impl ReplicationLanes {
 
     pub fn stop(&self) {
         self.hub.stop();
+    }
+
+    /// Queues a frame of a request for a caller. Those with the same number keep their order. If this returns true, the frame
+    /// arrives, or the end of the session is reported afterwards.
+    #[doc(hidden)]
+    pub fn send_call(&self, to: NodeId, kind: u8, number: u64, body: SmallVec<[Bytes; 4]>) -> bool {
+        let Some(session) = self.hub.session(to).filter(|session| !session.has_ended()) else { return false };
+        // No topic has this id. Only frames of streams can be overtaken.
+        let stream = LogId { topic: TopicId::NONE, partition: number as i32 };
+        let mut permit = Permit::unlimited();
+        permit.is_catch_up = true;
+        let frame = Frame { body, ..Frame::new(kind, number) };
+        session.outbox(lane_of(&stream)).push_with(frame, Order::Each(stream), Some(permit)).is_ok()
     }
 
     fn queue(&self, to: NodeId, log: LogId, mut message: Message, permit: Option<Permit>) {
@@ -171,6 +191,9 @@ impl Owner for Inbox {
     fn frame(&self, session: &Arc<Session>, _: usize, frame: Frame) {
         let from = session.peer.node;
         let kind = frame.kind;
+        if matches!(kind, CALL | CALLED | ABANDON) {
+            return self.0.take_call(from, kind, frame.number, frame.into_body());
+        }
         match decode(kind, frame.into_body()) {
             Some((log, message)) => self.0.take(Event::Message { from, log, message }),
             None => {

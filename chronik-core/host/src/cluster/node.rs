@@ -30,7 +30,7 @@ mod vitals;
 pub use self::older_copy::Evidence;
 
 use self::controller::ControllerState;
-use self::copies::Copies;
+pub(crate) use self::copies::Copies;
 use self::large::Large;
 use self::members::AddressProbes;
 use self::older_copy::Comparisons;

@@ -58,7 +58,7 @@ impl AuditEvent {
             principal: identity.principal.clone(),
             method: identity.method,
             peer: connection.peer,
-            listener: connection.listener.config.name.clone(),
+            listener: connection.audited_listener().to_owned(),
             client_id: None,
             api: api.into(),
             operation: None,

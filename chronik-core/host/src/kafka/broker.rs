@@ -10,6 +10,7 @@ use crate::cluster::{ProducerIds, TopicCreator};
 use crate::engines::hung::HungEngines;
 use crate::groups::Groups;
 use crate::kafka::authorizer::Authorizer;
+use crate::kafka::callers::Callers;
 use crate::kafka::commit_hold::CommitHold;
 use crate::kafka::connections::Connections;
 use crate::kafka::fetch_sessions::FetchSessions;
@@ -83,6 +84,8 @@ pub struct Broker {
     pub balancing: Option<Arc<Balancing>>,
     /// Memory for fetch responses until they are sent.
     pub answer_memory: MemoryBudget,
+    #[doc(hidden)]
+    pub callers: Callers,
     /// Permits for long computations: one per processor, since file reads need the same threads.
     pub computations: Arc<Semaphore>,
     /// True while the listeners must close all connections: see [`chronik_core::vitals::release`].

@@ -1,5 +1,6 @@
 //! The context of a request: its connection and its client.
 
+use super::answer::Effect;
 use super::connections::Activity;
 use super::last_topic::LastTopic;
 use super::quotas::ConnectionQuotas;
@@ -35,6 +36,8 @@ pub struct ListenerContext {
 pub struct ConnectionContext {
     pub listener: Arc<ListenerContext>,
     pub peer: SocketAddr,
+    /// The listener that a caller has used, if that is not one of Kafka.
+    pub(super) callers_listener: Option<String>,
     /// The sequence number of the connection, which identifies it in logs. A newer connection has a higher one, on any listener.
     pub number: u64,
     /// The measurement of the request that is being dispatched.
@@ -46,6 +49,7 @@ pub struct ConnectionContext {
     /// Ends the share sessions of this connection with it.
     pub share_sessions: OnceLock<ConnectionGuard>,
     pub(super) redirects: Mutex<Redirects>,
+    pub(super) effect: Effect,
     /// Set at its first read of uploaded records.
     pub(super) cold_reader: OnceLock<Reader>,
     #[doc(hidden)]
@@ -60,18 +64,25 @@ impl ConnectionContext {
         Self {
             listener,
             peer,
+            callers_listener: None,
             number,
             ack_sample: AckSampleSlot::default(),
             quotas: ConnectionQuotas::default(),
             last_topic: LastTopic::default(),
             share_sessions: OnceLock::new(),
             redirects: Mutex::default(),
+            effect: Effect::default(),
             cold_reader: OnceLock::new(),
             activity: Activity::begin(),
             is_own_command: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             user_place: OnceLock::new(),
         }
+    }
+
+    /// The listener as the audit log names it.
+    pub(super) fn audited_listener(&self) -> &str {
+        self.callers_listener.as_deref().unwrap_or(&self.listener.config.name)
     }
 
     /// Counts the connection for its user until it ends. The user never changes.

@@ -1,8 +1,8 @@
 //! Dispatches a frame to its handler, after decoding its header and checking its version.
 
-use super::answer::{Answer, Close, Dispatch, Encoded};
+use super::answer::{Answer, Close, Dispatch, Effect, Encoded};
 use super::context::{ConnectionContext, RequestContext};
-use super::handler::Call;
+use super::handler::{Api, Call};
 use super::handlers::{self, api_versions};
 use super::{file_parts, loggers, operations};
 use crate::cluster::controller_client::ControllerClient;
@@ -82,14 +82,10 @@ impl Dispatch for Dispatcher {
             api_key,
             version: api_version,
         };
-        if (api.by_controller || operations::is_forwarded(&self.broker, api_key, &input))
-            && self.forwards_to_controller
-            // The controller may have another file, or a release without this key.
-            && (api_key != DeleteTopicsRequest::KEY || self.broker.config.topics.allow_delete)
+        if self.forwards_to_controller
             && let Some(cluster) = &self.broker.cluster
+            && is_for_controller(&self.broker, api, api_version, &input)
             && !cluster.controller_client.is_controller()
-            && !loggers::concerns_only_loggers(api_key, api_version, &input)
-            && self.broker.metadata.image().metadata_version() >= api.level
             && let Some(client) = self.forwarded_client(&cluster.controller_client, api.name)
         {
             let controller_client = cluster.controller_client.clone();
@@ -129,6 +125,10 @@ impl Dispatch for Dispatcher {
         Some(&self.connection)
     }
 
+    fn effect(&self) -> Option<&Effect> {
+        Some(&self.connection.effect)
+    }
+
     fn newcomer(&mut self) -> Result<Option<&mut Newcomer>, Close> {
         self.session.as_mut().map_or(Ok(None), |session| session.newcomer())
     }
@@ -158,6 +158,15 @@ impl Dispatcher {
         let client = cluster.client(&self.identity, self.connection.peer.ip());
         client.inspect_err(|why| tracing::warn!("{api} is refused: {why}")).ok()
     }
+}
+
+/// Whether a node of a cluster leaves a request to the controller. `body` follows the request's header.
+pub(super) fn is_for_controller(broker: &Broker, api: &Api, version: i16, body: &Decoder) -> bool {
+    (api.by_controller || operations::is_forwarded(broker, api.key, body))
+        // The controller may have another file, or a release without this key.
+        && (api.key != DeleteTopicsRequest::KEY || broker.config.topics.allow_delete)
+        && !loggers::concerns_only_loggers(api.key, version, body)
+        && broker.metadata.image().metadata_version() >= api.level
 }
 
 /// What decides whether the controller can authorize a forwarded request.

@@ -17,7 +17,7 @@
 //! - [`validation`]: checks produced records against their schemas.
 //! - `internal_topics`: creates the topics of streams groups. `group_lag`: the lag in the partitions of other nodes.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
-//! - [`registry`]: asks the schema registry in the name of a client.
+//! - [`registry`]: asks the schema registry in the name of a client. `callers`: sends requests to any node in the name of one.
 
 pub mod answer;
 pub mod audited;
@@ -25,6 +25,8 @@ pub mod authentication;
 pub mod authorized;
 pub mod authorizer;
 pub mod broker;
+#[doc(hidden)]
+pub mod callers;
 pub mod commit_hold;
 pub mod committing;
 pub mod connection;

@@ -135,6 +135,11 @@ impl Quotas {
         self.are_set.store(are_set, Ordering::Relaxed);
     }
 
+    /// A number that changes with the quotas; `None` while there are none.
+    pub(super) fn generation(&self) -> Option<u64> {
+        self.are_set.load(Ordering::Relaxed).then(|| self.generation.load(Ordering::Relaxed))
+    }
+
     /// The quotas of the client that has sent a request; `None` if there are none.
     pub fn of_client(self: &Arc<Self>, context: &RequestContext) -> Option<Client> {
         if !self.are_set.load(Ordering::Relaxed) {

@@ -49,7 +49,7 @@ pub fn caller(context: &RequestContext) -> Caller {
     Caller {
         identity: context.identity.clone(),
         peer: context.connection.peer,
-        listener: context.connection.listener.config.name.clone(),
+        listener: context.connection.audited_listener().to_owned(),
         client_id: context.client_id.as_ref().map(ToString::to_string),
     }
 }

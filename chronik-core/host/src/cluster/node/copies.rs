@@ -25,7 +25,7 @@ const COUNTER_BITS: u32 = 32;
 
 /// The latest forwarded requests of each node.
 #[derive(Default)]
-pub(super) struct Copies {
+pub(crate) struct Copies {
     numbers: BTreeMap<NodeId, Latest>,
     /// By process and producer.
     markers: BTreeMap<NodeId, Recent<(u64, ProducerId), LastMarker>>,
@@ -79,7 +79,7 @@ impl Unstarted {
 
 impl Copies {
     /// Notes a request, and returns whether it has arrived before.
-    pub(super) fn is_copy(&mut self, from: NodeId, number: u64) -> bool {
+    pub(crate) fn is_copy(&mut self, from: NodeId, number: u64) -> bool {
         !self.numbers.entry(from).or_default().insert(number)
     }
 

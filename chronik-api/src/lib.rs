@@ -12,7 +12,8 @@
 //!    OAuth providers.
 //! 5. [`cluster`]: connections to other nodes. `http`: connections and routes. `backup`: creates, checks and restores backups.
 //! 6. [`audit`]: writes the audit log. [`faults`]: faults on demand and copies, for tests in any language. `registry`: the
-//!    schema registry's listener. [`upgrade`]: the releases of the nodes, and what is not finalized since when.
+//!    schema registry's listener. `records`: writes and reads records over HTTP.
+//!    [`upgrade`]: the releases of the nodes, and what is not finalized since when.
 //! 7. [`observed`]: the health, status and metrics of this node.
 //! 8. `status`: what this node knows of the whole cluster.
 //! 9. [`page`]: a status page for browsers. `health`: whether the cluster is healthy, and whether a node can stop. `bundle`: a
@@ -45,6 +46,8 @@ pub mod observed;
 pub mod page;
 mod platform;
 pub mod readiness;
+#[doc(hidden)]
+pub mod records;
 mod registry;
 pub mod server;
 pub mod service_manager;

@@ -121,6 +121,13 @@ pub struct Up {
     pub control: Option<Arc<Control>>,
 }
 
+/// What the phases report when clients are served.
+struct Started {
+    up: Up,
+    /// The bound port of `http.listen`. [`Up`] is released, and cannot get a further field.
+    http_port: Option<u16>,
+}
+
 /// Starts the threads that serve requests.
 pub fn threads(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -131,7 +138,8 @@ pub fn threads(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
     runtime.build()
 }
 
-/// Runs a broker until `shutdown`. `announce` is called once, when clients are served.
+/// Runs a broker until `shutdown`. `announce` is called once, when clients are served. In its configuration,
+/// `http.listen` has the bound port.
 pub async fn run(
     config: Config,
     options: StartOptions,
@@ -147,7 +155,11 @@ pub async fn run(
         drop(stop);
     };
     let announcing = async {
-        if let Ok(up) = up.await {
+        if let Ok(Started { up, http_port }) = up.await {
+            let mut config = config.clone();
+            if let Some((listen, port)) = config.http.listen.as_mut().zip(http_port) {
+                listen.port = port;
+            }
             announce(&config, &up);
         }
     };
@@ -164,7 +176,7 @@ fn boxed_phases(
     config: &Config,
     options: StartOptions,
     stopped: oneshot::Receiver<()>,
-    ready: oneshot::Sender<Up>,
+    ready: oneshot::Sender<Started>,
 ) -> BoxFuture<'_, Result<(), ServeError>> {
     Box::pin(async move {
         let tasks = options.tasks.clone();
@@ -192,7 +204,7 @@ async fn phases(
     config: &Config,
     options: StartOptions,
     shutdown: impl Future<Output = ()>,
-    ready: oneshot::Sender<Up>,
+    ready: oneshot::Sender<Started>,
 ) -> Result<(), ServeError> {
     let mut shutdown = pin!(shutdown);
     if options.faults.is_some() {

@@ -11,7 +11,8 @@ const FOR_LOGS_MIN: u64 = 64;
 /// The descriptors that are not available to logs.
 pub fn besides_logs(config: &Config) -> u64 {
     let of_registry = config.registry.listen.as_ref().map_or(0, |_| config.registry.connections);
-    u64::from(config.limits.connections) + u64::from(of_registry) + OTHERS
+    let of_http = config.http.listen.as_ref().map_or(0, |_| config.http.connections);
+    u64::from(config.limits.connections) + u64::from(of_registry) + u64::from(of_http) + OTHERS
 }
 
 /// The descriptors for logs: the rest, but at least half of all.

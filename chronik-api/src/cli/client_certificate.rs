@@ -57,10 +57,12 @@ impl ClientCertificate {
                 verdicts.push((listener.name.clone(), self.verdict(config, credentials, listener.sasl.is_on())));
             }
         }
-        if let Some(listener) = config.registry_listener()
-            && let Ok(credentials) = ServerCredentials::load(&listener.tls, "registry", &listener.name)
-        {
-            verdicts.push(("registry".to_owned(), self.verdict(config, credentials, listener.sasl.is_on())));
+        for (section, listener) in [("registry", config.registry_listener()), ("http", config.http_listener())] {
+            if let Some(listener) = listener
+                && let Ok(credentials) = ServerCredentials::load(&listener.tls, section, &listener.name)
+            {
+                verdicts.push((section.to_owned(), self.verdict(config, credentials, listener.sasl.is_on())));
+            }
         }
         if config.admin.enabled
             && let Ok(credentials) = admin::credentials(&config.admin)

@@ -2,24 +2,28 @@
 
 pub use super::body::Takes;
 
-use super::{Answer, Error, Response, path};
+use super::server::Timeouts;
+use super::{Answer, Error, Response, body, path};
 use bytes::Bytes;
 use chronik_host::identity::Identity;
 use chronik_host::kafka::authentication::http::LastLogin;
+use chronik_host::metrics::http::HttpMetrics;
 use chronik_host::runtime::memory_budget::MemoryBudget;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
-use hyper::body::{Body, Incoming};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::{ALLOW, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{HeaderMap, Method, StatusCode, Uri};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// A response whose body is complete or a stream.
 type AnyResponse = Response<UnsyncBoxBody<Bytes, io::Error>>;
 type Handler<S> = Box<dyn Fn(Arc<S>, Request) -> BoxFuture<'static, Result<AnyResponse, Error>> + Send + Sync>;
@@ -53,6 +57,8 @@ pub trait Service: Send + Sync + 'static {
     /// Who may call a route.
     type Callers: Copy + Send + Sync;
 
+    const TIMEOUTS: Timeouts = Timeouts::USUAL;
+
     /// Authorizes a request and returns the client's identity. The request has no body yet, and carries the identity of its
     /// connection.
     fn admit(&self, callers: Self::Callers, request: &Request) -> impl Future<Output = Result<Identity, Error>> + Send;
@@ -67,6 +73,10 @@ pub trait Service: Send + Sync + 'static {
 
     /// The budget for the bodies of requests. Without one, the number of connections bounds their memory.
     fn memory(&self) -> Option<&MemoryBudget> {
+        None
+    }
+
+    fn metrics(&self) -> Option<&Arc<HttpMetrics>> {
         None
     }
 
@@ -114,6 +124,32 @@ fn boxed(response: Response<impl Body<Data = Bytes, Error: Into<BoxError>> + Sen
     response.map(|body| body.map_err(io::Error::other).boxed_unsync())
 }
 
+/// A body that counts its bytes. Unlike `map_frame`, it keeps the length, so the response has `Content-Length`.
+struct Counted {
+    body: UnsyncBoxBody<Bytes, io::Error>,
+    metrics: Arc<HttpMetrics>,
+}
+
+impl Body for Counted {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        Pin::new(&mut self.body).poll_frame(context).map_ok(|frame| {
+            self.metrics.sent_bytes.add(frame.data_ref().map_or(0, Bytes::len) as u64);
+            frame
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
 pub struct Router<S: Service> {
     pub service: Arc<S>,
     /// The first one with the path and the method of a request applies.
@@ -142,21 +178,43 @@ impl<S: Service> Router<S> {
         visitor: Visitor,
         last_login: Arc<LastLogin>,
     ) -> AnyResponse {
+        let (labels, response) = match self.find(request.method().as_str(), S::path(request.uri())) {
+            Ok(route) => {
+                let method = route.methods.iter().find(|method| *request.method() == **method).unwrap_or(&"");
+                ((*method, route.path), self.follow(route, request, visitor, last_login).await)
+            }
+            Err(refused) => (("", ""), boxed(*refused)),
+        };
+        let Some(metrics) = self.service.metrics().cloned() else { return response };
+        metrics.count(labels, response.status().as_u16());
+        response.map(|body| Counted { body, metrics }.boxed_unsync())
+    }
+
+    async fn follow(
+        &self,
+        route: &Route<S>,
+        request: hyper::Request<Incoming>,
+        visitor: Visitor,
+        last_login: Arc<LastLogin>,
+    ) -> AnyResponse {
         let (head, body) = request.into_parts();
         let path = S::path(&head.uri);
-        let route = match self.find(head.method.as_str(), path) {
-            Ok(route) => route,
-            Err(refused) => return boxed(*refused),
-        };
         let rest = route.path.strip_suffix('*').map(|start| path[start.len()..].to_owned());
         let (method, uri, headers) = (head.method, head.uri.clone(), head.headers);
         let mut request =
             Request { method, uri, headers, visitor, rest, parameters: Vec::new(), last_login, body: Bytes::new() };
         let answer = async {
-            request.visitor.identity = self.service.admit(route.callers, &request).await?;
+            match self.service.admit(route.callers, &request).await {
+                Ok(identity) => request.visitor.identity = identity,
+                Err(refusal) => {
+                    body::leave_unread(&request.headers, body);
+                    return Err(refusal);
+                }
+            }
             request.parameters = path::parameters(route.path, path)?;
             if let Some(takes) = route.takes {
-                request.body = takes.read_with(&request.headers, body, self.service.memory()).await?;
+                request.body = takes.read_with(&request.headers, body, self.service.memory(), S::TIMEOUTS.body).await?;
+                self.service.metrics().inspect(|metrics| metrics.received_bytes.add(request.body.len() as u64));
             }
             (route.handler)(self.service.clone(), request).await
         };

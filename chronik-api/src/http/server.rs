@@ -32,10 +32,27 @@ const HEAD_WITHIN: Duration = Duration::from_secs(75);
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// The maximum number of header lines.
 pub const HEADERS_MAX: usize = 64;
-/// The maximum lifetime of a connection, so that slow readers cannot occupy connections forever.
-const CONNECTION_LIFE: Duration = Duration::from_secs(600);
-/// The timeout for responses in progress when the broker stops.
-const FINISH_WITHIN: Duration = Duration::from_secs(1);
+
+/// The timeouts that depend on the routes of a port.
+pub struct Timeouts {
+    /// For the body of a request.
+    pub body: Duration,
+    /// The lifetime of a connection, so that slow readers cannot occupy connections forever.
+    pub life: Duration,
+    /// For the response in progress at the end of that lifetime.
+    pub finish: Duration,
+    /// For responses in progress when the broker stops.
+    pub stop: Duration,
+}
+
+impl Timeouts {
+    pub const USUAL: Self = Self {
+        body: Duration::from_secs(10),
+        life: Duration::from_secs(600),
+        finish: Duration::from_secs(1),
+        stop: Duration::from_secs(1),
+    };
+}
 
 /// The answer to a client that uses `http://` although the endpoint has a certificate.
 const USE_HTTPS: &[u8] =
@@ -43,12 +60,12 @@ const USE_HTTPS: &[u8] =
                            This endpoint uses TLS: write https://...\r\n";
 
 /// Serves until `shutdown`, then waits for responses in progress. `name` is for the log.
-pub async fn accept(
+pub async fn accept<S: Service>(
     name: &'static str,
     listener: &TcpListener,
     connections_max: usize,
     credentials: Option<ServerCredentials>,
-    router: Arc<Router<impl Service>>,
+    router: Arc<Router<S>>,
     shutdown: impl Future<Output = ()>,
 ) {
     let (stop, stopping) = watch::channel(false);
@@ -87,17 +104,17 @@ pub async fn accept(
         }
     }
     drop(stop);
-    if tokio::time::timeout(FINISH_WITHIN, async { while tasks.join_next().await.is_some() {} }).await.is_err() {
+    if tokio::time::timeout(S::TIMEOUTS.stop, async { while tasks.join_next().await.is_some() {} }).await.is_err() {
         tracing::debug!(target: LOGGER, "connections to {name} were cut off");
     }
 }
 
 /// Serves a connection until it ends or `stopping` turns true.
-pub async fn serve(
+pub async fn serve<S: Service>(
     name: &str,
     mut socket: TcpStream,
     credentials: Option<ServerCredentials>,
-    router: Arc<Router<impl Service>>,
+    router: Arc<Router<S>>,
     mut stopping: watch::Receiver<bool>,
 ) {
     let Ok(peer) = socket.peer_addr() else { return };
@@ -143,9 +160,13 @@ pub async fn serve(
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), hyper::service::service_fn(respond)));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        _ = tokio::time::timeout(CONNECTION_LIFE, stopped(&mut stopping)) => {
+        _ = tokio::time::timeout(S::TIMEOUTS.life, stopped(&mut stopping)) => {
             connection.as_mut().graceful_shutdown();
-            tokio::time::timeout(FINISH_WITHIN, connection).await.unwrap_or(Ok(()))
+            tokio::select! {
+                ended = connection => ended,
+                () = tokio::time::sleep(S::TIMEOUTS.finish) => Ok(()),
+                () = stopped(&mut stopping).then(|()| tokio::time::sleep(S::TIMEOUTS.stop)) => Ok(()),
+            }
         }
     };
     if let Err(why) = ended {

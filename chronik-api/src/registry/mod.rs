@@ -1,38 +1,31 @@
 //! The listener of the schema registry: Confluent's HTTP API.
 //!
-//! [`routes`] turns a request into a typed one, and the host answers it. [`access`] says who the client is. The host checks its
+//! [`routes`] turns a request into a typed one, and the host answers it. [`Access`] says who the client is. The host checks its
 //! rights. [`options`] has the parameters that the host does not get.
 
-mod access;
 mod options;
 mod query;
 mod routes;
 
-use crate::config::{Config, Listener};
+use crate::config::Listener;
+use crate::http::access::Access;
 use crate::http::body::{self, MEMORY_PER_BYTE};
+use crate::http::listener::Names;
 use crate::http::router::{Request, Router, Service};
-use crate::http::{self, Answer, Error, JSON, Response, server};
-use crate::kafka::listener::stopped;
-use crate::tls::credentials::ServerCredentials;
-use access::Access;
+use crate::http::{self, Answer, Error, JSON, Response};
 use chronik_client::schemas::{self, code};
 use chronik_host::identity::Identity;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::runtime::memory_budget::MemoryBudget;
-use chronik_host::runtime::tasks::Tasks;
 use chronik_host::schemas::Caller;
 use hyper::header::ACCEPT;
 use hyper::{StatusCode, Uri};
 use options::{Options, UNSUPPORTED};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio::sync::Semaphore;
 
-/// The name of the listener in logs, metrics and the audit log.
-pub const NAME: &str = "registry";
+pub const NAMES: Names = Names { section: "registry", title: "the schema registry", task: "schema registry listener" };
 
 const VERSIONED: &str = "application/vnd.schemaregistry.v1+json";
 const UNVERSIONED: &str = "application/vnd.schemaregistry+json";
@@ -53,70 +46,12 @@ const OTHERS_MAX: usize = 16;
 /// How long a request waits for its turn.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 
-/// The listener, which does not answer yet.
-pub struct Bound {
-    pub address: SocketAddr,
-    /// The certificates of `registry.tls`. Those that it shares with a Kafka listener are not here.
-    pub own_credentials: Option<ServerCredentials>,
-    broker: oneshot::Sender<Arc<Broker>>,
-    task: JoinHandle<()>,
-}
-
-impl Bound {
-    /// `credentials` are its own, or those of the Kafka listener.
-    pub fn new(
-        config: &Config,
-        listener: Listener,
-        (address, socket): (SocketAddr, TcpListener),
-        credentials: Option<ServerCredentials>,
-        tasks: Tasks,
-        stopping: watch::Receiver<bool>,
-    ) -> Self {
-        let own_credentials = credentials.clone().filter(|_| config.registry.tls.cert.is_some());
-        let (broker, started) = oneshot::channel();
-        let is_cluster = config.is_cluster();
-        let task = tokio::spawn(async move {
-            // A node may wait long for its cluster. It closes connections until then, so that clients use their next URL.
-            let close_connections = async {
-                while is_cluster && socket.accept().await.is_ok() {}
-                std::future::pending().await
-            };
-            let started = tokio::select! {
-                biased;
-                started = started => started,
-                never = close_connections => never,
-            };
-            let Ok(broker) = started else { return };
-            let router =
-                Arc::new(Router { service: Arc::new(Registry::new(broker, &listener)), routes: routes::all() });
-            let connections_max = listener.connections as usize;
-            let accept = || {
-                let mut stopping = stopping.clone();
-                let stop = async move { stopped(&mut stopping).await };
-                server::accept(
-                    "the schema registry",
-                    &socket,
-                    connections_max,
-                    credentials.clone(),
-                    router.clone(),
-                    stop,
-                )
-            };
-            tasks.named("schema registry listener").keep_running(accept).await;
-        });
-        Self { address, own_credentials, broker, task }
-    }
-
-    /// Answers from now on. The task ends after the broker has begun to stop.
-    pub fn serve(self, broker: Arc<Broker>) -> JoinHandle<()> {
-        // It fails only if the runtime has ended the task.
-        let _ = self.broker.send(broker);
-        self.task
-    }
+pub fn router(broker: Arc<Broker>, listener: &Listener) -> Router<Registry> {
+    Router { service: Arc::new(Registry::new(broker, listener)), routes: routes::all() }
 }
 
 /// What the routes share.
-struct Registry {
+pub struct Registry {
     broker: Arc<Broker>,
     access: Access,
     memory: MemoryBudget,
@@ -130,7 +65,7 @@ impl Registry {
     fn new(broker: Arc<Broker>, listener: &Listener) -> Self {
         let memory_bytes = (broker.config.limits.memory_bytes.as_usize() / MEMORY_PART).max(MEMORY_BYTES_MIN);
         Self {
-            access: Access::new(&broker.config, listener),
+            access: Access::new(NAMES, &broker.config.registry.hosts.0, &broker.config, listener),
             memory: MemoryBudget::new(memory_bytes),
             connections_max: listener.connections as usize,
             lists: Semaphore::new(LISTS_MAX),
@@ -249,7 +184,7 @@ impl Registry {
 
     async fn ask(&self, request: &Request, typed: schemas::Request) -> Result<schemas::Answer, schemas::Error> {
         let (identity, peer) = (Arc::new(request.visitor.identity.clone()), request.visitor.peer);
-        let caller = Caller { identity, peer, listener: NAME.into(), client_id: None };
+        let caller = Caller { identity, peer, listener: NAMES.section.into(), client_id: None };
         chronik_host::kafka::registry::ask(&self.broker, caller, typed).await
     }
 }

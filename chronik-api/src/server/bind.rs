@@ -6,7 +6,8 @@ use super::monitoring::Monitoring;
 use crate::audit::Audit;
 use crate::cluster::StartOptions;
 use crate::config::Config;
-use crate::registry;
+use crate::http::listener;
+use crate::{records, registry};
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
@@ -24,7 +25,9 @@ pub struct Bound {
     /// Empty once the broker accepts connections.
     pub listeners: Vec<BoundListener>,
     /// `None` if the schema registry is off, and once it answers.
-    pub registry: Option<registry::Bound>,
+    pub registry: Option<listener::Bound>,
+    /// The same for the HTTP API for records.
+    pub http: Option<listener::Bound>,
     pub metrics: Arc<Metrics>,
     pub audit: Audit,
     pub monitoring: Monitoring,
@@ -45,7 +48,19 @@ pub async fn bind(config: &Config, options: StartOptions) -> Result<Bound, Serve
     let runtime = runtime.with_tasks(options.tasks.clone());
     let (stop, stopping) = watch::channel(false);
     let listeners = clients::bind(config).await?;
-    let registry = clients::bind_registry(config, &listeners, runtime.tasks(), stopping.clone()).await?;
+    let mut registry = None;
+    if let Some(own) = config.registry_listener() {
+        let port = clients::bind_http(config, registry::NAMES, &own, &config.registry.tls, &listeners).await?;
+        let router = move |broker| registry::router(broker, &own);
+        registry = Some(listener::Bound::new(port, runtime.tasks().clone(), stopping.clone(), router));
+    }
+    let mut http = None;
+    if let Some(own) = config.http_listener() {
+        let port = clients::bind_http(config, records::NAMES, &own, &config.http.tls, &listeners).await?;
+        let ending = stopping.clone();
+        let router = move |broker| records::router(broker, &own, ending);
+        http = Some(listener::Bound::new(port, runtime.tasks().clone(), stopping.clone(), router));
+    }
     let metrics = Arc::new(Metrics::default());
     let audit = Audit::open_watched(&config.audit, config.node.id, clock, metrics.clone(), options.tasks.clone())?;
     let parts = (metrics.clone(), audit.log.clone());
@@ -53,7 +68,7 @@ pub async fn bind(config: &Config, options: StartOptions) -> Result<Bound, Serve
     let manager = options.manager.clone();
     let readiness = monitoring.readiness.clone();
     runtime.spawn_restarting("service manager", move || manager.clone().follow(readiness.clone()));
-    Ok(Bound { clock, runtime, memory, options, listeners, registry, metrics, audit, monitoring, stop })
+    Ok(Bound { clock, runtime, memory, options, listeners, registry, http, metrics, audit, monitoring, stop })
 }
 
 impl Bound {

@@ -2,12 +2,12 @@
 
 use super::ServeError;
 use crate::config::reach::{self, Advertised};
-use crate::config::{Config, ListenAddress, Listener};
+use crate::config::{Config, HostCertificate, ListenAddress, Listener};
 use crate::faults::dispatch::WithFaults;
 use crate::faults::{Control, routes};
+use crate::http::listener::{Names, Port};
 use crate::kafka::admission::{self, ListenerAdmission};
 use crate::kafka::listener::{self, Shared};
-use crate::registry;
 use crate::tls::Acceptor;
 use crate::tls::credentials::ServerCredentials;
 use crate::tls::handshakes::{Handshakes, UNFINISHED_MAX};
@@ -20,13 +20,11 @@ use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::connection::Limits;
 use chronik_host::kafka::context::{ConnectionContext, ListenerContext};
 use chronik_host::kafka::dispatch::Dispatcher;
-use chronik_host::runtime::tasks::Tasks;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The maximum number of elements per partition: a request may contain every partition with its topic and its replica …
@@ -78,24 +76,40 @@ async fn listen(name: String, at: &ListenAddress) -> Result<(SocketAddr, TcpList
     .map_err(|source| ServeError::Listen { name, address: format!("{}:{}", at.host, at.port), source })
 }
 
-/// Reads the certificates of `registry.tls`. `None` if the registry has none of its own.
-pub fn registry_credentials(config: &Config) -> Result<Option<ServerCredentials>, ServeError> {
-    let own = config.registry_listener().filter(|_| config.registry.tls.cert.is_some());
-    own.map_or(Ok(None), |own| credentials(&Listener { name: registry::NAME.into(), ..own }, "registry"))
+/// Reads the certificates in the section of an HTTP listener. `None` if it has none of its own.
+pub fn own_credentials(
+    names: Names,
+    own: &Listener,
+    tls: &HostCertificate,
+) -> Result<Option<ServerCredentials>, ServeError> {
+    if tls.cert.is_none() {
+        return Ok(None);
+    }
+    credentials(&Listener { name: names.section.into(), ..own.clone() }, names.section)
 }
 
-/// Binds the listener of the schema registry. `None` if it is off.
-pub async fn bind_registry(
+/// Binds an HTTP listener that is like one of the Kafka `listeners`. `tls` is that of its own section.
+pub async fn bind_http(
     config: &Config,
+    names: Names,
+    own: &Listener,
+    tls: &HostCertificate,
     listeners: &[BoundListener],
-    tasks: &Tasks,
-    stopping: watch::Receiver<bool>,
-) -> Result<Option<registry::Bound>, ServeError> {
-    let Some(own) = config.registry_listener() else { return Ok(None) };
-    let shared = || listeners.iter().find(|listener| listener.config.name == own.name)?.credentials.clone();
-    let credentials = registry_credentials(config)?.or_else(shared);
-    let socket = listen("the schema registry (registry.listen)".into(), &own.listen).await?;
-    Ok(Some(registry::Bound::new(config, own, socket, credentials, tasks.clone(), stopping)))
+) -> Result<Port, ServeError> {
+    let model = listeners.iter().find(|listener| listener.config.name == own.name);
+    let shared_credentials = model.and_then(|model| model.credentials.clone());
+    let own_credentials = own_credentials(names, own, tls)?;
+    let (address, socket) = listen(format!("{} ({}.listen)", names.title, names.section), &own.listen).await?;
+    let connections_max = own.connections as usize;
+    Ok(Port {
+        names,
+        address,
+        socket,
+        own_credentials,
+        shared_credentials,
+        connections_max,
+        is_cluster: config.is_cluster(),
+    })
 }
 
 impl BoundListener {

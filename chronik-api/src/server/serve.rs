@@ -2,7 +2,7 @@
 
 use super::bind::Bound;
 use super::open::Opened;
-use super::{ServeError, Up, clients, topics, users};
+use super::{ServeError, Started, Up, clients, topics, users};
 use super::{client_port, data_directory, kerberos};
 use crate::cluster::node_requests::NodeRequests;
 use crate::config::{Config, Engine, Listener, reach};
@@ -50,7 +50,7 @@ pub async fn serve(
     bound: &mut Bound,
     opened: &Opened,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
-    ready: oneshot::Sender<Up>,
+    ready: oneshot::Sender<Started>,
 ) -> Serving {
     let broker = &opened.running.broker;
     let mut providers = JoinSet::new();
@@ -136,6 +136,8 @@ pub async fn serve(
     }
     serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
     serving.accepting.extend(bound.registry.take().map(|registry| registry.serve(broker.clone())));
+    let http_port = bound.http.as_ref().map(|http| http.address.port());
+    serving.accepting.extend(bound.http.take().map(|http| http.serve(broker.clone())));
     health::follow_start(broker, &monitoring.observed);
     serving.readiness.set_ready();
     bound.options.manager.ready();
@@ -156,7 +158,7 @@ pub async fn serve(
         ),
         Some(_) => {}
     }
-    let _ = ready.send(up);
+    let _ = ready.send(Started { up, http_port });
     serving
 }
 

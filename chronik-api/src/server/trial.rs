@@ -16,9 +16,11 @@ use crate::certificates::{Certificates, InUse, Renewable};
 use crate::cluster::certificates::NodeCertificates;
 use crate::cluster::directory::{self, DirectoryError};
 use crate::config::reach::{self, Advertised};
-use crate::config::{Config, Engine, ListenAddress, Listener, SaslMechanism, Transport};
+use crate::config::{Config, Engine, HostCertificate, ListenAddress, Listener, SaslMechanism, Transport};
+use crate::http::listener::Names;
 use crate::tls::credentials::ServerCredentials;
 use crate::{admin, jwks};
+use crate::{records, registry};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_host::audit::NoAudit;
@@ -64,7 +66,8 @@ pub async fn run(config: &Config) -> Vec<Finding> {
     trial.listeners(config).await;
     trial.found.extend(kerberos::check(config).await);
     trial.admin_endpoint(config).await;
-    trial.registry(config).await;
+    trial.http(registry::NAMES, config.registry_listener(), &config.registry.tls).await;
+    trial.http(records::NAMES, config.http_listener(), &config.http.tls).await;
     trial.nodes(config).await;
     trial.remote(config).await;
     if let Err(why) = Audit::check(&config.audit) {
@@ -156,13 +159,14 @@ impl Trial {
         }
     }
 
-    async fn registry(&mut self, config: &Config) {
-        let Some(listen) = &config.registry.listen else { return };
-        match clients::registry_credentials(config) {
+    /// An HTTP listener that is like a Kafka listener.
+    async fn http(&mut self, names: Names, own: Option<Listener>, tls: &HostCertificate) {
+        let Some(own) = own else { return };
+        match clients::own_credentials(names, &own, tls) {
             Ok(credentials) => self.certificates.extend(credentials.map(|credentials| credentials.renewable())),
-            Err(why) => self.unusable("registry.tls", why.source().unwrap_or(&why)),
+            Err(why) => self.unusable(&format!("{}.tls", names.section), why.source().unwrap_or(&why)),
         }
-        self.address("registry.listen", listen, Transport::Tcp).await;
+        self.address(&format!("{}.listen", names.section), &own.listen, Transport::Tcp).await;
     }
 
     /// The connections to other nodes.

@@ -37,6 +37,8 @@ pub struct Running {
     pub admin: Option<SocketAddr>,
     /// The address of the schema registry; `None` unless it is on.
     pub registry: Option<SocketAddr>,
+    /// The address of the HTTP API for records; `None` unless it is on.
+    pub http: Option<SocketAddr>,
     /// The part of the web page's address that contains the key for records.
     pub page_key: Option<String>,
     stop: oneshot::Sender<()>,
@@ -87,15 +89,16 @@ pub async fn try_run_with(config: Config, options: StartOptions) -> Result<Runni
         let stopped = async {
             let _ = stopped.await;
         };
-        server::run(config, options, stopped, |_, now| {
+        server::run(config, options, stopped, |config, now| {
             let addresses: Vec<_> = now.listeners.iter().map(|(_, bound, _)| *bound).collect();
-            let _ = up.send((addresses, now.admin, now.registry, now.page_key.clone()));
+            let http = config.http.listen.as_ref().map(|listen| SocketAddr::from(([127, 0, 0, 1], listen.port)));
+            let _ = up.send((addresses, now.admin, now.registry, http, now.page_key.clone()));
         })
         .await
     });
     match address.await {
-        Ok((addresses, admin, registry, page_key)) => {
-            Ok(Running { address: addresses[0], addresses, admin, registry, page_key, stop, task })
+        Ok((addresses, admin, registry, http, page_key)) => {
+            Ok(Running { address: addresses[0], addresses, admin, registry, http, page_key, stop, task })
         }
         Err(_) => Err(task.await.expect("it does not panic").expect_err("it has not served")),
     }
@@ -109,7 +112,7 @@ impl Running {
             drop((stopped.await, held));
             Ok(())
         });
-        Self { address, addresses: vec![address], admin: None, registry: None, page_key: None, stop, task }
+        Self { address, addresses: vec![address], admin: None, registry: None, http: None, page_key: None, stop, task }
     }
 
     /// All metrics, as they are exposed.

@@ -3,12 +3,12 @@
 
 use crate::ClientArgs;
 use crate::java_types::JavaType;
-use crate::output::{Failure, printable};
+use crate::output::Failure;
 use crate::schema::address::{AddressArgs, REGISTRY};
 use crate::schema::registry::{Registry, failure};
 use crate::schema::{contexts, version};
 use chronik_client::schemas::decoder::{self, Format, Part, SchemaId};
-use chronik_client::schemas::{LATEST, code, subject};
+use chronik_client::schemas::{LATEST, code, encoder, subject};
 use chronik_core::batch::RecordOut;
 use chronik_schema::Schema;
 use clap::Args;
@@ -89,8 +89,8 @@ impl SchemaArgs {
             if message.is_some() && schema.format() != Format::Protobuf {
                 return Err(Failure::usage(format!("{name} is {}, and only Protobuf has messages", schema.format())));
             }
-            let (message, is_in_header) = (message.clone(), self.id_in_header);
-            Ok(Some(SchemaEncoder { part, name, prefix: id.prefix(), is_in_header, schema, message }))
+            let encoder = encoder::Encoder { part, name, id, schema, message: message.clone() };
+            Ok(Some(SchemaEncoder { encoder, is_in_header: self.id_in_header }))
         };
         Ok([
             load(Part::Key, &self.key_schema, self.key_schema_version, &self.key_message)?,
@@ -128,41 +128,22 @@ pub(super) enum Encoder {
 }
 
 pub(super) struct SchemaEncoder {
-    part: Part,
-    /// Of the version, for errors.
-    name: String,
-    /// The id.
-    prefix: Vec<u8>,
+    encoder: encoder::Encoder,
     is_in_header: bool,
-    schema: Schema,
-    message: Option<String>,
 }
 
 impl SchemaEncoder {
     /// Returns the key or value, and the value of its header.
     fn encode(&self, json: &[u8]) -> Result<(Vec<u8>, Option<Vec<u8>>), String> {
-        let part = self.part.name();
-        let json = std::str::from_utf8(json).map_err(|_| format!("its {part} is not JSON in UTF-8"))?;
-        let payload = self.schema.encode(json, self.message.as_deref()).map_err(|why| {
-            let is_beginning = json.trim_end().ends_with(['{', '[', ',']);
-            let hint = if is_beginning { "\n  Write each record on one line, as `jq -c` does." } else { "" };
-            format!("its {part} does not match {}: {}{hint}", self.name, printable(&why.to_string()))
-        })?;
-        if !self.is_in_header {
-            return Ok(([&self.prefix[..], &payload].concat(), None));
-        }
-        let (path, body) =
-            if self.schema.format() == Format::Protobuf { split_path(&payload) } else { (&[][..], &*payload) };
-        Ok((body.to_vec(), Some([&self.prefix, path].concat())))
+        let encoded = if self.is_in_header {
+            self.encoder.encode_with_header(json).map(|(bytes, header)| (bytes, Some(header)))
+        } else {
+            self.encoder.encode(json).map(|bytes| (bytes, None))
+        };
+        let is_beginning = matches!(json.trim_ascii_end().last(), Some(b'{' | b'[' | b','));
+        let hint = if is_beginning { "\n  Write each record on one line, as `jq -c` does." } else { "" };
+        encoded.map_err(|why| why + hint)
     }
-}
-
-/// Splits a payload of Protobuf after the path of its message: a count and so many numbers, as zigzag varints. The limit on
-/// nesting keeps the count in one byte.
-fn split_path(payload: &[u8]) -> (&[u8], &[u8]) {
-    let count = payload.first().map_or(0, |count| usize::from(count >> 1));
-    let last = payload.iter().enumerate().filter(|(_, byte)| **byte < 0x80).nth(count);
-    payload.split_at(last.map_or(0, |(at, _)| at + 1))
 }
 
 /// Bytes of the line, encoded ones, or null.
@@ -203,16 +184,4 @@ pub(super) fn record<'r>(encoders: &[Option<Encoder>; 2], record: &RecordOut<'r>
         headers.extend(header.map(|value| (name, Some(value.into()))));
     }
     Ok(Encoded { parts, headers })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_path_of_a_message_ends_after_its_numbers() {
-        for (payload, length) in [(&[0, 8, 1][..], 1), (&[0], 1), (&[2, 2, 8], 2), (&[4, 0x80, 1, 0, 8], 4), (&[], 0)] {
-            assert_eq!(split_path(payload).0.len(), length, "{payload:?}");
-        }
-    }
 }

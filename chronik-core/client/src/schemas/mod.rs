@@ -7,6 +7,8 @@
 mod answer;
 mod body;
 pub mod decoder;
+#[doc(hidden)]
+pub mod encoder;
 mod error;
 mod request;
 mod rules;

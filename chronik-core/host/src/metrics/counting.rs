@@ -257,6 +257,9 @@ pub struct Metrics {
     pub unclean_elections: Count,
     /// Partitions hold references to the histograms of their engines.
     pub ack_stages: Arc<AckStages>,
+    /// Empty without `http.listen`.
+    #[doc(hidden)]
+    pub http: OnceLock<Arc<super::http::HttpMetrics>>,
 }
 
 impl Metrics {

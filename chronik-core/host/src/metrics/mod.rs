@@ -2,12 +2,15 @@
 //!
 //! - [`counting`]: counters for the request paths: plain atomics, without lookups per request.
 //! - [`snapshot`]: values that are only collected on request: partitions, groups, storage, the cluster.
+//! - `http`: the counters of the HTTP API for records.
 //! - `racks`: the bytes between racks.
 //! - [`remote`]: the values of tiered storage.
 //! - [`shares`]: how nodes tell each other the values of share groups.
 //! - [`stages`]: durations of the stages of acknowledged requests.
 
 pub mod counting;
+#[doc(hidden)]
+pub mod http;
 #[doc(hidden)]
 pub mod racks;
 pub mod remote;

@@ -164,7 +164,8 @@ fn record(broker: &Broker, connection: &ConnectionContext, client: &Authenticate
         tracing::info!(
             client = %connection.peer.ip(),
             principal = %client.identity.principal,
-            "a client of the schema registry still uses the old password of its user: give it the new one before the old one ends"
+            listener = %connection.listener.config.name,
+            "an HTTP client still uses the old password of its user: give it the new one before the old one ends"
         );
     }
 }

@@ -1,10 +1,10 @@
-//! Who a client of the registry is. It logs in like those of a Kafka listener. Web pages are refused.
+//! Who a client of the registry or of the API for records is. It logs in like those of a Kafka listener. Web pages are refused.
 
-use super::NAME;
+use super::listener::Names;
+use super::origin::Origins;
+use super::router::Request;
+use super::{Error, refuse};
 use crate::config::{Config, Listener, host_name};
-use crate::http::origin::Origins;
-use crate::http::router::Request;
-use crate::http::{Error, refuse};
 use chronik_host::identity::Identity;
 use chronik_host::kafka::authentication::http::HttpLogins;
 use chronik_host::kafka::broker::Broker;
@@ -16,7 +16,8 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
 const PRIVATE_DOMAINS: [&str; 4] = ["localhost", "local", "internal", "svc"];
 
 pub struct Access {
-    /// The names by which clients may reach the registry. `None` with TLS or a login: a site that lets its name resolve to the
+    port: Names,
+    /// The names by which clients may reach the listener. `None` with TLS or a login: a site that lets its name resolve to the
     /// broker has neither its certificate nor a password.
     names: Option<Origins>,
     /// `None` if clients need no login, or only a certificate.
@@ -24,14 +25,16 @@ pub struct Access {
 }
 
 impl Access {
-    pub fn new(config: &Config, listener: &Listener) -> Self {
+    /// `hosts` are further names of this machine.
+    pub fn new(port: Names, hosts: &[String], config: &Config, listener: &Listener) -> Self {
         let mut names = vec![listener.listen.host.clone(), host_name()];
-        names.extend(config.registry.hosts.0.iter().map(|host| host.trim_end_matches('.').to_owned()));
+        names.extend(hosts.iter().map(|host| host.trim_end_matches('.').to_owned()));
         for kafka in config.listeners() {
             names.push(kafka.listen.host);
             names.extend(kafka.advertise.map(|advertised| advertised.host));
         }
-        Self { names: listener.is_plain().then(|| Origins::new(names, false)), logins: HttpLogins::new(NAME, listener) }
+        let names = listener.is_plain().then(|| Origins::new(names, false));
+        Self { port, names, logins: HttpLogins::new(port.section, listener) }
     }
 
     pub async fn admit(&self, broker: &Broker, request: &Request) -> Result<Identity, Error> {
@@ -50,10 +53,8 @@ impl Access {
 
     fn check_site(&self, headers: &HeaderMap) -> Result<(), Error> {
         if headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
-            return refuse(
-                StatusCode::FORBIDDEN,
-                "Web pages may not use the registry. Send the request from a program.",
-            );
+            let why = format!("Web pages may not use {}. Send the request from a program.", self.port.title);
+            return refuse(StatusCode::FORBIDDEN, why);
         }
         // Browsers always send the header, and some health checks do not.
         let (Some(names), Some(host)) = (&self.names, headers.get(HOST)) else { return Ok(()) };
@@ -62,8 +63,9 @@ impl Access {
             return Ok(());
         }
         let why = format!(
-            "\"{host:.200}\" is not known to be this broker. Add the name to registry.hosts, or use an IP address or the name \
-             that the broker advertises."
+            "\"{host:.200}\" is not known to be this broker. Add the name to {}.hosts, or use an IP address or the name \
+             that the broker advertises.",
+            self.port.section
         );
         refuse(StatusCode::FORBIDDEN, why)
     }

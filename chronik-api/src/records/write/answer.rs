@@ -1,0 +1,63 @@
+//! The answer to a write. **Its status is 200 only if all records are stored.**
+
+use super::sending::{Fate, Outcome};
+use crate::records::refusal::Refusal;
+use serde::Serialize;
+
+/// The failed records that have a message. A message is much longer than the smallest record.
+const MESSAGES_MAX: usize = 100;
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error_code: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<&'a str>,
+    offsets: Vec<Placed<'a>>,
+    key_schema_id: Option<i32>,
+    value_schema_id: Option<i32>,
+}
+
+#[derive(Clone, Default, Serialize)]
+struct Placed<'a> {
+    partition: i32,
+    offset: Option<i64>,
+    error_code: Option<u32>,
+    error: Option<&'a str>,
+    result: &'static str,
+}
+
+/// The body, and the refusal that gives the status. `outcomes` cover all `records`.
+pub fn of(outcomes: &[Outcome], records: usize, schema_ids: [Option<i32>; 2]) -> (Vec<u8>, Option<&Refusal>) {
+    let mut offsets = vec![Placed::default(); records];
+    let mut worst: Option<&Refusal> = None;
+    for Outcome { partition, positions, fate } in outcomes {
+        let (result, base_offset, refusal) = match fate {
+            Fate::Stored(base_offset) => ("stored", Some(base_offset), None),
+            Fate::Refused(refusal) => ("refused", None, Some(refusal)),
+            Fate::Unknown(refusal) => ("unknown", None, Some(refusal)),
+        };
+        // After a final error, a client would drop the records that another attempt can store.
+        if refusal.is_some() && worst.is_none_or(|worst| worst.retry_after.is_none() && is_retried(refusal)) {
+            worst = refusal;
+        }
+        for (position, delta) in positions.iter().zip(0..) {
+            let offset = base_offset.map(|base| base + delta);
+            let (error_code, error) = refusal.map(|refusal| (refusal.code, &*refusal.message)).unzip();
+            offsets[*position] = Placed { partition: *partition, offset, error_code, error, result };
+        }
+    }
+    offsets
+        .iter_mut()
+        .filter(|placed| placed.error.is_some())
+        .skip(MESSAGES_MAX)
+        .for_each(|placed| placed.error = None);
+    let (error_code, message) = worst.map(|refusal| (refusal.code, &*refusal.message)).unzip();
+    let [key_schema_id, value_schema_id] = schema_ids;
+    let answer = Answer { error_code, message, offsets, key_schema_id, value_schema_id };
+    (serde_json::to_vec(&answer).unwrap_or_default(), worst)
+}
+
+fn is_retried(refusal: Option<&Refusal>) -> bool {
+    refusal.is_some_and(|refusal| refusal.retry_after.is_some())
+}

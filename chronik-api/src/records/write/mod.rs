@@ -1,0 +1,199 @@
+//! The routes that store records.
+//!
+//! [`body`] or [`webhook`] reads the records, and `schemas` encodes them. `batches` checks all of them before any is sent.
+//! `sending` stores them with one of the `producers`, and `answer` tells the result of each.
+
+mod answer;
+mod batches;
+pub mod body;
+mod producers;
+mod schemas;
+mod sending;
+pub mod webhook;
+
+use super::refusal::{Refusal, code};
+use super::topic::Topic;
+use super::{Records, V2, route};
+use crate::http::body::{SMALL_BYTES, Takes, media_type, take, with_permits};
+use crate::http::router::{Request, Route};
+use crate::http::{self, Response};
+use batches::{Destination, refuse_record};
+use body::{ELEMENT_BYTES_MIN, ELEMENTS_MAX, FORMATS, Format, MEDIA_TYPES, Written};
+use chronik_client::schemas::decoder::Part;
+use chronik_client::schemas::subject;
+use chronik_host::kafka::callers::{CallerError, CallerRequests};
+use chronik_host::runtime::memory_budget::MemoryPermit;
+use chronik_proto_kafka::api::produce::ProduceRequest;
+use hyper::StatusCode;
+use hyper::header::CONTENT_ENCODING;
+use producers::Producers;
+use sending::Sending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::Semaphore;
+
+/// The memory for a record or a header: its parsed form, and later its part of the answer.
+const ELEMENT_MEMORY: usize = 200;
+/// The memory that a request may need besides that for the bytes of its body.
+pub(super) const PARSED_BYTES_MAX: usize = ELEMENTS_MAX * ELEMENT_MEMORY + (1 << 20);
+/// Larger bodies are processed in the blocking pool, since that takes about a millisecond or more.
+const IN_PLACE_BYTES_MAX: usize = 512 << 10;
+/// The jobs in the blocking pool at the same time. Each may hold two parsed schemas, and the parsed JSON of one record.
+const JOBS_MAX: usize = 2;
+
+/// What the writes of a node share.
+pub(super) struct Writers {
+    producers: Producers,
+    jobs: Arc<Semaphore>,
+    /// Selects the partition of records without a key.
+    requests: AtomicUsize,
+}
+
+impl Default for Writers {
+    fn default() -> Self {
+        Self { producers: Producers::default(), jobs: Arc::new(Semaphore::new(JOBS_MAX)), requests: 0.into() }
+    }
+}
+
+pub(super) fn routes(bytes_max: usize) -> Vec<Route<Records>> {
+    let any = Takes { media_types: &[], bytes_max, too_large: StatusCode::PAYLOAD_TOO_LARGE };
+    let v2 = Takes { media_types: &MEDIA_TYPES, ..any };
+    vec![
+        route(&["POST"], "/topics/{}", write_v2).takes(v2),
+        route(&["POST"], "/topics/{}/partitions/{}", write_v2).takes(v2),
+        route(&["POST"], "/topics/{}/records", write_one).takes(any),
+    ]
+}
+
+/// A request whose caller may see its topic.
+struct Write {
+    records: Arc<Records>,
+    request: Request,
+    requests: CallerRequests,
+    topic: Topic,
+    memory: Vec<MemoryPermit>,
+}
+
+async fn write_one(records: Arc<Records>, request: Request) -> Result<Response, Refusal> {
+    let write = Write::begin(records, request).await?;
+    let Request { uri, headers, body, .. } = &write.request;
+    let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+    let stored = &write.records.broker.config.http.stored_headers.0;
+    let record = webhook::parse(uri.query().unwrap_or_default(), headers, stored, body.clone())?;
+    write.store(Written { records: vec![record], ..Written::default() }, Format::Binary).await
+}
+
+async fn write_v2(records: Arc<Records>, request: Request) -> Result<Response, Refusal> {
+    if request.headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+        let why = "This route takes no compressed body. Send it without Content-Encoding.";
+        return Err(Refusal::new(code::MEDIA_TYPE, why));
+    }
+    let known = MEDIA_TYPES.iter().position(|known| known.eq_ignore_ascii_case(media_type(&request.headers)));
+    let format = FORMATS[known.unwrap_or_default()];
+    let mut write = Write::begin(records, request).await?;
+    let body = write.request.body.clone();
+    let is_large = body.len() > IN_PLACE_BYTES_MAX;
+    let memory = write.records.memory.clone();
+    let parse = move || {
+        let elements_max = ELEMENTS_MAX.min(body.len() / ELEMENT_BYTES_MIN);
+        let mut permit = take(&memory, if body.len() > SMALL_BYTES { elements_max * ELEMENT_MEMORY } else { 0 })?;
+        let written = body::parse(&body, format)?;
+        permit.shrink_to(written.elements * ELEMENT_MEMORY);
+        if body.len() <= SMALL_BYTES && written.elements * ELEMENT_MEMORY > SMALL_BYTES {
+            permit = take(&memory, written.elements * ELEMENT_MEMORY)?;
+        }
+        Ok::<_, Refusal>((written, permit))
+    };
+    let (written, permit) = compute(&write.records, is_large, parse).await?;
+    write.memory.push(permit);
+    write.store(written, format).await
+}
+
+/// Runs a job in place, or in the blocking pool if it `is_long`.
+async fn compute<T: Send + 'static>(records: &Records, is_long: bool, job: impl FnOnce() -> T + Send + 'static) -> T {
+    if !is_long {
+        return job();
+    }
+    // The job keeps its turn if its client leaves.
+    let turn = records.writers.jobs.clone().acquire_owned().await;
+    records.broker.runtime.blocking(move || (job(), drop(turn)).0).await
+}
+
+impl Write {
+    async fn begin(records: Arc<Records>, request: Request) -> Result<Self, Refusal> {
+        let requests = records.caller(&request);
+        check_quota(&requests)?;
+        let topic = Topic::find(&requests, &request.parameters[0]).await?;
+        Ok(Self { records, request, requests, topic, memory: Vec::new() })
+    }
+
+    /// The partition in the path.
+    fn partition(&self) -> Result<Option<i32>, Refusal> {
+        let Some(named) = self.request.parameters.get(1) else { return Ok(None) };
+        let no_number = |_| Refusal::new(code::NO_PARTITION, format!("{named:.80} is not the number of a partition."));
+        named.parse().map(Some).map_err(no_number)
+    }
+
+    /// The partition for records without a key: the next one that has a leader.
+    fn spare_partition(&self) -> i32 {
+        let partitions = &self.topic.partitions;
+        let led = || partitions.iter().filter(|partition| partition.leader_id >= 0);
+        let turn = self.records.writers.requests.fetch_add(1, Ordering::Relaxed);
+        // Multiplied, since a caller that alternates between topics would otherwise miss partitions.
+        let mixed = (turn as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        led().nth(((mixed * led().count() as u64) >> 32) as usize).map_or(0, |partition| partition.partition_index)
+    }
+
+    async fn store(self, written: Written, format: Format) -> Result<Response, Refusal> {
+        let (partition, spare_partition) = (self.partition()?, self.spare_partition());
+        let Self { records, request, requests, topic, mut memory } = self;
+        let config = records.broker.metadata.image().topic(&topic.name).map(|known| known.config.clone());
+        let config = config.ok_or_else(|| Refusal::new(code::RETRY, "The topic was deleted just now. Try again."))?;
+        let mut found = [None, None];
+        if let Format::Schema(format) = format {
+            let context = config.schemas.as_ref().map_or("", |rules| &rules.context);
+            for (part, named) in [Part::Key, Part::Value].into_iter().zip(written.schemas) {
+                let subject = subject::join(context, &part.subject(&topic.name));
+                found[part as usize] = schemas::find(&requests, part, subject, named, format).await?;
+            }
+        }
+        let schema_ids = found.each_ref().map(|found| found.as_ref().map(|found| found.id));
+        let body_bytes = request.body.len();
+        let is_long = body_bytes > IN_PLACE_BYTES_MAX || matches!(format, Format::Schema(_));
+        let service = records.clone();
+        let build = move || {
+            let mut encoders = None;
+            if let Format::Schema(format) = format {
+                let [key, value] = found.map(|found| found.map(|found| found.encoder(format)).transpose());
+                encoders = Some([key?, value?]);
+            }
+            let encoded = written.records.into_iter().enumerate().map(|(position, mut record)| {
+                let done = encoders.as_ref().map_or(Ok(()), |encoders| schemas::encode(encoders, &mut record));
+                done.map(|()| record).map_err(|why| refuse_record(code::INVALID, position, &why))
+            });
+            let now = service.broker.runtime.wall();
+            let destination = Destination { topic: &topic, config: &config, partition, spare_partition, now };
+            let batches =
+                destination.batches(encoded, body_bytes, service.broker.config.http_body_bytes(), &service.memory)?;
+            Ok::<_, Refusal>((topic, batches))
+        };
+        let (topic, batches) = compute(&records, is_long, build).await?;
+        memory.extend(batches.memory);
+
+        let producer = records.writers.producers.lease(&requests, &topic.name).await?;
+        // A request that has waited must not hold its producer through a pause.
+        check_quota(&requests)?;
+        let outcomes = Sending::run(&requests, producer, topic, batches.by_partition).await;
+        let (body, refusal) = answer::of(&outcomes, batches.records, schema_ids);
+        // The answer takes over the request's memory. It must not fail for lack of memory, since records are stored.
+        let response = http::protected(StatusCode::OK, V2, String::new()).map(|_| with_permits(body, memory).into());
+        Ok(match refusal {
+            Some(refusal) => refusal.with_status(response),
+            None => response,
+        })
+    }
+}
+
+fn check_quota(requests: &CallerRequests) -> Result<(), CallerError> {
+    requests.pause::<ProduceRequest>().map_or(Ok(()), |pause| Err(CallerError::Throttled(pause)))
+}

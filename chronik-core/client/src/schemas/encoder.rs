@@ -1,0 +1,57 @@
+//! Turns JSON into keys and values of a registered schema. The commands and the HTTP API for records share it.
+
+use super::decoder::{Format, Part, SchemaId};
+use crate::printable;
+use chronik_schema::Schema;
+
+pub struct Encoder {
+    pub part: Part,
+    /// Of the schema, for errors.
+    pub name: String,
+    pub id: SchemaId,
+    pub schema: Schema,
+    /// The message of a Protobuf schema. `None` is the first one.
+    pub message: Option<String>,
+}
+
+impl Encoder {
+    /// The key or value, with the id before it. The error is a message for users.
+    pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        Ok([self.id.prefix(), self.payload(json)?].concat())
+    }
+
+    /// The key or value without the id, and the value of the header that has the id.
+    pub fn encode_with_header(&self, json: &[u8]) -> Result<(Vec<u8>, Vec<u8>), String> {
+        let payload = self.payload(json)?;
+        let (path, body) =
+            if self.schema.format() == Format::Protobuf { split_path(&payload) } else { (&[][..], &*payload) };
+        Ok((body.to_vec(), [&self.id.prefix(), path].concat()))
+    }
+
+    fn payload(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        let part = self.part.name();
+        let json = std::str::from_utf8(json).map_err(|_| format!("its {part} is not JSON in UTF-8"))?;
+        let payload = self.schema.encode(json, self.message.as_deref());
+        payload.map_err(|why| format!("its {part} does not match {}: {}", self.name, printable(&why.to_string())))
+    }
+}
+
+/// Splits a payload of Protobuf after the path of its message: a count and so many numbers, as zigzag varints. The limit on
+/// nesting keeps the count in one byte.
+fn split_path(payload: &[u8]) -> (&[u8], &[u8]) {
+    let count = payload.first().map_or(0, |count| usize::from(count >> 1));
+    let last = payload.iter().enumerate().filter(|(_, byte)| **byte < 0x80).nth(count);
+    payload.split_at(last.map_or(0, |(at, _)| at + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_of_a_message_ends_after_its_numbers() {
+        for (payload, length) in [(&[0, 8, 1][..], 1), (&[0], 1), (&[2, 2, 8], 2), (&[4, 0x80, 1, 0, 8], 4), (&[], 0)] {
+            assert_eq!(split_path(payload).0.len(), length, "{payload:?}");
+        }
+    }
+}

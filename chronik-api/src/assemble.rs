@@ -262,6 +262,7 @@ fn options_of_node(config: &Config) -> SegmentOptions {
         checkpoint_bytes: given.checkpoint_bytes.as_u64(),
         read_threads: given.read_threads as usize,
         send_from_files: given.send_from_files,
+        direct_from_bytes: given.direct_from_bytes.as_u64(),
         sync: SyncPolicy {
             threads: given.sync_threads as usize,
             filesystem_from_logs: given.sync_filesystem_from_logs as usize,

@@ -8,6 +8,7 @@ mod links;
 mod mirrors;
 mod procedures;
 mod racks;
+mod records;
 mod remote;
 mod shares;
 #[cfg(test)]
@@ -120,6 +121,7 @@ impl Collector for Scrape {
         shares::encode_waits(&self.snapshot.findings.queues, &mut families)?;
         shares::encode_lags(&self.snapshot.share_lags, &mut families)?;
         self.registry(&mut families)?;
+        records::encode(&self.metrics, &mut families)?;
         self.transactions(&mut families)
     }
 }
@@ -257,6 +259,8 @@ impl Scrape {
         let help = "Bytes kept so that deletions can be undone";
         out.gauge("chronik_storage_kept_bytes", help, self.snapshot.kept_bytes)?;
         out.gauge("chronik_storage_memory_bytes", "Memory held for logs", usage.memory_bytes)?;
+        let help = "Writes of records that bypassed the page cache";
+        out.counter("chronik_storage_direct_writes", help, chronik_storage_segment::direct_writes())?;
         out.known_gauge("chronik_storage_device_bytes", "Size of the device", usage.device_total_bytes)?;
         out.known_gauge("chronik_storage_device_free_bytes", "Room left on the device", usage.device_free_bytes)
     }

@@ -18,6 +18,7 @@ pub fn note(config: &Config) -> Option<String> {
     let lacks_offload = cfg!(not(target_os = "linux")) && !config.cluster.voters.0.is_empty();
     let settings = [
         ("storage.segment.send_from_files", segment.send_from_files),
+        ("storage.segment.direct_from_bytes", segment.direct_from_bytes.as_u64() > 0),
         ("storage.segment.sync_filesystem", segment.sync_filesystem != SyncFilesystem::Never),
         ("raft.quic.segmentation_offload", lacks_offload && config.raft.quic.segmentation_offload),
         ("replication.quic.segmentation_offload", lacks_offload && config.replication.quic.segmentation_offload),

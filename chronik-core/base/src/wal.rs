@@ -357,6 +357,12 @@ pub trait Segmented: Send + Sync {
     /// Takes effect with the next append.
     fn set_segment_bytes(&self, segment_bytes: u64);
 
+    /// Says whether the caller syncs each append as soon as it is written. The log may then write and sync in one step.
+    #[doc(hidden)]
+    fn set_syncs_each_append(&self, syncs: bool) {
+        let _ = syncs;
+    }
+
     /// Allows the log to use this format of its files until it is closed: no release that cannot read the format will open the
     /// log again. Without the call, a log in format 1 stays in it. Engines with only one format ignore it.
     fn allow_format(&self, format: i16) {

@@ -256,7 +256,11 @@ section! {
         /// Lets the kernel send cached records directly from files, if this process has written or verified them.
         /// This saves about two thirds of the processor time. If false, each read is verified again.
         send_from_files: bool = true;
-        /// Logs that are synced at the same time.
+        /// If this many bytes of a log with the durability "fsync" wait to be written, they bypass the page cache. That saves
+        /// processor time, but consumers that fall behind read from the drive. 0 disables it; "64KiB" is a good value.
+        direct_from_bytes: ByteSize = ByteSize(0), 0..=ByteSize::GIB;
+        /// The most logs that are synced at the same time. Threads start on demand, and end when they are idle. The
+        /// journal's batches grow with this number. The default grows with `node.worker_threads`.
         sync_threads: u32 = 8, 1..=1_024;
         /// If at least this many logs wait, one sync of the whole file system replaces their single syncs, where
         /// `sync_filesystem` allows it.

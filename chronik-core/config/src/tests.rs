@@ -559,6 +559,7 @@ fn the_defaults_of_the_segment_engine_equal_its_own() {
     assert_eq!(ours.checkpoint_bytes.as_u64(), engine.checkpoint_bytes);
     assert_eq!(ours.read_threads as usize, engine.read_threads);
     assert_eq!(ours.send_from_files, engine.send_from_files);
+    assert_eq!(ours.direct_from_bytes.as_u64(), engine.direct_from_bytes);
     assert_eq!(ours.sync_threads as usize, engine.sync.threads);
     assert_eq!(ours.sync_filesystem_from_logs as usize, engine.sync.filesystem_from_logs);
     assert_eq!(ours.sync_journal_bytes.as_u64(), engine.sync.journal_bytes);

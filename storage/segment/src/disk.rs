@@ -14,6 +14,7 @@ mod trial;
 
 pub use host::HostDisk;
 pub(crate) use open_files::{CountedDisk, was_disk_full};
+pub(crate) use platform::prefer_huge_pages;
 use rustix::io::Errno;
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -22,6 +23,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 pub use trial::TrialDisk;
+
+/// The position, the length and the address of a direct read or write are multiples of this.
+#[doc(hidden)]
+pub const DIRECT_ALIGNMENT: usize = 4 << 10;
 
 /// A resource that was missing for a call. The call has at most written a part of its bytes, and it succeeds when it is
 /// repeated after the resource is available again.
@@ -119,6 +124,20 @@ pub trait DiskFile: Send + Sync {
     /// nothing that they send. Best effort. It may extend the file with zeros. The file is used for no other calls meanwhile.
     #[doc(hidden)]
     fn detach_page(&self, _position: u64) {}
+
+    /// Opens the same file again, for writes that bypass the page cache. They must be aligned to [`DIRECT_ALIGNMENT`], and wait for
+    /// the device. Only a sync makes them durable. This call and those writes return [`io::ErrorKind::Unsupported`] if the file
+    /// system refuses them.
+    #[doc(hidden)]
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Reserves space for this range without writing it. If the file is shorter, it is extended with zeros.
+    #[doc(hidden)]
+    fn allocate(&self, _range: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Sets the time of the last write. Best effort.
     fn set_modified(&self, _time: SystemTime) {}

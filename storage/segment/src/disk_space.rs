@@ -119,6 +119,11 @@ impl SpaceBudget {
         self.balance(free_bytes(disk)).max(0).cast_unsigned()
     }
 
+    /// Like [`Self::left`], from the last sample.
+    pub fn estimate_left(&self) -> u64 {
+        self.left_bytes.load(Ordering::Relaxed).max(0).cast_unsigned()
+    }
+
     /// Like [`Self::left`], but negative if a part of the reserved space is used.
     fn balance(&self, free: i64) -> i64 {
         free.saturating_sub_unsigned(self.free_bytes_min).saturating_sub_unsigned(self.unwritten_bytes())

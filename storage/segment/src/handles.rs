@@ -18,6 +18,9 @@ const ENTRIES_MAX: usize = (16 << 20) / size_of::<Entry>();
 /// Number of closed files in the order after which it is cleaned, in addition to the number of open files.
 const ORDER_SPARE: usize = 64;
 
+/// Added to a segment's number for the descriptor of its direct writes. That counts as a file of its own.
+const DIRECT: u64 = 1 << 63;
+
 pub struct Handle {
     pub file: Arc<dyn DiskFile>,
     entries: OnceLock<Arc<[Entry]>>,
@@ -105,12 +108,23 @@ impl Handles {
         entries
     }
 
-    pub fn forget(&self, number: u64) {
-        let slot = self.open().remove(number);
-        drop(slot);
+    pub fn get_direct(&self, number: u64) -> Option<Arc<dyn DiskFile>> {
+        self.get(DIRECT + number).map(|handle| handle.file.clone())
     }
 
-    /// Closes the files with this number or a later one.
+    /// Like [`Self::put`], for a file from [`DiskFile::open_direct`].
+    pub fn put_direct(&self, number: u64, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+        self.put(DIRECT + number, file).file.clone()
+    }
+
+    pub fn forget(&self, number: u64) {
+        let mut open = self.open();
+        let closed = [open.remove(number), open.remove(DIRECT + number)];
+        drop(open);
+        drop(closed);
+    }
+
+    /// Closes the files with this number or a later one, and all descriptors for direct writes.
     pub fn forget_from(&self, number: u64) {
         let mut open = self.open();
         let numbers: Vec<u64> = open.by_number.range(number..).map(|(number, _)| *number).collect();

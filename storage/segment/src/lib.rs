@@ -30,6 +30,7 @@
 
 #![deny(unsafe_code)]
 
+mod aligned;
 mod buffers;
 mod cache;
 mod callers;
@@ -59,4 +60,6 @@ mod unsynced;
 #[doc(hidden)]
 pub use engine::remains::summarize_remains;
 pub use engine::{SegmentEngine, StartError};
+#[doc(hidden)]
+pub use log::direct_writes;
 pub use options::{OptionsError, SegmentOptions, SyncFilesystem, SyncPolicy};

@@ -9,12 +9,13 @@
 //! - No system call is made and no other log is locked while the lock is held.
 //! - A log has at most one writer. A writer ends only if the queue is empty or waits for a missing resource, such as
 //!   space on the device or a file descriptor. An append that is queued while there is a writer will therefore be
-//!   written.
+//!   written. The writer of a [`direct`] round may also leave runs to the next round.
 //! - Only a write or sync with an unknown outcome marks the log as failed.
 //! - Runs that are not in the tail are written.
 //! - `start ≤ durable_end ≤ written_end ≤ end` in every reported state.
 
 mod change;
+mod direct;
 mod dirty;
 mod draft;
 mod free;
@@ -58,6 +59,7 @@ use chronik_base::wal::{
     Appended, Cause, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Rejected, Replacement, Run,
     SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
 };
+pub use direct::{DirectWrites, direct_writes};
 pub use dirty::Dirty;
 pub use draft::DRAFT_SUFFIX;
 pub use free::FREED_BYTES_MIN;
@@ -154,6 +156,8 @@ struct Writer {
     queue: VecDeque<Op>,
     /// A thread has the writer's role.
     is_writing: bool,
+    /// The queued runs have no writer, because the next sync round writes them.
+    is_left_to_round: bool,
     /// A write failed because of a missing resource, such as disk space. Writing resumes when the resource may be
     /// available.
     stalled: bool,
@@ -181,6 +185,8 @@ struct Syncs {
     is_scheduled: bool,
     /// [`Directory::unsynced`] is not empty. No round begins until then.
     awaits_rewrite: bool,
+    /// See [`Segmented::set_syncs_each_append`].
+    is_always_awaited: bool,
 }
 
 /// What earlier reads have found out.
@@ -238,6 +244,8 @@ pub struct SegmentLog {
     /// Held while a change of the segments is planned and ordered, and while a file is replaced together with its
     /// segment. Lock order: `directory`, `changing`, `inner`.
     changing: Mutex<()>,
+    /// Held during a write, before `inner`.
+    file_end: Mutex<direct::FileEnd>,
     pub loans: Arc<Loans>,
     /// The end when the log was opened. Sockets of an earlier process may still have runs below it.
     opened_end: Offset,
@@ -294,6 +302,7 @@ impl SegmentLog {
                 moved: start::MovedStart::default(),
             }),
             changing: Mutex::new(()),
+            file_end: Mutex::default(),
             loans,
             opened_end: found.end,
         })
@@ -566,6 +575,10 @@ impl Segmented for SegmentLog {
 
     fn set_segment_bytes(&self, segment_bytes: u64) {
         self.inner().segment_bytes = segment_bytes;
+    }
+
+    fn set_syncs_each_append(&self, syncs: bool) {
+        self.inner().syncs.is_always_awaited = syncs;
     }
 
     fn allow_format(&self, format: i16) {

@@ -47,18 +47,27 @@ pub struct SegmentOptions {
     /// A segment is sent as a file only if its runs are smaller than this. Its last run stands for all. A file saves the work for
     /// each run, which is too little with larger ones to make up for the pause.
     pub transfer_runs_below_bytes: u64,
+    /// With 16 or more sync threads, one job reports at most so many of the rounds that one sync of the journal has made
+    /// durable. Waking a thread takes as long as a few reports.
+    #[doc(hidden)]
+    pub reports_per_job: usize,
     /// Threads for reads that wait for the device.
     pub read_threads: usize,
     /// Whether data that is verified and still in memory may be sent from its file without reading and checking it
     /// again.
     pub send_from_files: bool,
+    /// Queued bytes from which a log writes without the page cache, if each of its appends is synced. Zero disables it, which is
+    /// the default: reads that the tail cache cannot serve then use the device.
+    #[doc(hidden)]
+    pub direct_from_bytes: u64,
     pub sync: SyncPolicy,
 }
 
 /// How waiting logs are made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncPolicy {
-    /// Number of logs that are synced individually at the same time.
+    /// Number of logs that are synced individually at the same time. Threads start on demand. The journal's batches grow
+    /// with this number, from 16 on.
     pub threads: usize,
     /// Number of waiting logs from which one sync of the whole file system replaces the individual syncs.
     pub filesystem_from_logs: usize,
@@ -101,8 +110,10 @@ impl Default for SegmentOptions {
             table_from_bytes: 8 << 10,
             transfer_from_bytes: 32 * MIB,
             transfer_runs_below_bytes: 8 << 10,
+            reports_per_job: 32,
             read_threads: 4,
             send_from_files: true,
+            direct_from_bytes: 0,
             sync: SyncPolicy::default(),
         }
     }
@@ -110,8 +121,8 @@ impl Default for SegmentOptions {
 
 impl Default for SyncPolicy {
     fn default() -> Self {
-        // See the cases `sync` and `syncfs` of the example `measure`. More than 8 threads give no improvement. A sync of the file
-        // system saves flushes if many logs have rounds that are too large for the journal.
+        // See the cases `sync` and `syncfs` of the example `measure`. On two cores, more than 8 threads give no improvement. A
+        // sync of the file system saves flushes if many logs have rounds that are too large for the journal.
         Self {
             threads: 8,
             filesystem_from_logs: 8,
@@ -119,6 +130,17 @@ impl Default for SyncPolicy {
             journal_bytes: 64 * MIB,
             gather_wait: Duration::from_millis(1),
         }
+    }
+}
+
+/// The sync threads for which the limits of the syncer and the journal are stated.
+const SCALE_THREADS: usize = 8;
+
+impl SyncPolicy {
+    /// The factor for the limits of the syncer and the journal. The engines of a node share its threads, so these limits
+    /// have a total for the node.
+    pub(crate) fn scale(&self) -> usize {
+        (self.threads / SCALE_THREADS).max(1)
     }
 }
 
@@ -157,6 +179,7 @@ impl SegmentOptions {
         if self.write_ahead_bytes > WRITE_AHEAD_BYTES_LIMIT {
             return Err(OptionsError::TooLarge { name: "write_ahead_bytes", max: WRITE_AHEAD_BYTES_LIMIT });
         }
+        at_least("reports_per_job", self.reports_per_job as u64, 1)?;
         at_least("read_threads", self.read_threads as u64, 1)?;
         at_least("sync.threads", self.sync.threads as u64, 1)?;
         at_least("sync.filesystem_from_logs", self.sync.filesystem_from_logs as u64, 2)?;

@@ -13,6 +13,7 @@ use chronik_base::time::Timestamp;
 use chronik_base::wal::{Run, SegmentInfo};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Identity and file names of a segment.
@@ -26,11 +27,22 @@ pub struct SegmentFile {
     dir: Arc<Path>,
     /// Held during a sync.
     has_sync_failed: Mutex<bool>,
+    is_padded: AtomicBool,
 }
 
 impl SegmentFile {
     pub fn new(number: u64, log: LogId, base: Offset, dir: Arc<Path>) -> Self {
-        Self { number, base, salt: frame::salt(log, base), dir, has_sync_failed: Mutex::new(false) }
+        let salt = frame::salt(log, base);
+        Self { number, base, salt, dir, has_sync_failed: Mutex::new(false), is_padded: AtomicBool::new(false) }
+    }
+
+    /// A direct write is about to leave zeros after the frames.
+    pub fn note_padding(&self) {
+        self.is_padded.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_padded(&self) -> bool {
+        self.is_padded.load(Ordering::Relaxed)
     }
 
     /// Syncs the segment through one of its descriptors. The log and the journal both do that, and the kernel may report

@@ -9,7 +9,7 @@ use crate::disk_space::SpaceBudget;
 use crate::handles::{Handle, Handles};
 use crate::index::{self, Entry};
 use crate::journal::Journal;
-use crate::log::{PreallocatedLogs, Rewrites, write_zeros};
+use crate::log::{DirectWrites, PreallocatedLogs, Rewrites, write_zeros};
 use crate::options::{SegmentOptions, SyncFilesystem};
 use crate::segment::SegmentFile;
 use crate::syncer::Syncer;
@@ -59,6 +59,7 @@ pub struct Shared {
     pub syncer: Syncer,
     pub journal: Journal,
     pub preallocated_logs: PreallocatedLogs,
+    pub direct: DirectWrites,
     /// Whether the file system can free a part of a file. The first attempt determines this.
     pub can_free: AtomicBool,
     pub rewrites: Rewrites,
@@ -71,7 +72,7 @@ impl Shared {
     pub fn new(disk: Arc<dyn Disk>, threads: Arc<dyn Threads>, options: SegmentOptions) -> io::Result<Self> {
         let handles = Arc::new(Handles::new(options.open_files_max));
         let disk = Arc::new(CountedDisk::new(disk, handles.clone()));
-        let journal = Journal::open(&*disk, options.sync.journal_bytes, options.descriptors_max)?;
+        let journal = Journal::open(&*disk, &options)?;
         let filesystem = match options.sync.filesystem {
             SyncFilesystem::Never => false,
             SyncFilesystem::IfOwn => disk.owns_filesystem(),
@@ -90,13 +91,10 @@ impl Shared {
             cache: TailCache::new(options.tail_cache_bytes),
             read_buffers: ReadBuffers::pools(options.read_threads, options.tail_cache_bytes, threads.engines()),
             space_budget,
-            syncer: Syncer::new(
-                options.sync.threads,
-                options.sync.gather_wait,
-                filesystem.then_some(options.sync.filesystem_from_logs),
-            ),
+            syncer: Syncer::new(&options, filesystem),
             journal,
             preallocated_logs: PreallocatedLogs::default(),
+            direct: DirectWrites::new(threads.engines()),
             can_free: AtomicBool::new(true),
             rewrites: Rewrites::default(),
             segment_numbers: AtomicU64::new(0),

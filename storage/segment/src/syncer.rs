@@ -7,10 +7,15 @@
 //! meanwhile form its next round. So the busier the logs are, the more of them share a sync. If the journal cannot
 //! accept rounds, each log is synced individually or, if many logs wait and the options allow it, the whole file system
 //! is synced. Jobs of the syncer wait only for the device.
+//!
+//! **Many threads.** Gathering is serial, so with many threads the gathering job does only what it must. Other jobs sync
+//! the large rounds meanwhile, and report the durable ones. The next gathering begins when all are reported, so that it
+//! covers these logs, too.
 
 use crate::disk::{Disk, Shortage};
 use crate::journal::{JournalOutcome, PendingRound};
 use crate::log::SegmentLog;
+use crate::options::SegmentOptions;
 use crate::shared::Shared;
 use crate::threads::{Job, Lane};
 use std::collections::VecDeque;
@@ -20,6 +25,9 @@ use std::time::Duration;
 
 pub struct Syncer {
     threads_max: usize,
+    gathered_max: usize,
+    /// `None` if the gathering job reports all rounds itself.
+    reports_per_job: Option<usize>,
     /// Time between a sync that many logs shared and the next gathering.
     gather_wait: Duration,
     /// Number of waiting logs from which the whole file system is synced; `None` if this is not allowed.
@@ -27,7 +35,7 @@ pub struct Syncer {
     queue: Mutex<Queue>,
 }
 
-/// Maximum number of logs whose rounds begin together.
+/// Maximum number of logs whose rounds begin together, for each unit of [`crate::SyncPolicy::scale`].
 const GATHERED_MAX: usize = 256;
 
 /// Number of logs in one sync of the journal from which the next sync is delayed. Smaller numbers occur when a few
@@ -43,6 +51,14 @@ struct Queue {
     waiting: VecDeque<Arc<SegmentLog>>,
     /// Rounds that have begun and are to be synced in their own files.
     in_place: VecDeque<PendingRound>,
+    /// Logs whose rounds begin with direct writes. These wait for the device, so they are not gathered.
+    direct: VecDeque<Arc<SegmentLog>>,
+    /// `direct` and `waiting` take turns, so that neither waits for ever.
+    has_direct_turn: bool,
+    /// Rounds that the journal has made durable, in shares for one job each.
+    to_report: VecDeque<Vec<PendingRound>>,
+    /// Number of such shares that wait or are being reported.
+    reporting: usize,
     /// A job is gathering, or a delayed gathering is scheduled.
     gathering: bool,
     running: usize,
@@ -50,17 +66,34 @@ struct Queue {
     timers: usize,
 }
 
+impl Queue {
+    /// Whether a job or a timer will take the waiting logs when the present gathering is complete.
+    fn is_gathering(&self) -> bool {
+        self.gathering || self.reporting > 0
+    }
+}
+
 /// Next step of a job.
 enum Step {
+    Report(Vec<PendingRound>),
     FileSystem(VecDeque<Arc<SegmentLog>>),
     InPlace(PendingRound),
     Gather(Vec<Arc<SegmentLog>>),
     Alone(Arc<SegmentLog>),
+    Direct(Arc<SegmentLog>),
 }
 
 impl Syncer {
-    pub fn new(threads_max: usize, gather_wait: Duration, filesystem_from_logs: Option<usize>) -> Self {
-        Self { threads_max, gather_wait, filesystem_from_logs, queue: Mutex::default() }
+    pub fn new(options: &SegmentOptions, may_sync_filesystem: bool) -> Self {
+        let policy = &options.sync;
+        Self {
+            threads_max: policy.threads,
+            gathered_max: GATHERED_MAX.saturating_mul(policy.scale()),
+            reports_per_job: (policy.scale() > 1).then_some(options.reports_per_job),
+            gather_wait: policy.gather_wait,
+            filesystem_from_logs: may_sync_filesystem.then_some(policy.filesystem_from_logs),
+            queue: Mutex::default(),
+        }
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -72,9 +105,16 @@ impl Syncer {
     pub fn add(&self, shared: &Arc<Shared>, log: Arc<SegmentLog>) {
         let mut queue = self.queue();
         queue.waiting.push_back(log);
-        if !queue.gathering {
+        if !queue.is_gathering() {
             self.start(shared, queue);
         }
+    }
+
+    /// Like [`Self::add`], for a log whose queued runs are to be written directly.
+    pub fn add_direct(&self, shared: &Arc<Shared>, log: Arc<SegmentLog>) {
+        let mut queue = self.queue();
+        queue.direct.push_back(log);
+        self.start(shared, queue);
     }
 
     /// Starts another job unless the maximum number is running.
@@ -105,6 +145,10 @@ impl Syncer {
     fn work(&self, shared: &Arc<Shared>) {
         while let Some(step) = self.next(shared) {
             match step {
+                Step::Report(rounds) => {
+                    Self::end_rounds(shared, rounds, Ok(()));
+                    self.queue().reporting -= 1;
+                }
                 Step::FileSystem(logs) => Self::sync_all(shared, logs.into_iter().map(PendingRound::begin).collect()),
                 Step::InPlace(mut gathered) => {
                     gathered.log.extend_round(&mut gathered.round);
@@ -112,10 +156,14 @@ impl Syncer {
                 }
                 Step::Gather(logs) => self.gather(shared, logs),
                 Step::Alone(log) => Self::sync_in_place(shared, PendingRound::begin(log)),
+                Step::Direct(log) => {
+                    let round = log.begin_direct_round();
+                    Self::sync_in_place(shared, PendingRound { log, round });
+                }
             }
             let queue = self.queue();
             // Threads check timers only between two jobs.
-            if queue.timers > 0 && !(queue.waiting.is_empty() && queue.in_place.is_empty()) {
+            if queue.timers > 0 && !(queue.waiting.is_empty() && queue.in_place.is_empty() && queue.direct.is_empty()) {
                 drop(queue);
                 return Self::add_job(shared);
             }
@@ -124,8 +172,17 @@ impl Syncer {
 
     fn next(&self, shared: &Arc<Shared>) -> Option<Step> {
         let mut queue = self.queue();
+        if let Some(rounds) = queue.to_report.pop_front() {
+            return Some(Step::Report(rounds));
+        }
         if let Some(gathered) = queue.in_place.pop_front() {
             return Some(Step::InPlace(gathered));
+        }
+        queue.has_direct_turn = !queue.has_direct_turn;
+        if queue.has_direct_turn
+            && let Some(log) = queue.direct.pop_front()
+        {
+            return Some(Step::Direct(log));
         }
         let ready = shared.journal.is_ready();
         if !ready && self.is_many(queue.waiting.len()) {
@@ -134,16 +191,26 @@ impl Syncer {
             shared.journal.request(shared);
             return Some(Step::FileSystem(logs));
         }
-        if !queue.waiting.is_empty() && !queue.gathering && ready {
+        if !queue.waiting.is_empty() && !queue.is_gathering() && ready {
             queue.gathering = true;
-            let count = queue.waiting.len().min(GATHERED_MAX);
+            let count = queue.waiting.len().min(self.gathered_max);
             return Some(Step::Gather(queue.waiting.drain(..count).collect()));
         }
-        let log = if queue.gathering { None } else { queue.waiting.pop_front() };
+        let log = if queue.is_gathering() { None } else { queue.waiting.pop_front() };
+        if log.is_none()
+            && let Some(log) = queue.direct.pop_front()
+        {
+            return Some(Step::Direct(log));
+        }
         match log {
             Some(log) => {
                 let more = !queue.waiting.is_empty();
-                drop(queue);
+                if more && self.reports_per_job.is_some() {
+                    // Logs that arrived during the reports have started no job.
+                    self.start(shared, queue);
+                } else {
+                    drop(queue);
+                }
                 if more && !ready {
                     shared.journal.request(shared);
                 }
@@ -161,6 +228,9 @@ impl Syncer {
     fn gather(&self, shared: &Arc<Shared>, logs: Vec<Arc<SegmentLog>>) {
         let (mut small, mut in_place): (Vec<_>, Vec<_>) =
             logs.into_iter().map(PendingRound::begin).partition(|gathered| gathered.round.is_small());
+        if self.reports_per_job.is_some() && !small.is_empty() {
+            self.pass_on(shared, &mut in_place);
+        }
         let (mut batches, mut many) = (0, false);
         while !small.is_empty() {
             let JournalOutcome { mut durable, left, next_batch } = shared.journal.write(shared, small);
@@ -173,16 +243,11 @@ impl Syncer {
                 && durable.len() >= WAIT_FROM_LOGS
                 && bytes < WAIT_BELOW_BYTES
                 && !self.gather_wait.is_zero();
-            Self::end_rounds(shared, durable, Ok(()));
+            self.report(shared, durable);
             in_place.extend(left);
             small = next_batch;
-            if !small.is_empty() && !self.is_many(in_place.len()) {
-                // Other threads sync these while further batches are written.
-                for round in in_place.drain(..) {
-                    let mut queue = self.queue();
-                    queue.in_place.push_back(round);
-                    self.start(shared, queue);
-                }
+            if !small.is_empty() {
+                self.pass_on(shared, &mut in_place);
             }
         }
         if self.is_many(in_place.len()) {
@@ -191,7 +256,7 @@ impl Syncer {
         let mut queue = self.queue();
         queue.in_place.extend(in_place);
         // If rounds must be synced in their own files, or the next batch is full, no extra delay is needed.
-        let waits = many && queue.in_place.is_empty() && queue.waiting.len() < GATHERED_MAX;
+        let waits = many && queue.in_place.is_empty() && queue.waiting.len() < self.gathered_max;
         queue.gathering = waits;
         if waits {
             let after = shared.clone();
@@ -203,6 +268,30 @@ impl Syncer {
         let count = (queue.in_place.len() + alone).min(self.threads_max);
         drop(queue);
         (1..count).for_each(|_| self.start(shared, self.queue()));
+    }
+
+    /// Lets other jobs sync these rounds while batches are written, unless they are to share a sync of the file system.
+    fn pass_on(&self, shared: &Arc<Shared>, in_place: &mut Vec<PendingRound>) {
+        if self.is_many(in_place.len()) {
+            return;
+        }
+        for round in in_place.drain(..) {
+            let mut queue = self.queue();
+            queue.in_place.push_back(round);
+            self.start(shared, queue);
+        }
+    }
+
+    /// Ends rounds that the journal has made durable. The calling job keeps one share of them.
+    fn report(&self, shared: &Arc<Shared>, mut durable: Vec<PendingRound>) {
+        while let Some(share) = self.reports_per_job.filter(|share| durable.len() > *share) {
+            let rounds = durable.split_off(durable.len() - share);
+            let mut queue = self.queue();
+            queue.to_report.push_back(rounds);
+            queue.reporting += 1;
+            self.start(shared, queue);
+        }
+        Self::end_rounds(shared, durable, Ok(()));
     }
 
     /// Called after the delay, as a new job of the syncer.

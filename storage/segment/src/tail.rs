@@ -3,6 +3,7 @@
 //! The tail is contiguous: it holds every run from `floor` on, so one comparison decides whether it can serve a read.
 
 use crate::extent::Boundary;
+use crate::frame::HEADER_BYTES;
 use crate::segment::RunInfo;
 use bytes::Bytes;
 use chronik_base::ids::Offset;
@@ -11,7 +12,7 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 
 /// Memory of a run in addition to its payload: its entry here, its list of slices and its bookkeeping.
-const RUN_OVERHEAD_BYTES: u64 = 192;
+const RUN_OVERHEAD_BYTES: u64 = 256;
 
 /// Shared buffers of evicted runs, for the caller to drop. Large runs, whose eviction takes the longest, need no
 /// allocation here.
@@ -21,6 +22,8 @@ pub type Evicted = SmallVec<[Bytes; 16]>;
 pub struct TailRun {
     pub info: RunInfo,
     pub payload: Payload,
+    /// The header of its frame, once that is written.
+    pub header: Option<[u8; HEADER_BYTES]>,
     /// Number of the segment that contains the run.
     pub segment: u64,
     /// The log's number of truncations when the run was ordered.
@@ -112,6 +115,31 @@ impl Tail {
         bytes
     }
 
+    /// Keeps the header with which a run was written, unless the run was truncated meanwhile.
+    pub fn keep_header(&mut self, base: Offset, era: u64, header: [u8; HEADER_BYTES]) {
+        let place = self.place_past(base);
+        if let Some(run) = self.runs.get_mut(place).filter(|run| run.info.base == base && run.era == era) {
+            run.header = Some(header);
+        }
+    }
+
+    /// Fills `buffer` with the bytes that the last written segment has from `position` on. Returns `false` if that is
+    /// another segment, or if some of the bytes are not in memory. **Copies** them.
+    pub fn copy_written(&self, segment: u64, position: u64, buffer: &mut [u8]) -> bool {
+        let reaches = |run: &&TailRun| run.segment == segment && run.info.span.end() > position;
+        let mut missing = buffer.len();
+        for run in self.runs.range(..self.written).rev().take_while(reaches) {
+            let Some(header) = &run.header else { return false };
+            missing -= copy_overlap(header, run.info.span.header, buffer, position);
+            let mut slice_at = run.info.span.payload;
+            for slice in run.payload.slices() {
+                missing -= copy_overlap(slice, slice_at, buffer, position);
+                slice_at += slice.len() as u64;
+            }
+        }
+        missing == 0
+    }
+
     /// Removes written runs up to `upto` that were ordered in `era` or earlier, oldest first. Returns their memory in
     /// bytes and their shared buffers, which the caller must drop without holding a lock.
     pub fn evict(&mut self, upto: Offset, era: u64) -> (u64, Evicted) {
@@ -160,6 +188,18 @@ impl Tail {
     }
 }
 
+/// Copies the bytes that two ranges of a file have in common, and returns their number.
+fn copy_overlap(source: &[u8], source_at: u64, target: &mut [u8], target_at: u64) -> usize {
+    let from = source_at.max(target_at);
+    let upto = (source_at + source.len() as u64).min(target_at + target.len() as u64);
+    if upto <= from {
+        return 0;
+    }
+    let bytes = (upto - from) as usize;
+    target[(from - target_at) as usize..][..bytes].copy_from_slice(&source[(from - source_at) as usize..][..bytes]);
+    bytes
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -176,7 +216,7 @@ mod tests {
                 let next_offset = base + (1 + number % 3);
                 let span = Boundary::default().place(0, false);
                 let info = RunInfo { base, next_offset, max_timestamp: Timestamp::NONE, epoch: LeaderEpoch(0), span };
-                tail.push(TailRun { info, payload: Payload::default(), segment: 0, era: 0 });
+                tail.push(TailRun { info, payload: Payload::default(), header: None, segment: 0, era: 0 });
                 base = next_offset;
             }
             for offset in 0..base.0 + 3 {

@@ -6,10 +6,12 @@
 //! **Invariant.** A job never waits for another job. Work that must follow a job is added to a lane when it is due. So
 //! one thread per lane, or one thread for all lanes, is enough to finish all jobs.
 
-use std::collections::{BTreeMap, VecDeque};
+mod pool;
+
+use pool::Pool;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -63,10 +65,6 @@ pub trait Threads: Send + Sync {
         report();
     }
 }
-
-/// Time after which a thread without work ends. It is long enough for steady traffic and short enough that an idle
-/// broker uses few resources.
-const IDLE_STAY: Duration = Duration::from_secs(10);
 
 /// Number of threads for work other than syncs and reads. They are rarely busy, except after a crash: each checks one log then,
 /// and waits for the device if the data is no longer cached.
@@ -125,7 +123,7 @@ impl Starter {
     }
 }
 
-/// A few threads per lane. They are started when there is work.
+/// The threads of each lane. They are started when there is work, and end when they are idle.
 pub struct ThreadPools {
     read: Arc<Pool>,
     sync: Arc<Pool>,
@@ -221,132 +219,8 @@ impl Threads for ThreadPools {
 impl Drop for ThreadPools {
     fn drop(&mut self) {
         for pool in [&self.read, &self.sync, &self.work].into_iter().chain(&self.write) {
-            pool.jobs().ending = true;
-            pool.wake.notify_all();
+            pool.end();
         }
-    }
-}
-
-struct Pool {
-    name: &'static str,
-    threads_max: usize,
-    starter: Starter,
-    jobs: Mutex<Jobs>,
-    wake: Condvar,
-}
-
-#[derive(Default)]
-struct Jobs {
-    due: VecDeque<Job>,
-    /// Jobs by due time, then in order of arrival.
-    later: BTreeMap<(Instant, u64), Job>,
-    arrivals: u64,
-    /// Time at which an idle thread next checks `later`. One thread does this for all.
-    next_check: Option<Instant>,
-    threads: usize,
-    idle: usize,
-    ending: bool,
-}
-
-impl Pool {
-    fn new(name: &'static str, threads_max: usize, starter: Starter) -> Arc<Self> {
-        Arc::new(Self { name, threads_max, starter, jobs: Mutex::default(), wake: Condvar::new() })
-    }
-
-    /// A new pool whose threads are started in the same way.
-    fn resized(&self, name: &'static str, threads_max: usize) -> Arc<Self> {
-        Self::new(name, threads_max, self.starter.clone())
-    }
-
-    fn jobs(&self) -> MutexGuard<'_, Jobs> {
-        // No job runs under this lock, and single pushes and pops leave the queues valid.
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn add(self: &Arc<Self>, when: Option<Instant>, job: Job) {
-        let mut jobs = self.jobs();
-        match when {
-            None => jobs.due.push_back(job),
-            Some(when) => {
-                jobs.arrivals += 1;
-                let arrival = jobs.arrivals;
-                jobs.later.insert((when, arrival), job);
-                // A busy thread, often the caller itself, checks `later` when its job ends.
-                if jobs.next_check.is_some_and(|at| at <= when) || jobs.threads > jobs.idle {
-                    return;
-                }
-            }
-        }
-        if jobs.idle > 0 {
-            drop(jobs);
-            self.wake.notify_one();
-        } else if jobs.threads < self.threads_max {
-            jobs.threads += 1;
-            drop(jobs);
-            let pool = ThreadGuard(self.clone());
-            let started = self.starter.start(self.name, Box::new(move || pool.0.serve()));
-            if started.is_err() && self.jobs().threads == 0 {
-                // The system cannot start a thread and there is no other one, so the job runs on the calling thread.
-                ThreadGuard::enter(self).0.serve();
-            }
-        }
-    }
-
-    fn serve(&self) {
-        let mut jobs = self.jobs();
-        loop {
-            let now = Instant::now();
-            while let Some(first) = jobs.later.first_entry().filter(|first| first.key().0 <= now) {
-                let job = first.remove();
-                jobs.due.push_back(job);
-            }
-            if let Some(job) = jobs.due.pop_front() {
-                // Another thread can run the jobs that became due at the same time.
-                if !jobs.due.is_empty() && jobs.idle > 0 {
-                    self.wake.notify_one();
-                }
-                drop(jobs);
-                job();
-                jobs = self.jobs();
-                continue;
-            }
-            if jobs.ending {
-                return;
-            }
-            let first = jobs.later.first_key_value().map(|(&(when, _), _)| when);
-            let next_check = first.filter(|first| jobs.next_check.is_none_or(|at| at > *first));
-            if next_check.is_some() {
-                jobs.next_check = next_check;
-            }
-            let wait = next_check.map_or(IDLE_STAY, |at| at - now);
-            jobs.idle += 1;
-            let (woken, outcome) = self.wake.wait_timeout(jobs, wait).unwrap_or_else(PoisonError::into_inner);
-            jobs = woken;
-            jobs.idle -= 1;
-            if next_check.is_some() && jobs.next_check == next_check {
-                jobs.next_check = None;
-            }
-            let kept = jobs.later.is_empty() || jobs.next_check.is_some();
-            if outcome.timed_out() && jobs.due.is_empty() && kept {
-                return;
-            }
-        }
-    }
-}
-
-/// Decrements the number of threads when a thread ends, even after a panic.
-struct ThreadGuard(Arc<Pool>);
-
-impl ThreadGuard {
-    fn enter(pool: &Arc<Pool>) -> Self {
-        pool.jobs().threads += 1;
-        Self(pool.clone())
-    }
-}
-
-impl Drop for ThreadGuard {
-    fn drop(&mut self) {
-        self.0.jobs().threads -= 1;
     }
 }
 

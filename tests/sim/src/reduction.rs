@@ -52,6 +52,10 @@ pub enum Part {
     DiskFaults,
     /// No further disk is lost or returns old.
     DiskLosses,
+    /// All writes of segments use the page cache.
+    DirectWrites,
+    /// Direct writes in every run.
+    BufferedOnly,
     /// No tiered storage.
     Tiers,
     /// Tiered storage in every run.
@@ -105,7 +109,7 @@ impl Reduction {
     /// Leaves out the procedures, and all clients but producers and consumers.
     pub(crate) fn to_plain_cluster() -> Self {
         let parts = "administration,group,shares,transactions,trims,compaction,rights,moves,tiers,sessions,growth,drains,\
-                     upgrades,rebalances,link-faults,rests,drift,schemas,disks";
+                     upgrades,rebalances,link-faults,rests,drift,schemas,disks,direct-writes";
         parts.parse().expect("they are parts")
     }
 
@@ -149,6 +153,9 @@ impl Reduction {
                 }
                 Part::DiskFaults => scenario.node.several_disks.has_faults = false,
                 Part::DiskLosses => scenario.node.several_disks.has_losses = false,
+                Part::DirectWrites => scenario.node.engine.direct_from_bytes = 0,
+                Part::BufferedOnly if scenario.node.engine.direct_from_bytes > 0 => {}
+                Part::BufferedOnly => scenario.node.engine.direct_from_bytes = crate::scenario::MIXED_DIRECT_BYTES,
                 Part::Tiers => scenario.node.tiers.is_on = false,
                 Part::Untiered => scenario.node.tiers.is_on = true,
                 Part::LinkOnly => scenario.node.tiers.stream.is_on = true,
@@ -198,6 +205,8 @@ impl fmt::Display for Reduction {
             Part::OneDisk => "one-disk-runs".into(),
             Part::DiskFaults => "disk-faults".into(),
             Part::DiskLosses => "disk-losses".into(),
+            Part::DirectWrites => "direct-writes".into(),
+            Part::BufferedOnly => "buffered-only-runs".into(),
             Part::Tiers => "tiers".into(),
             Part::Untiered => "untiered-runs".into(),
             Part::LinkOnly => "link-only-runs".into(),
@@ -252,6 +261,8 @@ impl FromStr for Reduction {
                 "one-disk-runs" => Part::OneDisk,
                 "disk-faults" => Part::DiskFaults,
                 "disk-losses" => Part::DiskLosses,
+                "direct-writes" => Part::DirectWrites,
+                "buffered-only-runs" => Part::BufferedOnly,
                 "tiers" => Part::Tiers,
                 "untiered-runs" => Part::Untiered,
                 "link-only-runs" => Part::LinkOnly,
@@ -331,6 +342,7 @@ pub fn reduce(
         Part::Disks,
         Part::DiskFaults,
         Part::DiskLosses,
+        Part::DirectWrites,
         Part::Tiers,
         Part::WrongStore,
         Part::SecondOwner,

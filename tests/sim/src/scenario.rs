@@ -230,6 +230,9 @@ pub struct Scenario {
     pub quiet_until: Duration,
 }
 
+/// About half of the simulated rounds have this size.
+pub(crate) const MIXED_DIRECT_BYTES: u64 = 200;
+
 impl Scenario {
     pub fn of(rng: &mut Rng) -> Scenario {
         let nodes = if rng.once_in(5) { 5 } else { 3 };
@@ -267,6 +270,11 @@ impl Scenario {
         if engine.sync.journal_bytes == 0 && !snapshots_often {
             engine.sync.filesystem = SyncFilesystem::Always;
             engine.sync.filesystem_from_logs = 2;
+        }
+        // Half of the runs with a journal work as on a large machine, although few logs wait together.
+        if engine.sync.journal_bytes > 0 && !snapshots_often {
+            engine.sync.threads = 16;
+            engine.reports_per_job = 1;
         }
         let node = NodeSettings {
             raft,
@@ -372,6 +380,8 @@ impl Scenario {
         scenario.node.has_registry = rng.fork().fork().fork().fork().once_in(3);
         scenario.node.scrubs = rng.once_in(3);
         scenario.faults.extend(IMPAIRING.into_iter().filter(|_| rng.once_in(8)));
+        // With the last value, rounds of small batches use the page cache and the journal in between.
+        scenario.node.engine.direct_from_bytes = rng.pick(&[0, 0, 0, 0, 1, MIXED_DIRECT_BYTES]).copied().unwrap_or(0);
         scenario
     }
 

@@ -445,10 +445,17 @@ impl Simulation {
     }
 
     pub(crate) fn finish(self: Rc<Self>) -> Outcome {
-        let (violation, seen) = {
+        let (violation, mut seen) = {
             let rules = self.rules.borrow();
             (rules.violation.clone(), rules.seen.clone())
         };
+        let mut direct_writes = 0;
+        for id in self.ids() {
+            self.with_disks(id, |disks| disks.all().for_each(|disk| direct_writes += disk.direct_segment_writes()));
+        }
+        if direct_writes > 0 {
+            seen.insert("direct write of a segment", direct_writes as u64);
+        }
         let (trace_hash, tail) = {
             let trace = self.sim.trace();
             (trace.hash(), trace.tail().map(str::to_owned).collect())

@@ -6,6 +6,7 @@
 mod bandwidth;
 mod client;
 mod drive;
+mod earlier_release;
 mod fuse;
 mod subvolumes;
 mod volume;
@@ -13,6 +14,8 @@ mod volume;
 use crate::executable::{Broker, optimised};
 use chronik_base::rng::Rng;
 use chronik_kit::broker::read_log;
+use chronik_kit::http::Request;
+use chronik_kit::ports::free_port;
 use chronik_kit::wait::Wait;
 use client::{Acknowledged, Client};
 use drive::Refuses;
@@ -38,14 +41,17 @@ struct Setup {
     has_journal: bool,
     /// The settings ask for syncs of the whole file system as often as possible.
     prefers_syncfs: bool,
+    /// Large records bypass the page cache.
+    writes_directly: bool,
 }
 
-const OWN: Setup = Setup { folder: "", has_journal: true, prefers_syncfs: false };
+const OWN: Setup = Setup { folder: "", has_journal: true, prefers_syncfs: false, writes_directly: false };
 const FOLDER: Setup = Setup { folder: "var/chronik", ..OWN };
 
 struct Trial {
     volume: Volume,
     setup: Setup,
+    admin: String,
     acknowledged: Mutex<Vec<Acknowledged>>,
     answered_requests: AtomicUsize,
 }
@@ -65,6 +71,10 @@ impl Trial {
         if self.setup.prefers_syncfs {
             settings.push("storage.segment.sync_filesystem=always".to_owned());
             settings.push("storage.segment.sync_filesystem_from_logs=2".to_owned());
+        }
+        if self.setup.writes_directly {
+            settings.push("storage.segment.direct_from_bytes=64KiB".to_owned());
+            settings.extend(["admin.enabled=true".to_owned(), format!("admin.listen={}", self.admin)]);
         }
         let mut command = self.volume.command("sh");
         command.args(["-c", r#"exec "$@" 2>>"$0""#]).arg(self.volume.home().join("log")).arg(optimised());
@@ -98,6 +108,12 @@ impl Trial {
         WAIT.until("requests are answered", || self.answered_requests.load(Ordering::Relaxed) >= wanted);
     }
 
+    fn direct_writes(&self) -> i32 {
+        let metrics = Request::get("/metrics").send(&self.admin).expect("the broker runs").body;
+        let value = metrics.lines().find_map(|line| line.strip_prefix("chronik_storage_direct_writes_total "));
+        value.and_then(|value| value.parse().ok()).expect("the metric exists")
+    }
+
     fn refuse(&self, refuses: Refuses) {
         let before = self.volume.drive().refused_writes;
         self.volume.drive().refuses = refuses;
@@ -123,6 +139,9 @@ impl Trial {
                 });
             }
             trial.await_requests(4 + rng.index(8));
+            if trial.setup.writes_directly {
+                WAIT.pause_ms(100).until("the broker writes directly", || trial.direct_writes() >= PARTITIONS);
+            }
             faults(trial, &broker);
             trial.volume.drive().cut_power(rng);
             drop(broker);
@@ -147,8 +166,9 @@ impl Drop for Trial {
 fn no_acknowledged_record_is_lost(kind: FileSystem, setup: Setup) {
     // The timing of the threads varies the runs, so no seed could repeat one.
     let rng = &mut Rng::new(1);
+    let admin = format!("127.0.0.1:{}", free_port().expect("a port is free"));
     let mut trial =
-        Trial { volume: Volume::new(kind), setup, acknowledged: Mutex::default(), answered_requests: 0.into() };
+        Trial { volume: Volume::new(kind), setup, admin, acknowledged: Mutex::default(), answered_requests: 0.into() };
     let broker = trial.start();
     let mut client = Client::of(&broker);
     client.create_topic(PARTITIONS);
@@ -194,6 +214,8 @@ setups! {
     own_volume_without_journal: Setup { has_journal: false, ..OWN },
     folder: FOLDER,
     folder_without_journal: Setup { has_journal: false, ..FOLDER },
+    direct: Setup { writes_directly: true, ..OWN },
+    direct_without_journal: Setup { writes_directly: true, has_journal: false, ..FOLDER },
     syncfs: Setup { prefers_syncfs: true, ..FOLDER },
     syncfs_without_journal: Setup { prefers_syncfs: true, has_journal: false, ..FOLDER },
 }

@@ -462,6 +462,10 @@ impl Segmented for PairedLog {
         self.each_segmented(|segmented| segmented.set_segment_bytes(segment_bytes));
     }
 
+    fn set_syncs_each_append(&self, syncs: bool) {
+        self.each_segmented(|segmented| segmented.set_syncs_each_append(syncs));
+    }
+
     fn allow_format(&self, format: i16) {
         self.each_segmented(|segmented| segmented.allow_format(format));
     }

@@ -170,6 +170,9 @@ impl Segmented for Failing {
     fn set_segment_bytes(&self, segment_bytes: u64) {
         self.inner_segments().set_segment_bytes(segment_bytes);
     }
+    fn set_syncs_each_append(&self, syncs: bool) {
+        self.inner_segments().set_syncs_each_append(syncs);
+    }
     fn allow_format(&self, format: i16) {
         self.inner_segments().allow_format(format);
     }

@@ -351,6 +351,9 @@ impl Partition {
 
     fn note_durability(&self, durability: Durability, flush: Flush) {
         self.ack_sampler.set_durability(durability, flush);
+        if let Some(segmented) = self.log.segmented() {
+            segmented.set_syncs_each_append(durability == Durability::Fsync);
+        }
         if let Some(observer) = &self.observer {
             observer.flush_set(flush);
         }

@@ -303,6 +303,20 @@ impl DiskFile for HostFile {
         let _truncated_anyway = platform::detach_page(&self.file, position);
     }
 
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
+        match platform::open_direct(&self.file) {
+            // The second one means that /proc is not mounted.
+            Err(Errno::INVAL | Errno::NOENT | Errno::OPNOTSUPP | Errno::NOSYS) => {
+                Err(io::ErrorKind::Unsupported.into())
+            }
+            opened => Ok(Arc::new(DirectFile(opened?))),
+        }
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        Ok(platform::allocate(&self.file, range)?)
+    }
+
     fn drop_cached(&self) {
         platform::drop_cached(&self.file);
     }
@@ -318,6 +332,31 @@ impl DiskFile for HostFile {
 
     fn descriptor(self: Arc<Self>) -> Option<Arc<dyn AsFd + Send + Sync>> {
         Some(self)
+    }
+}
+
+/// See [`DiskFile::open_direct`].
+struct DirectFile(File);
+
+impl DiskFile for DirectFile {
+    fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
+        match rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.0, &parts[..parts.len().min(IOV_MAX)], position)) {
+            // For example, the device has larger blocks.
+            Err(Errno::INVAL | Errno::OPNOTSUPP) => Err(io::ErrorKind::Unsupported.into()),
+            outcome => Ok(outcome?),
+        }
+    }
+
+    fn read_at(&self, _: &mut [u8], _: u64, _: Wait) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.0.set_len(bytes)
     }
 }
 

@@ -10,8 +10,8 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::SystemTime;
 
 /// Number of idle files that are closed at once: enough for a few calls, while readers keep most of their files.
@@ -22,6 +22,8 @@ pub struct CountedDisk {
     disk: Arc<dyn Disk>,
     handles: Arc<Handles>,
     counts: Arc<Counts>,
+    /// Shared during a direct write.
+    direct_writes: RwLock<()>,
 }
 
 #[derive(Default)]
@@ -44,7 +46,17 @@ impl Counts {
 
 impl CountedDisk {
     pub fn new(disk: Arc<dyn Disk>, handles: Arc<Handles>) -> Self {
-        Self { disk, handles, counts: Arc::default() }
+        Self { disk, handles, counts: Arc::default(), direct_writes: RwLock::default() }
+    }
+
+    /// The guard for a direct write. `None` while they are excluded.
+    pub fn begin_direct_write(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.direct_writes.try_read().ok()
+    }
+
+    /// Waits for the direct writes in progress, and prevents further ones. For buffered writes outside a log's writer.
+    pub fn exclude_direct_writes(&self) -> RwLockWriteGuard<'_, ()> {
+        self.direct_writes.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Number of files that the engine has open, including cached ones.
@@ -82,8 +94,7 @@ impl CountedDisk {
     }
 
     fn counted(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        self.counts.open.fetch_add(1, Ordering::Relaxed);
-        Arc::new(CountedFile { file, counts: self.counts.clone() })
+        CountedFile::wrap(file, &self.counts)
     }
 }
 
@@ -173,6 +184,13 @@ struct CountedFile {
     counts: Arc<Counts>,
 }
 
+impl CountedFile {
+    fn wrap(file: Arc<dyn DiskFile>, counts: &Arc<Counts>) -> Arc<dyn DiskFile> {
+        counts.open.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Self { file, counts: counts.clone() })
+    }
+}
+
 impl Drop for CountedFile {
     fn drop(&mut self) {
         self.counts.open.fetch_sub(1, Ordering::Relaxed);
@@ -223,6 +241,16 @@ impl DiskFile for CountedFile {
 
     fn read_direct(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.file.read_direct(buffer, position)
+    }
+
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
+        self.counts.check_connected()?;
+        Ok(Self::wrap(self.file.open_direct()?, &self.counts))
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.counts.check_connected()?;
+        self.file.allocate(range)
     }
 
     fn drop_cached(&self) {

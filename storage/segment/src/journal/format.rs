@@ -12,6 +12,7 @@
 //! beginning with the next generation. Batches of an older generation that remain in the file have another generation
 //! number, which ends the reading.
 
+use crate::disk::{DIRECT_ALIGNMENT, prefer_huge_pages};
 use crate::frame::{i64_at, u32_at};
 use chronik_base::crc32c;
 use chronik_base::ids::{LogId, Offset, TopicId};
@@ -19,6 +20,12 @@ use std::ops::Range;
 
 /// Block size of the device and the page cache. Two batches never share a block.
 pub const BLOCK_BYTES: u64 = 4096;
+
+const _: () = assert!((BLOCK_BYTES as usize).is_multiple_of(DIRECT_ALIGNMENT));
+
+/// Batches from this size on are built in huge pages, so that the device gets them in one piece.
+const HUGE_PAGES_FROM_BYTES: usize = 64 << 10;
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 pub const HEADER_BYTES: usize = 32;
 const MAGIC: [u8; 4] = *b"cRj1";
@@ -44,27 +51,40 @@ pub enum Entry {
 /// A batch that is being built.
 pub struct Draft {
     buffer: Vec<u8>,
+    /// Where the batch begins in the buffer. A direct write needs an address that is a multiple of the block size.
+    start: usize,
+    /// The bytes from `start` on that the buffer can take.
+    room: usize,
 }
 
 impl Draft {
-    /// Creates a batch with enough capacity for entries of this many bytes.
-    pub fn with_room(entries_bytes: usize) -> Self {
-        let mut buffer = Vec::with_capacity((HEADER_BYTES + entries_bytes).next_multiple_of(BLOCK_BYTES as usize));
-        buffer.resize(HEADER_BYTES, 0);
-        Self { buffer }
+    /// Removes all entries, and makes room for entries of this many bytes. More would move the batch to any address.
+    pub fn clear(&mut self, entries_bytes: usize) {
+        let bytes = (HEADER_BYTES + entries_bytes).next_multiple_of(BLOCK_BYTES as usize);
+        if self.room < bytes {
+            let alignment = if bytes < HUGE_PAGES_FROM_BYTES { BLOCK_BYTES as usize } else { HUGE_PAGE_BYTES };
+            self.room = bytes.next_multiple_of(alignment);
+            self.buffer = vec![0; alignment + self.room];
+            self.start = self.buffer.as_ptr().addr().wrapping_neg() % alignment;
+            prefer_huge_pages(&mut self.buffer[self.start..][..self.room]);
+        }
+        self.buffer.truncate(self.start);
+        self.buffer.resize(self.start + HEADER_BYTES, 0);
     }
 
     pub fn new() -> Self {
-        Self::with_room(0)
+        let mut draft = Self { buffer: Vec::new(), start: 0, room: 0 };
+        draft.clear(0);
+        draft
     }
 
     pub fn is_empty(&self) -> bool {
-        self.buffer.len() == HEADER_BYTES
+        self.buffer.len() == self.start + HEADER_BYTES
     }
 
     /// Length of the batch in the file if an entry of `more` bytes is added.
     pub fn file_bytes(&self, more: usize) -> u64 {
-        (self.buffer.len() + more).next_multiple_of(BLOCK_BYTES as usize) as u64
+        (self.buffer.len() - self.start + more).next_multiple_of(BLOCK_BYTES as usize) as u64
     }
 
     /// Adds an entry for each range. `fill` writes the data at a position into the given buffer. If `fill` fails, the batch is
@@ -104,19 +124,19 @@ impl Draft {
         self.buffer.extend_from_slice(&log.partition.to_le_bytes());
     }
 
-    /// Returns the batch in its file format.
-    pub fn finish(mut self, generation: u64, sequence: u64) -> Vec<u8> {
-        let body_bytes = (self.buffer.len() - HEADER_BYTES) as u32;
-        let mut put = |at: usize, field: &[u8]| self.buffer[at..at + field.len()].copy_from_slice(field);
+    /// Returns the batch in its file format. Nothing may be added afterwards.
+    pub fn finish(&mut self, generation: u64, sequence: u64) -> &[u8] {
+        let batch = &mut self.buffer[self.start..];
+        let body_bytes = (batch.len() - HEADER_BYTES) as u32;
+        let mut put = |at: usize, field: &[u8]| batch[at..at + field.len()].copy_from_slice(field);
         put(0, &MAGIC);
         put(8, &generation.to_le_bytes());
         put(16, &sequence.to_le_bytes());
         put(24, &body_bytes.to_le_bytes());
-        let crc = crc32c::crc32c(&self.buffer[CHECKED_FROM..]);
-        self.buffer[4..8].copy_from_slice(&crc.to_le_bytes());
-        let padded = self.file_bytes(0) as usize;
-        self.buffer.resize(padded, 0);
-        self.buffer
+        let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+        batch[4..8].copy_from_slice(&crc.to_le_bytes());
+        self.buffer.resize(self.start + self.file_bytes(0) as usize, 0);
+        &self.buffer[self.start..]
     }
 }
 

@@ -26,16 +26,18 @@
 //! - After a failed sync, the contents of the journal are unknown. It is removed before bytes of any log are truncated,
 //!   or when a journal is requested again, and is then created anew.
 
+mod batches;
 mod format;
 mod replay;
 mod segments;
 
-use crate::disk::{CountedDisk, Disk, DiskFile, Shortage, Wait, read_full, remove_if_there, write_all};
+use crate::disk::{CountedDisk, Disk, DiskFile, remove_if_there, write_all};
 use crate::log::{Round, SegmentLog, write_zeros};
+use crate::options::SegmentOptions;
 use crate::shared::Shared;
 use crate::threads::Lane;
 use chronik_base::ids::LogId;
-use format::{BLOCK_BYTES, Draft, ENTRY_BYTES};
+use format::{BLOCK_BYTES, Draft};
 use replay::Contents;
 use segments::{Entered, Postponed};
 use std::collections::BTreeMap;
@@ -49,11 +51,9 @@ const FILES: [&str; 2] = ["journal-0", "journal-1"];
 
 /// Largest round that is copied. For larger rounds, copying costs more than a sync.
 pub const PART_BYTES_MAX: u64 = 64 << 10;
-/// Largest round that waits for the next batch if one is full: a producer's batch of the default size, with headers. Many larger
-/// rounds are faster in parallel syncs of their own files.
-const NEXT_BATCH_PART_BYTES_MAX: u64 = 20 << 10;
 
-/// A batch is built in memory and written with one write.
+/// A batch is built in memory and written with one write. This is its limit for each unit of [`crate::SyncPolicy::scale`].
+/// Replay takes batches of any size, also in earlier releases, and relies on files being full up to this many bytes.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 
 /// The journal keeps segment files open with at most one in this many of the engine's file descriptors. The others remain
@@ -98,7 +98,10 @@ pub struct Journal {
     file_bytes_max: u64,
     /// Segment files that are kept open.
     files_max: usize,
+    /// The size of a batch for which the journal must have room to be ready.
     batch_bytes_max: u64,
+    /// See [`crate::SyncPolicy::scale`].
+    scale: usize,
     ready: AtomicBool,
     requests: AtomicU32,
     state: Mutex<State>,
@@ -114,6 +117,10 @@ struct State {
     next_generation: u64,
     /// Batches that this process has written.
     batches: u64,
+    /// The last batch, for its memory. New memory would cost a page fault for each block.
+    spare: Option<Draft>,
+    /// The file system has refused a direct write.
+    needs_page_cache: bool,
     /// See [`Journal::note_refusal`].
     refusals: usize,
     batches_before_refusals: u64,
@@ -128,6 +135,8 @@ struct State {
 #[derive(Default)]
 struct Slot {
     file: Option<Arc<dyn DiskFile>>,
+    /// The same file for direct writes, opened for the first batch.
+    direct: Option<Arc<dyn DiskFile>>,
     generation: u64,
     position: u64,
     sequence: u64,
@@ -171,8 +180,8 @@ enum NotWritten {
 
 impl Journal {
     /// Replays the journal of an earlier process. No log may be open yet.
-    pub fn open(disk: &dyn Disk, file_bytes: u64, descriptors_max: usize) -> io::Result<Self> {
-        let file_bytes = file_bytes.next_multiple_of(BLOCK_BYTES);
+    pub fn open(disk: &dyn Disk, options: &SegmentOptions) -> io::Result<Self> {
+        let file_bytes = options.sync.journal_bytes.next_multiple_of(BLOCK_BYTES);
         let mut left = Contents::read(disk, None)?;
         let mut state = State { file_bytes, next_generation: left.highest_generation()? + 1, ..State::default() };
         let warnings = left.describe_torn()?;
@@ -196,8 +205,9 @@ impl Journal {
         let batch_bytes_max = batch_bytes_max(file_bytes);
         Ok(Self {
             file_bytes_max: file_bytes,
-            files_max: descriptors_max / DESCRIPTORS_PART,
+            files_max: options.descriptors_max / DESCRIPTORS_PART,
             batch_bytes_max,
+            scale: options.sync.scale(),
             ready: AtomicBool::new(state.has_room(batch_bytes_max)),
             requests: AtomicU32::new(0),
             state: Mutex::new(state),
@@ -243,7 +253,7 @@ impl Journal {
         if state.failed && !state.closed {
             let _tried_again = state.remove_journal(disk);
         } else if !state.slots[full].is_synced() {
-            Self::sync_full_file(shared, &mut state);
+            self.sync_full_file(shared, &mut state);
         } else {
             // A client that knew the generation could write a record that looks like a batch.
             state.next_generation += shared.threads.now().map_or(0, |now| now.subsec_nanos().into());
@@ -301,123 +311,6 @@ impl Journal {
         }
     }
 
-    /// Makes rounds durable, as many as the journal accepts.
-    pub fn write(&self, shared: &Arc<Shared>, gathered: Vec<PendingRound>) -> JournalOutcome {
-        let mut outcomes = JournalOutcome::default();
-        let (mut files, failed_syncs) = (Vec::with_capacity(gathered.len()), shared.disk.failed_syncs());
-        let wanted: u64 = gathered.iter().map(|one| 2 * ENTRY_BYTES as u64 + one.round.bytes()).sum();
-        let mut draft = Draft::with_room(wanted.min(self.batch_bytes_max) as usize);
-        let mut state = self.state();
-        for one in gathered {
-            let log = one.log.id();
-            let mut part = one.log.part_of(&one.round);
-            let excess = part.take_if(|part| {
-                draft.file_bytes(ENTRY_BYTES * part.ranges().count() + part.bytes() as usize) > self.batch_bytes_max
-            });
-            if excess.is_some_and(|part| part.bytes() <= NEXT_BATCH_PART_BYTES_MAX) && !draft.is_empty() {
-                outcomes.next_batch.push(one);
-                continue;
-            }
-            let taken = part.and_then(|part| {
-                let Some(held) = state.hold(log, &part, self.files_max) else {
-                    self.note_refusal(shared, &mut state);
-                    return None;
-                };
-                let watched = one.log.watched(&part.segment, &*part.file);
-                let read = |position, buffer: &mut [u8]| match read_full(&watched, buffer, position, Wait::Yes) {
-                    Ok(read) if read == buffer.len() => Ok(()),
-                    // The log's own sync will report the problem of the file.
-                    _ => Err(()),
-                };
-                draft.push_bytes(log, part.segment.base, part.ranges(), read).ok()?;
-                Some(held)
-            });
-            match taken {
-                Some(file) => {
-                    outcomes.durable.push(one);
-                    files.push(file);
-                }
-                None => outcomes.left.push(one),
-            }
-        }
-        if draft.is_empty() {
-            return outcomes;
-        }
-        match self.append(shared, &mut state, draft) {
-            Ok(()) => {
-                for (one, file) in outcomes.durable.iter_mut().zip(files) {
-                    one.round.is_in_journal = true;
-                    state.enter(&one.log, file, failed_syncs);
-                }
-            }
-            Err(_) => outcomes.left.extend(outcomes.durable.drain(..).chain(outcomes.next_batch.drain(..))),
-        }
-        debug_assert!(outcomes.next_batch.is_empty() || !outcomes.durable.is_empty(), "a full batch has no round");
-        outcomes
-    }
-
-    /// Writes a batch and syncs it. Continues in the other file if this one is full.
-    fn append(&self, shared: &Arc<Shared>, state: &mut State, draft: Draft) -> Result<(), NotWritten> {
-        if state.failed {
-            return Err(NotWritten::Failed);
-        }
-        let bytes = draft.file_bytes(0);
-        let mut overwritten = None;
-        if state.slots[state.active].position + bytes > state.file_bytes {
-            let other = 1 - state.active;
-            if state.slots[other].file.is_none() || !state.slots[other].is_synced() {
-                self.ready.store(false, Ordering::Relaxed);
-                return Err(NotWritten::Full);
-            }
-            overwritten = Some(std::mem::take(&mut state.slots[other].logs));
-            state.begin(other);
-            state.slots[state.active].postponed = Postponed::new(state.due_in(state.active));
-            state.active = other;
-        }
-        if state.slots[state.active].position == 0 && state.slots[1 - state.active].position > 0 && bytes > BLOCK_BYTES
-        {
-            self.write_batch(shared, state, Draft::new(), overwritten.take())?;
-        }
-        self.write_batch(shared, state, draft, overwritten)
-    }
-
-    /// `overwritten` are the logs of the file's former generation.
-    fn write_batch(
-        &self,
-        shared: &Arc<Shared>,
-        state: &mut State,
-        draft: Draft,
-        overwritten: Option<BTreeMap<LogId, Entered>>,
-    ) -> Result<(), NotWritten> {
-        let (slot, bytes) = (&mut state.slots[state.active], draft.file_bytes(0));
-        let Some(file) = slot.file.clone() else { return Err(NotWritten::Full) };
-        debug_assert!(!state.failed, "a batch is written to a journal whose contents are unknown");
-        debug_assert!(slot.position + bytes <= state.file_bytes, "{bytes} bytes do not fit at {}", slot.position);
-        let batch = draft.finish(slot.generation, slot.sequence);
-        let written = write_all(&*file, &batch, slot.position);
-        match written.and_then(|()| file.sync_data()) {
-            Ok(()) => {
-                slot.position += bytes;
-                slot.sequence += 1;
-                state.batches += 1;
-                Self::sync_postponed(shared, state);
-                Ok(())
-            }
-            // The affected logs sync their own files, which reports problems of the device.
-            Err(error) => {
-                // The data that was to be overwritten may still exist and is not invalidated.
-                slot.logs.extend(overwritten.into_iter().flatten());
-                if Shortage::of(&error).is_some() {
-                    // The next batch is written to the same position.
-                    return Err(NotWritten::Unavailable(error));
-                }
-                state.failed = true;
-                self.ready.store(false, Ordering::Relaxed);
-                Err(NotWritten::Failed)
-            }
-        }
-    }
-
     /// Invalidates the entries of a log: syncs its files and writes a void entry. Called before bytes of the log are
     /// truncated or its directory is removed. For a removal, files that cannot be synced are ignored.
     pub fn void(&self, shared: &Arc<Shared>, log: LogId, before: Before) -> io::Result<()> {
@@ -446,13 +339,13 @@ impl Journal {
             draft.push_void(log);
             draft
         };
-        let written = match self.append(shared, &mut state, line()) {
+        let written = match self.append(shared, &mut state, &mut line()) {
             Err(NotWritten::Full) => {
                 // This is rare: another thread is syncing the data of the other file. This thread syncs it as well,
                 // after which there is space.
                 let due = state.due_in(1 - state.active);
                 state.sync_now(&shared.disk, &due)?;
-                self.append(shared, &mut state, line())
+                self.append(shared, &mut state, &mut line())
             }
             outcome => outcome,
         };
@@ -533,7 +426,7 @@ impl State {
             self.begin(index);
             let slot = &mut self.slots[index];
             let Some(file) = &slot.file else { continue };
-            write_all(&**file, &Draft::new().finish(slot.generation, 0), 0)?;
+            write_all(&**file, Draft::new().finish(slot.generation, 0), 0)?;
             file.sync_data()?;
             slot.position = BLOCK_BYTES;
             slot.sequence = 1;

@@ -292,7 +292,7 @@ mod tests {
     fn batch(generation: u64, sequence: u64, bytes: u64) -> Vec<u8> {
         let mut draft = Draft::new();
         draft.push_bytes(LOG, Offset(40), Some(9..9 + bytes), |_, _| Ok::<_, ()>(())).expect("it cannot fail");
-        draft.finish(generation, sequence)
+        draft.finish(generation, sequence).to_vec()
     }
 
     fn read(files: &[&[Vec<u8>]]) -> Contents {
@@ -333,7 +333,7 @@ mod tests {
         let mut void = Draft::new();
         void.push_void(LOG);
         let older = [batch(3, 0, 1), batch(3, 1, 5000)];
-        assert_eq!(lengths(&[&[batch(4, 0, 2), void.finish(4, 1), batch(4, 2, 3)], &older]), [3]);
+        assert_eq!(lengths(&[&[batch(4, 0, 2), void.finish(4, 1).to_vec(), batch(4, 2, 3)], &older]), [3]);
     }
 
     #[test]
@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn a_file_is_empty_if_no_batch_of_its_generation_follows_an_empty_one() {
-        let (empty, is_empty) = (Draft::new().finish(5, 0), |file: &[Vec<u8>]| read(&[file, file]).is_empty());
+        let (empty, is_empty) = (Draft::new().finish(5, 0).to_vec(), |file: &[Vec<u8>]| read(&[file, file]).is_empty());
         assert!(is_empty(&[empty.clone(), batch(3, 1, 1)]));
         assert!(is_empty(&[empty.clone(), vec![0; 4096]]));
         assert!(!is_empty(&[empty.clone(), batch(5, 1, 1)]));

@@ -17,11 +17,14 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 /// Jobs that sync the segments of a full journal file: half of the threads of their lane. One job would need 8 s for
-/// 4,000 logs on a disk whose syncs take 2 ms.
+/// 4,000 logs on a disk whose syncs take 2 ms. An engine with many sync threads uses these instead, with this many jobs for
+/// each unit of [`crate::SyncPolicy::scale`].
 const JOBS_MAX: usize = 4;
 /// Files whose writeback is started before the first of them is synced. More would delay the journal's own syncs in the
 /// queue of the device.
 const WRITTEN_BACK_TOGETHER: usize = 32;
+/// The files of one job on the sync threads. A busy journal fills half of a file in the time of some dozen syncs.
+const FILES_OF_SHORT_JOB: usize = 8;
 /// The fewest postponed files for which a job is started.
 const STEP_FILES: usize = 4;
 pub(super) const WHOLE_FILE: Range<u64> = 0..i64::MAX as u64;
@@ -95,10 +98,10 @@ impl Postponed {
     }
 
     /// The next files that are due at this position in the other journal file.
-    fn take(&mut self, position: u64, file_bytes: u64) -> Option<Vec<Due>> {
+    fn take(&mut self, position: u64, file_bytes: u64, files_max: usize) -> Option<Vec<Due>> {
         let due = (2 * position * self.total as u64).div_ceil(file_bytes) as usize;
         let later = self.total.saturating_sub(due.next_multiple_of(STEP_FILES));
-        let kept = later.max(self.files.len().saturating_sub(WRITTEN_BACK_TOGETHER));
+        let kept = later.max(self.files.len().saturating_sub(files_max));
         (kept < self.files.len()).then(|| self.files.split_off(kept))
     }
 }
@@ -201,6 +204,7 @@ impl State {
         if wanted.is_empty() {
             return Ok(());
         }
+        let _alone = disk.exclude_direct_writes();
         let others = self
             .slots
             .iter()
@@ -228,22 +232,24 @@ impl State {
 
 impl Journal {
     /// Starts all syncs after which the full journal file can be reused, unless they are running.
-    pub(super) fn sync_full_file(shared: &Arc<Shared>, state: &mut State) {
+    pub(super) fn sync_full_file(&self, shared: &Arc<Shared>, state: &mut State) {
         let full = 1 - state.active;
         if Arc::strong_count(&state.slots[full].jobs) > 1 {
             return;
         }
         state.slots[full].postponed = Postponed::new(state.due_in(full));
         state.slots[full].postponed.hurry();
-        Self::sync_postponed(shared, state);
+        self.sync_postponed(shared, state);
     }
 
     /// Starts jobs for the postponed files that are due. A job that ends starts the next ones.
-    pub(super) fn sync_postponed(shared: &Arc<Shared>, state: &mut State) {
+    pub(super) fn sync_postponed(&self, shared: &Arc<Shared>, state: &mut State) {
+        let (lane, files_max) =
+            if self.scale > 1 { (Lane::Sync, FILES_OF_SHORT_JOB) } else { (Lane::Work, WRITTEN_BACK_TOGETHER) };
         let position = state.slots[state.active].position;
         let full = &mut state.slots[1 - state.active];
-        while Arc::strong_count(&full.jobs) <= JOBS_MAX
-            && let Some(due) = full.postponed.take(position, state.file_bytes)
+        while Arc::strong_count(&full.jobs) <= JOBS_MAX * self.scale
+            && let Some(due) = full.postponed.take(position, state.file_bytes, files_max)
         {
             let (own, running) = (shared.clone(), full.jobs.clone());
             let job = move || {
@@ -256,10 +262,10 @@ impl Journal {
                     state.slots[1 - state.active].postponed.hurry();
                 }
                 if !state.closed {
-                    Self::sync_postponed(&own, state);
+                    own.journal.sync_postponed(&own, state);
                 }
             };
-            shared.threads.run(Lane::Work, Box::new(job));
+            shared.threads.run(lane, Box::new(job));
         }
     }
 
@@ -272,7 +278,7 @@ impl Journal {
         }
         // The active file may not fill at all while the postponed files have the descriptors.
         state.slots[1 - state.active].postponed.hurry();
-        Self::sync_postponed(shared, state);
+        self.sync_postponed(shared, state);
         let mut idle = state.due_in(state.active);
         idle.retain(|due| due.batch <= state.batches_before_refusals);
         (state.refusals, state.batches_before_refusals) = (0, state.batches);

@@ -82,7 +82,9 @@ impl SegmentLog {
         let slows_syncs = run.bytes.len() >= RUN_BYTES_MIN && inner.syncs.pacing.is_synced_every(RUNS_OF_SMALL_SYNC);
         let suits_table = self.suits_table(payload_bytes);
         let tables = inner.values.tables;
-        let begins_table = suits_table && !slows_syncs && tables == Tables::Yes;
+        // A table would add a buffered write to each direct one.
+        let is_direct = self.direct_from_bytes(&inner).is_some_and(|from_bytes| frame_bytes >= from_bytes);
+        let begins_table = suits_table && !slows_syncs && !is_direct && tables == Tables::Yes;
         let Some(last) = inner.segments.back_mut() else {
             unreachable!("a segment was added above if there was none");
         };
@@ -91,7 +93,7 @@ impl SegmentLog {
         let segment = last.file.clone();
         inner.offsets.end = run.next_offset;
         inner.offsets.last_epoch = run.epoch;
-        inner.tail.push(TailRun { info, payload: run.bytes.clone(), segment: segment.number, era });
+        inner.tail.push(TailRun { info, payload: run.bytes.clone(), header: None, segment: segment.number, era });
         inner.writer.queue.push_back(Op::Append(QueuedRun {
             segment,
             info,

@@ -24,16 +24,16 @@ const LOGS_MAX: usize = 64;
 pub struct PreallocatedLogs(Arc<AtomicUsize>);
 
 impl PreallocatedLogs {
-    fn enter(&self) -> Option<Permit> {
-        let more = |logs| (logs < LOGS_MAX).then_some(logs + 1);
+    pub(super) fn enter(&self, logs_max: usize) -> Option<Permit> {
+        let more = |logs| (logs < logs_max).then_some(logs + 1);
         let entered = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
         entered.is_ok().then(|| Permit(self.clone()))
     }
 }
 
-/// Counts one log towards [`LOGS_MAX`].
+/// Counts one log.
 #[derive(Debug)]
-struct Permit(PreallocatedLogs);
+pub(super) struct Permit(PreallocatedLogs);
 
 impl Drop for Permit {
     fn drop(&mut self) {
@@ -84,7 +84,7 @@ impl Preallocation {
         if self.small_rounds < SMALL_ROUNDS || there || end >= upto {
             return None;
         }
-        self.permit = self.permit.take().or_else(|| logs.enter());
+        self.permit = self.permit.take().or_else(|| logs.enter(LOGS_MAX));
         self.permit.is_some().then_some(end..upto)
     }
 

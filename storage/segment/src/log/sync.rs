@@ -85,6 +85,15 @@ impl SegmentLog {
         valid.then(|| dirty.clone())
     }
 
+    /// Fills `buffer` with bytes of a part, from memory if the tail still has them. Returns whether it has succeeded.
+    pub fn read_part(&self, part: &Dirty, position: u64, buffer: &mut [u8]) -> bool {
+        if self.inner().tail.copy_written(part.segment.number, position, buffer) {
+            return true;
+        }
+        let watched = self.watched(&part.segment, &*part.file);
+        read_full(&watched, buffer, position, Wait::Yes).is_ok_and(|read| read == buffer.len())
+    }
+
     /// Marks the log as failed, because the state of its files is unknown after this error. Returns the error for a caller.
     pub fn fail_for(&self, error: io::Error) -> WalError {
         let mut outcomes = Outcomes::default();
@@ -129,9 +138,12 @@ impl SegmentLog {
             debug_assert!(!inner.syncs.is_scheduled, "log {} gets two sync rounds at once", self.id);
             inner.syncs.is_scheduled = true;
             let awaits_rewrite = inner.syncs.awaits_rewrite;
+            let is_direct = inner.may_write() && self.has_direct_runs(&inner);
             drop(inner);
             if awaits_rewrite {
                 self.shared.threads.run(Lane::Work, Box::new(move || log.rewrite_and_sync()));
+            } else if is_direct {
+                self.shared.syncer.add_direct(&self.shared, log);
             } else {
                 self.shared.syncer.add(&self.shared, log);
             }
@@ -142,8 +154,11 @@ impl SegmentLog {
     pub(super) fn sync_if_due(&self, inner: MutexGuard<'_, Inner>) {
         let wanted = !inner.syncs.waiters.is_empty() && !inner.syncs.pacing.delays_round() || inner.closing.has_begun;
         let more = inner.offsets.written_end > inner.offsets.durable_end || inner.may_write();
-        let due =
-            wanted && more || inner.seal_pending || inner.syncs.dirty_bytes >= self.shared.options.checkpoint_bytes;
+        let must_write = inner.writer.is_left_to_round && inner.may_write();
+        let due = wanted && more
+            || must_write
+            || inner.seal_pending
+            || inner.syncs.dirty_bytes >= self.shared.options.checkpoint_bytes;
         if due && !inner.syncs.is_scheduled && !inner.closing.released && inner.failed.is_none() {
             self.add_to_syncer(inner);
         }
@@ -151,6 +166,17 @@ impl SegmentLog {
 
     pub fn begin_round(&self) -> Round {
         self.write_on_this_thread();
+        self.round_of_written()
+    }
+
+    /// Begins a round that writes its runs [directly](super::direct), so it waits for the device. It must be synced in its own files.
+    pub fn begin_direct_round(&self) -> Round {
+        self.write_for_direct_round();
+        // Pacing counts written runs, and the next ones stay in the queue until their round begins.
+        Round { began: None, ..self.round_of_written() }
+    }
+
+    fn round_of_written(&self) -> Round {
         let began = self.shared.threads.now();
         let mut inner = self.inner();
         debug_assert!(!inner.syncs.awaits_rewrite || inner.failed.is_some(), "a round begins before the rewrite");
@@ -287,7 +313,8 @@ impl SegmentLog {
                 _ => return Ok(()),
             }
         };
-        let (end, zeros_follow) = (segment.boundary, inner.writer.preallocation.is_in(number));
+        let end = segment.boundary;
+        let zeros_follow = inner.writer.preallocation.is_in(number) || segment.file.is_padded();
         let file = segment.file.clone();
         let covered_before = segment.covered_bytes;
         let first_previous_end = segment.first_previous_end;
@@ -320,6 +347,7 @@ impl SegmentLog {
         if bytes == end.header && zeros_follow {
             // The writer uses another segment now, or will not write again.
             handle.file.set_len(end.data)?;
+            self.forget_file_end(number);
         }
         let mut inner = self.inner();
         if bytes == end.header && inner.writer.preallocation.is_in(number) {

@@ -3,9 +3,10 @@
 //! A caller of [`chronik_base::wal::Wal::write_queued`] becomes the writer if there is none. It writes what is queued,
 //! including runs that other callers queue meanwhile, up to a limit. A thread then writes the rest, so that a caller
 //! with one run does not write the data of all others. Changes that wait for the device longer than a write always run
-//! on a thread.
+//! on a thread. Runs for a [direct](super::direct) write are left to the thread of the next sync round.
 
 use super::change::Change;
+use super::direct::Addition;
 use super::preallocate::{ZEROS, write_zeros};
 use super::{Answer, Dirty, Inner, Op, QueuedRun, SegmentLog, SyncWaiter};
 use crate::disk::{Disk, DiskFile, Shortage};
@@ -33,6 +34,9 @@ type Batch<T> = SmallVec<[T; 1]>;
 /// Number of batches that a calling thread writes. The first one usually contains its own run.
 const CALLER_BATCHES_MAX: usize = 4;
 
+/// Number of batches that a round writes directly before its sync. The first runs wait for all of them.
+const DIRECT_BATCHES_MAX: usize = 4;
+
 /// Number of consecutive writes that may fail because of a missing resource other than disk space before a log that is
 /// being closed is marked as failed. They take some seconds.
 const STALLS_WHILE_CLOSING_MAX: u32 = 200;
@@ -41,6 +45,7 @@ const STALLS_WHILE_CLOSING_MAX: u32 = 200;
 enum WriterContext {
     Caller,
     Thread,
+    DirectRound,
 }
 
 /// Outcomes to deliver after all locks are released.
@@ -78,14 +83,22 @@ enum Next {
 #[derive(Default)]
 struct Written {
     dirty: Batch<Dirty>,
+    /// The header of each run.
+    headers: Batch<[u8; HEADER_BYTES]>,
     bytes: u64,
     new_names: bool,
     ahead: Option<(u64, u64)>,
+    /// At least one of the writes was direct.
+    is_direct: bool,
 }
 
 impl SegmentLog {
     pub(super) fn write_as_caller(&self) {
         let mut inner = self.inner();
+        if inner.may_write() && self.has_direct_runs(&inner) {
+            inner.writer.is_left_to_round = true;
+            return self.sync_if_due(inner);
+        }
         if !inner.take_writers_role() {
             return;
         }
@@ -103,6 +116,14 @@ impl SegmentLog {
         let mut inner = self.inner();
         if inner.take_writers_role() {
             self.write(inner, WriterContext::Thread);
+        }
+    }
+
+    /// Writes the queued runs on the thread of a sync round, directly if there are enough of them.
+    pub(super) fn write_for_direct_round(&self) {
+        let mut inner = self.inner();
+        if inner.take_writers_role() {
+            self.write(inner, WriterContext::DirectRound);
         }
     }
 
@@ -125,7 +146,8 @@ impl SegmentLog {
     fn write<'a>(&'a self, mut inner: MutexGuard<'a, Inner>, context: WriterContext) {
         let mut batches = 0;
         loop {
-            match inner.next(context, batches) {
+            let is_direct = context == WriterContext::DirectRound && self.has_direct_runs(&inner);
+            match inner.next(context, batches, is_direct) {
                 Next::Nothing => break,
                 Next::HandOver => {
                     drop(inner);
@@ -134,9 +156,9 @@ impl SegmentLog {
                 Next::Runs(runs) => {
                     batches += 1;
                     let durable_end = inner.offsets.durable_end;
-                    let ahead = runs.last().and_then(|last| self.zeros_after(&mut inner, last));
+                    let ahead = runs.last().filter(|_| !is_direct).and_then(|last| self.zeros_after(&mut inner, last));
                     drop(inner);
-                    let outcome = self.write_runs(&runs, durable_end, ahead);
+                    let outcome = self.write_runs(&runs, durable_end, ahead, is_direct);
                     inner = match self.complete_runs(runs, outcome) {
                         Some(inner) => inner,
                         None => return,
@@ -170,12 +192,25 @@ impl SegmentLog {
         )
     }
 
-    fn write_runs(&self, runs: &[QueuedRun], durable_end: Offset, ahead: Option<Range<u64>>) -> io::Result<Written> {
+    fn write_runs(
+        &self,
+        runs: &[QueuedRun],
+        durable_end: Offset,
+        ahead: Option<Range<u64>>,
+        wants_direct: bool,
+    ) -> io::Result<Written> {
         let mut written = Written::default();
         for runs in runs.chunk_by(|run, next| run.segment.number == next.segment.number) {
             let [first, ..] = runs else { continue };
             let file = self.file_to_write(first, &mut written)?;
-            written.dirty.extend(write_frames(file, runs, durable_end)?);
+            let add = |addition: Addition<'_, '_>| {
+                written.is_direct |= self.add_to_file(addition, wants_direct)?;
+                Ok(())
+            };
+            let headers_before = written.headers.len();
+            written.headers.extend(runs.iter().map(|run| run.encode_header(durable_end)));
+            let dirty = write_frames(file, runs, &written.headers[headers_before..], add)?;
+            written.dirty.extend(dirty);
             written.bytes += runs.iter().map(QueuedRun::frame_bytes).sum::<u64>();
         }
         if let (Some(range), Some(last)) = (ahead, written.dirty.last()) {
@@ -228,15 +263,21 @@ impl SegmentLog {
                     if last.era == inner.era {
                         inner.offsets.written_end = inner.offsets.written_end.max(last.info.next_offset);
                         // Written data of an earlier era lies before the cut, or is truncated before the next write.
-                        for file in &written.dirty {
+                        for file in written.dirty.iter().filter(|_| !written.is_direct) {
                             inner.reads.verified.add(file.segment.number, file.added.clone());
                         }
                     }
                 }
+                for (run, header) in runs.iter().zip(&written.headers) {
+                    inner.tail.keep_header(run.info.base, run.era, *header);
+                }
                 inner.seal_pending |= runs.iter().any(|run| run.info.span.header == 0);
+                let is_direct = written.is_direct;
                 inner.count_written(written);
                 inner.syncs.pacing.wrote(runs.len());
-                write_back = inner.write_back_due(self.shared.options.write_back_bytes);
+                if !is_direct {
+                    write_back = inner.write_back_due(self.shared.options.write_back_bytes);
+                }
                 let written_end = runs.last().map_or(inner.offsets.written_end, |last| last.info.next_offset);
                 outcomes.appends.extend(runs.into_iter().map(|run| (run.done, Ok(Appended { written_end }))));
             }
@@ -310,12 +351,20 @@ impl SegmentLog {
     }
 }
 
-/// Writes successive runs of one segment. The headers that belong to an existing table take one write, and all else another.
-fn write_frames(file: Arc<dyn DiskFile>, runs: &[QueuedRun], durable_end: Offset) -> io::Result<Option<Dirty>> {
+impl QueuedRun {
+    fn encode_header(&self, durable_end: Offset) -> [u8; HEADER_BYTES] {
+        self.info.header(&self.payload, self.previous_end, durable_end).encode(self.segment.salt)
+    }
+}
+
+/// Writes successive runs of one segment. The headers that belong to an existing table take one write, and `add` writes all else.
+fn write_frames(
+    file: Arc<dyn DiskFile>,
+    runs: &[QueuedRun],
+    headers: &[[u8; HEADER_BYTES]],
+    add: impl FnOnce(Addition<'_, '_>) -> io::Result<()>,
+) -> io::Result<Option<Dirty>> {
     let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return Ok(None) };
-    let encode =
-        |run: &QueuedRun| run.info.header(&run.payload, run.previous_end, durable_end).encode(run.segment.salt);
-    let headers: Batch<_> = runs.iter().map(encode).collect();
     let (mut headers, mut in_old_table) = (headers.as_flattened(), &[][..]);
     let mut slices: SmallVec<[_; 3]> = SmallVec::with_capacity(3 * runs.len());
     for extent in runs.chunk_by(|run, _| run.info.span.slots_after > 0) {
@@ -330,7 +379,8 @@ fn write_frames(file: Arc<dyn DiskFile>, runs: &[QueuedRun], durable_end: Offset
         slices.extend(extent.iter().flat_map(|run| run.payload.slices()).map(IoSlice::new));
     }
     let (begin, end) = (first.info.span.before(), last.info.span.after());
-    write_slices(&*file, &mut slices, begin.data)?;
+    let slots_end = if in_old_table.is_empty() { 0 } else { begin.header + in_old_table.len() as u64 };
+    add(Addition { segment: &first.segment, file: &*file, slices: &mut slices, position: begin.data, slots_end })?;
     write_slices(&*file, &mut [IoSlice::new(in_old_table)], begin.header)?;
     Ok(Some(Dirty {
         segment: first.segment.clone(),
@@ -358,16 +408,20 @@ impl Inner {
     fn take_writers_role(&mut self) -> bool {
         let free = self.may_write();
         self.writer.is_writing |= free;
+        self.writer.is_left_to_round &= !free;
         free
     }
 
-    fn next(&mut self, context: WriterContext, batches: usize) -> Next {
+    fn next(&mut self, context: WriterContext, batches: usize, is_direct: bool) -> Next {
         debug_assert!(self.writer.is_writing, "a thread takes operations without the writer's role");
+        if context == WriterContext::DirectRound && batches > 0 && (!is_direct || batches >= DIRECT_BATCHES_MAX) {
+            return self.leave_to_next_round();
+        }
         let handing_over = context == WriterContext::Caller && batches >= CALLER_BATCHES_MAX;
         match self.writer.queue.front() {
             None => return Next::Nothing,
             Some(Op::Append(_)) if handing_over => return Next::HandOver,
-            Some(Op::Change(_)) if context == WriterContext::Caller => return Next::HandOver,
+            Some(Op::Change(_)) if context != WriterContext::Thread => return Next::HandOver,
             Some(Op::Append(_)) => {}
             Some(Op::Change(_)) => match self.writer.queue.pop_front() {
                 Some(Op::Change(change)) => return Next::Change(change),
@@ -383,6 +437,15 @@ impl Inner {
             runs.push(run);
         }
         Next::Runs(runs)
+    }
+
+    fn leave_to_next_round(&mut self) -> Next {
+        // If the log fails, there is no next round, but it must still be closed.
+        if self.writer.queue.iter().any(|op| matches!(op, Op::Change(_))) {
+            return Next::HandOver;
+        }
+        self.writer.is_left_to_round = !self.writer.queue.is_empty();
+        Next::Nothing
     }
 
     fn count_written(&mut self, written: Written) {
@@ -425,7 +488,7 @@ impl Inner {
 }
 
 /// Writes all slices, one after the other, from `position` on.
-fn write_slices(file: &dyn DiskFile, mut slices: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
+pub(super) fn write_slices(file: &dyn DiskFile, mut slices: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
         let written = file.write_at(slices, position)?;

@@ -121,7 +121,7 @@ impl Bench {
 #[derive(Debug)]
 pub enum Failure {
     Refused(Refused),
-    Failed(#[expect(dead_code, reason = "failed tests print it")] WalError),
+    Failed(WalError),
 }
 
 /// The bytes that a read of these runs returns.

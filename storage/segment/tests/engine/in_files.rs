@@ -2,7 +2,7 @@
 
 #[cfg(target_os = "linux")]
 mod evicted;
-mod loans;
+pub mod loans;
 
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
@@ -15,10 +15,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-const LARGE: usize = 200_000;
+pub const LARGE: usize = 200_000;
 
 /// Not the default directory for temporary files, because its file system may not support reads of cached data only.
-fn directory() -> TempDir {
+pub fn directory() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory can be made")
 }
 
@@ -28,12 +28,12 @@ fn start(directory: &Path) -> SegmentEngine {
     SegmentEngine::start(directory.to_owned(), options).expect("the directory is free")
 }
 
-fn range(from: i64, upto: i64, max_bytes: usize) -> ReadRange {
+pub fn range(from: i64, upto: i64, max_bytes: usize) -> ReadRange {
     ReadRange { from: Offset(from), upto: Offset(upto), max_bytes, min_one: true }
 }
 
 /// Appends runs of ten records with the given lengths in bytes.
-async fn append(log: &Log, runs: &[usize]) {
+pub async fn append(log: &Log, runs: &[usize]) {
     for bytes in runs {
         let base = log.state().end.0;
         log.append(run_of(base, 10, 0, base, *bytes)).await;
@@ -41,13 +41,13 @@ async fn append(log: &Log, runs: &[usize]) {
     log.sync().await;
 }
 
-async fn read(log: &Log, range: ReadRange) -> Result<(Offset, Offset, Vec<u8>), WalError> {
+pub async fn read(log: &Log, range: ReadRange) -> Result<(Offset, Offset, Vec<u8>), WalError> {
     let chunk = Pending::start(|done| log.wal.read(range, done)).await?;
     Ok((chunk.base, chunk.next_offset, chunk.bytes.to_bytes().to_vec()))
 }
 
 /// The data at the returned file positions.
-fn contents(chunk: &ChunkInFiles) -> (Offset, Offset, Vec<u8>) {
+pub fn contents(chunk: &ChunkInFiles) -> (Offset, Offset, Vec<u8>) {
     let mut all = Vec::new();
     for part in &chunk.parts {
         let file = File::from(part.file.as_fd().try_clone_to_owned().expect("a file"));
@@ -58,7 +58,7 @@ fn contents(chunk: &ChunkInFiles) -> (Offset, Offset, Vec<u8>) {
     (chunk.base, chunk.next_offset, all)
 }
 
-fn only_segment(directory: &Path) -> PathBuf {
+pub fn only_segment(directory: &Path) -> PathBuf {
     let logs = std::fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
     let log = logs.into_iter().find(|path| path.is_dir()).expect("a log");
     log.join(format!("{:020}.log", 0))

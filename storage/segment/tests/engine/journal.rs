@@ -14,6 +14,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+mod batches;
 mod damage;
 mod many_logs;
 
@@ -78,7 +79,17 @@ impl Simulation {
         let threads = SimThreads::new(seed);
         // Some seeds have slow syncs, after which logs wait for further runs.
         threads.set_clock_step(std::time::Duration::from_millis(seed % 3));
-        let engine = start_with(disk, &threads, SegmentOptions { table_from_bytes: 30, ..options_for(seed) });
+        let mut options = SegmentOptions { table_from_bytes: 30, ..options_for(seed) };
+        // Higher seeds also build batches partly from memory, report their rounds in several jobs, or use the page cache.
+        if seed & 4 != 0 {
+            options.tail_cache_bytes = 3000;
+        }
+        if seed & 8 != 0 {
+            options.sync.threads = 16;
+            options.reports_per_job = 1;
+        }
+        disk.set_refuses_direct_writes(seed % 7 == 6);
+        let engine = start_with(disk, &threads, options);
         Self::of(engine, threads, LOGS, seed)
     }
 

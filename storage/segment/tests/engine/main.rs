@@ -4,6 +4,7 @@ mod abandoned;
 mod bench;
 mod bounds;
 mod conformance;
+mod direct;
 mod faults;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod filesystem;

@@ -1,17 +1,20 @@
 //! An open file.
 
 use super::{Inode, Kind, Operation, SimDisk, State, missing, split};
-use chronik_storage_segment::disk::{DiskFile, Wait};
+use chronik_storage_segment::disk::{DIRECT_ALIGNMENT, DiskFile, Wait};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+#[derive(Clone)]
 pub(super) struct SimFile {
     disk: SimDisk,
     number: u64,
     /// The directory, if this file is an index.
     index_of: Option<String>,
+    is_direct: bool,
+    is_segment: bool,
     _open: Arc<()>,
 }
 
@@ -19,12 +22,29 @@ impl SimFile {
     pub fn open(disk: &SimDisk, path: &Path, number: u64, inode: &Inode) -> Arc<dyn DiskFile> {
         let (dir, name) = split(path);
         let index_of = name.ends_with(".index").then(|| dir.to_owned());
-        Arc::new(Self { disk: disk.clone(), number, index_of, _open: inode.open() })
+        let is_segment = name.ends_with(".log");
+        Arc::new(Self { disk: disk.clone(), number, index_of, is_direct: false, is_segment, _open: inode.open() })
     }
 
     /// Fails for a handle of a process that has ended.
     fn inode<'a>(&self, state: &'a mut State) -> io::Result<&'a mut Inode> {
         state.inodes.get_mut(&self.number).ok_or_else(missing)
+    }
+
+    /// Counts a direct write, or refuses it. A real disk reports one that is not aligned as unsupported. This one reports an error
+    /// that fails the log, so that no fallback hides the mistake.
+    fn check_direct(&self, parts: &[IoSlice<'_>], position: usize) -> io::Result<()> {
+        let mut numbers = parts.iter().flat_map(|part| [part.as_ptr().addr(), part.len()]).chain([position]);
+        if !numbers.all(|number| number.is_multiple_of(DIRECT_ALIGNMENT)) {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "a direct write is not aligned"));
+        }
+        let mut state = self.disk.state();
+        if state.properties.refuses_direct_writes {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        state.direct_writes += 1;
+        state.direct_segment_writes += usize::from(self.is_segment);
+        Ok(())
     }
 
     /// The file and position to which a write to this file is misdirected, once.
@@ -38,6 +58,9 @@ impl DiskFile for SimFile {
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
         let at = usize::try_from(position).map_err(io::Error::other)?;
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        if self.is_direct {
+            self.check_direct(parts, at)?;
+        }
         if let Some((number, at)) = self.goes_elsewhere() {
             if let Some(inode) = self.disk.state().inodes.get_mut(&number) {
                 inode.write(parts.iter().map(|part| &**part), at);
@@ -109,6 +132,23 @@ impl DiskFile for SimFile {
         }
         let zeros = vec![0; (range.end - range.start) as usize];
         self.write_at(&[IoSlice::new(&zeros)], range.start).map(drop)
+    }
+
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
+        drop(self.disk.operate(Kind::Open, Operation::Open)?);
+        Ok(Arc::new(Self { is_direct: true, ..self.clone() }))
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        let mut state = self.disk.state();
+        let grows = range.end.saturating_sub(self.inode(&mut state)?.len() as u64);
+        let lacks_room = state.is_full || state.free_bytes().is_some_and(|free| free < grows);
+        drop(state);
+        match grows {
+            0 => Ok(()),
+            _ if lacks_room => Err(io::ErrorKind::StorageFull.into()),
+            _ => self.set_len(range.end),
+        }
     }
 
     fn write_back(&self, range: Range<u64>) {

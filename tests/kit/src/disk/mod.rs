@@ -45,12 +45,16 @@ struct Properties {
     file_bytes_max: Option<usize>,
     nothing_cached: bool,
     owns_filesystem: bool,
+    refuses_direct_writes: bool,
 }
 
 #[derive(Default)]
 struct State {
     properties: Properties,
     script: Script,
+    /// Of all processes.
+    direct_writes: usize,
+    direct_segment_writes: usize,
     next: u64,
     inodes: BTreeMap<u64, Inode>,
     now: Names,
@@ -138,6 +142,19 @@ impl SimDisk {
 
     pub fn set_owns_filesystem(&self, owns: bool) {
         self.state().properties.owns_filesystem = owns;
+    }
+
+    /// Files can be opened for direct writes, but these are unsupported.
+    pub fn set_refuses_direct_writes(&self, refuses: bool) {
+        self.state().properties.refuses_direct_writes = refuses;
+    }
+
+    pub fn direct_writes(&self) -> usize {
+        self.state().direct_writes
+    }
+
+    pub fn direct_segment_writes(&self) -> usize {
+        self.state().direct_segment_writes
     }
 
     pub fn set_fails_syncs(&self, fails: bool) {

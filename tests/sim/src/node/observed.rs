@@ -314,6 +314,10 @@ impl Segmented for ObservedLog {
         self.inner.segmented().into_iter().for_each(|segmented| segmented.set_segment_bytes(segment_bytes));
     }
 
+    fn set_syncs_each_append(&self, syncs: bool) {
+        self.inner.segmented().into_iter().for_each(|segmented| segmented.set_syncs_each_append(syncs));
+    }
+
     fn allow_format(&self, format: i16) {
         self.inner.segmented().into_iter().for_each(|segmented| segmented.allow_format(format));
     }

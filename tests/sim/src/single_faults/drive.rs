@@ -76,7 +76,7 @@ impl Drive {
     }
 
     fn file(&self, path: &Path, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(DriveFile { inner, path: path.to_owned(), drive: self.clone() })
+        Arc::new(DriveFile { inner, buffered: None, path: path.to_owned(), drive: self.clone() })
     }
 }
 
@@ -142,8 +142,11 @@ impl Disk for Drive {
     }
 }
 
+#[derive(Clone)]
 struct DriveFile {
     inner: Arc<dyn DiskFile>,
+    /// If `inner` is for direct writes: the same file for writes of any length.
+    buffered: Option<Arc<dyn DiskFile>>,
     path: PathBuf,
     drive: Drive,
 }
@@ -152,7 +155,11 @@ impl DiskFile for DriveFile {
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
         if let Some(case) = self.drive.take_fault(FileFault::FailedWrite, &self.path) {
             let bytes = Vec::from_iter(parts.iter().map(|part| &**part)).concat();
-            write_all(&*self.inner, &bytes[..case.place.among(bytes.len())], position)?;
+            write_all(
+                &**self.buffered.as_ref().unwrap_or(&self.inner),
+                &bytes[..case.place.among(bytes.len())],
+                position,
+            )?;
             return Err(device_error());
         }
         let written = self.inner.write_at(parts, position)?;
@@ -189,6 +196,14 @@ impl DiskFile for DriveFile {
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.drive.replaced(&self.path, bytes..u64::MAX);
         self.inner.set_len(bytes)
+    }
+
+    fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(Self { inner: self.inner.open_direct()?, buffered: Some(self.inner.clone()), ..self.clone() }))
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.inner.allocate(range)
     }
 
     fn free(&self, range: Range<u64>) -> io::Result<()> {

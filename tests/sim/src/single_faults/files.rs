@@ -53,6 +53,7 @@ pub enum Needs {
     Nothing,
     Journal,
     Format2,
+    DirectWrites,
     Compaction,
     NewTopic,
     BackgroundCheck,
@@ -128,6 +129,7 @@ pub const JOURNALS: [&str; 2] = ["journal-0", "journal-1"];
 pub const KINDS: &[FileKind] = &[
     kind("last-segment", Replica, ".log", WithSync),
     kind("last-segment-format-2", Replica, ".log", WithSync).needs(Needs::Format2),
+    kind("last-segment-direct", Replica, ".log", WithSync).needs(Needs::DirectWrites),
     kind("journaled-segment", Replica, ".log", WithSync).needs(Needs::Journal),
     kind("first-segment", Replica, ".log", Never).which(Which::First),
     kind("sealed-segment", Replica, ".log", Never).which(Which::BeforeLast),

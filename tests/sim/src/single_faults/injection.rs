@@ -111,6 +111,10 @@ impl Run {
     }
 
     pub(super) fn check_injected(&self) -> Result<(), Violation> {
+        let lacks_direct_writes = || self.disk_with_file(self.faulty()).direct_segment_writes() == 0;
+        if self.case.file.needs == Needs::DirectWrites && lacks_direct_writes() {
+            return violation(INJECTED, "no write was direct".into());
+        }
         let mut directories = self.directories();
         directories.retain(|name| !lock(&self.drives).affected.contains(name));
         if directories.is_empty() {

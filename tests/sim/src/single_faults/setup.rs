@@ -95,6 +95,9 @@ impl Setup {
         if file.needs == Needs::Format2 {
             node.engine.table_from_bytes = 1;
         }
+        if file.needs == Needs::DirectWrites {
+            node.engine.direct_from_bytes = 1;
+        }
         if file.disk != OnDisk::Only {
             node.several_disks.fix(Layout { further: 1, lists_data_dir: true, adds_last: false });
         }

@@ -40,6 +40,20 @@ fn a_few_runs_succeed_and_cover_enough_events() {
 }
 
 #[test]
+fn some_seeds_write_directly_and_lose_power() {
+    let short = "schemas,shares,group,transactions,clients,rights,moves,tiers,disks,librdkafka,after=10000";
+    let short: Reduction = short.parse().expect("these parts exist");
+    let is_suitable = |seed: &u64| {
+        let scenario = Scenario::of(&mut Rng::new(*seed));
+        scenario.node.engine.direct_from_bytes > 1 && scenario.faults.contains(&Fault::PowerCut)
+    };
+    let seed = (1..100).find(is_suitable).expect("a sixth of the seeds mixes both kinds of writes");
+    let outcome = run_reduced(seed, TraceOutput::Silent, &short, None);
+    assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+    assert!(outcome.seen.contains_key("direct write of a segment"), "seed {seed}: {:?}", outcome.seen);
+}
+
+#[test]
 fn a_share_group_finishes_committed_records_and_writes_dead_letters() {
     // It has transactions, and its group reads only committed records.
     let short = Reduction(vec![Part::Schemas, Part::Disks, Part::Librdkafka]);

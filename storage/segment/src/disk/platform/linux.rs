@@ -2,17 +2,15 @@
 
 mod mounts;
 
+use crate::disk::DIRECT_ALIGNMENT as ALIGNMENT;
 pub use mounts::{filesystem_device, is_own_filesystem};
-use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom};
+use rustix::fs::{Advice, FallocateFlags, Mode, OFlags, SeekFrom};
 use rustix::io::{ReadWriteFlags, Result};
 use std::fs::{self, File};
 use std::io::{self, IoSliceMut};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::Path;
-
-/// Of the position, the length and the address of a direct read or write.
-const ALIGNMENT: usize = 4 << 10;
 
 pub fn sync_filesystem(directory: &File) -> Result<()> {
     rustix::fs::syncfs(directory)
@@ -92,6 +90,32 @@ pub fn detach_page(file: &File, position: u64) -> Result<()> {
     let written = rustix::io::pwrite(file, block, block_position);
     rustix::fs::fcntl_setfl(file, flags)?;
     written.map(drop)
+}
+
+/// Does not use the file's name, which may belong to another file by now.
+pub fn open_direct(file: &File) -> Result<File> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    rustix::io::retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty())).map(File::from)
+}
+
+pub fn allocate(file: &File, range: Range<u64>) -> Result<()> {
+    rustix::fs::fallocate(file, FallocateFlags::empty(), range.start, range.end - range.start)
+}
+
+/// Has an effect only on whole huge pages. Their content may become zeros.
+#[expect(unsafe_code, reason = "measured, see the module `aligned`; the call has no safe form")]
+pub fn prefer_huge_pages(memory: &mut [u8]) {
+    const HUGE_PAGE_BYTES: usize = 2 << 20;
+    if !memory.as_ptr().addr().is_multiple_of(HUGE_PAGE_BYTES) || !memory.len().is_multiple_of(HUGE_PAGE_BYTES) {
+        return;
+    }
+    // The second call removes the small pages that an earlier user of this memory has left.
+    for advice in [libc::MADV_HUGEPAGE, libc::MADV_DONTNEED] {
+        // SAFETY: the memory is borrowed exclusively, and zeros are valid bytes. It consists of whole pages, so no other
+        // memory is affected. A failure changes nothing.
+        unsafe { libc::madvise(memory.as_mut_ptr().cast(), memory.len(), advice) };
+    }
 }
 
 pub fn free(file: &File, range: Range<u64>) -> Result<()> {

@@ -51,6 +51,17 @@ pub fn detach_page(_file: &File, _position: u64) -> Result<()> {
     Err(Errno::NOSYS)
 }
 
+/// All writes use the page cache.
+pub fn open_direct(_file: &File) -> Result<File> {
+    Err(Errno::NOSYS)
+}
+
+pub fn allocate(_file: &File, _range: Range<u64>) -> Result<()> {
+    Err(Errno::NOSYS)
+}
+
+pub fn prefer_huge_pages(_memory: &mut [u8]) {}
+
 /// The space returns when the whole segment is deleted.
 pub fn free(_file: &File, _range: Range<u64>) -> Result<()> {
     Err(Errno::NOSYS)

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Gives the bytes to sockets, which then refer to the page cache. Returns the ends that receive them.
-fn send(chunk: &ChunkInFiles) -> Vec<UnixStream> {
+pub fn send(chunk: &ChunkInFiles) -> Vec<UnixStream> {
     let mut receivers = Vec::new();
     for part in &chunk.parts {
         let mut position = part.position;
@@ -27,7 +27,7 @@ fn send(chunk: &ChunkInFiles) -> Vec<UnixStream> {
     receivers
 }
 
-fn receive(receivers: Vec<UnixStream>) -> Vec<u8> {
+pub fn receive(receivers: Vec<UnixStream>) -> Vec<u8> {
     let mut all = Vec::new();
     for mut receiver in receivers {
         receiver.read_to_end(&mut all).expect("the sender is closed");

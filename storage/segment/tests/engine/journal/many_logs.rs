@@ -122,6 +122,16 @@ fn a_thousand_logs_sync_their_own_files_if_a_full_disk_refuses_the_journal() {
     for descriptors_max in [64, 2000] {
         let (disk, mut sim) = in_the_journal(1000, descriptors_max);
         (0..1000).try_for_each(|log| sim.append(log)).expect("the disk works");
+        // With few descriptors, most logs were synced during these appends.
+        let unsynced = |sim: &Simulation| {
+            sim.logs.iter().map(|known| known.wal.state()).filter(|state| state.durable_end < state.end).count()
+        };
+        for log in 100..1000 {
+            if unsynced(&sim) > 20 {
+                break;
+            }
+            sim.append(log).expect("the disk works");
+        }
         disk.fail(Kind::Write, Some(ErrorKind::StorageFull));
         let before = disk.count(Kind::SyncData);
         sim.sync(&Vec::from_iter(0..1000)).expect("the records are written");

@@ -24,7 +24,8 @@ use std::sync::{Arc, OnceLock};
 
 /// Counted for each request besides its frame: its task and the state of its handler. So the budgets also bound their number.
 const REQUEST_STATE_BYTES: usize = 4 << 10;
-/// For requests while the node's budget is full. It may be full of the bodies of callers, which need these requests to end.
+/// For requests, and as much for responses, while the node's budget is full. It may be full of the bodies of callers, which need
+/// these requests to end, or of the records that a response is copied from. A larger message takes the whole reserve.
 const RESERVE_BYTES: usize = 4 << 20;
 /// A response up to this size needs no budget. Each caller has only a few, and their number is bounded by its listener.
 const SMALL_RESPONSE_BYTES: usize = 4 << 10;
@@ -33,7 +34,8 @@ const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 pub struct Callers {
     /// The node's memory for requests, which all listeners share.
     pub request_memory: MemoryBudget,
-    reserve: MemoryBudget,
+    request_reserve: MemoryBudget,
+    response_reserve: MemoryBudget,
     /// The parts of the node's budgets that fetches may use, and the size of each.
     fetch_requests: MemoryBudget,
     fetch_responses: MemoryBudget,
@@ -48,7 +50,7 @@ struct Opened {
     exchange: Option<Arc<Exchange>>,
 }
 
-/// Memory of a budget, and of the part of it that fetches may use.
+/// Memory of the part of a budget that fetches may use, and of the budget itself.
 pub(super) type Held = [Option<MemoryPermit>; 2];
 
 impl Callers {
@@ -58,7 +60,8 @@ impl Callers {
         let fetch_bytes_max = request_bytes / 2;
         Self {
             request_memory: MemoryBudget::new(request_bytes),
-            reserve: MemoryBudget::new(RESERVE_BYTES),
+            request_reserve: MemoryBudget::new(RESERVE_BYTES),
+            response_reserve: MemoryBudget::new(RESERVE_BYTES),
             fetch_requests: MemoryBudget::new(fetch_bytes_max),
             fetch_responses: MemoryBudget::new(fetch_bytes_max),
             // A budget has whole KiB.
@@ -101,15 +104,15 @@ impl Callers {
         let opened = self.opened.get().ok_or(CallerError::Unreachable(broker.node))?;
         let is_fetch = has_key(&frame, FetchRequest::KEY);
         let bytes = REQUEST_STATE_BYTES + frame.len();
+        let busy = || CallerError::Busy(broker.node);
         let memory = if is_fetch {
             // It may wait for minutes, and would keep the whole buffer into which it was received.
             frame = Bytes::copy_from_slice(&frame);
-            take_both(&self.fetch_requests, &self.request_memory, bytes)
+            let part = self.fetch_requests.try_take(bytes).ok_or_else(busy)?;
+            [Some(part), Some(self.request_memory.try_take(bytes).ok_or_else(busy)?)]
         } else {
-            let permit = self.request_memory.try_take(bytes);
-            permit.or_else(|| self.reserve.try_take(bytes.min(RESERVE_BYTES))).map(|permit| [Some(permit), None])
+            [None, Some(take_or_reserve(&self.request_memory, &self.request_reserve, bytes).ok_or_else(busy)?)]
         };
-        let memory = memory.ok_or(CallerError::Busy(broker.node))?;
         // The addresses of another listener would be wrong for the caller.
         let listener = opened.listeners.get(kafka_listener).cloned().unwrap_or_else(|| {
             let config = Listener { name: kafka_listener.to_owned(), ..Listener::default() };
@@ -134,17 +137,19 @@ impl Callers {
         if bytes <= SMALL_RESPONSE_BYTES {
             return Ok([None, None]);
         }
+        let whole = || take_or_reserve(&broker.answer_memory, &self.response_reserve, bytes);
         if !is_fetch {
-            return Ok([broker.answer_memory.try_take(bytes), None]);
+            return Ok([None, whole()]);
         }
+        let busy = || CallerError::Busy(broker.node);
         // The first batch of a response may be larger than the budget.
-        let held = take_both(&self.fetch_responses, &broker.answer_memory, bytes.min(self.fetch_bytes_max));
-        held.ok_or(CallerError::Busy(broker.node))
+        let part = self.fetch_responses.try_take(bytes.min(self.fetch_bytes_max)).ok_or_else(busy)?;
+        Ok([Some(part), Some(whole().ok_or_else(busy)?)])
     }
 }
 
-fn take_both(part: &MemoryBudget, whole: &MemoryBudget, bytes: usize) -> Option<Held> {
-    Some([Some(part.try_take(bytes)?), Some(whole.try_take(bytes)?)])
+fn take_or_reserve(budget: &MemoryBudget, reserve: &MemoryBudget, bytes: usize) -> Option<MemoryPermit> {
+    budget.try_take(bytes).or_else(|| reserve.try_take(bytes.min(RESERVE_BYTES)))
 }
 
 fn has_key(frame: &[u8], key: i16) -> bool {

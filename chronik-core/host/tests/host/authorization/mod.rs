@@ -2,7 +2,8 @@
 //! correspond to the table that the documentation shows ([`chronik_host::kafka::rights`]), and that to the handlers.
 
 mod apis;
-mod broker;
+pub mod broker;
+mod callers;
 mod kerberos;
 mod operations;
 mod schemas;

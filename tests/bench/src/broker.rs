@@ -22,6 +22,8 @@ pub enum BrokerError {
     NotReady,
     #[error("the broker ended at once; it said: {0}")]
     Ended(String),
+    #[error("{path} cannot be one of --volumes, because {why}: give a different empty directory for each node")]
+    Volume { path: PathBuf, why: String },
     #[error("127.0.0.1 has no free port for it")]
     NoPort,
     #[error("cannot {doing}: {source}")]
@@ -61,6 +63,51 @@ pub fn directory(parent: Option<&Path>) -> Result<tempfile::TempDir, BrokerError
     Ok(made)
 }
 
+/// Empty directories of the user, such as mount points. They are emptied again when the value is dropped.
+pub struct Volumes(Vec<PathBuf>);
+
+impl Volumes {
+    pub fn take(directories: &[PathBuf]) -> Result<Self, BrokerError> {
+        let mut taken = Self(Vec::new());
+        for path in directories {
+            let refused = |why: String| BrokerError::Volume { path: path.clone(), why };
+            let volume = path.canonicalize().map_err(|why| refused(why.to_string()))?;
+            if taken.0.contains(&volume) {
+                return Err(refused("it is named twice".to_owned()));
+            }
+            if let Some(entry) = entries(&volume).map_err(|why| refused(why.to_string()))?.first() {
+                return Err(refused(format!("it contains {}", entry.display())));
+            }
+            locked(&VOLUMES).push(taken.0.push_mut(volume).clone());
+        }
+        Ok(taken)
+    }
+
+    pub fn get(&self, index: usize) -> Option<&PathBuf> {
+        self.0.get(index)
+    }
+}
+
+impl Drop for Volumes {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|volume| empty(volume));
+        locked(&VOLUMES).retain(|volume| !self.0.contains(volume));
+    }
+}
+
+/// Without the directory that a new file system has.
+fn entries(volume: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let all = std::fs::read_dir(volume)?.map(|entry| Ok(entry?.path()));
+    all.filter(|path| !path.as_ref().is_ok_and(|path: &PathBuf| path.ends_with("lost+found"))).collect()
+}
+
+/// What stays is reported when the volume is taken again.
+fn empty(volume: &Path) {
+    for path in entries(volume).unwrap_or_default() {
+        let _ = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+    }
+}
+
 /// Where [`directory`] creates data directories, for a report.
 pub fn data_in(parent: Option<&Path>) -> Fact {
     let place = parent.map_or_else(std::env::temp_dir, Path::to_owned);
@@ -70,6 +117,7 @@ pub fn data_in(parent: Option<&Path>) -> Fact {
 /// The brokers and the directories of this program, for [`end_all`].
 static RUNNING: Mutex<Vec<Arc<Process>>> = Mutex::new(Vec::new());
 static DIRECTORIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+static VOLUMES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 pub fn locked<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
     // Single changes leave the data valid, so a poisoned lock is usable.
@@ -92,6 +140,7 @@ pub fn end_all() {
     let (running, directories) = (locked(&RUNNING), locked(&DIRECTORIES));
     running.iter().for_each(|process| process.kill());
     directories.iter().for_each(|directory| drop(std::fs::remove_dir_all(directory)));
+    locked(&VOLUMES).iter().for_each(|volume| empty(volume));
     // Keep the locks, so that no further broker starts.
     std::mem::forget((running, directories));
 }

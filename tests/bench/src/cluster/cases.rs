@@ -3,10 +3,20 @@
 use super::ClusterArgs;
 use super::figures::{ACKNOWLEDGED, ALL_WRITES, CATCH_UP, CONSUMED, CPU, HIGHEST, THROUGHPUT};
 use super::load::Batches;
+use super::model::{IN_USE, LIMITS};
 use crate::comparison::decision::{Column, Decision};
 use crate::comparison::sweep::{Curve, Sweep};
 use crate::runner::{Case, CaseGroup};
 use crate::transports::costs::{MONTHLY, OF_TERABYTE, SHARE};
+use chronik_core::batch::Compression;
+
+/// The full batches of a case.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    /// Before the compression.
+    pub kib: u16,
+    pub codec: Compression,
+}
 
 pub fn counted(partitions: u16) -> String {
     format!("{partitions} partition{}", if partitions == 1 { "" } else { "s" })
@@ -20,8 +30,12 @@ fn at_limit(partitions: u16) -> String {
     format!("{} at the limit", counted(partitions))
 }
 
-fn with_batches(partitions: u16, kib: u16) -> String {
-    format!("{}, {kib} KiB", counted(partitions))
+fn with_batches(partitions: u16, Shape { kib, codec }: Shape) -> String {
+    format!("{}, {kib} KiB{}", counted(partitions), suffix(codec))
+}
+
+fn suffix(codec: Compression) -> String {
+    if codec == Compression::None { String::new() } else { format!(", {}", codec.name()) }
 }
 
 fn with_backlog(partitions: u16) -> String {
@@ -46,8 +60,8 @@ pub fn decision(args: &ClusterArgs) -> Decision {
 
 /// The latency and the costs with the largest batches, or at the highest fixed rate.
 fn of_costs(args: &ClusterArgs, partitions: u16) -> [Column; 4] {
-    let case = match args.batch_sizes().last() {
-        Some(kib) => with_batches(partitions, *kib),
+    let case = match args.shapes().pop() {
+        Some(shape) => with_batches(partitions, shape),
         None => at_rate(partitions, args.rates().last().copied().unwrap_or_default()),
     };
     let latency = format!("{ACKNOWLEDGED} p50");
@@ -91,16 +105,17 @@ fn decision_of_rates(args: &ClusterArgs) -> Decision {
 
 /// Each size of batches, and then the consumer that catches up.
 fn group_of_batches(args: &ClusterArgs, partitions: u16) -> CaseGroup {
-    let about = |kib| {
-        let Batches { records, window } = args.batches(kib);
+    let about = |shape| {
+        let Batches { records, window, .. } = args.batches(shape);
         format!("A closed loop: each producer keeps {window} batch(es) of {records} record(s) unacknowledged.")
     };
     let mut cases = Vec::new();
-    for kib in args.batch_sizes() {
-        cases.push(Case { name: with_batches(partitions, kib), about: about(kib) });
+    for shape in args.shapes() {
+        cases.push(Case { name: with_batches(partitions, shape), about: about(shape) });
     }
-    if let Some(kib) = args.catch_up_size() {
-        let about = format!("{} The span lasts until a further consumer has read a backlog from the disk.", about(kib));
+    if let Some(shape) = args.catch_up_shape() {
+        let about =
+            format!("{} The span lasts until a further consumer has read a backlog from the disk.", about(shape));
         cases.push(Case { name: with_backlog(partitions), about });
     }
     CaseGroup { cases }
@@ -112,12 +127,24 @@ fn decision_of_batches(args: &ClusterArgs) -> Decision {
     let mut columns = Vec::new();
     let mut curves = Vec::new();
     for partitions in args.partitions() {
-        let points: Vec<_> = sizes.iter().map(|kib| column(with_batches(partitions, *kib), THROUGHPUT.name)).collect();
-        columns.extend(points.iter().map(|point| Column { title: point.case.clone(), ..point.clone() }));
-        if args.catch_up_size().is_some() {
+        for codec in args.codecs() {
+            let point = |&kib: &u16| column(with_batches(partitions, Shape { kib, codec }), THROUGHPUT.name);
+            let points: Vec<_> = sizes.iter().map(point).collect();
+            for point in &points {
+                if args.sides.is_model() {
+                    columns.extend([IN_USE].iter().chain(&LIMITS).map(|it| column(point.case.clone(), it.name)));
+                } else {
+                    columns.push(Column { title: point.case.clone(), ..point.clone() });
+                }
+            }
+            curves.push(Curve {
+                title: format!("{}{}: {}", counted(partitions), suffix(codec), THROUGHPUT.name),
+                points,
+            });
+        }
+        if args.catch_up_shape().is_some() {
             columns.extend([THROUGHPUT, CATCH_UP].map(|figure| column(with_backlog(partitions), figure.name)));
         }
-        curves.push(Curve { title: format!("{}: {}", counted(partitions), THROUGHPUT.name), points });
     }
     let values = sizes.iter().map(u16::to_string).collect();
     let sweep = Sweep { property: "KiB in a batch".into(), values, curves, is_of_latencies: false };

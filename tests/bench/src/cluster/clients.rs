@@ -2,6 +2,7 @@
 //!
 //! **Invariant:** after a step that has succeeded, every record that was sent is acknowledged, read and checked.
 
+use super::compressed::Compressed;
 use super::load::Load;
 use super::producer::Producer;
 use super::records::{self, Acknowledged, Consumed, Content, Faults, PRODUCERS};
@@ -9,6 +10,7 @@ use super::session::Session;
 use crate::load::{CLIENT_NICE, become_sender, joined, raise_priority};
 use crate::requests::topics::{Cluster, Topic};
 use crate::stats::Latencies;
+use chronik_core::batch::Compression;
 use std::io;
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -21,6 +23,8 @@ pub const CONSUMERS: usize = 4;
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(120);
 /// Brokers close connections that are idle for ten minutes.
 const IDLE_MAX: Duration = Duration::from_mins(9);
+/// Time for the threads to start.
+const BEGIN_AFTER: Duration = Duration::from_millis(50);
 /// How soon a waiting thread sees that the step was abandoned.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -36,6 +40,8 @@ pub enum StepError {
 /// What the threads of a step share.
 pub struct Step<'a> {
     pub content: &'a Content,
+    /// It replaces the values of `content`, if the load has a codec.
+    pub compressed: Option<Compressed>,
     pub load: Load,
     /// The number of the step's first unit. It is a multiple of [`PRODUCERS`].
     pub base: u64,
@@ -132,6 +138,7 @@ impl Step<'_> {
             acknowledged: self.latencies(acknowledged.iter().map(|unit| (unit.due, unit.at))),
             consumed: self.latencies(consumed.iter().filter_map(|unit| Some((due_of(unit)?, unit.at)))),
             late,
+            compressed_share: self.compressed.as_ref().map(Compressed::share),
             is_abandoned: self.is_abandoned(),
         })
     }
@@ -149,6 +156,8 @@ pub struct Traffic {
     pub consumed: Latencies,
     /// By how much the producers' threads were late.
     pub late: Latencies,
+    /// The bytes of compressed batches, for each byte of their values.
+    pub compressed_share: Option<f64>,
     pub is_abandoned: bool,
 }
 
@@ -159,6 +168,9 @@ pub struct Clients {
     /// The [`Step::base`] of the next step.
     base: u64,
     last_used: Instant,
+    /// The records of all steps, and how many uncompressed ones would have their size.
+    records: f64,
+    records_by_size: f64,
 }
 
 impl Clients {
@@ -171,10 +183,19 @@ impl Clients {
                 sessions.push(Session::at_ends(&leader.address, &topic.name, &own)?);
             }
         }
-        Ok(Self { content: Content::new(partitions), producers, sessions, base: 0, last_used: Instant::now() })
+        let content = Content::new(partitions);
+        Ok(Self {
+            content,
+            producers,
+            sessions,
+            base: 0,
+            last_used: Instant::now(),
+            records: 0.0,
+            records_by_size: 0.0,
+        })
     }
 
-    /// Makes a step. `watch` runs meanwhile on a thread of its own.
+    /// Makes a step, which begins when it is prepared. `watch` runs meanwhile on a thread of its own.
     pub fn step<T: Send>(
         &mut self,
         load: Load,
@@ -182,9 +203,16 @@ impl Clients {
         watch: impl FnOnce(&Step<'_>) -> T + Send,
     ) -> Result<(Traffic, T), StepError> {
         let (is_abandoned, is_produced) = (AtomicBool::new(false), AtomicBool::new(false));
+        let compressed = match load {
+            Load::Batches { batches, .. } if batches.codec != Compression::None => {
+                Some(Compressed::new(batches, self.base)?)
+            }
+            _ => None,
+        };
         let step = &Step {
             content: &self.content,
-            load,
+            compressed,
+            load: load.beginning_at(Instant::now() + BEGIN_AFTER),
             base: self.base,
             early_end: OnceLock::new(),
             patience,
@@ -219,10 +247,18 @@ impl Clients {
             late.add(&lag);
         }
         self.last_used = Instant::now();
+        let records = (acknowledged.len() * load.unit_records()) as f64;
+        self.records += records;
+        self.records_by_size += records * step.compressed.as_ref().map_or(1.0, Compressed::share);
         if let Some(last) = acknowledged.iter().map(|unit| unit.number).max() {
             self.base = (last + 1).next_multiple_of(PRODUCERS);
         }
         Ok((step.checked(acknowledged, &read?.concat(), late).map_err(StepError::Records)?, watched))
+    }
+
+    /// The bytes that were sent for each byte of values, in all steps.
+    pub fn sent_share(&self) -> f64 {
+        if self.records > 0.0 { self.records_by_size / self.records } else { 1.0 }
     }
 
     /// Whether the turns of other sides took so long that the brokers may have closed the connections.

@@ -3,6 +3,7 @@
 use super::backlog::CaughtUp;
 use super::clients::Traffic;
 use super::load::Batches;
+use super::model::Limits;
 use super::records::{PRODUCERS, VALUE_BYTES};
 use crate::ack_stages::Stages;
 use crate::machine::disk::Written;
@@ -13,6 +14,8 @@ use crate::transports::costs::{self, Costs};
 pub const HIGHEST: Figure = Figure::higher("highest rate", "records/s");
 const RATE: Figure = Figure::neither("acknowledgements", "1/s");
 pub const THROUGHPUT: Figure = Figure::higher("throughput", "MB/s");
+const COMPRESSED: Figure = Figure::neither("throughput after compression", "MB/s");
+const CPU_FOR_VALUES: Figure = Figure::lower("CPU for values, all brokers", "s/GB");
 pub const CATCH_UP: Figure = Figure::higher("catch-up", "MB/s");
 const FROM_DISK: Figure = Figure::neither("read from the disk", "% of the backlog");
 const SPAN: Figure = Figure::neither("span", "s");
@@ -49,6 +52,7 @@ pub struct Measured {
     pub written: Option<Written>,
     pub packets: Option<u64>,
     pub costs: Option<Costs>,
+    pub limits: Option<Limits>,
     pub caught_up: Option<CaughtUp>,
     /// From the first record of the warm-up to the end of a sync after the step.
     pub written_in_all: Option<Written>,
@@ -123,14 +127,20 @@ impl Measured {
             return Observation::missing(why);
         }
         let per_second = self.traffic.per_second.min(self.traffic.consumed_per_second);
-        let mut shown =
-            self.observed(THROUGHPUT, per_second * (batches.records * VALUE_BYTES) as f64 / 1e6, batches.records);
+        let value_bytes = (batches.records * VALUE_BYTES) as f64;
+        let megabytes = per_second * value_bytes / 1e6;
+        let mut shown = self.observed(THROUGHPUT, megabytes, batches.records);
+        if let Some(limits) = &self.limits {
+            shown = limits.add_to(shown);
+        }
         for (figure, _) in &mut shown.figures {
             figure.unit = unit_for_batches(figure.unit);
         }
         // A closed loop has no planned times.
         shown.figures.retain(|(figure, _)| *figure != LAG);
         shown
+            .figure_if_known(COMPRESSED, self.traffic.compressed_share.map(|share| share * megabytes))
+            .figure_if_known(CPU_FOR_VALUES, self.cpu_micros_per_unit().map(|micros| micros * 1e3 / value_bytes))
             .figure_if_known(SPAN, self.used.as_ref().map(|it| it.seconds))
             .figure_if_known(CATCH_UP, self.caught_up.map(|it| it.bytes_per_second / 1e6))
             .figure_if_known(FROM_DISK, self.caught_up.and_then(|it| Some(it.share_from_disk? * 100.0)))
@@ -151,7 +161,8 @@ impl Measured {
             .figure_if_known(ALL_BYTES, self.written_in_all.map(|it| it.bytes as f64 / 1024.0 / units))
             .figure(CHECKED, units)
             .figure(LAG, late.micros(0.99));
-        let shown = costs::add_to(shown, self.costs, self.traffic.per_second * (unit_records * VALUE_BYTES) as f64);
+        let unit_bytes = (unit_records * VALUE_BYTES) as f64 * self.traffic.compressed_share.unwrap_or(1.0);
+        let shown = costs::add_to(shown, self.costs, self.traffic.per_second * unit_bytes);
         let shown = match &self.used {
             Some(used) => used.busy(shown.figure(CLIENT, used.own_busy)),
             None => {

@@ -4,6 +4,7 @@
 
 use super::records::PRODUCERS;
 use crate::load::Timetable;
+use chronik_core::batch::Compression;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,8 @@ pub const REQUEST_RECORDS_MAX: usize = 1_000;
 const LINGERING_RECORDS_MAX: usize = 15;
 /// Further small batches would only wait in the producer.
 const UNACKNOWLEDGED_BATCHES_MAX: usize = 64;
+/// Slow acknowledgements need more batches. So that limit rises to one batch for so many unacknowledged records.
+const RECORDS_FOR_A_BATCH: usize = 16;
 /// A step begins with a warm-up of half its span, and at most this.
 const WARM_UP_SECONDS_MAX: f64 = 1.0;
 
@@ -28,16 +31,18 @@ pub enum Load {
 pub struct Batches {
     /// In each batch.
     pub records: usize,
+    pub codec: Compression,
     /// The number of unacknowledged batches of each producer.
     pub window: usize,
 }
 
 impl Batches {
     /// `unacknowledged` counts the records of all producers.
-    pub fn new(kib: u16, unacknowledged: u32) -> Self {
+    pub fn new(kib: u16, codec: Compression, unacknowledged: u32) -> Self {
         let records = usize::from(kib).min(REQUEST_RECORDS_MAX);
-        let window = unacknowledged as usize / PRODUCERS as usize / records;
-        Self { records, window: window.clamp(1, UNACKNOWLEDGED_BATCHES_MAX) }
+        let of_producer = unacknowledged as usize / PRODUCERS as usize;
+        let window_max = UNACKNOWLEDGED_BATCHES_MAX.max(of_producer / RECORDS_FOR_A_BATCH);
+        Self { records, codec, window: (of_producer / records).clamp(1, window_max) }
     }
 }
 
@@ -110,8 +115,13 @@ mod tests {
 
     #[test]
     fn the_producers_divide_the_unacknowledged_records() {
-        assert_eq!(Batches::new(64, 16_384), Batches { records: 64, window: 16 });
-        assert_eq!(Batches::new(1, 16_384), Batches { records: 1, window: UNACKNOWLEDGED_BATCHES_MAX });
-        assert_eq!(Batches::new(1_024, 16), Batches { records: REQUEST_RECORDS_MAX, window: 1 });
+        let divided = |kib, unacknowledged| {
+            let Batches { records, window, .. } = Batches::new(kib, Compression::None, unacknowledged);
+            (records, window)
+        };
+        assert_eq!(divided(64, 16_384), (64, 16));
+        assert_eq!(divided(1, 16_384), (1, UNACKNOWLEDGED_BATCHES_MAX));
+        assert_eq!(divided(1, 131_072), (1, 512));
+        assert_eq!(divided(1_024, 16), (REQUEST_RECORDS_MAX, 1));
     }
 }

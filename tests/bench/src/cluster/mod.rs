@@ -5,14 +5,17 @@
 //!
 //! - [`sides`]: the clusters, each with a [`topic`]. [`workload`]: the measurement of a step with its [`load`].
 //! - [`clients`]: the threads of a step, each a [`producer`] or a fetch [`session`]. [`backlog`]: a consumer that catches up.
-//! - [`records`]: what they send, and the check of what they read.
+//! - [`records`]: what they send, and the check of what they read. [`compressed`]: the same with a codec.
+//! - [`model`]: nodes with more cores than this machine has.
 //! - [`search`]: the next rate. [`cases`] and [`figures`]: the report.
 
 mod backlog;
 mod cases;
 mod clients;
+mod compressed;
 mod figures;
 mod load;
+mod model;
 mod producer;
 mod records;
 mod search;
@@ -29,6 +32,8 @@ use crate::comparison::Fact;
 use crate::comparison::options::{Comparing, Ending, Run, Subject};
 use crate::requests::topics::Cluster;
 use crate::runner::Observation;
+use cases::Shape;
+use chronik_core::batch::Compression;
 use clap::{ArgGroup, Args, ValueEnum, value_parser};
 use clients::{ANSWER_WITHIN, CONSUMERS, StepError};
 use figures::Measured;
@@ -66,6 +71,12 @@ const _: () = assert!(2 * P99_MS_MAX < ANSWER_WITHIN.as_millis() as i64);
 /// A warm-up watches spans of this length, because a JVM compiles in bursts.
 const WATCHED_SECONDS: f64 = 10.0;
 
+const DEVICE_NOTE: &str = "Device writes are those of the first node's device, by all replicas and other processes.";
+const COMPRESSION_NOTE: &str = "Sizes of batches, throughput and CPU for values count the bytes before the compression. \
+    The clients compress ahead, and do not decompress.";
+const MODEL_NOTE: &str = "This is a model: it scales the workers and the syncs, but no timers, bandwidths or waits for locks. \
+    Throughput and latencies are those of this machine.";
+
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Preset {
     /// Like the common workload of the OpenMessaging Benchmark: 100 partitions, batches of 128 KiB, spans of 40 s.
@@ -102,7 +113,12 @@ pub struct ClusterArgs {
     /// A workload with full batches.
     #[arg(long, value_enum, conflicts_with_all = ["partitions", "quick"])]
     preset: Option<Preset>,
-    /// The unacknowledged records of all producers of full batches. Each producer has at least one batch, and at most 64.
+    /// The codecs of full batches: none, gzip, snappy, lz4 or zstd. Each has a case with each size. Compressed records are JSON.
+    /// Sizes and throughputs count the bytes before the compression.
+    #[arg(long, value_name = "CODECS", value_delimiter = ',', value_parser = codec, requires = "batches", conflicts_with = "catch_up")]
+    compression: Vec<Compression>,
+    /// The unacknowledged records of all producers of full batches. Each producer has at least one batch. It has at most 64, or
+    /// one for 256 of these records if that is more.
     #[arg(long, value_name = "RECORDS", default_value_t = 16_384, requires = "batches", value_parser = value_parser!(u32).range(1..))]
     unacknowledged: u32,
     /// Add a case with the largest batches, in which a further consumer reads a backlog from the disk. This drops all logs of the
@@ -113,6 +129,9 @@ pub struct ClusterArgs {
     /// 2048, 8192 with --preset, and 512 with --quick.
     #[arg(long, value_name = "MIB", value_parser = value_parser!(u32).range(64..=1 << 20))]
     topic_mib: Option<u32>,
+    /// Leave the size of segments and the retention at the brokers' defaults. A topic is replaced when it reaches --topic-mib.
+    #[arg(long, conflicts_with = "catch_up")]
+    default_segments: bool,
     #[command(flatten)]
     sides: SidesArgs,
     #[command(flatten)]
@@ -123,6 +142,10 @@ pub struct ClusterArgs {
     comparing: Comparing,
 }
 
+fn codec(name: &str) -> Result<Compression, &'static str> {
+    Compression::from_name(name).ok_or("one of none, gzip, snappy, lz4 and zstd")
+}
+
 /// Why the comparison has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
@@ -130,6 +153,14 @@ pub enum ClusterError {
     BySetting { setting: String, option: &'static str },
     #[error("--replicas {0} is more than the three started nodes: give at most 3, or --only-against")]
     Replicas(i32),
+    #[error("--volumes names {0} directories: give one for each of the three started nodes")]
+    Volumes(usize),
+    #[error("the library of --model-cores cannot be built: {0}. It needs a C compiler with the name cc")]
+    ModelLibrary(std::io::Error),
+    #[error(
+        "a node has not loaded the library of --model-cores: {0}. Give a --broker-binary that is linked dynamically"
+    )]
+    ModelNotLoaded(std::io::Error),
     #[error("the fixed rate {rate} is above --rate-max {max}: give lower --rates")]
     AboveMax { rate: u32, max: u32 },
     #[error(
@@ -214,9 +245,19 @@ fn compare(
     let segment_mib =
         |count: &u16| format!("{} MiB with {}", args.retention(*count).segment_bytes >> 20, cases::counted(*count));
     let segments: Vec<String> = partitions.iter().map(segment_mib).collect();
-    let topic = format!("about {} MiB in each replica; segments of {}", args.topic_bytes() >> 20, segments.join(", "));
-    let mut notes =
-        vec!["Device writes are those of all replicas, and of all other processes on the device.".to_owned()];
+    let topic_mib = args.topic_bytes() >> 20;
+    let topic = if args.default_segments {
+        format!("the brokers' defaults for segments and retention; replaced at {topic_mib} MiB in each replica")
+    } else {
+        format!("about {topic_mib} MiB in each replica; segments of {}", segments.join(", "))
+    };
+    let mut notes = vec![DEVICE_NOTE.to_owned()];
+    if args.codecs() != [Compression::None] {
+        notes.push(COMPRESSION_NOTE.to_owned());
+    }
+    if args.sides.is_model() {
+        notes.push(MODEL_NOTE.to_owned());
+    }
     if partitions.len() > 1 && !args.brokers.against.is_empty() {
         notes.push(
             "Each turn has a new topic, after which a JVM compiles again. One number of --partitions avoids that."
@@ -288,12 +329,23 @@ impl ClusterArgs {
         }
     }
 
-    fn catch_up_size(&self) -> Option<u16> {
-        self.batch_sizes().pop().filter(|_| self.catch_up)
+    /// There is at least one.
+    fn codecs(&self) -> Vec<Compression> {
+        chosen(&self.compression, &[Compression::None])
     }
 
-    fn batches(&self, kib: u16) -> Batches {
-        Batches::new(kib, self.unacknowledged)
+    /// Each codec with each size.
+    fn shapes(&self) -> Vec<Shape> {
+        let with = |codec| self.batch_sizes().into_iter().map(move |kib| Shape { kib, codec });
+        self.codecs().into_iter().flat_map(with).collect()
+    }
+
+    fn catch_up_shape(&self) -> Option<Shape> {
+        self.shapes().pop().filter(|_| self.catch_up)
+    }
+
+    fn batches(&self, Shape { kib, codec }: Shape) -> Batches {
+        Batches::new(kib, codec, self.unacknowledged)
     }
 
     fn seconds(&self) -> f64 {
@@ -322,7 +374,8 @@ impl ClusterArgs {
 
     /// A closed loop with the smallest batches of the run.
     fn saturating_load(&self, seconds: f64) -> Load {
-        Load::of_batches(self.batches(self.batch_sizes().first().copied().unwrap_or(1)), seconds)
+        let single = Shape { kib: 1, codec: Compression::None };
+        Load::of_batches(self.batches(self.shapes().first().copied().unwrap_or(single)), seconds)
     }
 
     fn patience(&self) -> Duration {
@@ -378,11 +431,11 @@ impl ClusterArgs {
 
     fn turn_with_batches(&self, run: &Run<'_>, workload: &mut Workload<'_>) -> Result<Vec<Observation>, BenchError> {
         let mut shown = Vec::new();
-        for batches in self.batch_sizes().into_iter().map(|kib| self.batches(kib)) {
+        for batches in self.shapes().into_iter().map(|shape| self.batches(shape)) {
             let step = run.unless_stopped(|| workload.measure(Load::of_batches(batches, self.seconds())))?;
             shown.push(step.with_batches(batches));
         }
-        if let Some(batches) = self.catch_up_size().map(|kib| self.batches(kib)) {
+        if let Some(batches) = self.catch_up_shape().map(|shape| self.batches(shape)) {
             shown.push(run.unless_stopped(|| workload.catch_up(batches))?.with_batches(batches));
         }
         Ok(shown)

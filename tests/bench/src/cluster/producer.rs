@@ -98,6 +98,15 @@ fn take(unsent: &mut VecDeque<Unit>, load: &Load, partitions: usize) -> Option<S
     Some(sent)
 }
 
+fn plain_batch(step: &Step<'_>, units: &[Unit], mut builder: Builder) -> Batch {
+    for unit in units {
+        for record in 0..step.load.unit_records() {
+            builder.push(&RecordOut { value: Some(&step.content.value(unit.number, record)), ..RecordOut::default() });
+        }
+    }
+    builder.build()
+}
+
 impl Producer {
     pub fn open(cluster: Cluster<'_>, topic: &Topic, remainder: u64) -> io::Result<Self> {
         let identity = coordinator::new_producer(&mut cluster.connect()?, None)?;
@@ -180,16 +189,10 @@ impl Connection {
         let now = batches::now();
         let partitions = sent.batches.iter().map(|(&index, units)| {
             let sequence = self.sequences.entry(index).or_default();
-            let mut builder = Builder::new(now).idempotent(id, epoch, *sequence);
-            for unit in units {
-                for record in 0..step.load.unit_records() {
-                    builder.push(&RecordOut {
-                        value: Some(&step.content.value(unit.number, record)),
-                        ..RecordOut::default()
-                    });
-                }
-            }
-            let Batch { header, records } = builder.build();
+            let Batch { header, records } = match (&step.compressed, &units[..]) {
+                (Some(compressed), [unit]) => compressed.batch(unit.number, (id, epoch), *sequence),
+                _ => plain_batch(step, units, Builder::new(now).idempotent(id, epoch, *sequence)),
+            };
             *sequence = sequence_after(*sequence, header.records_count);
             let records = [Bytes::copy_from_slice(&header.to_bytes()), records].into_iter().collect();
             PartitionProduceData { index, records: Some(records) }
@@ -227,10 +230,11 @@ impl Connection {
 mod tests {
     use super::*;
     use crate::cluster::load::Batches;
+    use chronik_core::batch::Compression;
 
     /// The numbers in each request, for units with these partitions.
     fn requests(kib: u16, partitions: &[i32]) -> Vec<Vec<u64>> {
-        let load = Load::of_batches(Batches::new(kib, 1), 1.0);
+        let load = Load::of_batches(Batches::new(kib, Compression::None, 1), 1.0);
         let units = (0..).zip(partitions).map(|(number, &partition)| Unit { number, partition, due: Instant::now() });
         let mut unsent = units.collect();
         let numbers = |sent: Sent| sent.batches.into_values().flatten().map(|unit| unit.number).collect();

@@ -77,8 +77,12 @@ impl Session {
     pub fn run(&mut self, step: &Step<'_>) -> io::Result<Vec<Consumed>> {
         let mut consumed = Vec::new();
         let mut note = |partition, batch: &Batch, at| {
-            let each = |offset, number| consumed.push(Consumed { number, place: Place { partition, offset }, at });
-            read_units(step.content, batch, step.load.unit_records(), each)
+            let mut each = |offset, number| consumed.push(Consumed { number, place: Place { partition, offset }, at });
+            let Some(compressed) = &step.compressed else {
+                return read_units(step.content, batch, step.load.unit_records(), each);
+            };
+            each(batch.header.base_offset.0, compressed.number_of(batch));
+            Ok(())
         };
         while !step.is_produced() {
             self.fetch(&mut note)?;

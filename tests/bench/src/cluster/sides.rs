@@ -3,13 +3,14 @@
 //! The nodes of a combination exist only during its turn, so they take no processor time from other sides.
 
 use super::ClusterError;
+use super::model::{self, Model, ModelArgs, Modelled};
 use crate::compare::brokers::{BrokersArgs, OWN};
 use crate::compare::peer::Peer;
 use crate::comparison::Fact;
 use crate::load::joined;
 use crate::machine::disk::Device;
 use crate::machine::quiet::open_segment;
-use crate::transports::cluster::Nodes;
+use crate::transports::cluster::{Nodes, Surroundings};
 use crate::transports::costs::{Bill, Prices};
 use crate::transports::layer::Layer;
 use crate::transports::store::{Store, StoreArgs};
@@ -43,6 +44,12 @@ pub struct SidesArgs {
     /// The durabilities of the started nodes. The engine memory always has replicated.
     #[arg(long, value_delimiter = ',', default_value = "fsync", value_parser = ["fsync", "replicated"], conflicts_with = "only_against")]
     durabilities: Vec<String>,
+    /// The data directories of the three started nodes, such as the mount points of three volumes. They must be empty, and are
+    /// emptied after each turn.
+    #[arg(long, value_name = "DIRECTORIES", value_delimiter = ',', conflicts_with_all = ["only_against", "data_dir"])]
+    volumes: Vec<PathBuf>,
+    #[command(flatten)]
+    model: ModelArgs,
     #[command(flatten)]
     store: StoreArgs,
 }
@@ -52,11 +59,31 @@ pub struct Combination {
     layer: Layer,
     engine: String,
     durability: String,
+    model: Option<Model>,
 }
 
 impl SidesArgs {
     pub fn has_store(&self) -> bool {
         self.layers.iter().any(|layer| layer.via_store)
+    }
+
+    pub fn is_model(&self) -> bool {
+        !self.model.model_cores.is_empty()
+    }
+
+    /// Each combination, once for each model if there are models. The nodes share these `processors`.
+    fn modelled_combinations(&self, processors: usize) -> Vec<Combination> {
+        if !self.is_model() {
+            return self.combinations();
+        }
+        let mut all = Vec::new();
+        for model in self.model.models(processors) {
+            for combination in self.combinations() {
+                let name = format!("{}, {} cores", combination.name, model.cores);
+                all.push(Combination { name, model: Some(model), ..combination });
+            }
+        }
+        all
     }
 
     /// Their names have only what differs between them.
@@ -69,7 +96,13 @@ impl SidesArgs {
                     let words = [layer.to_string(), engine.clone(), durability.clone()].into_iter().zip(counts);
                     let words: Vec<String> = words.filter_map(|(word, count)| (count > 1).then_some(word)).collect();
                     let name = if words.is_empty() { OWN.to_owned() } else { words.join(" ") };
-                    all.push(Combination { name, layer, engine: engine.clone(), durability: durability.clone() });
+                    all.push(Combination {
+                        name,
+                        layer,
+                        engine: engine.clone(),
+                        durability: durability.clone(),
+                        model: None,
+                    });
                 }
             }
         }
@@ -95,10 +128,13 @@ impl Side {
 pub struct Sides<'a> {
     brokers: &'a BrokersArgs,
     topic_bytes: u64,
+    volumes: Vec<PathBuf>,
+    /// Of the started nodes.
+    environment: Vec<(&'static str, PathBuf)>,
     /// Those of `--against` come first.
     pub all: Vec<Side>,
     pub conditions: Vec<Fact>,
-    /// It has the certificates, and is on the device of the started nodes.
+    /// It has the certificates and the files of models. Without volumes, it is on the device of the started nodes.
     home: tempfile::TempDir,
     /// Set if a side uses it. All started sides then report their costs.
     store: Option<Store>,
@@ -115,6 +151,10 @@ impl<'a> Sides<'a> {
         if !brokers.only_against && brokers.replicas > NODES.len() as i32 {
             return Err(ClusterError::Replicas(brokers.replicas).into());
         }
+        if ![0, NODES.len()].contains(&args.volumes.len()) {
+            return Err(ClusterError::Volumes(args.volumes.len()).into());
+        }
+        drop(broker::Volumes::take(&args.volumes)?);
         let store = args.store.open(&args.layers, &brokers.broker_set)?;
         let peers = brokers.peers(None)?;
         let mut conditions: Vec<Fact> = peers.iter().map(|peer| Fact::new(&peer.name, peer.words())).collect();
@@ -122,9 +162,12 @@ impl<'a> Sides<'a> {
         let mut all: Vec<Side> = peers.into_iter().map(Side::Against).collect();
         if !brokers.only_against {
             let (binary, version) = broker::binary(brokers.broker_binary.as_deref())?;
-            for combination in args.combinations() {
-                let Combination { name, layer, engine, durability } = &combination;
-                conditions.push(Fact::new(name, format!("{version}, three nodes, {layer}, {engine}, {durability}")));
+            let available = std::thread::available_parallelism().map_or(1, usize::from);
+            for combination in args.modelled_combinations(brokers.broker_processors.map_or(available, usize::from)) {
+                let Combination { name, layer, engine, durability, model } = &combination;
+                let model = model.map(|model| format!("; {}", model.words())).unwrap_or_default();
+                let about = format!("{version}, three nodes, {layer}, {engine}, {durability}{model}");
+                conditions.push(Fact::new(name, about));
                 let when = if durability == "fsync" { "synced" } else { "written, not synced" };
                 durabilities.push(format!("{name}: acknowledged when {when}"));
                 all.push(Side::Started(combination, binary.clone()));
@@ -133,7 +176,11 @@ impl<'a> Sides<'a> {
                 Some(count) => format!("share {count} processor(s); the clients have the others"),
                 None => "share the processors with each other and with the clients".to_owned(),
             };
-            conditions.extend([Fact::new("started nodes", placement), broker::data_in(brokers.data_dir.as_deref())]);
+            conditions.push(Fact::new("started nodes", placement));
+            if args.volumes.is_empty() {
+                conditions.push(broker::data_in(brokers.data_dir.as_deref()));
+            }
+            conditions.extend(args.volumes.iter().map(|volume| broker::data_in(Some(volume))));
         }
         if !brokers.broker_set.is_empty() {
             conditions.push(Fact::new("broker settings", brokers.broker_set.join(" ")));
@@ -142,7 +189,8 @@ impl<'a> Sides<'a> {
         conditions.extend(store.iter().flat_map(Store::conditions));
         let home = broker::directory(brokers.data_dir.as_deref())?;
         certs::make(home.path(), &NODES)?;
-        Ok(Self { brokers, topic_bytes, all, conditions, home, store })
+        let environment = if args.is_model() { model::prepare(home.path())? } else { Vec::new() };
+        Ok(Self { brokers, topic_bytes, volumes: args.volumes.clone(), environment, all, conditions, home, store })
     }
 
     /// Starts and stops the nodes of each combination, so that options which they refuse end the run before a long warm-up.
@@ -182,10 +230,16 @@ impl<'a> Sides<'a> {
         let name = side.name();
         let prices = self.store.as_ref().map(|store| store.prices);
         Ok(match side {
-            Side::Against(Peer { bootstrap, pids, .. }) => {
-                Running { name, bootstrap: bootstrap.clone(), pids: pids.clone(), nodes: None, device: None, prices }
-            }
-            Side::Started(Combination { layer, engine, durability, .. }, binary) => {
+            Side::Against(Peer { bootstrap, pids, .. }) => Running {
+                name,
+                bootstrap: bootstrap.clone(),
+                pids: pids.clone(),
+                nodes: None,
+                modelled: None,
+                device: None,
+                prices,
+            },
+            Side::Started(Combination { layer, engine, durability, model, .. }, binary) => {
                 let mut chosen = vec![
                     format!("storage.engine={engine}"),
                     format!("topics.durability={durability}"),
@@ -194,12 +248,16 @@ impl<'a> Sides<'a> {
                 if engine == "memory" {
                     chosen.push(format!("storage.memory.bytes={}", self.topic_bytes + SPARE_MEMORY_BYTES));
                 }
+                chosen.extend(model.map(|model| format!("node.worker_threads={}", model.cores)));
                 chosen.extend(self.store.iter().flat_map(|store| store.prepare(*layer)));
                 let settings = self.brokers.with_defaults(chosen).broker_set;
                 let (home, parent) = (self.home.path(), self.brokers.data_dir.as_deref());
-                let nodes = Nodes::start(binary, *layer, network::ends(), home, parent, &settings, &NODES)?;
+                let surroundings = Surroundings { parent, volumes: &self.volumes, environment: &self.environment };
+                let nodes = Nodes::start(binary, *layer, network::ends(), home, &surroundings, &settings, &NODES)?;
+                let modelled = model.map(|model| Modelled::open(model, home, &nodes)).transpose()?;
+                let device = Device::of(self.volumes.first().map_or(home, PathBuf::as_path));
                 let (bootstrap, pids) = (nodes.bootstrap(), nodes.pids());
-                Running { name, bootstrap, pids, nodes: Some(nodes), device: Device::of(home), prices }
+                Running { name, bootstrap, pids, nodes: Some(nodes), modelled, device, prices }
             }
         })
     }
@@ -213,6 +271,7 @@ pub struct Running<'a> {
     pub pids: Vec<u32>,
     /// `None` for a cluster of `--against`.
     pub nodes: Option<Nodes>,
+    pub modelled: Option<Modelled>,
     device: Option<Device>,
     prices: Option<Prices>,
 }

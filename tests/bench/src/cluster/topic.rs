@@ -12,7 +12,7 @@ const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Kafka syncs each full segment. Single records fill a topic slowly, so they get large segments and rarely a new topic instead.
 pub const SINGLE_RECORDS_SEGMENT_BYTES_MIN: u64 = 64 << 20;
 /// Brokers apply retention periodically. A topic that exceeds its size by this factor is replaced, so that the disk does not fill.
-const EXCESS_MAX: u64 = 2;
+pub const EXCESS_MAX: u64 = 2;
 
 /// The limits of each partition. It keeps `retention_bytes`, and up to one segment more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,13 +42,14 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// The size of the values in one replica. `records` counts those of a partition, from its stored offsets.
+    /// The size of the values in one replica, after their compression. `records` counts those of a partition, from its stored offsets.
     fn bytes(&self, records: impl Fn(&Range<i64>) -> u64) -> io::Result<u64> {
         let mut total = 0;
         for leader in &self.topic.leaders {
             total += stored_offsets(leader, &self.topic.name)?.values().map(&records).sum::<u64>();
         }
-        Ok(total * VALUE_BYTES as u64)
+        let share = self.clients.as_ref().map_or(1.0, Clients::sent_share);
+        Ok((total as f64 * VALUE_BYTES as f64 * share) as u64)
     }
 
     /// Includes the values that retention has deleted.
@@ -56,8 +57,8 @@ impl Kept {
         self.bytes(|stored| stored.end.unsigned_abs())
     }
 
-    pub fn is_too_large(&self, topic_bytes: u64) -> io::Result<bool> {
-        Ok(self.bytes(|stored| stored.end.abs_diff(stored.start))? > EXCESS_MAX * topic_bytes)
+    pub fn stored_bytes(&self) -> io::Result<u64> {
+        self.bytes(|stored| stored.end.abs_diff(stored.start))
     }
 
     pub fn delete(&mut self, cluster: Cluster<'_>) -> io::Result<()> {

@@ -1,13 +1,15 @@
 //! Measures steps on a running cluster, and prepares its topic for them.
 
 use super::backlog::Backlog;
+use super::cases::Shape;
 use super::clients::{ANSWER_WITHIN, Clients, Step, StepError};
 use super::figures::Measured;
 use super::load::{Batches, Load};
+use super::model::Modelled;
 use super::records::{PRODUCERS, VALUE_BYTES};
 use super::session::OVERTAKEN;
 use super::sides::Running;
-use super::topic::Kept;
+use super::topic::{EXCESS_MAX, Kept};
 use super::{ClusterArgs, ClusterError};
 use crate::BenchError;
 use crate::ack_stages::Stages;
@@ -22,8 +24,6 @@ use crate::transports::costs::Bill;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// Time for the threads to start.
-const BEGIN_AFTER: Duration = Duration::from_millis(50);
 /// Costs do not count if they are read later than this part of the span. That happens on a busy machine.
 const READ_LATE_SHARE_MAX: f64 = 0.25;
 /// The rate of the first record of each producer in each partition.
@@ -44,6 +44,7 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 const ROOM_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// An estimate of a closed loop's rate, for the memory that its records need.
 const BATCHED_BYTES_PER_SECOND: f64 = 200e6;
+const BATCHES_PER_SECOND: f64 = 30_000.0;
 
 pub struct Workload<'a> {
     args: &'a ClusterArgs,
@@ -87,9 +88,14 @@ impl<'a> Workload<'a> {
         if kept.partitions != self.partitions || kept.clients.as_ref().is_none_or(Clients::may_be_closed) {
             return Ok(false);
         }
-        match kept.is_too_large(self.args.topic_bytes()) {
-            Ok(false) => Ok(true),
-            Ok(true) => {
+        let excess = if self.args.default_segments { 1 } else { EXCESS_MAX };
+        match kept.stored_bytes() {
+            Ok(bytes) if bytes <= excess * self.args.topic_bytes() => Ok(true),
+            Ok(_) if self.args.default_segments => {
+                eprintln!("{}: the topic is replaced, because it has reached --topic-mib", self.running.name);
+                Ok(false)
+            }
+            Ok(_) => {
                 eprintln!(
                     "{}: the topic is replaced, because retention has not kept it near --topic-mib. Give a larger value. With \
                      full batches, also check log.retention.check.interval.ms",
@@ -111,11 +117,12 @@ impl<'a> Workload<'a> {
             quiet::wait_until_idle(&self.running.pids);
         }
         let name = format!("bench-cluster-{}-{}", std::process::id(), number());
-        let configs = self.args.retention(self.partitions).configs();
+        let limits = self.args.retention(self.partitions).configs();
+        let configs = if self.args.default_segments { &[][..] } else { &limits };
         // The topic may also exist after a failure.
         let topic = Topic { name: name.clone(), leaders: Vec::new() };
         let kept = self.kept.insert(Kept { topic, partitions: self.partitions, clients: None });
-        kept.topic = cluster.create_configured(name, self.partitions.into(), self.args.brokers.replicas, &configs)?;
+        kept.topic = cluster.create_configured(name, self.partitions.into(), self.args.brokers.replicas, configs)?;
         if let Some(nodes) = &self.running.nodes {
             nodes.route(&kept.topic.name)?;
         }
@@ -156,13 +163,14 @@ impl<'a> Workload<'a> {
     fn fill(&mut self) -> Result<(), BenchError> {
         let retention = self.args.retention(self.partitions);
         let wanted = (retention.retention_bytes + retention.segment_bytes) * u64::from(self.partitions);
+        let batches = self.args.batches(Shape { kib: FILLING_KIB, codec: self.args.codecs()[0] });
         let began = Instant::now();
         while began.elapsed() < BACKLOG_WITHIN && !stop::is_asked() {
             let Some(kept) = self.kept.as_ref().filter(|kept| kept.clients.is_some()) else { break };
             if kept.written_bytes().map_err(|why| self.failed(why))? >= wanted {
                 break;
             }
-            self.step(Load::of_batches(self.args.batches(FILLING_KIB), FILLING_SECONDS), None)?;
+            self.step(Load::of_batches(batches, FILLING_SECONDS), None)?;
         }
         Ok(())
     }
@@ -174,12 +182,17 @@ impl<'a> Workload<'a> {
                 // A JVM compiles again only what it runs. The steps at a low rate then give its compilers time.
                 self.step(self.args.saturating_load(SETTLING_SECONDS_MAX), None)?;
             }
-            if self.args.has_batches() && !self.args.brokers.against.is_empty() && !self.args.comparing.quick {
+            let deletes_segments = self.args.has_batches() && !self.args.default_segments;
+            if deletes_segments && !self.args.brokers.against.is_empty() && !self.args.comparing.quick {
                 self.fill()?;
             }
             self.settle()?;
         }
-        self.step(load, None)
+        let Some(modelled) = &self.running.modelled else { return self.step(load, None) };
+        modelled.set_slow(true).map_err(|why| self.failed(why))?;
+        let measured = self.step(load, None);
+        modelled.set_slow(false).map_err(|why| self.failed(why))?;
+        measured
     }
 
     /// Makes a step that lasts until a further consumer has read half of what retention keeps.
@@ -215,7 +228,10 @@ impl<'a> Workload<'a> {
     fn added_bytes(&self, load: Load) -> u64 {
         let bytes = match load {
             Load::Rate(timetable) => timetable.total * VALUE_BYTES as u64,
-            Load::Batches { began, .. } => ((load.span().end - began).as_secs_f64() * BATCHED_BYTES_PER_SECOND) as u64,
+            Load::Batches { began, batches, .. } => {
+                let rate = BATCHED_BYTES_PER_SECOND.min(BATCHES_PER_SECOND * (batches.records * VALUE_BYTES) as f64);
+                ((load.span().end - began).as_secs_f64() * rate) as u64
+            }
         };
         bytes.min(self.args.topic_bytes())
     }
@@ -261,7 +277,7 @@ impl<'a> Workload<'a> {
         // A closed loop cannot overload a cluster.
         let patience = if matches!(load, Load::Rate(_)) { self.args.patience() } else { ANSWER_WITHIN };
         let watch = |step: &Step<'_>| costs_in_span(step, self.running, device, backlog);
-        let step = || clients.step(load.beginning_at(Instant::now() + BEGIN_AFTER), patience, watch);
+        let step = || clients.step(load, patience, watch);
         let ((done, is_synced), in_all) =
             Device::during(device, || (Stages::during(&self.running.admins(), step), quiet::wait_until_written_back()));
         let ((traffic, costs), stages) = done?;
@@ -305,6 +321,7 @@ fn costs_in_span(
     step.wait_until(step.span().start);
     let window = Some(Window::open(pids)).filter(|_| is_near(step.span().start));
     let bill = running.bill();
+    let reading = running.modelled.as_ref().and_then(Modelled::read);
     let packets_before = packets::sent();
     let (caught_up, written) = Device::during(device, || {
         let Some(backlog) = backlog else { return wait_for_end(step, room.as_ref()).map(|()| None) };
@@ -317,10 +334,12 @@ fn costs_in_span(
     let packets = packets::sent().zip(packets_before).and_then(|(after, before)| after.checked_sub(before));
     let used = window.map(Window::close).filter(|_| is_near(step.span().end));
     let costs = bill.and_then(Bill::close);
+    let limits = running.modelled.as_ref().zip(reading).and_then(|(modelled, before)| modelled.since(&before));
     let resident_bytes: Option<u64> = pids.iter().map(|pid| Some(Usage::of(*pid)?.resident_bytes)).sum();
     Ok(Measured {
         used,
         costs,
+        limits,
         written,
         // Of a cluster on other machines, only the clients' packets would count.
         packets: packets.filter(|_| !pids.is_empty()),

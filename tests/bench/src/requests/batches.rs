@@ -48,7 +48,7 @@ pub fn now() -> Timestamp {
 }
 
 /// A value that compresses like the JSON of typical events, to a third or a fourth of its size.
-fn event(numbers: &mut Rng, bytes: usize) -> Vec<u8> {
+pub fn event(numbers: &mut Rng, bytes: usize) -> Vec<u8> {
     let mut value = Vec::with_capacity(bytes + 64);
     while value.len() < bytes {
         let (id, amount) = (numbers.below(1 << 40), numbers.below(1 << 12));
@@ -59,7 +59,7 @@ fn event(numbers: &mut Rng, bytes: usize) -> Vec<u8> {
 }
 
 /// Compresses records like common clients, at their default levels.
-fn compress(codec: Compression, records: &Bytes) -> io::Result<Bytes> {
+pub fn compress(codec: Compression, records: &Bytes) -> io::Result<Bytes> {
     Ok(match codec {
         Compression::None => records.clone(),
         Compression::Gzip => {
@@ -70,7 +70,8 @@ fn compress(codec: Compression, records: &Bytes) -> io::Result<Bytes> {
         // One block without the frame of the Java client, like clients in Go send.
         Compression::Snappy => snap::raw::Encoder::new().compress_vec(records)?.into(),
         Compression::Lz4 => {
-            let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+            let blocks = lz4_flex::frame::FrameInfo::new().block_size(lz4_flex::frame::BlockSize::Max64KB);
+            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(blocks, Vec::new());
             encoder.write_all(records)?;
             encoder.finish().map_err(io::Error::other)?.into()
         }

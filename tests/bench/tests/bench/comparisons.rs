@@ -204,6 +204,15 @@ fn invalid_arguments_are_refused_before_the_measurement() {
     refused(&["cluster", "--warm-up-max", "5"], "--against");
     refused(&["cluster", "--batch-kib", "--rates", "300"], "cannot be used with");
     refused(&["cluster", "--catch-up"], "--batch-kib");
+    refused(&["cluster", "--compression", "lz4"], "--batch-kib");
+    refused(&["cluster", "--batch-kib", "--compression", "brotli"], "one of none, gzip");
+    refused(&["cluster", "--batch-kib", "--model-cores", "16", "--layers", "quic"], "cannot be used with");
+    refused(&["cluster", "--volumes", "/nowhere/1,/nowhere/2"], "give one for each");
+    let used = tempfile::tempdir().expect("a directory");
+    let file = used.path().join("kept");
+    std::fs::write(&file, "").expect("it is written");
+    refused(&["cluster", "--volumes", &[used.path().to_str().expect("words"); 3].join(",")], "it contains");
+    assert!(file.exists());
     refused(&["cluster", "--preset", "open-messaging", "--seconds", "5"], "give at least 30");
     if cfg!(feature = "librdkafka") {
         refused(&["compare"], "--against");

@@ -37,6 +37,38 @@ fn each_size_of_batches_and_the_backlog_are_written_and_read() {
     assert_eq!(report["decision"]["sweep"]["values"], json!(["1", "64"]));
 }
 
+#[test]
+#[ignore = "run by tests/run"]
+fn compressed_batches_are_read_from_volumes_that_are_left_empty() {
+    let volumes = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
+    let created = std::time::SystemTime::now();
+    let named = volumes.each_ref().map(|volume| volume.path().to_str().expect("words")).join(",");
+    let batches = ["--batch-kib", "64", "--unacknowledged", "1024", "--compression", "lz4,zstd"];
+    let report = report(&[&batches[..], &["--default-segments", "--volumes", &named]].concat());
+    let cases = report["cases"].as_array().expect("a list");
+    let names: Vec<_> = cases.iter().map(|case| &case["name"]).collect();
+    assert_eq!(names, ["6 partitions, 64 KiB, lz4", "6 partitions, 64 KiB, zstd"]);
+    for case in cases {
+        assert!(figure(case, "checked") >= 16.0, "{case}");
+        assert!(figure(case, "throughput after compression") <= figure(case, "throughput") / 2.0, "{case}");
+    }
+    for volume in &volumes {
+        assert_eq!(volume.path().read_dir().expect("it stays").count(), 0);
+        assert!(volume.path().metadata().and_then(|it| it.modified()).ok() > Some(created), "it was not used");
+    }
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_model_sees_the_syncs_and_each_serial_task() {
+    let report = report(&["--batch-kib", "1", "--model-cores", "4"]);
+    let case = &report["cases"][0];
+    assert!(figure(case, "a node's syncs at the same time") > 0.0, "{case}");
+    for task in ["the journal", "a lane's receiver", "a lane's sender", "Raft"] {
+        assert!(figure(case, &format!("limit of {task}")) > 1.0, "{case}");
+    }
+}
+
 /// The case has a candidate that uses the link, and then one that uses the store. A GiB is free.
 fn check_costs(case: &Value) {
     let both = |name| [0, 1].map(|side| figure_of(case, side, name));

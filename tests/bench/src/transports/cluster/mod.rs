@@ -15,7 +15,7 @@ use crate::comparison::Fact;
 use crate::network::{self, Ends};
 use crate::runner::{Case, CaseGroup, Figure};
 use clap::Args;
-pub use nodes::Nodes;
+pub use nodes::{Nodes, Surroundings};
 use std::path::{Path, PathBuf};
 
 pub const THROUGHPUT: Figure = Figure::higher("throughput", "MB/s");
@@ -163,7 +163,8 @@ impl Cases {
     fn start(&self, layer: Layer, ends: Ends, certs: &Path) -> Result<Nodes, BenchError> {
         let mut settings = self.store.as_ref().map(|store| store.prepare(layer)).unwrap_or_default();
         settings.extend(self.settings.iter().cloned());
-        Ok(Nodes::start(&self.binary, layer, ends, certs, self.data_dir.as_deref(), &settings, &NODES)?)
+        let surroundings = Surroundings { parent: self.data_dir.as_deref(), ..Surroundings::default() };
+        Ok(Nodes::start(&self.binary, layer, ends, certs, &surroundings, &settings, &NODES)?)
     }
 
     /// The label of the links that the nodes of a candidate report. Only `--broker-set` can make it differ from the candidate's.

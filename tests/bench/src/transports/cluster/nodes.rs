@@ -1,7 +1,7 @@
 //! A cluster of three new nodes on this machine with one transport, for one turn.
 
 use crate::admin::get;
-use crate::broker::{self, BrokerError};
+use crate::broker::{self, BrokerError, Volumes};
 use crate::network::Ends;
 use crate::requests::topics::Cluster;
 use crate::transports::layer::{Layer, Transport, label};
@@ -37,6 +37,16 @@ impl Node {
     }
 }
 
+/// Where the nodes keep their data, and what their processes get besides their settings.
+#[derive(Default)]
+pub struct Surroundings<'a> {
+    /// The place of their temporary directory.
+    pub parent: Option<&'a Path>,
+    /// The data directory of each node. Without them, the data is in the temporary directory.
+    pub volumes: &'a [PathBuf],
+    pub environment: &'a [(&'static str, PathBuf)],
+}
+
 /// The cluster. **Invariant:** its processes do not outlive this value.
 pub struct Nodes {
     binary: PathBuf,
@@ -44,7 +54,9 @@ pub struct Nodes {
     ends: Ends,
     certs: PathBuf,
     settings: Vec<String>,
+    environment: Vec<(&'static str, PathBuf)>,
     home: tempfile::TempDir,
+    volumes: Volumes,
     nodes: Vec<Node>,
 }
 
@@ -55,18 +67,21 @@ impl Nodes {
         layer: Layer,
         ends: Ends,
         certs: &Path,
-        parent: Option<&Path>,
+        surroundings: &Surroundings<'_>,
         settings: &[String],
         ids: &[i32],
     ) -> Result<Self, BrokerError> {
-        let home = broker::directory(parent)?;
+        let home = broker::directory(surroundings.parent)?;
+        let volumes = Volumes::take(surroundings.volumes)?;
+        let environment = surroundings.environment.to_vec();
         let node = |id: &i32| -> Result<Node, BrokerError> {
             let port = || chronik_kit::ports::free_port().ok_or(BrokerError::NoPort);
             Ok(Node { id: *id, kafka: port()?, raft: port()?, replication: port()?, admin: port()?, process: None })
         };
         let nodes = ids.iter().map(node).collect::<Result<_, _>>()?;
         let (certs, settings) = (certs.to_owned(), settings.to_vec());
-        let mut all = Self { binary: binary.to_owned(), layer, ends, certs, settings, home, nodes };
+        let mut all =
+            Self { binary: binary.to_owned(), layer, ends, certs, settings, environment, home, volumes, nodes };
         for &id in ids {
             all.spawn(id)?;
         }
@@ -82,9 +97,11 @@ impl Nodes {
         let Ends { listen, dial } = self.ends;
         let at = |port: u16| format!("127.0.0.1:{port}");
         let voters: Vec<String> = self.nodes.iter().map(|node| format!("{}@{dial}:{}", node.id, node.raft)).collect();
+        let volume = self.nodes.iter().position(|other| other.id == node.id).and_then(|index| self.volumes.get(index));
+        let data_dir = volume.cloned().unwrap_or_else(|| self.home.path().join(format!("node-{}", node.id)));
         let mut settings = vec![
             format!("node.id={}", node.id),
-            format!("node.data_dir={}", self.home.path().join(format!("node-{}", node.id)).display()),
+            format!("node.data_dir={}", data_dir.display()),
             format!("kafka.listen={}", at(node.kafka)),
             format!("admin.listen={}", at(node.admin)),
             format!("raft.listen={listen}:{}", node.raft),
@@ -137,7 +154,7 @@ impl Nodes {
             std::fs::File::options().create(true).append(true).open(log).map_err(broker::io("write a node's log"))?;
         let errors = log.try_clone().map_err(broker::io("write a node's log"))?;
         let mut command = Command::new(&self.binary);
-        command.args(self.arguments(node)).stdout(log).stderr(errors);
+        command.args(self.arguments(node)).envs(self.environment.clone()).stdout(log).stderr(errors);
         let child = broker::start_process(&mut command)?;
         if let Some(node) = self.nodes.iter_mut().find(|node| node.id == id) {
             node.process = Some(child);
@@ -163,6 +180,10 @@ impl Nodes {
     /// The addresses of the admin ports.
     pub fn admins(&self) -> Vec<String> {
         self.nodes.iter().map(Node::admin).collect()
+    }
+
+    pub fn replication_ports(&self) -> Vec<u16> {
+        self.nodes.iter().map(|node| node.replication).collect()
     }
 
     pub fn bootstrap(&self) -> String {

@@ -10,6 +10,7 @@
 //!   ([`chronik_core::wal::InFile`]).
 //! - A fetch reserves memory before it reads. It waits for memory only while it holds none. Partitions for which no
 //!   memory is left are omitted until the next fetch. So no fetch waits for memory that a waiting fetch holds.
+//! - Partitions whose reads wait for a device are read at the same time ([`queue`]).
 //! - A partition whose records are being downloaded has none until then ([`crate::remote::reads`]).
 //! - A fetch that exceeds its client's quota returns no partitions (KIP-219).
 //! - With `read_committed`, the response ends at the last stable offset and lists the aborted transactions in it. The
@@ -21,6 +22,7 @@
 mod audited;
 mod gaps;
 mod partition;
+mod queue;
 mod reads;
 mod replicas;
 

@@ -7,7 +7,9 @@
 //! A consumer that has given up a request may send the next one of its session. The earlier one is then *superseded*: it ends
 //! when it is woken, and leaves the changes and the order of the session to the later one.
 
-use super::{Outcome, Parameters, audited, partition, replicas};
+use super::partition::{self, Examined};
+use super::queue::Queue;
+use super::{Outcome, Parameters, audited, replicas};
 use crate::kafka::fetch_sessions::{Fetch, InSession, PartitionResult, Partitions, Target, View};
 use crate::kafka::handler::Call;
 use crate::partitions::Partition;
@@ -172,25 +174,28 @@ impl Reads {
 
     /// Reads the partitions without an outcome, in their order, within the limits of the fetch.
     async fn read(&mut self, call: &Call, parameters: &Parameters) {
-        let mut used = partition::Used::default();
+        let mut queue = Queue::new(call, parameters);
         for read in &mut self.reads {
             if read.outcome.is_some() {
                 continue;
             }
-            let outcome = match partition::find(call, &read.target) {
+            queue.make_room(partition::limit(&read.target)).await;
+            let examined = match partition::find(call, &read.target) {
                 Ok(replica) => {
                     let seen = replica.watchers.seen();
-                    let outcome = partition::read(call, &replica, &read.target, parameters, &mut used).await;
+                    let examined = partition::examine(call, &replica, &read.target, parameters);
                     read.unwatched = Some((replica, seen));
-                    outcome
+                    examined
                 }
-                Err(code) => replicas::without_replica(call, &read.target, &parameters.rack, code),
+                Err(code) => replicas::without_replica(call, &read.target, &parameters.rack, code).map(Examined::Done),
             };
-            let outcome = read.outcome.insert(outcome.unwrap_or_else(Outcome::error));
-            if !outcome.ends_gap {
-                used.sent_bytes += outcome.records.len();
+            match examined {
+                Ok(Examined::Readable(readable)) => queue.add(readable, &mut read.outcome).await,
+                Ok(Examined::Done(outcome)) => read.outcome = Some(outcome),
+                Err(code) => read.outcome = Some(Outcome::error(code)),
             }
         }
+        queue.finish().await;
     }
 
     pub fn outcomes(&self) -> impl Iterator<Item = (&Target, &Outcome)> {

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod configurations;
+mod order;
 mod page;
 
 use crate::broker::*;

@@ -22,6 +22,8 @@ const RESERVED_BITS: u8 = 0b11;
 const UNCOMPRESSED: u32 = 1 << 31;
 /// The maximum distance of a reference.
 const WINDOW_BYTES: usize = 64 * 1024;
+/// The maximum compression ratio: one byte makes a match 255 bytes longer.
+const RATIO_MAX: usize = 255;
 
 pub(super) struct Lz4<'a> {
     rest: &'a [u8],
@@ -47,6 +49,59 @@ impl Frame {
 /// Whether the frame has linked blocks, which Kafka does not support.
 pub fn has_linked_blocks(records: &[u8]) -> bool {
     records.starts_with(&MAGIC) && records.get(4).is_some_and(|flags| flags & INDEPENDENT_BLOCKS == 0)
+}
+
+/// A size that the decompressed frame does not exceed. If it is above `enough_bytes`, it is exact. `None` for malformed data.
+pub(super) fn bytes_at_most(records: &[u8], enough_bytes: usize) -> Option<usize> {
+    let bytes = sum_of_blocks(records, |frame, block| Some(frame.block_bytes_max.min(RATIO_MAX * block.len())))?;
+    if bytes <= enough_bytes { Some(bytes) } else { sum_of_blocks(records, |_, block| bytes_of_block(block)) }
+}
+
+/// Adds the sizes of all blocks. `size_of` gives that of a compressed one.
+fn sum_of_blocks(records: &[u8], size_of: fn(Frame, &[u8]) -> Option<usize>) -> Option<usize> {
+    let mut lz4 = Lz4::new(records);
+    let frame = lz4.header().ok()?;
+    let mut bytes = 0usize;
+    loop {
+        let length = lz4.number().ok()?;
+        let block = lz4.take((length & !UNCOMPRESSED) as usize).ok()?;
+        if block.is_empty() {
+            return Some(bytes);
+        }
+        bytes = bytes.checked_add(if length & UNCOMPRESSED != 0 { block.len() } else { size_of(frame, block)? })?;
+        if frame.has(BLOCK_CHECKSUMS) {
+            lz4.number().ok()?;
+        }
+    }
+}
+
+/// Adds the lengths of a block's literals and matches. Copies nothing.
+fn bytes_of_block(mut block: &[u8]) -> Option<usize> {
+    const MATCH_BYTES_MIN: usize = 4;
+    const DISTANCE_BYTES: usize = 2;
+    let mut bytes = 0usize;
+    loop {
+        let token = *block.split_off_first()?;
+        let literals = full_length(token >> 4, &mut block)?;
+        bytes = bytes.checked_add(literals)?;
+        if literals == block.len() {
+            return Some(bytes);
+        }
+        block = block.get(literals + DISTANCE_BYTES..)?;
+        bytes = bytes.checked_add(MATCH_BYTES_MIN + full_length(token & 15, &mut block)?)?;
+    }
+}
+
+/// A length of 15 continues in the following bytes, up to one that is below 255.
+fn full_length(short: u8, block: &mut &[u8]) -> Option<usize> {
+    let mut length = usize::from(short);
+    let mut continues = short == 15;
+    while continues {
+        let byte = *block.split_off_first()?;
+        length += usize::from(byte);
+        continues = byte == u8::MAX;
+    }
+    Some(length)
 }
 
 impl<'a> Lz4<'a> {

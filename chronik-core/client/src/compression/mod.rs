@@ -8,6 +8,7 @@ mod decompressor;
 mod gzip;
 mod lz4;
 pub mod records;
+mod size;
 mod snappy;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,8 @@ mod zstd;
 
 pub use decompressor::{Decompressed, Decompressor, with_decompressor};
 pub use lz4::has_linked_blocks;
+#[doc(hidden)]
+pub use size::limit_within;
 
 use bytes::Bytes;
 use chronik_core::batch::{Compression, Rejection, StreamError};

@@ -67,6 +67,22 @@ impl<'a> Snappy<'a> {
     }
 }
 
+/// The decompressed size that the blocks of the first frame state. `None` for malformed data.
+pub(super) fn stated_bytes(records: &[u8]) -> Option<usize> {
+    if !records.starts_with(MAGIC) {
+        return snap::raw::decompress_len(records).ok();
+    }
+    let mut rest = records.get(HEADER_BYTES..)?;
+    let mut bytes = 0usize;
+    while let Some((length, after)) = rest.split_first_chunk()
+        && let Some((block, after)) = after.split_at_checked(u32::from_be_bytes(*length) as usize)
+    {
+        bytes = bytes.checked_add(snap::raw::decompress_len(block).ok()?)?;
+        rest = after;
+    }
+    Some(bytes)
+}
+
 /// Decompresses one block. Its claimed length is checked before memory is allocated (CVE-2023-34455).
 fn decompress(block: &[u8], out: &mut Buffer) -> io::Result<usize> {
     if block.is_empty() {

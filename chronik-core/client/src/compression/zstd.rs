@@ -5,14 +5,50 @@ use std::io::{self, ErrorKind};
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_memory_allocation;
 use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name, is_error_kind};
 
-/// The size of a decompressed piece: the largest block, so that no block is split.
-const PIECE_BYTES: usize = 128 * 1024;
+/// The decompressed size of the largest block.
+pub(super) const BLOCK_BYTES_MAX: usize = 128 * 1024;
+/// The size of a decompressed piece, so that no block is split.
+const PIECE_BYTES: usize = BLOCK_BYTES_MAX;
+const MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 pub(super) struct Zstd<'a> {
     /// `None` if its memory could not be allocated.
     context: Option<&'a mut DCtx<'static>>,
     rest: InBuffer<'a>,
     is_in_frame: bool,
+}
+
+/// The decompressed size of the first frame, if it states one.
+pub(super) fn stated_bytes(records: &[u8]) -> Option<usize> {
+    let bytes = zstd::zstd_safe::get_frame_content_size(records).ok()??;
+    Some(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+/// A size that the first frame does not exceed, if it states none. `None` for malformed data.
+pub(super) fn bytes_at_most(records: &[u8]) -> Option<usize> {
+    const RAW: usize = 0;
+    const ONE_BYTE_REPEATED: usize = 1;
+    let (descriptor, rest) = records.strip_prefix(&MAGIC)?.split_first()?;
+    let dictionary_id_bytes = [0, 1, 2, 4][usize::from(descriptor & 3)];
+    // One byte has the size of the window.
+    let mut rest = rest.get(1 + dictionary_id_bytes..)?;
+    let mut bytes = 0usize;
+    loop {
+        let ([low, middle, high], after) = rest.split_first_chunk()?;
+        let header = u32::from_le_bytes([*low, *middle, *high, 0]) as usize;
+        let length = header >> 3;
+        let (stored, decompressed) = match header >> 1 & 3 {
+            RAW => (length, length),
+            ONE_BYTE_REPEATED => (1, length),
+            _ => (length, BLOCK_BYTES_MAX),
+        };
+        bytes = bytes.checked_add(decompressed)?;
+        let is_last = header & 1 == 1;
+        if is_last {
+            return Some(bytes);
+        }
+        rest = after.get(stored..)?;
+    }
 }
 
 fn failure(code: usize) -> io::Error {

@@ -8,6 +8,7 @@ use chronik_proto_kafka::Parts;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// An encoded response, including its length prefix.
@@ -24,7 +25,8 @@ pub enum Answer {
     Later(Working),
     /// The request changes nothing. It is started when all earlier responses have been sent.
     InTurn(Working),
-    /// The request takes effect while its future runs. No later request is dispatched until it is complete.
+    /// The request takes effect while its future runs. No later request is dispatched until it is complete, or has reported
+    /// that it has taken effect.
     Exclusive(Working),
 }
 
@@ -33,6 +35,28 @@ pub enum Answer {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Close(pub String);
+
+/// Lets an exclusive request report that it has taken effect, so that later requests need not wait for its response.
+///
+/// It wakes nobody: the report comes from the request's future, and the connection looks for it after each poll.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Effect(Arc<AtomicBool>);
+
+impl Effect {
+    /// Called at most once by a request, and only by an exclusive one.
+    pub(super) fn report(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_reported(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn reset(&self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+}
 
 /// Dispatches the requests of a connection.
 pub trait Dispatch: Send + Sync + 'static {
@@ -52,6 +76,12 @@ pub trait Dispatch: Send + Sync + 'static {
     /// Where the traffic is counted, if it is.
     #[doc(hidden)]
     fn connection(&self) -> Option<&Arc<ConnectionContext>> {
+        None
+    }
+
+    /// Where exclusive requests report their effect. Without it, they block later requests until they are complete.
+    #[doc(hidden)]
+    fn effect(&self) -> Option<&Effect> {
         None
     }
 

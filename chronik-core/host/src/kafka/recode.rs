@@ -3,8 +3,11 @@
 //! A compressed batch is decompressed to check all records, and stored as it was sent. It is converted if the topic has
 //! another codec (`compression.type`) or if its offset deltas must be corrected. Long computations run in the blocking
 //! pool.
+//!
+//! **A batch is decompressed once.** Its size is known before, and decides in which thread. The exceptions are a batch that states
+//! a false size or has several frames, and the beginning of one that must be renumbered.
 
-use crate::compression::{deflate, has_linked_blocks, inflate, with_decompressor};
+use crate::compression::{deflate, has_linked_blocks, inflate, limit_within, with_decompressor};
 use crate::kafka::broker::Broker;
 use chronik_core::batch::{
     self, Batch, Checked, CheckedBatch, Compression, Header, Rejection, Rules, Validation, check_records, renumber,
@@ -72,9 +75,13 @@ pub fn check_reading(
         }
         Ok(Checked::Good(batch)) => batch.into_batch(),
         Ok(Checked::Compressed(batch)) => {
-            let fits = batch.records.len() <= *at_once_bytes / AT_ONCE_RATIO;
-            if fits && requirements.allow(batch.header.attributes.compression()) {
-                match check_compressed(&batch, &requirements.rules, at_once_bytes, now, reader) {
+            if requirements.allow(batch.header.attributes.compression())
+                && let Some(limit) = at_once_limit(&batch, *at_once_bytes)
+            {
+                let mut left_bytes = limit;
+                let checked = check_compressed(&batch, &requirements.rules, &mut left_bytes, now, reader);
+                *at_once_bytes = at_once_bytes.saturating_sub(limit - left_bytes);
+                match checked {
                     Err(Rejection::DecompressedTooLarge { .. } | Rejection::Misnumbered { .. }) => {}
                     checked => return checked.map(BatchCheck::Good),
                 }
@@ -87,6 +94,14 @@ pub fn check_reading(
         Err(rejection) => return Err(rejection),
     };
     Ok(BatchCheck::Recode(Recode { batch, requirements: *requirements }))
+}
+
+/// The limit with which the caller's thread decompresses a batch. `None` if the batch is too large for that.
+pub(super) fn at_once_limit(batch: &Batch, at_once_bytes: usize) -> Option<usize> {
+    if batch.records.len() > at_once_bytes / AT_ONCE_RATIO {
+        return None;
+    }
+    limit_within(batch.header.attributes.compression().unwrap_or_default(), &batch.records, at_once_bytes)
 }
 
 /// Checks the records of a batch that is not recompressed. Subtracts their decompressed size from `left_bytes`.
@@ -278,6 +293,34 @@ mod tests {
                 assert_eq!(judge(&small, &requirements()), (expected, Ok(small)), "{codec:?}, {count} records");
             }
         }
+    }
+
+    #[test]
+    fn a_batch_of_any_size_is_decompressed_once() {
+        for codec in CODECS {
+            for count in [10, 250, 270, 400] {
+                let plain = batch(&[0; 1_000], count);
+                let mut read = 0;
+                let mut reader = |piece: &[u8]| read += piece.len();
+                let mut left = AT_ONCE_BYTES;
+                let checked =
+                    check_reading(&sent(&packed(&plain, codec)), &requirements(), &mut left, NOW, &mut reader);
+                if let BatchCheck::Recode(recode) = checked.expect("it is valid") {
+                    assert_eq!(left, AT_ONCE_BYTES, "{codec:?}: later batches of the request can be checked at once");
+                    recode.run_reading(NOW, &mut reader).expect("it is valid");
+                }
+                assert_eq!(read, plain.records.len(), "{codec:?}, {count} records");
+            }
+        }
+    }
+
+    #[test]
+    fn a_batch_that_is_larger_than_it_states_is_checked_in_the_pool() {
+        let plain = batch(&[0; 1_000], 400);
+        let members = [plain.records.slice(..400_000), plain.records.slice(400_000..)];
+        let members = members.map(|member| deflate(Compression::Gzip, &member, None).expect("it compresses"));
+        let both = plain.with_records(Compression::Gzip, members.concat().into());
+        assert_eq!(judge(&both, &requirements()), (false, Ok(both)));
     }
 
     #[test]

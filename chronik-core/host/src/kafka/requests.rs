@@ -2,10 +2,11 @@
 //!
 //! A request takes effect when it is dispatched, before the next one is processed, and responses are sent in request
 //! order. Several requests may be pending (so that pipelined produce requests share one sync), up to a limit on their
-//! number and bytes. A request that takes effect later ([`Answer::Exclusive`]) blocks the following ones. It runs while earlier
-//! ones wait for their responses, because it may hold what requests of other connections need.
+//! number and bytes. A request that takes effect later ([`Answer::Exclusive`]) blocks the following ones, until it is
+//! complete or has reported its [`Effect`]. It runs while earlier ones wait for their responses, because it may hold what
+//! requests of other connections need. Every request keeps its memory permit until it is answered.
 
-use super::answer::{Answer, Close, Dispatch, Encoded, Working};
+use super::answer::{Answer, Close, Dispatch, Effect, Encoded, Working};
 use crate::partitions::ack_latency::{AckSample, AckSampleSlot};
 use crate::runtime::memory_budget::MemoryPermit;
 use bytes::Bytes;
@@ -33,6 +34,8 @@ pub struct Requests {
     bytes: usize,
     /// The last request takes effect while it is pending.
     is_exclusive: bool,
+    /// Where that request reports that it has.
+    effect: Option<Effect>,
 }
 
 struct Pending {
@@ -77,6 +80,9 @@ impl Requests {
         memory: Option<MemoryPermit>,
     ) -> Result<(), Close> {
         let frame_bytes = frame.len();
+        if let Some(effect) = dispatch.effect() {
+            effect.reset();
+        }
         let dispatched = dispatch.dispatch(frame);
         let ack_sample = dispatch.ack_sample().and_then(AckSampleSlot::take);
         let work = match dispatched? {
@@ -85,13 +91,19 @@ impl Requests {
             Answer::Later(working) => Work::Later(working),
             Answer::InTurn(working) => Work::InTurn(working),
             Answer::Exclusive(working) => {
-                self.is_exclusive = true;
+                self.effect = dispatch.effect().cloned();
+                // The dispatcher may have polled it.
+                self.is_exclusive = !self.has_reported_effect();
                 Work::Later(working)
             }
         };
         self.bytes += frame_bytes;
         self.pending.push_back(Pending { work, frame_bytes, ack_sample, _memory: memory });
         Ok(())
+    }
+
+    fn has_reported_effect(&self) -> bool {
+        self.effect.as_ref().is_some_and(Effect::is_reported)
     }
 
     /// Takes the responses that are complete and whose turn it is.
@@ -118,10 +130,12 @@ impl Requests {
         count > 0
     }
 
-    /// Waits until the first pending request is complete, or the one that blocks further requests. Never returns if there is
-    /// none. Cancellation safe.
+    /// Waits until the first pending request is complete, or an exclusive one blocks further requests no more. Never returns if
+    /// there is none. Cancellation safe.
     pub async fn answered(&mut self) -> Result<(), Close> {
-        Front { pending: &mut self.pending, is_exclusive: self.is_exclusive }.await?;
+        let effect = self.effect.as_ref().filter(|_| self.is_exclusive);
+        Front { pending: &mut self.pending, is_exclusive: self.is_exclusive, effect }.await?;
+        self.is_exclusive &= !self.has_reported_effect();
         // An exclusive request is the last pending one, since nothing is dispatched after it.
         self.is_exclusive &= self.pending.back().is_some_and(|last| !matches!(last.work, Work::Ready(_)));
         Ok(())
@@ -129,13 +143,14 @@ impl Requests {
 }
 
 /// Completes when the first pending request is complete, and then also polls the following ones. Also completes when the last
-/// one is, if it is exclusive. Never completes if there is none.
+/// one is exclusive, and is complete or reports its effect. Never completes if there is none.
 ///
 /// One sync often completes many produce requests. Their responses are sent with one system call. The client receives
 /// them together, and so sends its next records in fewer, larger batches.
 struct Front<'a> {
     pending: &'a mut VecDeque<Pending>,
     is_exclusive: bool,
+    effect: Option<&'a Effect>,
 }
 
 impl Future for Front<'_> {
@@ -169,7 +184,8 @@ impl Future for Front<'_> {
                 break;
             }
         }
-        if answered > 0 || (self.is_exclusive && self.pending.len() > 1 && self.poll_last(cx)) {
+        let is_any_complete = answered > 0 || (self.is_exclusive && self.pending.len() > 1 && self.poll_last(cx));
+        if is_any_complete || self.effect.is_some_and(Effect::is_reported) {
             Poll::Ready(Ok(()))
         } else {
             Poll::Pending
@@ -200,15 +216,59 @@ impl Front<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::memory_budget::MemoryBudget;
+    use futures_util::FutureExt;
     use std::sync::Mutex;
     use tokio::sync::oneshot;
 
-    struct Prepared(Mutex<VecDeque<Answer>>);
+    struct Prepared(Mutex<VecDeque<Answer>>, Effect);
 
     impl Dispatch for Prepared {
         fn dispatch(&mut self, _: Bytes) -> Result<Answer, Close> {
             Ok(self.0.get_mut().expect("not poisoned").pop_front().expect("an answer for each request"))
         }
+
+        fn effect(&self) -> Option<&Effect> {
+            Some(&self.1)
+        }
+    }
+
+    #[test]
+    fn an_exclusive_request_blocks_later_ones_until_its_effect_and_holds_memory_until_its_response() {
+        let effect = Effect::default();
+        let mut senders = Vec::new();
+        let mut answers = VecDeque::new();
+        for _ in 0..3 {
+            let (append, appended) = oneshot::channel::<()>();
+            let (store, stored) = oneshot::channel::<()>();
+            senders.push((append, store));
+            let effect = effect.clone();
+            answers.push_back(Answer::Exclusive(Box::pin(async move {
+                let _ = appended.await;
+                effect.report();
+                let _ = stored.await;
+                Ok(None)
+            })));
+        }
+        let mut prepared = Prepared(Mutex::new(answers), effect);
+        let limits = PendingLimits { requests_max: 10, bytes_max: 100 };
+        let memory = MemoryBudget::new(3 << 10);
+        let mut requests = Requests::default();
+        let mut stores = Vec::new();
+        for (append, store) in senders {
+            assert!(requests.may_dispatch(limits));
+            let frame = Bytes::from_static(&[0; 40]);
+            requests.dispatch(&mut prepared, frame, memory.try_take(1 << 10)).expect("the connection stays open");
+            assert!(requests.answered().now_or_never().is_none() && !requests.may_dispatch(limits));
+            drop(append);
+            assert!(requests.answered().now_or_never().is_some() && !requests.take_answers().is_any);
+            assert!(requests.answered().now_or_never().is_none(), "an effect ends one wait");
+            stores.push(store);
+        }
+        assert!(!requests.may_dispatch(limits) && memory.try_take(1 << 10).is_none());
+        drop(stores);
+        assert!(requests.answered().now_or_never().is_some() && requests.take_answers().is_any);
+        assert!(requests.is_empty() && memory.try_take(3 << 10).is_some());
     }
 
     #[tokio::test]
@@ -223,7 +283,7 @@ mod tests {
             Ok(None)
         };
         let answers = [Answer::Later(Box::pin(waiting)), Answer::Exclusive(Box::pin(working))];
-        let mut prepared = Prepared(Mutex::new(answers.into()));
+        let mut prepared = Prepared(Mutex::new(answers.into()), Effect::default());
         let limits = PendingLimits { requests_max: 10, bytes_max: 100 };
         let mut requests = Requests::default();
         for _ in 0..2 {

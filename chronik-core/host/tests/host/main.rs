@@ -2,3 +2,4 @@
 
 mod authorization;
 mod layers;
+mod slow_disk;

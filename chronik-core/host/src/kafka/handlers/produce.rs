@@ -5,7 +5,7 @@
 //!
 //! **Hot path.** The task of the connection checks, appends and writes the batches. With acks=1 the result is available
 //! when the write returns. Only large compressed batches, and batches that must be converted, are processed in another
-//! thread ([`crate::kafka::recode`]); the connection's next request waits for them.
+//! thread ([`crate::kafka::recode`]); the connection's next request waits until they are appended.
 //!
 //! [`transactional`]: batches of transactions. [`first_batches`] must learn of each refused batch before the next request.
 //! [`validated`]: batches of topics that validate schemas. [`busy`]: batches that wait for their engine. [`refusal`]: the errors of
@@ -238,7 +238,7 @@ impl Handler for ProduceRequest {
 }
 
 /// Answers a request whose batches are appended by `appended`. Unless that ends at once, the connection's next request waits for
-/// the response.
+/// it, but not for the acknowledgements. So the requests of a connection are appended in their order, and share syncs.
 fn exclusively(
     names: Names,
     acks: Acks,
@@ -252,7 +252,11 @@ fn exclusively(
     let mut appended = Box::pin(appended);
     match appended.as_mut().now_or_never() {
         Some(entries) => Reply::later(async move { answer_when_stored(names, entries, timeout, &call).await }),
-        None => Reply::exclusive(async move { answer_when_stored(names, appended.await, timeout, &call).await }),
+        None => Reply::exclusive(async move {
+            let entries = appended.await;
+            call.context.connection.effect.report();
+            answer_when_stored(names, entries, timeout, &call).await
+        }),
     }
 }
 

@@ -7,6 +7,7 @@ use super::Sources;
 use super::flaw::{Flaw, Part};
 use super::subjects::{Asked, Failure, Subjects};
 use crate::compression::with_decompressor;
+use crate::kafka::recode;
 use chronik_core::batch::{Batch, Compression, Record, Records, Rejection};
 use chronik_core::metadata::topic_config::{SchemaLevel, SchemaRule, SchemaRules, SubjectStrategy};
 use chronik_schema::framing::{Framed, SchemaId};
@@ -84,7 +85,7 @@ impl Scan {
         self.rules.only_counts
     }
 
-    fn checks_payloads(&self) -> bool {
+    pub(crate) fn checks_payloads(&self) -> bool {
         [self.rules.key, self.rules.value].into_iter().flatten().any(|rule| rule.level == SchemaLevel::Full)
     }
 
@@ -109,8 +110,10 @@ impl Scan {
     /// Reads the batch if that is fast enough for the task of a connection. See [`crate::kafka::recode::AT_ONCE_BYTES`].
     pub fn read_at_once(&mut self, batch: &Batch, at_once_bytes: &mut usize, sources: &Sources<'_>) {
         if batch.header.attributes.compression() != Some(Compression::None) {
-            let read = self.read_compressed(batch, *at_once_bytes, sources);
-            *at_once_bytes = at_once_bytes.saturating_sub(read);
+            if let Some(limit) = recode::at_once_limit(batch, *at_once_bytes) {
+                let read = self.read_compressed(batch, limit, sources);
+                *at_once_bytes = at_once_bytes.saturating_sub(read);
+            }
             return;
         }
         // Ids alone are faster to check than the batch's structure, which this task has checked.

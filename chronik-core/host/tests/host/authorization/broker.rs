@@ -63,19 +63,24 @@ impl TestBroker {
     /// transactional id `tx`, in whose transaction is a partition of topic `t`. The user `bob` has a delegation token.
     pub async fn start(allow_everyone_if_no_acl_found: bool) -> Self {
         let mut config = Config::default();
+        config.authorization.allow_everyone_if_no_acl_found = allow_everyone_if_no_acl_found;
+        // The memory engine has no disk.
+        config.topics.durability = Durability::Replicated;
+        Self::start_with(config, Engines::only("memory", Arc::new(MemoryEngine::new(256 << 20)))).await
+    }
+
+    /// Like [`TestBroker::start`].
+    pub async fn start_with(mut config: Config, engines: Engines) -> Self {
         config.authorization.enabled = true;
         config.authorization.super_users = Principals(vec![Principal::user("admin")]);
-        config.authorization.allow_everyone_if_no_acl_found = allow_everyone_if_no_acl_found;
         // Nothing listens there: the host opens no sockets.
         config.registry.listen = "127.0.0.1:0".parse().ok();
         config.delegation_tokens.enabled = true;
         config.groups.offsets_partitions = 1;
         config.transactions.state_partitions = 1;
-        // The memory engine has no disk.
-        config.topics.durability = Durability::Replicated;
         let runtime = Runtime::tokio(Clock::start()).expect("a thread");
         let audit = Arc::<Recorder>::default();
-        let engines = Arc::new(Engines::only("memory", Arc::new(MemoryEngine::new(256 << 20))));
+        let engines = Arc::new(engines);
         let options = Options::new(NodeId(config.node.id), cluster_defaults(&config, &engines));
         let metadata = MetadataLog::open(engines.for_metadata().clone(), options, runtime.clone()).await;
         let metadata = metadata.expect("the log opens");
@@ -195,20 +200,25 @@ impl TestBroker {
         self.stay_connected(user, version, request).await.1
     }
 
-    /// Like [`TestBroker::ask`]. The connection ends with the dispatcher.
-    pub async fn stay_connected<R: Request>(&self, user: &str, version: i16, request: &R) -> (Dispatcher, R::Response) {
+    /// A new connection of this user.
+    pub fn dispatcher(&self, user: &str) -> Dispatcher {
         let listener = Listener { name: "kafka".into(), ..Listener::default() };
         let listener = ListenerContext { config: listener, advertised_host: "localhost".into(), advertised_port: 9092 };
         let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         let identity = Identity { principal: Principal::user(user), method: AuthenticationMethod::Scram };
-        let mut dispatcher = Dispatcher {
+        Dispatcher {
             broker: self.broker.clone(),
             connection: Arc::new(ConnectionContext::new(Arc::new(listener), peer, 1)),
             identity: Arc::new(identity),
             elements_max: 10_000,
             session: None,
             forwards_to_controller: true,
-        };
+        }
+    }
+
+    /// Like [`TestBroker::ask`]. The connection ends with the dispatcher.
+    pub async fn stay_connected<R: Request>(&self, user: &str, version: i16, request: &R) -> (Dispatcher, R::Response) {
+        let mut dispatcher = self.dispatcher(user);
         let frame = encode_request(request, version, 7, Some("test")).concat().split_off(4);
         let encoded = match dispatcher.dispatch(frame.into()).expect("it is dispatched") {
             Answer::Ready(encoded) => encoded,

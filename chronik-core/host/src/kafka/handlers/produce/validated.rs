@@ -1,7 +1,9 @@
 //! Batches of topics that validate schemas. See [`crate::kafka::validation`].
 //!
 //! A batch whose schemas are cached is validated together with its other checks, and a compressed one is decompressed only once.
-//! A batch that needs the blocking pool or the registry's leader makes the connection's next request wait.
+//! If the check of payloads must continue in the blocking pool, it gets a **copy** of the decompressed records. Their size is
+//! limited by [`recode::AT_ONCE_BYTES`]. A batch that needs the pool or the registry's leader makes the connection's next request
+//! wait for its append.
 
 use super::{Entry, PartitionError, Slot, Stored, check_duplicate, refused};
 use crate::kafka::handler::Call;
@@ -39,6 +41,8 @@ pub struct Unvalidated {
     header: Header,
     stage: Stage,
     scan: Scan,
+    /// All records, if the task of the connection has decompressed and kept them.
+    decompressed: Option<Vec<u8>>,
     needs_pass: bool,
 }
 
@@ -68,7 +72,10 @@ impl Unvalidated {
             && !self.scan.has_read_all()
             && !(self.scan.has_begun() && sources.is_late())
         {
-            self.scan.read_again(&batch.clone().into_batch(), sources);
+            match &self.decompressed {
+                Some(records) => self.scan.read(records, sources),
+                None => self.scan.read_again(&batch.clone().into_batch(), sources),
+            }
         }
         self
     }
@@ -92,8 +99,13 @@ pub fn check(
     let named_max = if checking.doubtful_batches < NAMING_BATCHES_MAX { NAMED_RECORDS_MAX } else { 1 };
     let mut scan = Scan::new(topic.clone(), rules.clone(), records, named_max);
     let (at_once_bytes, now) = (&mut checking.at_once_bytes, checking.now.wall);
-    let checked =
-        recode::check_reading(sent, &requirements, at_once_bytes, now, &mut |piece| scan.read(piece, &sources));
+    let mut decompressed = Vec::new();
+    let checked = recode::check_reading(sent, &requirements, at_once_bytes, now, &mut |piece| {
+        if scan.checks_payloads() {
+            decompressed.extend_from_slice(piece);
+        }
+        scan.read(piece, &sources);
+    });
     let (header, stage) = match checked? {
         BatchCheck::Recode(recode) => (*recode.header(), Stage::Recode(recode)),
         BatchCheck::Good(batch) => {
@@ -111,7 +123,9 @@ pub fn check(
     };
     checking.doubtful_batches += 1;
     let needs_pass = matches!(stage, Stage::Recode(_)) || !scan.has_read_all();
-    Ok(Slot::Unvalidated(Box::new(Unvalidated { partition, header, stage, scan, needs_pass })))
+    let is_whole = matches!(stage, Stage::Checked(_)) && !decompressed.is_empty();
+    let decompressed = is_whole.then_some(decompressed);
+    Ok(Slot::Unvalidated(Box::new(Unvalidated { partition, header, stage, scan, decompressed, needs_pass })))
 }
 
 /// Completes the validation of all batches of a request.

@@ -60,6 +60,8 @@ pub mod txn;
 #[doc(hidden)]
 pub mod vitals;
 
+#[doc(hidden)]
+pub use chronik_base::receive_buffers;
 pub use chronik_base::{batch, causes, crc32c, ids, payload, pending, replication, text, time, wal};
 
 /// The version of this program, which all crates of the workspace share.

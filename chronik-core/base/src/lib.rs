@@ -8,6 +8,7 @@
 //! - [`batch`]: Kafka's record batch, version 2.
 //! - [`causes`]: an error's message with those of its causes.
 //! - [`mod@crc32c`]: the checksum of batches and of all stored data.
+//! - `receive_buffers`: reused buffers for large requests and frames.
 //! - [`replication`]: messages between partition leaders and followers.
 //! - [`remote::store`]: the contract of object stores.
 //! - [`rng`]: random numbers from a seed.
@@ -21,6 +22,8 @@ pub mod crc32c;
 pub mod ids;
 pub mod payload;
 pub mod pending;
+#[doc(hidden)]
+pub mod receive_buffers;
 pub mod remote;
 pub mod replication;
 pub mod rng;

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};
+use chronik_core::receive_buffers::POOL;
 use chronik_link::link::{GREETING_BYTES_MAX, HEAD_BYTES};
 use chronik_link::path::Path;
 use chronik_link::pieces::slices_of;
@@ -21,7 +22,7 @@ const READ_BYTES: usize = 256 << 10;
 /// A new buffer is allocated when the current one has less space than this. A frame keeps its whole buffer allocated,
 /// so small frames must share buffers.
 const READ_BYTES_MIN: usize = 16 << 10;
-/// Longer bodies get their own buffer. Shorter ones are slices of the receive buffer.
+/// Longer bodies get their own buffer from the [`POOL`]. Shorter ones are slices of the receive buffer.
 const LARGE_BODY_BYTES: usize = READ_BYTES / 2;
 /// Initial size of a large body's buffer. Later sizes are four times the received length.
 const BODY_STEP_BYTES: usize = 1 << 20;
@@ -168,16 +169,15 @@ impl<R: AsyncRead + Unpin + Send> Receiver<R> {
 
     /// Reads a large body whose beginning is in the buffer.
     async fn large(&mut self, wanted: usize) -> Result<Bytes, LinkError> {
-        let mut body = BytesMut::with_capacity(wanted.min(self.buffer.len() + BODY_STEP_BYTES));
-        body.extend_from_slice(&self.buffer);
+        let mut body = POOL.buffer();
+        body.grow_to(wanted.min(self.buffer.len() + BODY_STEP_BYTES));
+        body.extend(&self.buffer);
         self.buffer.clear();
-        while body.len() < wanted {
-            if body.len() == body.capacity() {
-                body.reserve((body.len() * 3).min(wanted - body.len()));
+        while body.filled() < wanted {
+            if body.filled() == body.capacity() {
+                body.grow_to(wanted.min(4 * body.filled()));
             }
-            let room = (body.capacity() - body.len()).min(wanted - body.len());
-            let mut limited = (&mut self.read).take(room as u64);
-            if limited.read_buf(&mut body).await.map_err(failure)? == 0 {
+            if self.read.read_buf(&mut body.room_up_to(wanted)).await.map_err(failure)? == 0 {
                 return Err(LinkError::Ended);
             }
         }

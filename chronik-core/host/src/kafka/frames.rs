@@ -5,14 +5,15 @@
 //! while they hold memory could block each other for ever, so one of them at a time is read without a reservation. Frames that
 //! are complete in the read buffer never wait: only the connection's limits for pending requests bound them.
 //!
-//! **Copies.** A large frame is read into its own buffer, and records are slices of it. A frame that is complete in the
-//! connection's read buffer (at most [`READ_BYTES_MAX`]) is copied, so that a record in memory does not keep the whole buffer.
+//! **Copies.** A large frame is read into its own buffer from the [`POOL`], and records are slices of it. A frame that is complete
+//! in the connection's read buffer (at most [`READ_BYTES_MAX`]) is copied, so that a record in memory does not keep the whole buffer.
 
 use super::answer::Dispatch;
 use super::stream::ClientStream;
 use crate::runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use crate::sasl::newcomers::{self, Newcomer};
 use bytes::{Buf, Bytes, BytesMut};
+use chronik_core::receive_buffers::{Buffer, POOL};
 use std::io;
 
 /// The size of a read between large frames. Their bytes in it are copied once more.
@@ -46,8 +47,10 @@ pub(super) struct FrameReader {
 /// A frame with its own buffer.
 struct LargeFrame {
     length: usize,
-    bytes: BytesMut,
-    /// Reserved bytes, at least the capacity of `bytes`.
+    /// The bytes that were read with the length, until the first memory is reserved.
+    beginning: BytesMut,
+    bytes: Buffer,
+    /// The capacity of `bytes` exceeds this by at most an eighth.
     reserved_bytes: usize,
     memory: Option<MemoryPermit>,
 }
@@ -102,7 +105,7 @@ impl FrameReader {
 
     pub fn has_frame(&mut self) -> bool {
         match &self.large {
-            Some(large) => large.bytes.len() == large.length,
+            Some(large) => large.bytes.filled() == large.length,
             None => self.length().is_some_and(|length| self.buffer.len() - 4 >= length),
         }
     }
@@ -166,12 +169,11 @@ impl FrameReader {
         if self.large.is_none() {
             let Some(length) = self.length().filter(|length| is_large(*length)) else { return true };
             self.buffer.advance(4);
-            // Without spare capacity, so the first step copies these bytes and frees the read buffer.
-            let bytes = std::mem::take(&mut self.buffer).split();
-            self.large = Some(LargeFrame { length, bytes, reserved_bytes: 0, memory: None });
+            let beginning = std::mem::take(&mut self.buffer);
+            self.large = Some(LargeFrame { length, beginning, bytes: POOL.buffer(), reserved_bytes: 0, memory: None });
         }
         let first_step = self.large_frame_bytes;
-        let Some(large) = self.large.as_mut().filter(|large| large.bytes.len() >= large.reserved_bytes) else {
+        let Some(large) = self.large.as_mut().filter(|large| large.bytes.filled() >= large.reserved_bytes) else {
             return true;
         };
         let step = large.next_step(first_step);
@@ -206,9 +208,7 @@ impl FrameReader {
             }
             return stream.read_buf(&mut self.buffer).await;
         };
-        let room = large.reserved_bytes - large.bytes.len();
-        let mut limited = bytes::BufMut::limit(&mut large.bytes, room);
-        stream.read_buf(&mut limited).await
+        stream.read_buf(&mut large.bytes.room_up_to(large.reserved_bytes)).await
     }
 }
 
@@ -229,11 +229,12 @@ impl LargeFrame {
             none => *none = Some(permit),
         }
         self.reserved_bytes = step;
-        self.bytes.reserve_exact_to(step);
+        self.bytes.grow_to(step);
+        self.bytes.extend(&std::mem::take(&mut self.beginning));
     }
 }
 
-/// `BytesMut` reserves more than requested unless it is new. The first buffer of a frame has its exact size.
+/// `BytesMut` reserves more than requested unless it is new.
 trait ReserveExactTo {
     fn reserve_exact_to(&mut self, capacity: usize);
 }

@@ -16,6 +16,7 @@ use chronik_config::{Config, Engine};
 use chronik_core::ids::Offset;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::metadata::requests::Request;
+use chronik_core::receive_buffers;
 use chronik_core::room::Room;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,10 @@ const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const LOSSES_EVERY: Duration = Duration::from_millis(500);
 /// The pause after spare logs were offered. Their elections wait only for `cluster.log_comparison_timeout_ms`.
 const PROMOTE_AFTER: Duration = Duration::from_millis(100);
+/// A receive buffer is freed when nobody has needed it for between one and two of these intervals.
+const REVIEW_BUFFERS_EVERY: Duration = Duration::from_secs(2);
+/// Free receive buffers take at most this fraction of `limits.memory_bytes`, whose default follows the container's memory.
+const MEMORY_PER_FREE_BUFFERS: usize = 8;
 
 /// Starts a task, and starts it again after each panic.
 pub(super) fn restarting<F: Future<Output = ()> + Send + 'static>(
@@ -75,6 +80,7 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         restarting(broker, "expiry of transactional ids", |it| it.transactions.clone().run_expiry()),
         restarting(broker, "expiry of share states", move |it| it.share_states.clone().run_cleanup(expiry_every)),
         restarting(broker, "expiry of tokens", expiry::run),
+        restarting(broker, "receive buffers", review_buffers),
     ];
     if broker.disks.are_several() {
         tasks.push(restarting(broker, "replicas on disks", tend_disks));
@@ -87,6 +93,13 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         tasks.push(broker.runtime.spawn_restarting("balancing", move || planning.clone().run()));
     }
     tasks
+}
+
+async fn review_buffers(broker: Arc<Broker>) {
+    loop {
+        receive_buffers::POOL.review(broker.config.limits.memory_bytes.as_usize() / MEMORY_PER_FREE_BUFFERS);
+        broker.runtime.sleep(REVIEW_BUFFERS_EVERY).await;
+    }
 }
 
 async fn tend_disks(broker: Arc<Broker>) {

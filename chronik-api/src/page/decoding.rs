@@ -1,9 +1,10 @@
 //! Decodes keys and values for the page. It runs in the thread that reads the records.
 
-use super::schemas::Registry;
+use super::schemas::{Registry, context_of};
 use chronik_client::schemas::decoder::{Decoded, Decoder, Numbers, Part};
-use chronik_client::schemas::{Answer, Error, Request, Source};
+use chronik_client::schemas::{Answer, Error, Request, Source, subject};
 use chronik_core::batch::Record;
+use chronik_core::metadata::{Image, Topic};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
@@ -11,6 +12,13 @@ use tokio::runtime::Handle;
 const DECODE_FOR: Duration = Duration::from_secs(5);
 /// The schemas that one reading loads. Other bytes can look like thousands of ids.
 const LOOK_UPS_MAX: usize = 200;
+
+/// The name of a topic with the context of its subjects. `None` without a registry, and for internal topics: there, no bytes
+/// are a schema id.
+pub(super) fn qualified(image: &Image, topic: &Topic) -> Option<String> {
+    let has_schemas = image.registry_topic().is_some() && !topic.internal;
+    has_schemas.then(|| subject::join(context_of(image, &topic.name), &topic.name))
+}
 
 /// The registry, for a thread that may block.
 struct Blocking(Registry, Handle);

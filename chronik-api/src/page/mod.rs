@@ -2,7 +2,8 @@
 //!
 //! - [`overview`]: the JSON data of all views except the records, from the samples of `crate::status`. [`moves`]: its part on
 //!   drains, rebalances and other moves.
-//! - [`search`]: requests for records. [`records`]: reads them. [`shown`]: their JSON.
+//! - [`search`]: requests for records. [`records`]: reads them. [`shown`]: their JSON. [`download`]: uncut records.
+//! - [`throughput`]: the writes to each topic over time.
 //! - [`clients`]: the connections of all nodes.
 //! - [`changes`]: what the page can change on a broker for development.
 //! - [`schemas`]: subjects and the validation of topics. [`decoding`]: keys and values that have a schema.
@@ -17,6 +18,7 @@ mod changes;
 mod clients;
 mod decoding;
 mod document;
+mod download;
 pub mod guard;
 pub mod key;
 mod moves;
@@ -26,6 +28,7 @@ mod records;
 mod schemas;
 mod search;
 mod shown;
+mod throughput;
 
 use crate::cluster::StartOptions;
 use crate::config::{Config, Listener};
@@ -56,6 +59,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use throughput::Throughput;
+use tokio::sync::Semaphore;
 
 /// The path of the data. It is an internal API: it may change with each version.
 pub(crate) const DATA: &str = "/page/";
@@ -73,6 +78,8 @@ pub struct Page {
     /// The address of the first Kafka listener for connections from this machine.
     kafka: SocketAddr,
     cache: ResponseCache,
+    throughput: Throughput,
+    downloads: Arc<Semaphore>,
 }
 
 impl Page {
@@ -88,6 +95,8 @@ impl Page {
     ) -> Arc<Self> {
         let status_command = format!("chronik cluster status --admin {}", from_here(admin));
         Arc::new(Self {
+            throughput: Throughput::new(&observed),
+            downloads: Arc::new(Semaphore::new(download::DOWNLOADS_MAX)),
             sampler: Sampler::new((config, options), observed, readiness, metrics, status_command),
             guard: Guard::new(config),
             allows_changes: changes::are_allowed(config, options),
@@ -112,9 +121,13 @@ impl Page {
         self.guard.origins.check(headers).map_err(|Error(_, why)| why)
     }
 
-    /// Records the lag of all groups, and the starts of drains, until it is cancelled.
+    /// Records the lag of all groups, the writes to topics, and the starts of drains, until it is cancelled.
     pub async fn record_lag(self: Arc<Self>) {
-        tokio::join!(self.sampler.record_lag(), self.sampler.drain_starts.record(&self.sampler.observed));
+        tokio::join!(
+            self.sampler.record_lag(),
+            self.throughput.record(&self.sampler.listener),
+            self.sampler.drain_starts.record(&self.sampler.observed)
+        );
     }
 
     /// Responds to browsers at `/` and to requests for data. `None` for all other requests.
@@ -140,8 +153,10 @@ impl Page {
                 _ => refuse(StatusCode::SERVICE_UNAVAILABLE, "The broker is not ready yet. Try again in a moment."),
             };
         };
-        if what == "records" {
-            self.check_records(broker, headers, visitor, name).or_else(|why| refuse(StatusCode::FORBIDDEN, why))?;
+        if what == "records" || what == "download" {
+            let api = if what == "records" { "GET /page/records" } else { "GET /page/download" };
+            self.check_records(broker, headers, visitor, api, name)
+                .or_else(|why| refuse(StatusCode::FORBIDDEN, why))?;
         }
         if what.starts_with("subject") {
             self.guard.check_schemas(headers, visitor)?;
@@ -159,6 +174,7 @@ impl Page {
             "group" => self.cache.get(key, self.group(broker, name)).await,
             "clients" => self.cache.get(key, clients::list(broker, name)).await,
             "records" => self.cache.get(&own_key, self.records(broker, &registry, name, query)).await,
+            "download" => self.download(broker, &registry, name, query).await,
             "subjects" => self.cache.get(&own_key, registry.subjects()).await,
             "subject" => self.cache.get(&own_key, registry.subject(name, version)).await,
             _ => refuse(
@@ -174,10 +190,11 @@ impl Page {
         broker: &Broker,
         headers: &HeaderMap,
         visitor: &Visitor,
+        api: &'static str,
         topic: &str,
     ) -> Result<(), String> {
         let (operation, resource) = (Operation::Read, Resource::Topic(topic));
-        let context = self.context(visitor, "GET /page/records", FetchRequest::KEY);
+        let context = self.context(visitor, api, FetchRequest::KEY);
         let may_read = || broker.authorizer.allows(&context, operation, resource);
         let checked = self.guard.check_records(headers, visitor, may_read);
         let outcome = Outcome::of(checked.is_ok());
@@ -230,6 +247,7 @@ impl Page {
 
     async fn topic(&self, broker: &Arc<Broker>, name: &str) -> Answer {
         let Some(mut shown) = overview::topic(&self.sampler.samples(broker).await, name) else { return no_topic(name) };
+        shown["history"] = json!(self.throughput.of(name));
         shown["validation"] =
             json!(broker.metadata.image().topic(name).map(|topic| schemas::validation(broker, topic)));
         found(shown)

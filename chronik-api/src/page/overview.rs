@@ -1,5 +1,6 @@
 //! The JSON data of all views of the page except the records.
 
+use super::throughput::{self, ALL_TOPICS};
 use super::{Page, moves, racks};
 use crate::cluster::moves::Moves;
 use crate::cluster::status::{numbers, peer};
@@ -31,8 +32,8 @@ const TOPICS_MAX: usize = 1_000;
 const NOT_IN_SYNC_MAX: usize = 25;
 /// The maximum number of deleted topics in a response, the newest first.
 const DELETED_MAX: usize = 100;
-/// The maximum number of groups in a response that have a chart of their lag …
-const DRAWN_GROUPS_MAX: usize = 100;
+/// The maximum number of groups, and of topics, in a response that have a small chart …
+const DRAWN_MAX: usize = 100;
 /// … and the number of points in this chart.
 const DRAWN_POINTS: usize = 60;
 
@@ -43,7 +44,7 @@ struct Rate {
     bytes: f64,
 }
 
-/// Sums over the partitions of a topic.
+/// Sums over the partitions of topics.
 #[derive(Default)]
 struct Totals {
     records: i64,
@@ -77,10 +78,11 @@ impl Recent {
         Some(Rate { records: records / seconds, bytes: bytes / seconds })
     }
 
-    fn totals(&self, topic: &Topic) -> Totals {
+    fn totals<'a>(&self, topics: impl IntoIterator<Item = &'a Topic>) -> Totals {
         let mut totals = Totals::default();
-        for (partition, _) in (0..).zip(&topic.partitions) {
-            let id = LogId { topic: topic.id, partition };
+        let logs =
+            |topic: &'a Topic| (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition });
+        for id in topics.into_iter().flat_map(logs) {
             let Some(log) = self.now.cluster.log(id) else {
                 totals.missing += 1;
                 continue;
@@ -108,10 +110,33 @@ impl Page {
         let (lags, shares) = (by_lag(snapshot), Shares::of(snapshot));
         let mut topics: Vec<_> = image.topics().collect();
         topics.sort_by(|a, b| (a.internal, &a.name).cmp(&(b.internal, &b.name)));
+        let (of_users, internal) = topics.split_at(topics.partition_point(|topic| !topic.internal));
+        let totals = recent.totals(of_users.iter().map(|topic| -> &Topic { topic }));
+        let mut drawn_topics = 0;
+        let summaries = Vec::from_iter(topics.iter().take(TOPICS_MAX).map(|topic| {
+            let mut shown = topic_summary(&recent, topic);
+            if drawn_topics < DRAWN_MAX
+                && let Some(points) = self.throughput.downsampled(&topic.name, DRAWN_POINTS)
+            {
+                drawn_topics += 1;
+                shown["history"] = points.into();
+            }
+            shown
+        }));
+        let writes = json!({
+            "records_per_second": totals.rate.map(|rate| rate.records),
+            "bytes_per_second": totals.rate.map(|rate| rate.bytes),
+            "history": self.throughput.of(ALL_TOPICS),
+            "sample_seconds": throughput::interval(image.partitions_count()).as_secs(),
+        });
+        let stored = json!({ "bytes": totals.bytes, "missing": totals.missing });
+        let internal = json!({
+            "topics": internal.len(),
+            "partitions": internal.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
+        });
         let not_in_sync = controller.map(|_| not_in_sync(snapshot)).unwrap_or_default();
         let groups = lags.iter().take(GROUPS_MAX).enumerate().map(|(place, lag)| {
-            let drawn =
-                if place < DRAWN_GROUPS_MAX { history.downsampled(&lag.group.name, DRAWN_POINTS) } else { Vec::new() };
+            let drawn = if place < DRAWN_MAX { history.downsampled(&lag.group.name, DRAWN_POINTS) } else { Vec::new() };
             let mut shown = group_summary(lag, &shares);
             let partitions = uncommitted::find(snapshot, lag.group, uncommitted::topics_of(lag.group));
             uncommitted::add_to_summary(&mut shown, &partitions);
@@ -159,7 +184,10 @@ impl Page {
             "in_sync_known": controller.is_some(),
             "not_in_sync": not_in_sync.iter().take(NOT_IN_SYNC_MAX).collect::<Vec<_>>(),
             "not_in_sync_count": not_in_sync.len(),
-            "topics": topics.iter().take(TOPICS_MAX).map(|it| topic_summary(&recent, it)).collect::<Vec<_>>(),
+            "topics": summaries,
+            "internal": internal,
+            "stored": stored,
+            "writes": writes,
             "topics_count": topics.len(),
             "groups": groups.collect::<Vec<_>>(),
             "groups_count": lags.len(),
@@ -231,7 +259,7 @@ fn not_in_sync(snapshot: &ClusterSnapshot) -> Vec<Value> {
 }
 
 fn topic_summary(recent: &Recent, topic: &Topic) -> Value {
-    let (totals, image) = (recent.totals(topic), &recent.now.cluster.image);
+    let (totals, image) = (recent.totals([topic]), &recent.now.cluster.image);
     let tiers = (0..).zip(&topic.partitions).filter_map(|(partition, _)| image.tier(topic, partition));
     json!({
         "topic": &*topic.name,

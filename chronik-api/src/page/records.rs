@@ -20,15 +20,15 @@ use std::time::{Duration, Instant};
 /// The maximum number of records in a response.
 const SHOWN_MAX: usize = 50;
 /// The time after which reading from one broker stops.
-const READ_FOR: Duration = Duration::from_secs(3);
+pub(super) const READ_FOR: Duration = Duration::from_secs(3);
 /// The maximum number of bytes read from one broker: a few hundred thousand small records.
 const READ_BYTES_MAX: usize = 32 << 20;
 /// The maximum size of a fetch. A larger first batch is returned nevertheless.
-const FETCH_BYTES: i32 = 1 << 20;
+pub(super) const FETCH_BYTES: i32 = 1 << 20;
 /// Only existing records are fetched, but those in a remote tier may not be ready at once.
-const FETCH_WAIT: Duration = Duration::from_secs(2);
+pub(super) const FETCH_WAIT: Duration = Duration::from_secs(2);
 /// The maximum decompressed size of a batch. Larger batches are reported as unreadable.
-const INFLATED_BYTES_MAX: usize = 32 << 20;
+pub(super) const INFLATED_BYTES_MAX: usize = 32 << 20;
 
 /// Where a step begins.
 #[derive(Clone, Debug, Default)]

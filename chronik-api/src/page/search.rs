@@ -4,14 +4,13 @@
 //! each step, and nothing continues after the browser has gone. Filters are compiled and records are read in the few threads of
 //! `Sampler::readers`, never in those of the runtime.
 
-use super::decoding::Decoding;
+use super::decoding::{self, Decoding};
 use super::records::{self, Step};
-use super::schemas::{self, Registry};
+use super::schemas::Registry;
 use super::shown::Reading;
 use super::{Page, found, no_topic};
 use crate::http::{Answer, Error, refuse};
 use chronik_client::schemas::decoder::Part;
-use chronik_client::schemas::subject;
 use chronik_client::{Client, Topic};
 use chronik_commands::consume::filter::{self, Filter, Hint, Types};
 use chronik_commands::java_types::JavaType;
@@ -25,7 +24,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The timeout for the records of one broker, including the time in its queue.
-const RECORDS_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const RECORDS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The partitions of one step. The browser names the others in further steps.
 const PARTITIONS_MAX: usize = 64;
 /// Each condition may read the whole record.
@@ -131,9 +130,7 @@ impl Page {
         if chosen.len() > PARTITIONS_MAX {
             missing.push(format!("Only the first {PARTITIONS_MAX} of {} partitions are read.", chosen.len()));
         }
-        // Without a registry, and in internal topics, no bytes are a schema id.
-        let decoded = (image.registry_topic().is_some() && !topic.internal)
-            .then(|| (registry.clone(), subject::join(schemas::context_of(&image, name), name)));
+        let decoded = decoding::qualified(&image, topic).map(|topic| (registry.clone(), topic));
         let mut readings = Vec::new();
         for (leader, leaders) in leaders {
             let Some(address) = self.address(broker, &image, leader) else { continue };

@@ -1,6 +1,6 @@
-//! The lag of consumer groups over time, since this process started.
+//! Named series of numbers over time, since this process started: the lag of groups, or the writes to topics.
 //!
-//! The memory is limited. When all points are used, each two adjacent points are merged into one with the greater lag,
+//! The memory is limited. When all points are used, each two adjacent points are merged into one with the greater value,
 //! so no peak is lost. Each new point then covers twice as many samples.
 
 use std::cmp::Reverse;
@@ -9,23 +9,23 @@ use std::time::Duration;
 
 /// The interval between samples.
 pub const SAMPLE_EVERY: Duration = Duration::from_secs(10);
-/// The maximum number of points per group: one hour with one sample per point.
+/// The maximum number of points per series: one hour with one sample per point.
 const POINTS_MAX: usize = 360;
 /// The maximum number of samples per point. With it, the history covers 16 hours, and the oldest points are removed.
 const SAMPLES_PER_POINT_MAX: u32 = 16;
-/// The maximum number of groups with a history: those with the greatest lag. With all points, they use 3 MB.
-const GROUPS_MAX: usize = 500;
+/// The maximum number of series: those with the greatest values. With all points, they use 3 MB.
+const SERIES_MAX: usize = 500;
 
-/// The lag at one time; `None` if it is unknown.
+/// The value at one time; `None` if it is unknown.
 pub type Point = Option<i64>;
 
-/// The lag of all groups over time.
+/// Series that share their times.
 #[derive(Debug)]
 pub struct History {
     /// The time of the last sample in each point, in milliseconds since 1970.
     times: VecDeque<i64>,
-    /// Each group has one point for each element of `times`.
-    groups: BTreeMap<String, VecDeque<Point>>,
+    /// Each series has one point for each element of `times`.
+    series: BTreeMap<String, VecDeque<Point>>,
     samples_per_point: u32,
     /// The number of samples in the last point.
     samples_in_last: u32,
@@ -33,17 +33,17 @@ pub struct History {
 
 impl Default for History {
     fn default() -> Self {
-        Self { times: VecDeque::new(), groups: BTreeMap::new(), samples_per_point: 1, samples_in_last: 0 }
+        Self { times: VecDeque::new(), series: BTreeMap::new(), samples_per_point: 1, samples_in_last: 0 }
     }
 }
 
 impl History {
-    /// Adds one sample of all groups.
-    pub fn add<'a>(&mut self, now_ms: i64, lags: impl Iterator<Item = (&'a str, Point)>) {
+    /// Adds one sample of all series.
+    pub fn add<'a>(&mut self, now_ms: i64, values: impl Iterator<Item = (&'a str, Point)>) {
         if self.times.is_empty() || self.samples_in_last >= self.samples_per_point {
             self.make_room();
             self.times.push_back(now_ms);
-            self.groups.values_mut().for_each(|points| points.push_back(None));
+            self.series.values_mut().for_each(|points| points.push_back(None));
             self.samples_in_last = 0;
         }
         self.samples_in_last += 1;
@@ -51,27 +51,27 @@ impl History {
             *last = now_ms;
         }
         let mut new = Vec::new();
-        for (group, lag) in lags {
-            match self.groups.get_mut(group).and_then(VecDeque::back_mut) {
-                Some(last) => *last = (*last).max(lag),
-                None => new.push((group, lag)),
+        for (name, value) in values {
+            match self.series.get_mut(name).and_then(VecDeque::back_mut) {
+                Some(last) => *last = (*last).max(value),
+                None => new.push((name, value)),
             }
         }
         self.admit(new);
-        // Remove groups without a known lag in the whole history. They were deleted.
-        self.groups.retain(|_, points| points.iter().any(Option::is_some));
+        // Remove series without any known value. Their group or topic was deleted.
+        self.series.retain(|_, points| points.iter().any(Option::is_some));
     }
 
-    /// Begins the history of further groups. At the limit, each replaces a group with less lag.
+    /// Begins further series. At the limit, each replaces one with a lower value.
     fn admit(&mut self, mut new: Vec<(&str, Point)>) {
-        new.sort_by_key(|(_, lag)| Reverse(*lag));
-        for (group, lag) in new {
-            if self.groups.len() >= GROUPS_MAX {
-                let least = self.groups.iter().map(|(name, points)| (points.back().copied().flatten(), name)).min();
-                let Some(name) = least.filter(|(least, _)| *least < lag).map(|(_, name)| name.clone()) else { return };
-                self.groups.remove(&name);
+        new.sort_by_key(|(_, value)| Reverse(*value));
+        for (name, value) in new {
+            if self.series.len() >= SERIES_MAX {
+                let least = self.series.iter().map(|(key, points)| (points.back().copied().flatten(), key)).min();
+                let Some(key) = least.filter(|(least, _)| *least < value).map(|(_, key)| key.clone()) else { return };
+                self.series.remove(&key);
             }
-            self.groups.insert(group.to_owned(), (1..self.times.len()).map(|_| None).chain([lag]).collect());
+            self.series.insert(name.to_owned(), (1..self.times.len()).map(|_| None).chain([value]).collect());
         }
     }
 
@@ -81,25 +81,25 @@ impl History {
         }
         if self.samples_per_point >= SAMPLES_PER_POINT_MAX {
             self.times.pop_front();
-            for points in self.groups.values_mut() {
+            for points in self.series.values_mut() {
                 points.pop_front();
             }
             return;
         }
         self.samples_per_point *= 2;
         self.times = merge_pairs(&self.times, |_, later| later);
-        self.groups.values_mut().for_each(|points| *points = merge_pairs(points, Ord::max));
+        self.series.values_mut().for_each(|points| *points = merge_pairs(points, Ord::max));
     }
 
-    /// The points of a group with their times, in milliseconds since 1970.
-    pub fn of(&self, group: &str) -> Vec<(i64, Point)> {
-        let points = self.groups.get(group).into_iter().flatten().copied();
+    /// The points of a series with their times, in milliseconds since 1970.
+    pub fn of(&self, name: &str) -> Vec<(i64, Point)> {
+        let points = self.series.get(name).into_iter().flatten().copied();
         self.times.iter().copied().zip(points).collect()
     }
 
-    /// The points of a group, merged to at most `count` points.
-    pub fn downsampled(&self, group: &str, count: usize) -> Vec<Point> {
-        let Some(points) = self.groups.get(group) else { return Vec::new() };
+    /// The points of a series, merged to at most `count` points.
+    pub fn downsampled(&self, name: &str, count: usize) -> Vec<Point> {
+        let Some(points) = self.series.get(name) else { return Vec::new() };
         let points: Vec<Point> = points.iter().copied().collect();
         let per_point = points.len().div_ceil(count.max(1)).max(1);
         points.chunks(per_point).map(|some| some.iter().copied().max().flatten()).collect()
@@ -141,7 +141,7 @@ mod tests {
             history.add(sample, [("b", Some(1))].into_iter());
         }
         assert!(history.times.len() <= POINTS_MAX);
-        assert_eq!(history.groups.keys().collect::<Vec<_>>(), ["b"], "a deleted group is removed");
+        assert_eq!(history.series.keys().collect::<Vec<_>>(), ["b"], "a deleted group is removed");
     }
 
     #[test]
@@ -151,10 +151,10 @@ mod tests {
         history.add(2, [("a", None), ("b", Some(0))].into_iter());
         assert_eq!(history.of("a"), [(1, Some(3)), (2, None)]);
         assert_eq!(history.of("b"), [(1, None), (2, Some(0))]);
-        let names: Vec<String> = (0..GROUPS_MAX + 5).map(|number| format!("group-{number}")).collect();
+        let names: Vec<String> = (0..SERIES_MAX + 5).map(|number| format!("group-{number}")).collect();
         history.add(3, names.iter().map(|name| (name.as_str(), Some(0))));
         history.add(4, names.iter().map(|name| (name.as_str(), Some(0))).chain([("slow", Some(9))]));
-        assert_eq!(history.groups.len(), GROUPS_MAX);
+        assert_eq!(history.series.len(), SERIES_MAX);
         assert_eq!(history.of("slow"), [(1, None), (2, None), (3, None), (4, Some(9))]);
         assert_eq!(history.of("group-7")[2..], [(3, Some(0)), (4, Some(0))], "an equal lag replaces no group");
     }

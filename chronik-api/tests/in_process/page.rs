@@ -143,6 +143,7 @@ async fn other_sites_get_no_data_and_other_machines_no_records() {
     })
     .await;
     assert!(get(&closed, "/page/records?name=t", &[]).await.0.starts_with("HTTP/1.1 403"));
+    assert!(get(&closed, "/page/download?name=t&offsets=0", &[]).await.0.starts_with("HTTP/1.1 403"));
     closed.stop().await;
 }
 
@@ -165,6 +166,8 @@ async fn with_authorization_nobody_sees_records_without_the_token() {
         Client::to(&broker).await.create_topic("t", 1, &[]).await;
         let status = async |headers: &[&str]| {
             let (head, _) = get(&broker, "/page/records?name=t", headers).await;
+            let (of_download, _) = get(&broker, "/page/download?name=t&offsets=0", headers).await;
+            assert_eq!(head.lines().next(), of_download.lines().next());
             head.split(' ').nth(1).expect("a status").to_owned()
         };
         let (without, with) = if token_file.is_some() { ("401", "200") } else { ("403", "403") };
@@ -261,6 +264,49 @@ async fn the_newest_records_are_read_first_and_older_ones_on_request() {
         }
     }
     assert_eq!(read, (BATCHES * RECORDS) as u64);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn downloads_have_uncut_records_and_need_the_key() {
+    let broker = start(with_admin).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    for (count, bytes) in [(3, 1), (1, 900_000), (1, 900_000), (2, 400_000), (1, 1)] {
+        assert_eq!(client.produce("t", -1, sealed(records(count, bytes))).await.error_code, 0);
+    }
+    let key = key(&broker);
+    let download = async |offsets: &str| {
+        let (head, body) = get(&broker, &format!("/page/download?name=t&partition=0&offsets={offsets}"), &[&key]).await;
+        assert!(head.starts_with("HTTP/1.1 200") && head.contains("content-disposition: attachment"), "{head}");
+        let done = head.lines().find_map(|line| line.strip_prefix("x-chronik-offsets: ")?.parse::<usize>().ok());
+        let lines = body.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        let found =
+            lines.map(|line| (line["offset"].as_i64().expect("a number"), line["value"].as_str().expect("text").len()));
+        (done.expect("a count"), Vec::from_iter(found))
+    };
+    // A response ends at its size, also within a batch. A slow machine may end it earlier.
+    let mut left = &["-1", "1", "3", "4", "5", "6", "7", "8"][..];
+    let mut all = Vec::new();
+    while !left.is_empty() {
+        let (done, found) = download(&left.join(",")).await;
+        assert!(done > 0 && found.iter().map(|(_, bytes)| bytes).sum::<usize>() < 2_500_000, "{done}: {found:?}");
+        left = &left[done..];
+        all.extend(found);
+    }
+    assert_eq!(all, [(1, 1), (3, 900_000), (4, 900_000), (5, 400_000), (6, 400_000), (7, 1)]);
+    let too_many = Vec::from_iter((0..501).map(|offset| offset.to_string())).join(",");
+    for (query, headers, status) in [
+        ("offsets=1", &[][..], 403),
+        ("offsets=1", &[key.as_str(), "x-forwarded-for: 127.0.0.1"], 403),
+        ("offsets=1", &[key.as_str(), "sec-fetch-site: cross-site"], 403),
+        ("offsets=1&partition=1", &[key.as_str()], 404),
+        ("offsets=x", &[key.as_str()], 400),
+        (&format!("offsets={too_many}"), &[key.as_str()], 400),
+    ] {
+        let (head, _) = get(&broker, &format!("/page/download?name=t&{query}"), headers).await;
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{query} {headers:?}: {head}");
+    }
     broker.stop().await;
 }
 

@@ -2,10 +2,12 @@
 
 use super::super::output::Failure;
 use super::super::unescaped;
-use crate::java_types::Typed;
+use super::filter::Types;
+use super::typed::stored;
+use crate::java_types::{JavaType, Typed};
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::Led;
-use chronik_client::schemas::decoder::{Decoded, SchemaId};
+use chronik_client::schemas::decoder::{self, Decoded, SchemaId};
 use chronik_core::batch::RecordHeader;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -42,6 +44,13 @@ pub(super) enum Readable {
 impl Readable {
     /// For a key and a value that are not decoded.
     pub const PLAIN: [Self; 2] = [Self::BySchema(Decoded::Plain), Self::BySchema(Decoded::Plain)];
+
+    pub fn of_type(of_type: JavaType, bytes: &[u8]) -> Self {
+        match of_type.read(bytes) {
+            Ok(typed) => Self::Typed(typed),
+            Err(why) => Self::BySchema(Decoded::Failed { id: None, why, is_transient: false }),
+        }
+    }
 
     fn text(&self) -> Option<&str> {
         match self {
@@ -146,6 +155,22 @@ impl Part {
             }
         }
     }
+}
+
+/// The line of `--json` for a record. `decode` is called for its key and its value, unless they have a type.
+#[doc(hidden)]
+pub fn json_line(
+    led: &Led,
+    read: &StampedRecord<'_>,
+    types: Types,
+    mut decode: impl FnMut(decoder::Part) -> Decoded,
+) -> String {
+    let readable =
+        [decoder::Part::Key, decoder::Part::Value].map(|part| match types[part as usize].zip(stored(read, part)) {
+            Some((of_type, bytes)) => Readable::of_type(of_type, bytes),
+            None => Readable::BySchema(decode(part)),
+        });
+    with_decoded(as_json(led, read), &readable)
 }
 
 /// Converts a record to JSON. Bytes that are not UTF-8 are in a field with the suffix `_hex`.

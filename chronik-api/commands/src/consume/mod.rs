@@ -16,6 +16,9 @@ mod search;
 mod span;
 mod typed;
 
+#[doc(hidden)]
+pub use format::json_line;
+
 use super::ClientArgs;
 use super::hints::explained;
 use super::java_types::JavaType;

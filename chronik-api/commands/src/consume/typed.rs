@@ -7,7 +7,7 @@ use crate::java_types::JavaType;
 use crate::output::{self, Failure};
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::Led;
-use chronik_client::schemas::decoder::{Decoded, Part};
+use chronik_client::schemas::decoder::Part;
 
 pub(super) struct Typing {
     types: Types,
@@ -50,10 +50,7 @@ impl Typing {
     pub fn apply(&self, read: &StampedRecord<'_>, parts: &mut [Readable; 2]) {
         for part in [Part::Key, Part::Value].into_iter().filter(|part| self.is_printed[*part as usize]) {
             let Some((of_type, bytes)) = self.types[part as usize].zip(stored(read, part)) else { continue };
-            parts[part as usize] = match of_type.read(bytes) {
-                Ok(typed) => Readable::Typed(typed),
-                Err(why) => Readable::BySchema(Decoded::Failed { id: None, why, is_transient: false }),
-            };
+            parts[part as usize] = Readable::of_type(of_type, bytes);
         }
     }
 

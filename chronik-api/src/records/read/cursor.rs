@@ -1,0 +1,118 @@
+//! Where a reader continues. The client holds it, so that any node can answer its next request.
+//!
+//! ```text
+//! "c" base64url( topic id [16], is_whole u8, count varint, {partition varint, offset varint}… )
+//! ```
+//!
+//! Clients store cursors, so later releases must read this form. Another form gets another letter.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use chronik_core::batch::put_varint;
+use chronik_core::ids::TopicId;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::io::{self, ErrorKind, Read};
+
+/// No time begins with this letter.
+pub(super) const PREFIX: char = 'c';
+/// A cursor must fit into the head of a request. A partition takes up to 11 characters while its offsets are below 2⁴¹.
+pub(super) const PARTITIONS_MAX: usize = 1_000;
+const _: () = assert!(PARTITIONS_MAX * 11 + 4096 < crate::http::server::HEAD_BYTES_MAX);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Cursor {
+    pub(super) topic: TopicId,
+    /// The reader has chosen no partitions, so it also reads those that are added.
+    pub(super) is_whole: bool,
+    /// Each partition with its next offset. They are read in this order, and the one that has waited longest is first.
+    pub(super) positions: Vec<(i32, i64)>,
+}
+
+impl Cursor {
+    /// The error is a message for users.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Self::decode(text)
+            .ok_or_else(|| format!("'{text:.40}' is not a cursor. Send the whole cursor of the last answer"))
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
+        let (topic, [is_whole @ (0 | 1), rest @ ..]) = bytes.split_first_chunk()? else { return None };
+        let mut cursor = Self { topic: TopicId(*topic), is_whole: *is_whole == 1, positions: Vec::new() };
+        let mut rest = rest;
+        let mut number = || read_length(&mut rest).ok();
+        let count = number().filter(|count| (1..=PARTITIONS_MAX as i64).contains(count))?;
+        let mut seen = BTreeSet::new();
+        for _ in 0..count {
+            let partition = i32::try_from(number()?).ok()?;
+            if !seen.insert(partition) || cursor.is_whole && i64::from(partition) >= count {
+                return None;
+            }
+            cursor.positions.push((partition, number()?));
+        }
+        rest.is_empty().then_some(cursor)
+    }
+
+    /// The place of a partition in `positions`.
+    pub(super) fn place(&self, partition: i32) -> Option<usize> {
+        self.positions.iter().position(|(known, _)| *known == partition)
+    }
+
+    /// A copy that continues at another offset of one partition.
+    pub(super) fn moved(&self, place: usize, offset: i64) -> Self {
+        let mut moved = self.clone();
+        moved.positions[place].1 = offset;
+        moved
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut bytes = [&self.topic.0[..], &[self.is_whole.into()]].concat();
+        put_varint(&mut bytes, self.positions.len() as i64);
+        for (partition, offset) in &self.positions {
+            put_varint(&mut bytes, (*partition).into());
+            put_varint(&mut bytes, *offset);
+        }
+        write!(f, "{PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(bytes))
+    }
+}
+
+/// Reads what [`put_varint`] writes. Refuses a negative number.
+pub(super) fn read_length(input: &mut impl Read) -> io::Result<i64> {
+    let mut zigzag = 0_u64;
+    for shift in (0..64).step_by(7) {
+        let mut byte = [0];
+        input.read_exact(&mut byte)?;
+        zigzag |= u64::from(byte[0] & 0x7f) << shift;
+        if zigzag & 1 == 1 {
+            break;
+        }
+        if byte[0] < 0x80 {
+            return Ok((zigzag >> 1) as i64);
+        }
+    }
+    Err(io::Error::new(ErrorKind::InvalidData, "a length is negative or too long"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_cursor_is_read_and_no_part_of_it_is() {
+        const STORED: &str = "cBwcHBwcHBwcHBwcHBwcHBwEEAtgEAAA";
+        let cursor = Cursor { topic: TopicId([7; 16]), is_whole: true, positions: vec![(1, 300), (0, 0)] };
+        assert_eq!((cursor.to_string().as_str(), Cursor::parse(STORED)), (STORED, Ok(cursor.clone())));
+        for length in 0..STORED.len() {
+            assert!(Cursor::parse(&STORED[..length]).is_err(), "{length} characters");
+        }
+        for positions in [vec![], vec![(0, 1), (0, 2)], vec![(0, -1)], vec![(-1, 0)], vec![(1, 0)]] {
+            assert!(
+                Cursor::parse(&Cursor { positions: positions.clone(), ..cursor.clone() }.to_string()).is_err(),
+                "{positions:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The routes that read: records, topics, and the description of the API.
+//!
+//! A request's [`query`] names where it begins. A [`reader`] fetches as the caller, a [`page`] collects the records as they are
+//! [`shown`], and [`answer`] sends it with the next [`cursor`]. [`topics`] describes topics and their offsets.
+
+mod answer;
+pub mod cursor;
+mod page;
+pub mod query;
+mod reader;
+mod shown;
+mod topics;
+
+use super::{Records, route};
+use crate::http::router::Route;
+use crate::http::{self, JSON};
+use chronik_host::kafka::broker::Broker;
+use hyper::StatusCode;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+const OPENAPI: &str = include_str!("../openapi.json");
+/// The fetches whose records are decoded with schemas at the same time. Each has a thread, and the schemas that it has loaded.
+const DECODINGS_MAX: usize = 4;
+
+/// What the readers of a node share.
+pub(super) struct Readers {
+    memory: page::Memory,
+    /// These may wait for the registry, so they take none of the broker's permits for computations.
+    decodings: Arc<Semaphore>,
+}
+
+impl Readers {
+    pub fn new(broker: &Broker) -> Self {
+        Self {
+            memory: page::Memory::new(broker.config.limits.memory_bytes.as_usize()),
+            decodings: Arc::new(Semaphore::new(DECODINGS_MAX)),
+        }
+    }
+}
+
+pub(super) fn routes() -> Vec<Route<Records>> {
+    const GET: &[&str] = &["GET"];
+    vec![
+        route(GET, "/topics/{}/records", answer::records),
+        route(GET, "/topics", topics::names),
+        route(GET, "/topics/{}", topics::topic),
+        route(GET, "/topics/{}/partitions", topics::partitions),
+        route(GET, "/topics/{}/partitions/{}", topics::partition),
+        route(GET, "/topics/{}/partitions/{}/offsets", topics::partition_offsets),
+        route(GET, "/openapi.json", async |_, _| Ok(http::protected(StatusCode::OK, JSON, OPENAPI.into()))),
+        route(&[], "/consumers*", topics::consumers),
+    ]
+}

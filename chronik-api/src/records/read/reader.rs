@@ -1,0 +1,357 @@
+//! Fetches committed records from the leaders of a topic, as the caller. It lives for one request.
+//!
+//! It first asks one leader after the other without waiting. After that, one fetch waits at each leader. A partition that cannot
+//! be read now does not stop the others.
+
+use super::cursor::{Cursor, PARTITIONS_MAX};
+use super::page::Progress;
+use super::query::{Format, Query, Start};
+use super::shown::Show;
+use super::topics::{ANSWER_WITHIN, READ_COMMITTED, READ_UNCOMMITTED, RETRY_AFTER, no_partition, not_now, offsets};
+use crate::http::router::Request;
+use crate::records::Records;
+use crate::records::refusal::{Refusal, code};
+use crate::records::topic::Topic as Described;
+use chronik_client::LATEST;
+use chronik_client::fetcher::millis;
+use chronik_client::schemas::subject;
+use chronik_core::ids::NodeId;
+use chronik_core::metadata::topic_config::{SCHEMA_CONTEXT, schema_context};
+use chronik_core::metadata::{ConfigResource, Image, Topic};
+use chronik_host::kafka::callers::{CallerError, CallerRequests};
+use chronik_host::runtime::watch;
+use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
+use chronik_proto_kafka::{ErrorCode, Uuid};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// Names topics by id, so that a topic that was created again is not read.
+const FETCH_VERSION: i16 = 13;
+/// How long one fetch waits for records. Changes of the topic end it earlier.
+const FETCH_WAIT: Duration = Duration::from_secs(30);
+/// The cursor names records that the log does not have.
+const OUT_OF_RANGE: u32 = 41601;
+
+/// The answer of a leader, and when it was asked.
+type Fetched = (NodeId, Instant, Result<FetchResponse, CallerError>);
+
+pub struct Reader {
+    records: Arc<Records>,
+    request: Request,
+    requests: CallerRequests,
+    query: Query,
+    images: watch::Receiver<Arc<Image>>,
+    topic: Arc<Topic>,
+    pub progress: Progress,
+    /// The last reason why a partition could not be read, which may pass.
+    pub trouble: Option<Refusal>,
+    fetches: FuturesUnordered<BoxFuture<'static, Fetched>>,
+    /// The leaders of `fetches`.
+    asked: BTreeSet<NodeId>,
+}
+
+impl Reader {
+    /// Finds the start, and reads what the leaders have now.
+    pub async fn open(records: Arc<Records>, request: Request, query: Query, is_stream: bool) -> Result<Self, Refusal> {
+        let requests = records.caller(&request);
+        let name = &request.parameters[0];
+        let described = Described::find(&requests, name).await;
+        let mut images = records.broker.metadata.subscribe();
+        let topic = images.borrow_and_update().topic(name).cloned();
+        let topic = match (described, topic, &query.from) {
+            (Err(why), ..) if why.code != code::NO_TOPIC => return Err(why),
+            (_, topic, Start::Cursor(cursor)) => {
+                topic.filter(|topic| topic.id == cursor.topic).ok_or_else(|| deleted(name))?
+            }
+            (described, topic, Start::At(_)) => described.and(topic.ok_or_else(|| deleted(name)))?,
+        };
+        let cursor = start(&requests, &topic, &query).await?;
+        let progress = Progress { cursor, is_stream, bytes_max: query.bytes_max, ..Progress::default() };
+        let fetches = FuturesUnordered::new();
+        let mut reader = Self {
+            records,
+            request,
+            requests,
+            query,
+            images,
+            topic,
+            progress,
+            trouble: None,
+            fetches,
+            asked: BTreeSet::new(),
+        };
+        reader.adopt_partitions()?;
+        for leader in reader.leaders() {
+            if !reader.progress.page.is_full {
+                let (.., response) = reader.fetch(leader, Instant::now(), Duration::ZERO).await;
+                reader.receive(response).await?;
+            }
+        }
+        Ok(reader)
+    }
+
+    /// Reads until the page has a record, or `end` is ready.
+    pub async fn wait(&mut self, end: impl Future<Output = ()>) -> Result<(), Refusal> {
+        let mut end = std::pin::pin!(end);
+        while self.progress.page.text.is_empty() {
+            for leader in self.leaders() {
+                self.ask(leader, Instant::now());
+            }
+            tokio::select! {
+                biased;
+                () = &mut end => return self.records.check_login(&self.request).await,
+                Ok(()) = self.images.changed() => self.follow_topic()?,
+                Some((leader, began, response)) = self.fetches.next() => {
+                    self.asked.remove(&leader);
+                    if !self.receive(response).await? {
+                        self.ask(leader, began + RETRY_AFTER);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the fetches, whose answers would hold the node's memory while nobody takes them.
+    pub fn release(&mut self) {
+        self.fetches.clear();
+        self.asked.clear();
+    }
+
+    /// Adopts new leaders and partitions.
+    fn follow_topic(&mut self) -> Result<(), Refusal> {
+        let topic = self.images.borrow_and_update().topic_by_id(self.topic.id).cloned();
+        let topic = topic.ok_or_else(|| deleted(&self.topic.name))?;
+        if !Arc::ptr_eq(&topic, &self.topic) {
+            self.topic = topic;
+            self.release();
+            self.adopt_partitions()?;
+        }
+        Ok(())
+    }
+
+    fn adopt_partitions(&mut self) -> Result<(), Refusal> {
+        let Progress { cursor, behind, .. } = &mut self.progress;
+        if cursor.is_whole {
+            let added = cursor.positions.len() as i32..count(&self.topic)?;
+            cursor.positions.extend(added.map(|partition| (partition, 0)));
+        }
+        behind.extend(cursor.positions.iter().map(|(partition, _)| partition));
+        Ok(())
+    }
+
+    /// In the order of the cursor.
+    fn leaders(&mut self) -> Vec<NodeId> {
+        let mut leaders = Vec::new();
+        for (partition, _) in &self.progress.cursor.positions {
+            match self.topic.partition(*partition).and_then(|state| state.leader) {
+                Some(leader) if leaders.contains(&leader) => {}
+                Some(leader) => leaders.push(leader),
+                None => self.trouble = Some(not_now(&self.topic.name, *partition, ErrorCode::LEADER_NOT_AVAILABLE)),
+            }
+        }
+        leaders
+    }
+
+    fn ask(&mut self, leader: NodeId, not_before: Instant) {
+        if self.asked.insert(leader) {
+            // Only an answer shows that a partition is read to its end.
+            let is_led =
+                |partition: &i32| self.topic.partition(*partition).is_some_and(|state| state.leader == Some(leader));
+            let wait = if self.progress.behind.iter().any(is_led) { Duration::ZERO } else { FETCH_WAIT };
+            self.fetches.push(self.fetch(leader, not_before, wait));
+        }
+    }
+
+    fn fetch(&self, leader: NodeId, not_before: Instant, wait: Duration) -> BoxFuture<'static, Fetched> {
+        let max_bytes = self.query.bytes_max.saturating_sub(self.progress.page.text.len()) as i32;
+        let partitions = self.progress.cursor.positions.iter().filter_map(|&(partition, fetch_offset)| {
+            let current_leader_epoch =
+                self.topic.partition(partition).filter(|state| state.leader == Some(leader))?.leader_epoch.0;
+            Some(FetchPartition {
+                partition,
+                current_leader_epoch,
+                fetch_offset,
+                partition_max_bytes: max_bytes,
+                ..Default::default()
+            })
+        });
+        let topics = vec![FetchTopic {
+            topic_id: Uuid(self.topic.id.0),
+            partitions: partitions.collect(),
+            ..Default::default()
+        }];
+        let request = FetchRequest {
+            max_wait_ms: millis(wait),
+            min_bytes: 1,
+            max_bytes,
+            isolation_level: READ_COMMITTED,
+            topics,
+            ..Default::default()
+        };
+        let requests = self.requests.clone();
+        Box::pin(async move {
+            if not_before > Instant::now() {
+                sleep_until(not_before).await;
+            }
+            (leader, Instant::now(), requests.send(leader, &request, FETCH_VERSION, wait + ANSWER_WITHIN).await)
+        })
+    }
+
+    /// Returns whether the cursor has moved.
+    async fn receive(&mut self, response: Result<FetchResponse, CallerError>) -> Result<bool, Refusal> {
+        self.records.check_login(&self.request).await?;
+        let offsets = |cursor: &Cursor| cursor.positions.iter().map(|(_, offset)| i128::from(*offset)).sum::<i128>();
+        let before = offsets(&self.progress.cursor);
+        let has_records = !self.progress.page.text.is_empty();
+        let result = match response {
+            Ok(response) => self.add(response).await,
+            Err(why) => Err(why.into()),
+        };
+        match result {
+            Err(why) if matches!(why.code, code::RETRY | code::THROTTLED) => self.trouble = Some(why),
+            // The cursor in its message would pass the records of the page. The next page meets the failure again.
+            Err(_) if has_records => self.progress.page.is_full = true,
+            result => result?,
+        }
+        Ok(offsets(&self.progress.cursor) > before)
+    }
+
+    async fn add(&mut self, response: FetchResponse) -> Result<(), Refusal> {
+        let fetched: Vec<PartitionData> = response.responses.into_iter().flat_map(|topic| topic.partitions).collect();
+        if fetched.is_empty() && response.throttle_time_ms > 0 {
+            return Err(
+                CallerError::Throttled(Duration::from_millis(response.throttle_time_ms.unsigned_abs().into())).into()
+            );
+        }
+        if response.error_code != 0 {
+            return Err(Refusal::kafka(ErrorCode(response.error_code), None, &self.topic.name));
+        }
+        for data in &fetched {
+            match ErrorCode(data.error_code) {
+                ErrorCode::NONE => {}
+                ErrorCode::OFFSET_OUT_OF_RANGE => self.check_range(data, &fetched).await?,
+                error if error.is_retriable() => {
+                    self.trouble = Some(not_now(&self.topic.name, data.partition_index, error))
+                }
+                error => return Err(Refusal::kafka(error, None, &self.topic.name)),
+            }
+        }
+        let Query { key_format, value_format, .. } = self.query;
+        let has_schemas = [key_format, value_format].contains(&Format::Schema);
+        let topic = if has_schemas { self.qualified_name() } else { String::new() };
+        let mut show = Show::new(self.requests.clone(), topic, key_format, value_format);
+        let Records { broker, readers, .. } = &*self.records;
+        if fetched.iter().all(|data| data.records.as_ref().is_none_or(|records| records.is_empty())) {
+            return self.progress.add(&fetched, &mut show, &readers.memory);
+        }
+        let turns = if has_schemas { &readers.decodings } else { &broker.computations };
+        let Ok(Ok(turn)) = timeout(ANSWER_WITHIN, turns.clone().acquire_owned()).await else {
+            return Err(Refusal::new(code::RETRY, "This node is busy with the records of other readers. Try again."));
+        };
+        let memory = readers.memory.clone();
+        let mut progress = take(&mut self.progress);
+        let add = move || {
+            let _turn = turn;
+            (progress.add(&fetched, &mut show, &memory), progress)
+        };
+        let result;
+        (result, self.progress) = broker.runtime.blocking(add).await;
+        result
+    }
+
+    /// The topic's name, with the context of its subjects.
+    fn qualified_name(&self) -> String {
+        let image = self.images.borrow();
+        let configs = image.overrides(&ConfigResource::Topic(self.topic.name.to_string()));
+        subject::join(configs.get(SCHEMA_CONTEXT).map_or("", |value| schema_context(value)), &self.topic.name)
+    }
+
+    /// `fetched` is the whole answer, in which retention may have passed other partitions, too.
+    async fn check_range(&mut self, data: &PartitionData, fetched: &[PartitionData]) -> Result<(), Refusal> {
+        let partition = data.partition_index;
+        let Some(place) = self.progress.cursor.place(partition) else { return Ok(()) };
+        let offset = self.progress.cursor.positions[place].1;
+        let (verb, limit) = if offset < data.log_start_offset {
+            ("begins", data.log_start_offset)
+        } else {
+            // A replica that has ceased to lead answers fetches, too. Only a leader answers this request.
+            let end = offsets(&self.requests, self.topic.id, &[partition], LATEST, READ_UNCOMMITTED).await?[0];
+            if offset <= end {
+                return Ok(());
+            }
+            ("ends", end)
+        };
+        let why = format!("The cursor is at offset {offset} of partition {partition}, but its log {verb} at {limit}.");
+        let mut next = self.progress.cursor.moved(place, limit);
+        for (partition, offset) in &mut next.positions {
+            if let Some(data) = fetched.iter().find(|data| data.partition_index == *partition) {
+                *offset = data.log_start_offset.max(*offset);
+            }
+        }
+        Err(Refusal::new(OUT_OF_RANGE, format!("{why} To continue there, use from={next}")))
+    }
+}
+
+fn deleted(topic: &str) -> Refusal {
+    Refusal::new(
+        OUT_OF_RANGE,
+        format!("The cursor is of a deleted topic, or of another one than '{topic}'. Begin with from=earliest."),
+    )
+}
+
+/// The number of partitions, if a cursor can have all.
+fn count(topic: &Topic) -> Result<i32, Refusal> {
+    let count = topic.partitions.len();
+    if count > PARTITIONS_MAX {
+        let why = format!("'{}' has {count} partitions, and a cursor holds {PARTITIONS_MAX}.", topic.name);
+        return Err(Refusal::new(code::BAD_REQUEST, format!("{why} Choose some, like partition=0-499.")));
+    }
+    Ok(count as i32)
+}
+
+async fn start(requests: &CallerRequests, topic: &Topic, query: &Query) -> Result<Cursor, Refusal> {
+    let chosen = match (&query.partitions, &query.from) {
+        (None, Start::Cursor(cursor)) => return Ok(cursor.clone()),
+        (None, Start::At(_)) => Vec::from_iter(0..count(topic)?),
+        (Some(chosen), _) => Vec::from_iter(chosen.iter().copied()),
+    };
+    if let Some(missing) = chosen.iter().find(|partition| topic.partition(**partition).is_none()) {
+        return Err(no_partition(&topic.name, &missing.to_string(), topic.partitions.len()));
+    }
+    let mut start = Cursor { topic: topic.id, is_whole: query.partitions.is_none(), positions: Vec::new() };
+    match &query.from {
+        Start::Cursor(cursor) => {
+            start
+                .positions
+                .extend(cursor.positions.iter().filter(|(partition, _)| chosen.binary_search(partition).is_ok()));
+            for added in chosen.into_iter().filter(|partition| cursor.place(*partition).is_none()) {
+                if !cursor.is_whole {
+                    return Err(Refusal::new(
+                        code::BAD_REQUEST,
+                        format!("The cursor lacks partition {added}. Read that with a cursor of its own."),
+                    ));
+                }
+                start.positions.push((added, 0));
+            }
+        }
+        Start::At(time) => {
+            // The ends come first, so that no record that arrives between the two requests is missed.
+            let ends = if *time >= 0 {
+                offsets(requests, topic.id, &chosen, LATEST, READ_COMMITTED).await?
+            } else {
+                Vec::new()
+            };
+            let found = offsets(requests, topic.id, &chosen, *time, READ_COMMITTED).await?;
+            for (index, (partition, offset)) in chosen.into_iter().zip(found).enumerate() {
+                start.positions.push((partition, ends.get(index).copied().filter(|_| offset < 0).unwrap_or(offset)));
+            }
+        }
+    }
+    Ok(start)
+}

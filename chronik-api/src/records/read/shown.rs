@@ -1,0 +1,118 @@
+//! A record as one line of JSON. Bytes that do not fit the requested format are shown as base64, and marked.
+
+use super::query::Format;
+use base64::display::Base64Display;
+use base64::prelude::BASE64_STANDARD;
+use chronik_client::compression::records::StampedRecord;
+use chronik_client::schemas::decoder::{Decoded, Decoder, Numbers, Part, SchemaId};
+use chronik_client::schemas::{Answer, Error, Request, Source};
+use chronik_host::kafka::callers::CallerRequests;
+use chronik_host::kafka::registry;
+use serde::de::IgnoredAny;
+use serde_json::to_writer;
+use std::io::{self, Write};
+use tokio::runtime::Handle;
+
+/// The schemas that the records of one fetch load. Other bytes can look like thousands of ids.
+const LOOK_UPS_MAX: usize = 200;
+
+/// The registry as the caller sees it, for a thread that may block.
+struct Registry(CallerRequests, Handle);
+
+impl Source for Registry {
+    fn ask(&mut self, request: &Request) -> Result<Answer, Error> {
+        self.1.block_on(registry::ask(&self.0.broker, self.0.caller.clone(), request.clone()))
+    }
+}
+
+/// Shows the records of one fetch. Schemas are not kept for longer, so an idle stream holds none.
+pub struct Show {
+    formats: [(Part, Format); 2],
+    /// With the context of its subjects.
+    topic: String,
+    registry: Registry,
+    decoder: Decoder,
+}
+
+impl Show {
+    pub fn new(requests: CallerRequests, topic: String, key: Format, value: Format) -> Self {
+        let decoder = Decoder::new(Numbers::Plain).with_look_ups_max(LOOK_UPS_MAX);
+        let registry = Registry(requests, Handle::current());
+        Self { formats: [(Part::Key, key), (Part::Value, value)], topic, registry, decoder }
+    }
+
+    /// Appends the record. It fails only if the registry does not answer.
+    pub fn record(&mut self, out: &mut Vec<u8>, partition: i32, stamped: &StampedRecord<'_>) -> io::Result<()> {
+        let StampedRecord { offset, timestamp_ms, record } = stamped;
+        write!(out, r#"{{"partition":{partition},"offset":{offset},"timestamp":{timestamp_ms}"#)?;
+        for ((part, format), bytes) in self.formats.into_iter().zip([record.key, record.value]) {
+            let name = part.name();
+            if format == Format::Schema {
+                match self.decoder.decode(&mut self.registry, &self.topic, part, record) {
+                    Decoded::Json { id, json, .. } => {
+                        let quote = if matches!(id, SchemaId::Guid(_)) { "\"" } else { "" };
+                        write!(out, r#","{name}":{json},"{name}_schema_id":{quote}{id}{quote}"#)?;
+                        continue;
+                    }
+                    Decoded::Failed { why, is_transient: true, .. } => return Err(io::Error::other(why)),
+                    Decoded::Failed { why, .. } => {
+                        write!(out, r#","{name}_error":"#)?;
+                        to_writer(&mut *out, &why)?;
+                    }
+                    Decoded::Plain => {}
+                }
+            }
+            member(out, name, bytes, format)?;
+        }
+        out.extend_from_slice(br#","headers":["#);
+        for (index, header) in record.headers().enumerate() {
+            write!(out, r#"{}{{"key":"#, if index == 0 { "" } else { "," })?;
+            to_writer(&mut *out, &String::from_utf8_lossy(header.key))?;
+            member(out, "value", header.value, Format::Text)?;
+            out.push(b'}');
+        }
+        out.write_all(b"]}")
+    }
+}
+
+/// Appends a comma and a member. It is at most twice as long as the bytes, since text with rare control characters does not fit.
+fn member(out: &mut Vec<u8>, name: &str, bytes: Option<&[u8]>, format: Format) -> io::Result<()> {
+    write!(out, r#","{name}":"#)?;
+    let Some(bytes) = bytes else { return out.write_all(b"null") };
+    match (format, str::from_utf8(bytes)) {
+        // The text `null` would look like a tombstone.
+        (Format::Json, Ok(text)) if text.trim() != "null" && serde_json::from_str::<IgnoredAny>(text).is_ok() => {
+            // A copy keeps the digits of numbers. JSON has line breaks only between its tokens.
+            out.extend(text.trim().bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
+            Ok(())
+        }
+        (Format::Text, Ok(text)) if bytes.iter().all(|byte| *byte >= b' ' || b"\t\n\r".contains(byte)) => {
+            Ok(to_writer(out, text)?)
+        }
+        _ => write!(out, r#""{}","{name}_encoding":"base64""#, Base64Display::new(bytes, &BASE64_STANDARD)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_that_do_not_fit_are_marked_and_none_ends_the_line() {
+        let cases: [(Format, &[u8], &str); 8] = [
+            (Format::Json, b"{\r\n\"a\":1.10000000000000000001}\n", r#"{  "a":1.10000000000000000001}"#),
+            (Format::Json, b"null", r#""bnVsbA==","v_encoding":"base64""#),
+            (Format::Json, b"1,2", r#""MSwy","v_encoding":"base64""#),
+            (Format::Json, b"\"\n\"", r#""Igoi","v_encoding":"base64""#),
+            (Format::Json, b"", r#""","v_encoding":"base64""#),
+            (Format::Text, "ä\n\nid: 1".as_bytes(), r#""ä\n\nid: 1""#),
+            (Format::Text, b"\0\0\0", r#""AAAA","v_encoding":"base64""#),
+            (Format::Binary, b"abc", r#""YWJj","v_encoding":"base64""#),
+        ];
+        for (format, bytes, expected) in cases {
+            let mut out = Vec::new();
+            member(&mut out, "v", Some(bytes), format).expect("in memory");
+            assert_eq!(String::from_utf8_lossy(&out), format!(r#","v":{expected}"#));
+        }
+    }
+}

@@ -41,7 +41,7 @@ pub async fn bind(config: &Config, options: StartOptions) -> Result<Bound, Serve
         Some(shared) => (shared.clock, shared.runtime, shared.engine),
         None => {
             let (clock, memory) = (Clock::start(), MemoryEngine::new(config.storage.memory.bytes.as_u64()));
-            (clock, Runtime::tokio(clock).map_err(ServeError::Thread)?, Arc::new(memory))
+            (clock, Runtime::tokio_with_sockets(clock).map_err(ServeError::Thread)?, Arc::new(memory))
         }
     };
     // A copy shares the threads of its original, but not the panics.

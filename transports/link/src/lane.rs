@@ -14,7 +14,7 @@
 //! **Catching up yields.** One call of the transport gets only a small part of the records for followers that are not in sync.
 //! Frames of other streams overtake the rest.
 //!
-//! **A deferred update waits for the next frame**, for at most 10 ms. Both then share a packet and a system call.
+//! **A deferred update waits for the next frame**, for at most 40 ms. Both then share a packet and a system call.
 
 #[cfg(test)]
 mod tests;
@@ -48,8 +48,8 @@ const JOINED_PARTS_MAX: usize = 512;
 /// From this many waiting bytes on, another thread may send them while the caller continues; see [`in_place`].
 const PARALLEL_BYTES_MIN: usize = 128 << 10;
 
-/// Longest wait of a deferred update. From some hundred frames a second on, most find another frame within this time.
-const DEFERRED_MAX: Duration = Duration::from_millis(10);
+/// Longest wait of a deferred update. From 50 frames a second on a lane, most find another frame within this time.
+const DEFERRED_MAX: Duration = Duration::from_millis(40);
 
 /// The limits of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

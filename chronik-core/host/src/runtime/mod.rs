@@ -7,12 +7,14 @@
 //! [`crate::kafka::send`], which need real sockets, the pauses after a panic, and measurements that nothing depends on.
 //!
 //! - [`clock`], [`random`]: the real clocks and random numbers. [`background`], [`stall`]: threads for long work and slow writes.
+//! - [`idle`]: starts the tasks of other threads with one wake-up.
 //! - [`agreed_time`]: corrects the wall clock by those of the voters. `tasks`: restarts and reports tasks that panic.
 //! - [`watch`]: channels that keep the last value. [`memory_budget`]: bounds the memory of requests and responses.
 
 mod agreed_time;
 mod background;
 pub mod clock;
+mod idle;
 pub mod memory_budget;
 pub(crate) mod platform;
 pub mod random;
@@ -28,6 +30,7 @@ use chronik_core::ids::TopicId;
 use chronik_core::metadata::ClusterSecret;
 use chronik_core::time::{Monotonic, Now, Timestamp};
 use clock::Clock;
+use idle::IdleSpawner;
 use stall::StallWatch;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
@@ -121,15 +124,28 @@ impl Runtime {
 
     /// The current tokio runtime. Fails if no thread can be started to watch slow writes.
     pub fn tokio(clock: Clock) -> std::io::Result<Self> {
+        Self::tokio_with(clock, None)
+    }
+
+    /// Like [`Runtime::tokio`], if that runtime serves sockets. The completions of engines then wake fewer threads.
+    #[doc(hidden)]
+    pub fn tokio_with_sockets(clock: Clock) -> std::io::Result<Self> {
+        Self::tokio_with(clock, IdleSpawner::start())
+    }
+
+    fn tokio_with(clock: Clock, idle: Option<IdleSpawner>) -> std::io::Result<Self> {
         let handle = tokio::runtime::Handle::current();
         let stalls = Some(StallWatch::start(handle.clone())?);
-        Ok(Self::of(Arc::new(Tokio { clock, handle, stalls, background: Background::default() }), Tasks::default()))
+        Ok(Self::of(
+            Arc::new(Tokio { clock, handle, stalls, idle, background: Background::default() }),
+            Tasks::default(),
+        ))
     }
 
     /// The current tokio runtime, for tasks that do not write.
     pub fn tokio_without_writes(clock: Clock) -> Self {
         let (handle, background) = (tokio::runtime::Handle::current(), Background::default());
-        Self::of(Arc::new(Tokio { clock, handle, stalls: None, background }), Tasks::default())
+        Self::of(Arc::new(Tokio { clock, handle, stalls: None, idle: None, background }), Tasks::default())
     }
 
     /// The wall clock is that of most voters, if the own one disagrees with them.
@@ -321,6 +337,7 @@ struct Tokio {
     clock: Clock,
     handle: tokio::runtime::Handle,
     stalls: Option<Arc<StallWatch>>,
+    idle: Option<IdleSpawner>,
     background: Background,
 }
 
@@ -338,7 +355,13 @@ impl Platform for Tokio {
     }
 
     fn spawn(&self, task: Work) {
-        self.handle.spawn(task);
+        let spawned = match &self.idle {
+            Some(idle) => idle.try_spawn(task),
+            None => Err(task),
+        };
+        if let Err(task) = spawned {
+            self.handle.spawn(task);
+        }
     }
 
     fn spawn_abortable(&self, task: Work) -> TaskHandle {

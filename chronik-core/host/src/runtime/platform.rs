@@ -1,5 +1,5 @@
-//! The calls that only Linux has, and what other systems do instead: sending from files, priorities of threads, and the time since
-//! the boot.
+//! The calls that only Linux has, and what other systems do instead: sending from files, priorities of threads, descriptors for
+//! events, and the time since the boot.
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;

@@ -1,9 +1,9 @@
 //! Keeps slow writes, which run inside tasks, from delaying all connections.
 //!
 //! A worker of the runtime that blocks in a write may be the one that polls the sockets, while the other workers sleep.
-//! Waking another worker before each write would cost more than most writes. So a thread checks every [`CHECK`], and
-//! wakes a worker with an empty task only if a write has lasted [`STALL`]. For [`STALLS_FOR`] after such a write, it checks
-//! every [`STALL`]. After [`QUIET`] without a write the thread sleeps until the next one.
+//! Waking another worker before each write would cost more than most writes. So a thread checks periodically, and
+//! wakes a worker with an empty task only if a write has lasted [`STALL`]. It checks more often after such a write: see
+//! [`check_interval`]. After [`QUIET`] without a write the thread sleeps until the next one.
 //!
 //! This does not help if there is no other worker, or if all are blocked. So for [`SLOW_FOR`] after a write that has
 //! lasted [`SLOW`], each write first hands the other tasks of its worker to another thread, since a slow disk usually
@@ -18,8 +18,12 @@ use std::time::{Duration, Instant};
 
 /// Writes longer than this noticeably delay other connections.
 const STALL: Duration = Duration::from_millis(2);
-/// The interval of checks while writes are fast. At low rates, more checks take a noticeable part of the processor time.
+/// The interval of checks if writes stall from time to time.
 const CHECK: Duration = Duration::from_millis(10);
+/// The interval after [`CALM_AFTER`] without a stall. At low rates, more checks take a noticeable part of the processor time.
+const CALM_CHECK: Duration = Duration::from_millis(40);
+/// Longer than the intervals at which a file system commits its journal and writes back, which is when writes stall.
+const CALM_AFTER: Duration = Duration::from_secs(40);
 /// How long further stalls are expected. On a busy machine, some write waits for a processor several times a second, and
 /// permanent frequent checks would take 3 % of the processor time.
 const STALLS_FOR: Duration = Duration::from_millis(20);
@@ -149,7 +153,15 @@ fn look(watch: &Weak<StallWatch>, runtime: &tokio::runtime::Handle) {
             None => {}
         }
         drop(watch);
-        std::thread::sleep(if last_stall.is_some_and(|at| at.elapsed() < STALLS_FOR) { STALL } else { CHECK });
+        std::thread::sleep(check_interval(last_stall.map(|at| at.elapsed())));
+    }
+}
+
+fn check_interval(since_stall: Option<Duration>) -> Duration {
+    match since_stall {
+        Some(since) if since < STALLS_FOR => STALL,
+        Some(since) if since < CALM_AFTER => CHECK,
+        _ => CALM_CHECK,
     }
 }
 

@@ -8,6 +8,7 @@ pub use pipe::occupy_pipes;
 use super::{leading_slices, truncated};
 use chronik_proto_kafka::{InFile, Part};
 use pipe::Piped;
+use rustix::event::{EventfdFlags, eventfd};
 use rustix::io::{ReadWriteFlags, retry_on_intr};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use rustix::process::{getpriority_process, setpriority_process};
@@ -62,6 +63,11 @@ fn send_from_file(stream: &TcpStream, part: &InFile) -> io::Result<usize> {
 pub fn is_in_memory(range: &InFile) -> bool {
     let last = range.position + (range.bytes as u64).saturating_sub(1);
     rustix::io::preadv2(&*range.file, &mut [IoSliceMut::new(&mut [0])], last, ReadWriteFlags::NOWAIT).is_ok()
+}
+
+/// A descriptor that reports an event for each write of eight bytes. `None` if none is free.
+pub fn event_descriptor() -> Option<std::fs::File> {
+    eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).ok().map(Into::into)
 }
 
 /// The kernel's value. With it the thread still gets about a tenth of a processor that others want, so its work ends.

@@ -10,6 +10,11 @@ use tokio::sync::SemaphorePermit;
 /// Bytes that are copied at once. What the socket does not take is read again.
 const COPIED_BYTES_MAX: usize = 64 << 10;
 
+/// A pipe would need a read for each event, which costs as much as it saves.
+pub fn event_descriptor() -> Option<std::fs::File> {
+    None
+}
+
 /// Sends one response. File ranges are copied through a buffer.
 #[derive(Default)]
 pub struct Writer(Vec<u8>);

@@ -76,6 +76,14 @@ registry:
   # Further names under which a registry without TLS and login answers, such as that of your own proxy.
   hosts: []
 
+# Records over HTTP, on port 8082 of the same Service. It has the TLS and the login of clients in Kubernetes.
+http:
+  enabled: false
+  # Further names under which it answers without TLS and login, such as that of your own proxy.
+  hosts: []
+  # Set it if `config` asks for logins or certificates, or if everyone who reaches the port may use all topics.
+  allowWithoutFirstUser: false
+
 # An Ingress for the page.
 ingress:
   # Empty: none.
@@ -91,7 +99,7 @@ adminHosts: []
 # A NetworkPolicy for connections to the brokers. It admits the brokers, the chart's jobs, and everyone to the port of `external`.
 networkPolicy:
   enabled: false
-  # Who may use Kafka's port and the registry, and who the admin port. Empty: the pods of the release's namespace.
+  # Who may use Kafka's port, the registry and HTTP, and who the admin port. Empty: the pods of the release's namespace.
   #   - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } }
   clients: []
   admin: []

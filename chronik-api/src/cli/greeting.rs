@@ -41,10 +41,14 @@ fn greeting(config: &Config, up: &Up) -> String {
         };
         line(&name, shown);
     }
-    if let Some((bound, listener)) = up.registry.zip(config.registry_listener()) {
+    let registry = up.registry.zip(config.registry_listener());
+    let registry = registry.map(|(bound, listener)| ("registry", bound.to_string(), listener));
+    // This configuration has the bound port.
+    let http = config.http_listener().map(|listener| ("http", listener.listen.to_string(), listener));
+    for (name, bound, listener) in registry.into_iter().chain(http) {
         let scheme = if listener.tls.is_on() { "https" } else { "http" };
         let login = if listener.sasl.is_on() { "  (with a login, as for Kafka)" } else { "" };
-        line("registry", format!("{scheme}://{bound}{login}"));
+        line(name, format!("{scheme}://{bound}{login}"));
     }
     match &config.storage.engine {
         Engine::Segment | Engine::Plugin | Engine::Named(_) => {
@@ -180,6 +184,10 @@ mod tests {
             greeting(&with_registry, &up).contains("  registry    http://127.0.0.1:8081\n")
                 && !text.contains("registry")
         );
+        let mut with_http = config.clone();
+        with_http.http.listen = "127.0.0.1:8082".parse().ok();
+        let is_its_row = |line: &str| line.split_whitespace().eq(["http", "http://127.0.0.1:8082"]);
+        assert!(greeting(&with_http, &started(&config, 9092)).lines().any(is_its_row));
         let with_key = Up { page_key: Some("#key=0123".into()), ..started(&config, 9092) };
         assert!(greeting(&config, &with_key).contains("  http://127.0.0.1:9644/#key=0123  "));
     }

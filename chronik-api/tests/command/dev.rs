@@ -97,6 +97,28 @@ fn the_registry_of_a_secure_trial_cluster_has_its_users_and_rights() {
 }
 
 #[test]
+fn one_option_gives_each_node_a_port_for_records() {
+    let dir = directory();
+    let trial = Trial::start(dir.path(), "3", &["--http"]);
+    let bootstrap = trial.after("bootstrap ");
+    out(dir.path(), &["topic", "create", "hello", "--bootstrap", &bootstrap]);
+    let urls = trial.after("http  ");
+    let port = |address: &str| address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    for (url, kafka) in urls.split(',').zip(bootstrap.split(',')) {
+        assert_eq!(port(url), port(kafka).map(|port| port + 5));
+        let request = Request::new("POST /topics/hello/records").body("text");
+        let answer = request.send(url.trim_start_matches("http://")).expect("a response");
+        assert_eq!(answer.status, 200, "{answer}");
+    }
+    let first = urls.split(',').next().expect("three");
+    assert_eq!(trial.after("curl --data 'hello, world' "), format!("{first}/topics/hello/records"));
+    assert_eq!(
+        out(dir.path(), &["consume", "hello", "-o", "beginning", "-e", "--bootstrap", &bootstrap]),
+        "text\n".repeat(3)
+    );
+}
+
+#[test]
 fn a_tls_client_on_a_plaintext_port_of_a_node_is_named_in_the_log() {
     for transport in ["tcp", "grpc"] {
         let dir = directory();

@@ -79,6 +79,9 @@ spec:
         {{- if (.Values.registry).enabled }}
         - { name: registry, containerPort: 8081 }
         {{- end }}
+        {{- if (.Values.http).enabled }}
+        - { name: records, containerPort: 8082 }
+        {{- end }}
       livenessProbe:
         httpGet: { path: /healthz, port: admin, scheme: {{ $scheme }} }
         timeoutSeconds: 5

@@ -77,6 +77,21 @@
   {{- fail "registry.hosts has no effect without registry.enabled: set it to true" }}
 {{- end }}
 
+{{- $http := .Values.http | default dict }}
+{{- if $http.enabled }}
+  {{- if and $secrets.keytab (not $secrets.firstUser) }}
+    {{- fail "http.enabled and secrets.keytab are set without secrets.firstUser, and the listener for HTTP takes no Kerberos tickets: set that Secret" }}
+  {{- end }}
+  {{- if not (or $secrets.firstUser $http.allowWithoutFirstUser) }}
+    {{- fail "http.enabled is set without secrets.firstUser, so everyone who reaches the port could read and write all topics: set the Secret, or http.allowWithoutFirstUser=true" }}
+  {{- end }}
+  {{- if and $secrets.firstUser (not (or $secrets.tls (include "chronik.isConfigured" (list . `unsafe_login_without_tls["'\s=]+true`)))) }}
+    {{- fail "http.enabled and secrets.firstUser are set without secrets.tls, so clients would send their passwords over HTTP without encryption: set the Secret, or write http.unsafe_login_without_tls = true into config" }}
+  {{- end }}
+{{- else if or $http.hosts $http.allowWithoutFirstUser }}
+  {{- fail "the values in http have no effect without http.enabled: set it to true" }}
+{{- end }}
+
 {{- $remote := .Values.remote | default dict }}
 {{- if $remote.url }}
   {{- if and $secrets.remote $remote.workloadIdentity }}

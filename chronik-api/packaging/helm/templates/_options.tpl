@@ -71,14 +71,20 @@ number of nodes.
   {{- $keys = merge $keys (dict "admin.token_file" "/etc/chronik/adminToken/token") }}
 {{- end }}
 
+{{- $names := list }}
+{{- range list "%[1]s" "%[1]s-nodes" "%[1]s-$(NODE_ID).%[1]s-nodes" }}
+  {{- $name := printf . (include "chronik.name" $) }}
+  {{- $inNamespace := print $name "." $.Release.Namespace }}
+  {{- $names = concat $names (list $name $inNamespace (print $inNamespace ".svc") (print $inNamespace ".svc." $.Values.clusterDomain)) }}
+{{- end }}
 {{- if (.Values.registry).enabled }}
-  {{- $names := .Values.registry.hosts | default list }}
-  {{- range list "%[1]s" "%[1]s-nodes" "%[1]s-$(NODE_ID).%[1]s-nodes" }}
-    {{- $name := printf . (include "chronik.name" $) }}
-    {{- $inNamespace := print $name "." $.Release.Namespace }}
-    {{- $names = concat $names (list $name $inNamespace (print $inNamespace ".svc") (print $inNamespace ".svc." $.Values.clusterDomain)) }}
-  {{- end }}
-  {{- $keys = merge $keys (dict "registry.listen" (print $any ":8081") "registry.listener" "kafka" "registry.hosts" (join "," $names)) }}
+  {{- $hosts := concat (.Values.registry.hosts | default list) $names }}
+  {{- $keys = merge $keys (dict "registry.listen" (print $any ":8081") "registry.listener" "kafka" "registry.hosts" (join "," $hosts)) }}
+{{- end }}
+{{- if (.Values.http).enabled }}
+  {{- $hosts := concat (.Values.http.hosts | default list) $names }}
+  {{- $keys = merge $keys (dict "http.listen" (print $any ":8082") "http.listener" "kafka" "http.hosts" (join "," $hosts)) }}
+  {{- if .Values.http.allowWithoutFirstUser }}{{ $_ := set $keys "http.unsafe_without_login" "true" }}{{ end }}
 {{- end }}
 
 {{- $plugins := list }}

@@ -28,6 +28,9 @@ spec:
         {{- if (.Values.registry).enabled }}
         - { protocol: TCP, port: 8081 }
         {{- end }}
+        {{- if (.Values.http).enabled }}
+        - { protocol: TCP, port: 8082 }
+        {{- end }}
     - from: {{ toJson ($policy.admin | default $namespace) }}
       ports:
         - { protocol: TCP, port: 9644 }

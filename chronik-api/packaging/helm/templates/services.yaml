@@ -11,6 +11,9 @@ spec:
     {{- if (.Values.registry).enabled }}
     - { name: registry, port: 8081 }
     {{- end }}
+    {{- if (.Values.http).enabled }}
+    - { name: records, port: 8082 }
+    {{- end }}
 ---
 # The names of the nodes. They must resolve before the nodes are ready.
 apiVersion: v1

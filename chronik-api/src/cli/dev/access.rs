@@ -122,8 +122,8 @@ impl Access {
         administer(&["user", "create", APP, "--new-password-file", &password])
     }
 
-    /// How to connect, for people. `registry` is a URL of the schema registry, if it is on.
-    pub fn instructions(&self, registry: Option<&str>) -> String {
+    /// How to connect, for people. `registry` and `http` are URLs of these listeners, if they are on.
+    pub fn instructions(&self, registry: Option<&str>, http: Option<&str>) -> String {
         let (properties, librdkafka) = (self.properties(APP), self.librdkafka(APP));
         let (properties, librdkafka) = (properties.display(), librdkafka.display());
         let (admin, bootstrap) = (self.properties(ADMIN), &self.bootstrap);
@@ -136,14 +136,15 @@ impl Access {
             ("Python", "from confluent_kafka import Producer".to_owned()),
             ("", format!("producer = Producer(dict(line.strip().split('=', 1) for line in open('{librdkafka}')))")),
         ];
-        let schemas = registry.map(|url| {
-            let (ca, password) = (self.dir.join("certs").join("ca.pem"), self.password_file(APP));
-            // As an argument of curl, other users of the machine could see the password.
-            let login = format!("echo \"user = {APP}:$(cat {})\"", password.display());
-            ("schemas", format!("{login} | curl --config - --cacert {} {url}/subjects", ca.display()))
-        });
-        let lines: String =
-            lines.into_iter().chain(schemas).map(|(client, line)| format!("  {client:<10}{line}\n")).collect();
+        let ca = self.dir.join("certs").join("ca.pem");
+        // As an argument of curl, other users of the machine could see the password.
+        let login = format!("echo \"user = {APP}:$(cat {})\"", self.password_file(APP).display());
+        let curl = format!("{login} | curl --config - --cacert {}", ca.display());
+        let schemas = registry.map(|url| ("schemas", format!("{curl} {url}/subjects")));
+        let records =
+            http.map(|url| ("curl", format!("{curl} --data 'hello, world' {url}/topics/{PREFIX}hello/records")));
+        let lines = lines.into_iter().chain(schemas).chain(records);
+        let lines: String = lines.map(|(client, line)| format!("  {client:<10}{line}\n")).collect();
         format!(
             "There are two users: {ADMIN} may do everything, {APP} may use topics and groups whose names begin with {PREFIX}\n\
              Their passwords and settings are in the same directory. To connect as {APP}, in another terminal:\n\n\

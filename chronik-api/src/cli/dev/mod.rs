@@ -47,6 +47,9 @@ pub(super) struct DevArgs {
     /// Run the schema registry on each node, on the port that is 4 above its Kafka port
     #[arg(long)]
     registry: bool,
+    /// Write and read records over HTTP on each node, on the port that is 5 above its Kafka port
+    #[arg(long)]
+    http: bool,
     /// Data directory, which is kept. Without it, a temporary directory is used and deleted at the end
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
@@ -74,6 +77,10 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     if !registry.is_empty() {
         writeln!(out, "  registry    {}", registry.join(","))?;
     }
+    let http = plan.http_urls();
+    if !http.is_empty() {
+        writeln!(out, "  http        {}", http.join(","))?;
+    }
     writeln!(out, "  transport   {}{}", plan.args.transport, if plan.tls { ", encrypted" } else { "" })?;
     if let Some(build) = super::greeting::UNOPTIMISED {
         writeln!(out, "  build       {build}")?;
@@ -91,12 +98,17 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     writeln!(out)?;
     match &nodes.access {
         Some(access) => {
-            writeln!(out, "{}\nTo see the nodes:\n", access.instructions(registry.first().map(String::as_str)))?
+            let [registry, http] = [&registry, &http].map(|urls| urls.first().map(String::as_str));
+            writeln!(out, "{}\nTo see the nodes:\n", access.instructions(registry, http))?
         }
         None => {
             writeln!(out, "Try it, in another terminal:\n")?;
             writeln!(out, "  export CHRONIK_BOOTSTRAP={bootstrap}")?;
             writeln!(out, "  chronik topic create hello --partitions 3")?;
+            if let Some(url) = http.first() {
+                writeln!(out, "  curl --data 'hello, world' {url}/topics/hello/records")?;
+                writeln!(out, "  curl '{url}/topics/hello/records?from=earliest'")?;
+            }
         }
     }
     writeln!(out, "  chronik cluster status --admin {}{with_token}\n", plan.admin())?;

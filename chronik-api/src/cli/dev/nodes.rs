@@ -32,6 +32,7 @@ struct Ports {
     replication: u16,
     admin: u16,
     registry: u16,
+    http: u16,
 }
 
 /// The number of worker threads per node. The nodes share the machine's cores, and more threads cost more in context
@@ -80,9 +81,16 @@ impl Plan {
 
     /// The URLs of the nodes' schema registry. Empty without `--registry`.
     pub fn registry_urls(&self) -> Vec<String> {
-        let scheme = if self.args.secure { "https" } else { "http" };
-        let ports = self.ports.iter().filter(|_| self.args.registry);
-        ports.map(|ports| format!("{scheme}://{}", Self::address(ports.registry))).collect()
+        self.ports.iter().filter(|_| self.args.registry).map(|ports| self.url(ports.registry)).collect()
+    }
+
+    /// The URLs for records over HTTP. Empty without `--http`.
+    pub fn http_urls(&self) -> Vec<String> {
+        self.ports.iter().filter(|_| self.args.http).map(|ports| self.url(ports.http)).collect()
+    }
+
+    fn url(&self, port: u16) -> String {
+        format!("{}://{}", if self.args.secure { "https" } else { "http" }, Self::address(port))
     }
 
     /// The link to the first node's web page, with the key that shows records.
@@ -141,6 +149,9 @@ impl Plan {
         if self.args.registry {
             text += &format!("\n[registry]\nlisten = \"{}\"\n", Self::address(ports.registry));
         }
+        if self.args.http {
+            text += &format!("\n[http]\nlisten = \"{}\"\n", Self::address(ports.http));
+        }
         text + &format!(
             "\n[topics]\ndefault_replication_factor = {replicas}\nmin_insync_replicas = {}\n",
             replicas.div_ceil(2).max(1)
@@ -167,9 +178,9 @@ fn free_ports(nodes: u8) -> Result<u16, Failure> {
 }
 
 fn ports(first: u16, node: u16) -> Result<Ports, Failure> {
-    let kafka = first.checked_add(node * PORTS_APART).filter(|port| *port <= u16::MAX - 4);
+    let kafka = first.checked_add(node * PORTS_APART).filter(|port| *port <= u16::MAX - 5);
     let kafka = kafka.ok_or_else(|| Failure::usage("--port leaves no room for the other nodes' ports"))?;
-    Ok(Ports { kafka, raft: kafka + 1, replication: kafka + 2, admin: kafka + 3, registry: kafka + 4 })
+    Ok(Ports { kafka, raft: kafka + 1, replication: kafka + 2, admin: kafka + 3, registry: kafka + 4, http: kafka + 5 })
 }
 
 /// The running processes.

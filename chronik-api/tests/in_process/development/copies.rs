@@ -148,6 +148,16 @@ fn a_copy_has_the_schemas_of_the_original_in_a_registry_of_its_own() {
     assert_eq!(register(original.registry(), "string"), 2);
 }
 
+#[tokio::test]
+async fn a_copy_does_not_try_to_open_the_port_for_records() {
+    let mut config = config();
+    let port = chronik_kit::ports::free_port().expect("a port");
+    config.http.listen = format!("127.0.0.1:{port}").parse().ok();
+    let broker = try_run_with(config, with_faults(Options::default())).await.expect("it starts");
+    // The original has the port, so the copy would not start.
+    assert_ne!(copy(broker.address, json!({})).await, broker.address);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_registry_of_a_copy_takes_one_of_the_given_ports_and_keeps_the_copy_running() {
     let first = chronik_kit::ports::free_block().expect("some are free").start;

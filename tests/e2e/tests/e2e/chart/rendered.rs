@@ -72,6 +72,7 @@ fn values_reach_their_places() {
         (&admitted[0], json!({"from": [{"podSelector": all.brokers()["spec"]["selector"]}]})),
         (&admitted[2]["from"], json!([{"namespaceSelector": {"matchLabels": {"team": "shop"}}}])),
         (&admitted[2]["ports"][1]["port"], json!(8081)),
+        (&admitted[2]["ports"][2]["port"], json!(8082)),
         (&admitted[3], json!({"from": [{"podSelector": {}}], "ports": [{"protocol": "TCP", "port": 9644}]})),
         (&admitted[4], json!({"ports": [{"protocol": "TCP", "port": 9095}]})),
         (&admitted[5], json!({"ports": [{"port": 9192}]})),
@@ -154,6 +155,25 @@ fn one_value_opens_the_port_of_the_registry() {
 
 #[test]
 #[ignore = "needs helm: ./tests/run"]
+fn the_port_for_records_is_opened_with_a_login_or_with_consent() {
+    if is_unprepared() {
+        return;
+    }
+    let chart = Chart::new();
+    assert!(!chart.install(CLUSTER).0.iter().any(|object| object.to_string().contains("8082")));
+    for (more, without_login) in [("http.allowWithoutFirstUser=true", Some("true")), (SECURE, None)] {
+        let on = chart.install(&format!("{CLUSTER},http.enabled=true,{more}"));
+        assert_eq!(on.get("Service", NAME)["spec"]["ports"][1], json!({"name": "records", "port": 8082}));
+        assert_eq!(on.broker()["ports"][2], json!({"name": "records", "containerPort": 8082}));
+        assert_eq!((on.key("http.listen"), on.key("http.listener")), (Some("0.0.0.0:8082"), Some("kafka")));
+        assert_eq!(on.key("http.unsafe_without_login"), without_login);
+    }
+    let all = chart.install(&all_values());
+    assert!(all.key("http.hosts").is_some_and(|hosts| hosts.starts_with("records.example.org,c,c.")));
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
 fn brokers_and_jobs_get_their_files_for_kerberos() {
     if is_unprepared() {
         return;
@@ -207,6 +227,10 @@ fn wrong_values_are_refused() {
         (&*format!("{outside}=NodePort,external.host=a:1"), "host"),
         ("ingress.host=a", "without secrets.adminToken"),
         ("registry.enabled=true,secrets.firstUser=a", "passwords to the registry without encryption"),
+        ("http.enabled=true", "http.allowWithoutFirstUser=true"),
+        ("http.enabled=true,secrets.firstUser=a", "passwords over HTTP without encryption"),
+        ("http.enabled=true,secrets.keytab=a,kerberos.configMap=a", "takes no Kerberos tickets"),
+        ("http.hosts={a}", "without http.enabled"),
         ("registry.hosts={a}", "without registry.enabled"),
         ("registry.enable=true", "enable"),
         ("secrets.keytab=a", "without kerberos.configMap"),

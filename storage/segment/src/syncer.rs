@@ -226,8 +226,9 @@ impl Syncer {
     /// Begins the rounds of these logs, makes the small ones durable together, and queues the others to be synced in
     /// their own files.
     fn gather(&self, shared: &Arc<Shared>, logs: Vec<Arc<SegmentLog>>) {
-        let (mut small, mut in_place): (Vec<_>, Vec<_>) =
-            logs.into_iter().map(PendingRound::begin).partition(|gathered| gathered.round.is_small());
+        let rounds = logs.into_iter().map(PendingRound::begin).collect();
+        // A sync of the file system also serves many medium rounds, and writes them only once.
+        let (mut small, mut in_place) = shared.journal.choose(rounds, self.filesystem_from_logs.is_none());
         if self.reports_per_job.is_some() && !small.is_empty() {
             self.pass_on(shared, &mut in_place);
         }

@@ -31,8 +31,9 @@ const PARTITIONS: i32 = 24;
 /// The partitions of each producer. Their syncs overlap.
 const PRODUCERS: [Range<i32>; 2] = [0..PARTITIONS / 2, PARTITIONS / 2..PARTITIONS];
 const SMALL_BYTES: usize = 1100;
-/// The sizes of a producer's records, in turn. The medium one begins a table, and the large one is too large for the journal.
-const RECORD_BYTES: [usize; 4] = [SMALL_BYTES, 70_000, SMALL_BYTES, 12_000];
+/// The sizes of a producer's records, in turn. One of 12,000 bytes begins a table. One of 70,000 may share a batch of the
+/// journal, and one of 100,000 is too large for that.
+const RECORD_BYTES: [usize; 5] = [SMALL_BYTES, 70_000, SMALL_BYTES, 12_000, 100_000];
 
 #[derive(Clone, Copy)]
 struct Setup {

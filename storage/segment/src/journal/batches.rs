@@ -5,7 +5,7 @@
 
 use super::format::{BLOCK_BYTES, Draft, ENTRY_BYTES};
 use super::segments::{Entered, Postponed};
-use super::{BATCH_BYTES_MAX, Journal, JournalOutcome, NotWritten, PendingRound, Slot, State};
+use super::{BATCH_BYTES_MAX, Journal, JournalOutcome, NotWritten, PendingRound, SMALL_PART_BYTES_MAX, Slot, State};
 use crate::disk::{DiskFile, Shortage, write_all};
 use crate::shared::Shared;
 use chronik_base::ids::LogId;
@@ -22,6 +22,13 @@ const NEXT_BATCH_PART_BYTES_MAX: u64 = 20 << 10;
 const LARGE_BATCH_PART: u64 = 8;
 
 impl Journal {
+    /// Separates the rounds for the journal from those to be synced in their own files.
+    pub fn choose(&self, rounds: Vec<PendingRound>, takes_medium: bool) -> (Vec<PendingRound>, Vec<PendingRound>) {
+        let is_shared = rounds.iter().filter(|one| one.round.is_small()).count() > 1;
+        let suits = |bytes| bytes <= SMALL_PART_BYTES_MAX || takes_medium && is_shared && self.bandwidth.admits(bytes);
+        rounds.into_iter().partition(|one| one.round.is_small() && suits(one.round.bytes()))
+    }
+
     /// Makes rounds durable, as many as the journal accepts.
     pub fn write(&self, shared: &Arc<Shared>, gathered: Vec<PendingRound>) -> JournalOutcome {
         let mut outcomes = JournalOutcome::default();
@@ -121,9 +128,14 @@ impl Journal {
         debug_assert!(!state.failed, "a batch is written to a journal whose contents are unknown");
         debug_assert!(slot.position + bytes <= state.file_bytes, "{bytes} bytes do not fit at {}", slot.position);
         let batch = draft.finish(slot.generation, slot.sequence);
+        // Smaller batches are left out, which saves a single record the clock.
+        let began = if bytes > SMALL_PART_BYTES_MAX { shared.threads.now() } else { None };
         let written = slot.write(&*file, batch, &mut state.needs_page_cache);
         match written.and_then(|()| file.sync_data()) {
             Ok(()) => {
+                if let Some(began) = began {
+                    self.bandwidth.note_batch(bytes, shared.threads.now().unwrap_or(began).saturating_sub(began));
+                }
                 slot.position += bytes;
                 slot.sequence += 1;
                 state.batches += 1;

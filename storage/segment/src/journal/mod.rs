@@ -5,7 +5,7 @@
 //! when several small rounds wait at the same time, their bytes are copied into one batch of the journal, and one sync
 //! of the journal makes all of them durable. The logs' own files are synced only when a journal file is full, once for
 //! the many rounds in between. Large rounds are always synced in their own files, because the journal would not help
-//! them. A single waiting round does use the journal: its blocks are already allocated, while a sync of a file that has
+//! them. A single small round does use the journal: its blocks are already allocated, while a sync of a file that has
 //! grown involves the journal of the file system, and the two kinds of syncs slow down each other.
 //!
 //! **Replay.** The journal is read only at startup, before any log is opened. Its entries are written to their segment
@@ -26,6 +26,7 @@
 //! - After a failed sync, the contents of the journal are unknown. It is removed before bytes of any log are truncated,
 //!   or when a journal is requested again, and is then created anew.
 
+mod bandwidth;
 mod batches;
 mod format;
 mod replay;
@@ -36,6 +37,7 @@ use crate::log::{Round, SegmentLog, write_zeros};
 use crate::options::SegmentOptions;
 use crate::shared::Shared;
 use crate::threads::Lane;
+use bandwidth::Bandwidth;
 use chronik_base::ids::LogId;
 use format::{BLOCK_BYTES, Draft};
 use replay::Contents;
@@ -50,7 +52,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 const FILES: [&str; 2] = ["journal-0", "journal-1"];
 
 /// Largest round that is copied. For larger rounds, copying costs more than a sync.
-pub const PART_BYTES_MAX: u64 = 64 << 10;
+pub const PART_BYTES_MAX: u64 = 96 << 10;
+/// Larger rounds are *medium*. They are copied only if they share the sync, and if [`bandwidth`] allows it.
+const SMALL_PART_BYTES_MAX: u64 = 64 << 10;
 
 /// A batch is built in memory and written with one write. This is its limit for each unit of [`crate::SyncPolicy::scale`].
 /// Replay takes batches of any size, also in earlier releases, and relies on files being full up to this many bytes.
@@ -104,6 +108,7 @@ pub struct Journal {
     scale: usize,
     ready: AtomicBool,
     requests: AtomicU32,
+    bandwidth: Bandwidth,
     state: Mutex<State>,
     /// What the start has not replayed.
     pub warnings: Vec<String>,
@@ -210,6 +215,7 @@ impl Journal {
             scale: options.sync.scale(),
             ready: AtomicBool::new(state.has_room(batch_bytes_max)),
             requests: AtomicU32::new(0),
+            bandwidth: Bandwidth::new(),
             state: Mutex::new(state),
             warnings,
         })

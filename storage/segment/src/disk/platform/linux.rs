@@ -127,7 +127,7 @@ pub fn drop_cached(file: &File) {
     let _only_advice = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
 }
 
-/// By default, each read after a write changes the inode. The journal makes such a read for each round.
+/// By default, each read after a write changes the inode. The journal makes such a read for a round that has left the tail cache.
 pub fn keep_access_time(file: &File) {
     let _only_the_owner_may = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
 }

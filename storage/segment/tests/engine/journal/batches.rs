@@ -1,6 +1,7 @@
 //! How batches are built, written and reported: from memory, directly, and larger with many sync threads.
 
 use super::*;
+use chronik_storage_segment::SyncFilesystem;
 use chronik_storage_segment::threads::{Job, Lane, Threads};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -31,7 +32,7 @@ fn with_sync_threads(threads: usize) -> SegmentOptions {
     options
 }
 
-/// The lengths of the batches in a journal file that is in its first generation.
+/// The lengths of the batches that follow each other from the beginning of a journal file.
 fn batch_bytes(disk: &SimDisk, name: &str) -> Vec<usize> {
     let file = disk.file(Path::new(name)).expect("it exists");
     let mut rest = &file[..];
@@ -62,6 +63,10 @@ impl Threads for CountingThreads {
 
     fn run_after(&self, wait: Duration, lane: Lane, job: Job) {
         self.inner.run_after(wait, lane, job);
+    }
+
+    fn now(&self) -> Option<Duration> {
+        self.inner.now()
     }
 
     fn report_together(&self, report: &mut dyn FnMut()) {
@@ -156,4 +161,56 @@ fn many_threads_write_larger_batches_and_still_fill_the_files() {
     round(&mut sim, 60_000).expect_err("the power fails");
     assert_eq!(batch_bytes(&disk, JOURNAL[1]).len(), second.len() + 1, "a large batch is written, but not synced");
     sim.check(&disk.if_power_cut(Some(Rng(1))), "with a torn batch");
+}
+
+fn syncs_of_round(disk: &SimDisk, sim: &mut Simulation, run_bytes: usize) -> usize {
+    let before = disk.count(Kind::SyncData);
+    round(sim, run_bytes).expect("the disk works");
+    disk.count(Kind::SyncData) - before
+}
+
+#[test]
+fn medium_rounds_share_a_sync_while_the_disk_is_fast() {
+    // With the slow clock, only the first trial of 4 MiB uses the journal.
+    for (sync_ms, syncs) in [(0, [1; 6]), (50, [1, 1, 1, 1, 13, 15])] {
+        let disk = disk_with_journal_of(8 * MIB as u64);
+        let mut sim = simulation(&disk, threads(), 15, SegmentOptions::default());
+        sim.threads.set_clock_step(Duration::from_millis(sync_ms));
+        assert_eq!([(); 6].map(|()| syncs_of_round(&disk, &mut sim, 65_600)), syncs);
+        sim.check(&disk.if_power_cut(None), &format!("syncs of {sync_ms} ms"));
+    }
+}
+
+#[test]
+fn a_medium_round_is_written_once_if_it_is_alone_or_the_file_system_may_be_synced() {
+    for (logs, filesystem) in [(1, SyncFilesystem::Never), (8, SyncFilesystem::Always)] {
+        let disk = disk_with_journal_of(2 * MIB as u64);
+        let mut options = SegmentOptions::default();
+        options.sync.filesystem = filesystem;
+        let mut sim = simulation(&disk, threads(), logs, options);
+        let batches = batch_bytes(&disk, JOURNAL[0]);
+        assert_eq!(syncs_of_round(&disk, &mut sim, 65_600), 1);
+        assert_eq!(batch_bytes(&disk, JOURNAL[0]), batches);
+    }
+}
+
+#[test]
+fn medium_rounds_survive_power_failures_between_other_rounds_and_truncations() {
+    let mut with_medium_rounds = 0;
+    for seed in 0..12 {
+        let disk = disk_with_journal_of(MIB as u64);
+        let options = SegmentOptions { tail_cache_bytes: 200_000, ..options_for(seed) };
+        let mut sim = simulation(&disk, threads(), 3, options);
+        disk.stop_at(Some(disk.operations() + 30 + sim.rng.below(200)));
+        for run_bytes in [66_000, 300, 90_000, 100_000].into_iter().cycle() {
+            let log = sim.pick();
+            let cuts = sim.rng.once_in(3);
+            if round(&mut sim, run_bytes).is_err() || cuts && sim.cut(log).is_err() {
+                break;
+            }
+        }
+        with_medium_rounds += usize::from(batch_bytes(&disk, JOURNAL[0]).iter().any(|bytes| *bytes > 2 * 66_000));
+        sim.check(&disk.if_power_cut(Some(Rng(seed))), &format!("seed {seed}"));
+    }
+    assert!(with_medium_rounds >= 8, "{with_medium_rounds}");
 }

@@ -245,7 +245,7 @@ fn a_failure_that_the_journal_gets_also_fails_the_sync_of_the_log() {
             failing.clone().meanwhile(Kind::SyncData, move || {
                 failing.fail(Kind::SyncData, None);
                 // It is too large for the journal.
-                let run = run_of(wal.state().end.0, 1, 0, 0, 70_000);
+                let run = run_of(wal.state().end.0, 1, 0, 0, 100_000);
                 drop(Pending::start(|done| wal.append(run, done).expect("the log has not failed yet")));
                 let synced = threads.drive(Pending::start(|done| wal.sync(wal.state().end, done)));
                 report.send(synced.is_ok()).expect("the test waits");
@@ -305,7 +305,7 @@ fn while_a_round_waits(meanwhile: fn(&dyn Wal)) -> (SimDisk, Simulation) {
     let (disk, mut sim) = in_the_journal(2, 2000);
     for log in 0..2 {
         sim.logs[log].wal.segmented().expect("it has segments").set_segment_bytes(1 << 30);
-        sim.append_run(log, 1, 70_000).expect("the disk works");
+        sim.append_run(log, 1, 100_000).expect("the disk works");
     }
     let waiting = sim.logs[1].wal.clone();
     let end = waiting.state().end;

@@ -54,14 +54,23 @@ const MIRRORS: &[&str] =
 const OPERATIONS: &[&str] = &["cluster-admin", "procedures", "mistakes", "sequences", "random-sequences"];
 const PLATFORMS: &[&str] = &["macos", "portable"];
 const PLUGIN_KIT: &[&str] = &["plugin-mutants", "plugin-in-go", "sqlite-template", "sqlite-seeds"];
-const RECORDS: &[&str] = &["clients", "main-job", "transactions", "compaction", "cluster", "full-load"];
+const RECORDS: &[&str] = &["clients", "http", "main-job", "transactions", "compaction", "cluster", "full-load"];
 const SCRAPED: &[&str] = &["monitoring", "mistakes", "changing-transports", "disks"];
 const SCHEMAS: &[&str] = &["schema-clients", "schema-oracles", "validation", "backup-accidents", "fuzzing"];
 const SECURITY: &[&str] = &["logins", "tls", "kerberos", "kerberos-sample", "fuzzing"];
 const STARTS: &[&str] = &["cluster", "procedures", "mistakes", "sequences", "tutorial", "upgrade", "dependent"];
 const STATUS: &[&str] = &["browser", "monitoring", "repairs", "problems", "impaired-nodes", "tutorial", "upgrade"];
-const STORED: &[&str] =
-    &["disks", "drives", "compaction", "repairs", "backup", "backup-accidents", "main-job", "fuzzing"];
+const STORED: &[&str] = &[
+    "disks",
+    "drives",
+    "drives-downgrade",
+    "compaction",
+    "repairs",
+    "backup",
+    "backup-accidents",
+    "main-job",
+    "fuzzing",
+];
 const TIERS: &[&str] = &["tiers", "other-stores", "store-accidents", "sequences", "via-store", "via-store-counters"];
 const TRANSACTIONS: &[&str] = &["transactions", "streams", "applications", "repairs"];
 
@@ -94,13 +103,14 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-api/src/cluster", &[CLUSTERS, LINKS, OPERATIONS, STATUS, GRPC, QUIC, &["via-store", "large"]]),
     ("chronik-api/src/faults", &[&["faults-on-demand", "browser"]]),
     ("chronik-api/src/health.rs", &[OPERATIONS, STATUS, &["chart"]]),
-    ("chronik-api/src/http", &[STATUS, SCHEMAS, SECURITY]),
+    ("chronik-api/src/http", &[STATUS, SCHEMAS, SECURITY, &["http"]]),
     ("chronik-api/src/isolation", &[ENGINES, PLATFORMS]),
     ("chronik-api/src/jwks.rs", &[SECURITY]),
     ("chronik-api/src/kafka", &[CLIENTS, RECORDS, SECURITY, PLATFORMS, &["impaired-nodes", "faults-on-demand"]]),
     ("chronik-api/src/metrics", &[SCRAPED, &["clients"]]),
     ("chronik-api/src/observed.rs", &[SCRAPED, STATUS]),
     ("chronik-api/src/page", &[&["browser"]]),
+    ("chronik-api/src/records", &[&["http", "fuzzing", "upgrade"]]),
     ("chronik-api/src/registry", &[SCHEMAS]),
     ("chronik-api/src/server", &[STARTS, ACCIDENTS, CLUSTERS, SECURITY, DISKS, IMAGES, PLATFORMS]),
     ("chronik-api/src/server.rs", &[STARTS, ACCIDENTS, CLUSTERS, SECURITY, DISKS, IMAGES, PLATFORMS]),
@@ -126,6 +136,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-core/host/src/kafka", &[SIMULATED, CLIENTS, RECORDS, GROUPS, SECURITY, OPERATIONS, LOG_KINDS, TIERS,
         &["share-groups", "faults-on-demand", "failover", "upgrade"]]),
     ("chronik-core/host/src/kafka/authentication", &[SECURITY]),
+    ("chronik-core/host/src/kafka/callers", &[&["http", "upgrade"]]),
     ("chronik-core/host/src/kafka/handlers", &[SIMULATED, CLIENTS, GROUPS, TRANSACTIONS, OPERATIONS,
         &["share-groups", "logins", "log-dirs-tools", "tiers", "upgrade"]]),
     ("chronik-core/host/src/kafka/handlers/chronik_backup.rs", &[BACKUPS]),
@@ -186,7 +197,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("storage/segment", &[SIMULATED, STORED, DISKS, ENGINES, PLATFORMS, &["cluster", "tiers", "upgrade", "large"], LOG_KINDS]),
     ("transports/grpc", &[LINKS, GRPC]),
     ("transports/http", &[TIERS, SECURITY, SCHEMAS]),
-    ("transports/link", &[SIMULATED, CLUSTERS, LINKS, GRPC, QUIC, PLATFORMS]),
+    ("transports/link", &[SIMULATED, CLUSTERS, LINKS, GRPC, QUIC, PLATFORMS, &["http"]]),
     ("transports/quic", &[LINKS, QUIC, PLATFORMS]),
     ("transports/tcp", &[CLUSTERS, LINKS]),
 

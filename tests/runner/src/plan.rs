@@ -162,8 +162,10 @@ pub const PARTS: &[Part] = &[
 
     Part { load: Alone, needs: &["seaweedfs"], ..real("measurements", Named, 1, Tests(&[
         "chronik many_transactions::memory_and_the_time",
+        "chronik http_writes::records_per_second",
         "chronik many_schemas::",
         "chronik registry_listener::look_ups",
+        "chronik-e2e http::readers::a_thousand_idle",
         "chronik-e2e tiers::speed::",
         "chronik-schema avro::tests::speed::",
         "chronik-schema json_schema::tests::speed::",
@@ -261,6 +263,7 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["grpc", "nginx"], clients: &[], reads: &["transports/grpc/README.md"], ..real("grpc", Ci, 1, Tests(e2e!["grpc::"])) },
     real("transactions", Ci, 1, Tests(e2e!["transactions::"])),
     Part { clients: WITH_PROMETHEUS, ..real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])) },
+    Part { needs: &["http", "haproxy"], clients: &[], reads: &["chronik-api/docs/http.md"], ..real("http", Ci, 1, Tests(e2e!["http::"])) },
     real("logins", Ci, 1, Tests(e2e!["clients_sasl::"])),
     Part { needs: &["kerberos"], clients: &["kcat"], ..real("kerberos-sample", Ci, 3, Tests(e2e!["kerberos::logins::commands_"])) },
     Part { needs: &["kerberos", "kafka"], clients: &["kcat", "go", "java"], reads: &[KAFKA_SCRIPT, "chronik-core/config/src/kerberos_rules/names.tsv"],
@@ -300,6 +303,7 @@ pub const PARTS: &[Part] = &[
     real("several-disks", Full, 1, Tests(e2e!["several_disks::faults::", "several_disks::moves::", "several_disks::only_copies::"])),
     Part { needs: &["kafka", "java"], clients: &[], reads: &[KAFKA_SCRIPT],
         ..real("log-dirs-tools", Full, 1, Tests(e2e!["several_disks::kafka_tools::"])) },
+    Part { needs: &["drives", "releases"], clients: &[], ..real("drives-downgrade", Full, 1, Tests(&["chronik drives::earlier_release::"])) },
     Part { needs: &["drives"], clients: &[], ..real("drives", Full, 1, Tests(&["chronik drives::"])) },
     real("faults-on-demand", Full, 2, Tests(e2e!["clients_faults::"])),
     real("procedures", Full, 2, Tests(e2e!["procedures::"])),

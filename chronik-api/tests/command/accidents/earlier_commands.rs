@@ -14,13 +14,13 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The program that `tests/e2e/prepare releases` has built.
-fn release(commit: &str) -> PathBuf {
+pub fn release(commit: &str) -> PathBuf {
     let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/e2e/.cache");
     let cache = PathBuf::from(env::var_os("CHRONIK_E2E_CACHE").unwrap_or(default.into()));
     cache.join("releases").join(commit).join("chronik")
 }
 
-fn is_unprepared() -> bool {
+pub fn is_unprepared() -> bool {
     let lacks = env::var("CHRONIK_E2E_WITHOUT").is_ok_and(|tools| tools.split(' ').any(|tool| tool == "releases"));
     if lacks {
         println!("NOT RUN: the earlier releases are not built");

@@ -6,7 +6,7 @@
 //! - [`sequences`]: random sequences of [`steps`] and of those with [`mirrors`], which are compared with a [`model`].
 
 mod backups;
-mod earlier_commands;
+pub mod earlier_commands;
 mod lost_objects;
 mod lost_schemas;
 mod mirrors;

@@ -5,7 +5,7 @@
 //! the task's, in cores. `model.c` delays the syncs, and measures the tasks.
 
 use super::ClusterError;
-use crate::machine::{Usage, process};
+use crate::machine::Usage;
 use crate::runner::{Figure, Observation};
 use crate::transports::NODES;
 use crate::transports::cluster::Nodes;
@@ -23,15 +23,13 @@ const LIBRARY: &str = "model.so";
 const SYNCING_WORD: usize = 1 + NODES.len();
 const JOURNAL_WORD: usize = SYNCING_WORD + 1;
 const LANES_WORD: usize = JOURNAL_WORD + 1;
-const RAFT_THREAD: &str = "chronik-raft";
 
 pub const IN_USE: Figure = Figure::higher("a node keeps busy", "cores");
 const SYNCS: Figure = Figure::neither("a node's syncs at the same time", "mean");
-pub const LIMITS: [Figure; 4] = [
+pub const LIMITS: [Figure; 3] = [
     Figure::higher("limit of the journal", "cores"),
     Figure::higher("limit of a lane's receiver", "cores"),
     Figure::higher("limit of a lane's sender", "cores"),
-    Figure::higher("limit of Raft", "cores"),
 ];
 
 #[derive(Args, Clone, Debug)]
@@ -111,7 +109,6 @@ pub struct Modelled {
 /// The seconds of a node since its start, or between two readings.
 struct Times {
     processor: f64,
-    raft: f64,
     /// The words of the shared file.
     counted: Vec<f64>,
 }
@@ -157,7 +154,6 @@ impl Modelled {
             file.read_exact_at(&mut bytes, 0).ok()?;
             nodes.push(Times {
                 counted: bytes.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word) as f64 / 1e9).collect(),
-                raft: process::thread_seconds(*pid, RAFT_THREAD),
                 processor: Usage::of(*pid)?.cpu_seconds,
             });
         }
@@ -175,7 +171,6 @@ impl Times {
     fn since(&self, before: &Self) -> Self {
         Self {
             processor: self.processor - before.processor,
-            raft: self.raft - before.raft,
             counted: self.counted.iter().zip(&before.counted).map(|(now, before)| now - before).collect(),
         }
     }
@@ -183,7 +178,7 @@ impl Times {
     /// In the order of [`LIMITS`]. Of the lanes, the busiest one counts.
     fn of_tasks(&self) -> [f64; LIMITS.len()] {
         let busiest = |first: usize| self.counted[first..].iter().step_by(2).copied().fold(0.0, f64::max);
-        [self.counted[JOURNAL_WORD], busiest(LANES_WORD), busiest(LANES_WORD + 1), self.raft]
+        [self.counted[JOURNAL_WORD], busiest(LANES_WORD), busiest(LANES_WORD + 1)]
     }
 }
 
@@ -225,10 +220,10 @@ mod tests {
     fn the_busiest_lane_of_any_node_is_the_limit() {
         let node = |journal: f64, lanes: [f64; 4]| {
             let counted = [&[0.0; SYNCING_WORD][..], &[20.0, journal], &lanes].concat();
-            Times { processor: 2.0, raft: 0.0, counted }
+            Times { processor: 2.0, counted }
         };
         let nodes = [node(0.25, [0.0625, 0.03125, 0.125, 0.0]), node(0.5, [0.0625; 4])];
-        let cores = [Some(4.0), Some(16.0), Some(32.0), None];
+        let cores = [Some(4.0), Some(16.0), Some(32.0)];
         assert_eq!(Limits::new(&nodes, 4.0, 48.0), Limits { cores_in_use: 24.0, syncs: 5.0, cores });
     }
 }

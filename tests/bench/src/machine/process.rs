@@ -42,7 +42,8 @@ impl Usage {
         // ticks.
         let (mut cpu_ns, mut threads) = (0u64, BTreeMap::new());
         for task in std::fs::read_dir(directory.join("task")).ok()?.flatten() {
-            let ns = running_ns(&task.path());
+            let stat = read(task.path().join("schedstat"));
+            let ns = stat.split_whitespace().next().and_then(|ns| ns.parse::<u64>().ok()).unwrap_or(0);
             let status = read(task.path().join("status"));
             cpu_ns += ns;
             let compiles = status.lines().next().is_some_and(|name| COMPILERS.iter().any(|it| name.ends_with(it)));
@@ -71,17 +72,6 @@ impl Usage {
             peak_bytes: self.peak_bytes,
         }
     }
-}
-
-fn running_ns(task: &Path) -> u64 {
-    number_after(&read(task.join("schedstat")), "")
-}
-
-/// The processor time of the threads with this name.
-pub fn thread_seconds(pid: u32, name: &str) -> f64 {
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().map(|task| task.path());
-    let named = tasks.filter(|task| read(task.join("comm")).trim_end() == name);
-    named.map(|task| running_ns(&task)).sum::<u64>() as f64 / 1e9
 }
 
 /// `None` without the permission to read it. Not a part of [`Usage`], because counting would disturb a measured process.

@@ -64,7 +64,7 @@ fn a_model_sees_the_syncs_and_each_serial_task() {
     let report = report(&["--batch-kib", "1", "--model-cores", "4"]);
     let case = &report["cases"][0];
     assert!(figure(case, "a node's syncs at the same time") > 0.0, "{case}");
-    for task in ["the journal", "a lane's receiver", "a lane's sender", "Raft"] {
+    for task in ["the journal", "a lane's receiver", "a lane's sender"] {
         assert!(figure(case, &format!("limit of {task}")) > 1.0, "{case}");
     }
 }

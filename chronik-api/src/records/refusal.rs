@@ -52,7 +52,7 @@ impl Refusal {
     pub fn kafka(error: ErrorCode, words: Option<&str>, topic: &str) -> Self {
         let code = match error {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-                let remedy = "Writing needs the right Write, and reading needs Read: see `chronik acl add`.";
+                let remedy = "Records need Write or Read, and configurations DescribeConfigs: see `chronik acl add`.";
                 return Self::new(code::FORBIDDEN, format!("The caller lacks a right on topic {topic:.250}. {remedy}"));
             }
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID => {

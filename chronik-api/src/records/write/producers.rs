@@ -19,6 +19,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The requests that write at the same time. With 5 ms for each, a node takes 12,800 in a second.
 const PRODUCERS_MAX: usize = 64;
+/// Those that may repeat their batches. The others fail at once, so partitions without a leader cannot occupy all producers.
+const REPEATING_MAX: usize = 48;
 /// How long a request waits for a producer, and for a new id.
 const PRODUCER_WITHIN: Duration = Duration::from_secs(10);
 /// A producer that has written to more partitions begins a new epoch, and forgets them. All producers then have 13 MiB.
@@ -34,13 +36,14 @@ struct Producer {
 
 pub struct Producers {
     turns: Semaphore,
+    repeating: Semaphore,
     /// The last one is used first, so a node with few requests needs few ids. The lock is held to take or add one.
     idle: Mutex<Vec<Producer>>,
 }
 
 impl Default for Producers {
     fn default() -> Self {
-        Self { turns: Semaphore::new(PRODUCERS_MAX), idle: Mutex::default() }
+        Self { turns: Semaphore::new(PRODUCERS_MAX), repeating: Semaphore::new(REPEATING_MAX), idle: Mutex::default() }
     }
 }
 
@@ -51,6 +54,7 @@ pub struct Lease<'p> {
     unconfirmed: usize,
     is_fenced: bool,
     pool: &'p Producers,
+    repeating: Option<SemaphorePermit<'p>>,
     _turn: SemaphorePermit<'p>,
 }
 
@@ -74,7 +78,7 @@ impl Producers {
                 Producer { id: ProducerId(given.producer_id), epoch: given.producer_epoch, sequences: HashMap::new() }
             }
         };
-        Ok(Lease { producer, unconfirmed: 0, is_fenced: false, pool: self, _turn: turn })
+        Ok(Lease { producer, unconfirmed: 0, is_fenced: false, pool: self, repeating: None, _turn: turn })
     }
 }
 
@@ -92,6 +96,12 @@ impl Lease<'_> {
     /// Notes that a batch is stored.
     pub fn confirm(&mut self) {
         self.unconfirmed -= 1;
+    }
+
+    /// Whether the request may keep its producer for further attempts.
+    pub fn may_repeat(&mut self) -> bool {
+        self.repeating = self.repeating.take().or_else(|| self.pool.repeating.try_acquire().ok());
+        self.repeating.is_some()
     }
 
     /// Gives up the id, because another client has written with it.

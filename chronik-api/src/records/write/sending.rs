@@ -229,7 +229,7 @@ impl<'a> Sending<'a> {
     fn fail(&mut self, partition: i32, Failure { refusal, may_have_effect, is_repeated }: Failure) {
         let Some(mut queue) = self.queues.remove(&partition) else { return };
         queue.is_in_doubt |= may_have_effect;
-        if is_repeated && Instant::now() < self.deadline {
+        if is_repeated && Instant::now() < self.deadline && self.producer.may_repeat() {
             self.has_failed = true;
             self.queues.insert(partition, queue);
             return;

@@ -173,3 +173,45 @@ pub async fn serve<S: Service>(
         tracing::debug!(%why, "an HTTP connection broke");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::router::{Request, Route};
+    use crate::http::{Error, Response, text};
+    use hyper::StatusCode;
+
+    /// Its connections end at once, and responses have a minute more.
+    struct ShortLived;
+
+    impl Service for ShortLived {
+        type Callers = ();
+
+        const TIMEOUTS: Timeouts =
+            Timeouts { life: Duration::from_millis(100), finish: Duration::from_secs(60), ..Timeouts::USUAL };
+
+        async fn admit(&self, (): (), _: &Request) -> Result<Identity, Error> {
+            Ok(Identity::anonymous())
+        }
+
+        fn error(_: &str, error: Error) -> Response {
+            error.into_text()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_response_finishes_after_the_end_of_its_connections_life() {
+        let slow = Route::new(&[], "*", (), async |_, _| {
+            tokio::time::sleep(ShortLived::TIMEOUTS.life + Timeouts::USUAL.finish + Duration::from_millis(200)).await;
+            Ok(text(StatusCode::OK, "late"))
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
+        client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
+        let router = Arc::new(Router { service: Arc::new(ShortLived), routes: vec![slow] });
+        tokio::spawn(async move { accept("a test", &listener, 1, None, router, std::future::pending()).await });
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.expect("the connection ends");
+        assert!(response.contains("connection: close") && response.ends_with("late"), "{response}");
+    }
+}

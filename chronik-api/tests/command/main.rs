@@ -29,6 +29,7 @@ mod groups_by_command;
 mod health;
 mod hidden_topics;
 mod hostile;
+mod http_writes;
 mod impaired;
 mod isolation;
 mod large_groups;

@@ -26,6 +26,8 @@ mod documentation;
 mod first_batches;
 mod flush;
 mod groups;
+mod http_reading;
+mod http_writing;
 mod idle_partitions;
 mod late_requests;
 mod layers;

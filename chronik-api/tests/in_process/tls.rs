@@ -3,6 +3,7 @@
 mod handshake;
 mod kinds;
 mod listed;
+mod records;
 mod registry;
 
 use crate::broker::{NAMED_FETCH, NAMED_PRODUCE, Running, batch, produce_to, start, until};

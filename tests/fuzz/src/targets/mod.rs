@@ -3,6 +3,8 @@
 mod batches;
 mod config;
 mod frames;
+mod http_reading;
+mod http_writing;
 mod kafka;
 mod kerberos_rules;
 mod listener;
@@ -36,6 +38,10 @@ pub fn all() -> Vec<Box<dyn Target>> {
         Box::new(schemas::Schemas::new(Format::Protobuf)),
         Box::new(schemas::Schemas::new(Format::Json)),
         Box::new(schemas::Ids),
+        Box::new(http_reading::Cursors),
+        Box::new(http_reading::Queries),
+        Box::new(http_writing::Bodies),
+        Box::new(http_writing::Webhooks),
         Box::new(log_files::LogFiles),
         Box::new(listener::Listeners),
     ]

@@ -1,0 +1,234 @@
+//! Each route refuses the same callers in the same way, on the leader of its topic and on another node.
+
+use super::*;
+use crate::broker::run;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use chronik_api::config::{
+    ListenAddress, Listener, Mechanisms, Millis, Principals, Sasl, SaslMechanism, Voter, Voters,
+};
+use chronik_core::security::{Operation, Principal, ScramMechanism};
+use chronik_host::sasl::scram::salt_password;
+use chronik_proto_kafka::Secret;
+use chronik_proto_kafka::api::alter_user_scram_credentials::*;
+use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
+use chronik_proto_kafka::api::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
+use chronik_proto_kafka::api::metadata::MetadataRequest;
+use std::io::BufReader;
+use std::net::TcpStream;
+use std::path::Path;
+
+/// The routes, with the right that each needs on its topic.
+const ROUTES: [(&str, Option<Operation>); 12] = [
+    ("POST /topics/TOPIC", Some(Operation::Write)),
+    ("POST /topics/TOPIC/partitions/0", Some(Operation::Write)),
+    ("POST /topics/TOPIC/records", Some(Operation::Write)),
+    ("GET /topics/TOPIC/records?from=earliest&wait=0", Some(Operation::Read)),
+    (STREAM, Some(Operation::Read)),
+    ("GET /topics/TOPIC", Some(Operation::DescribeConfigs)),
+    ("GET /topics/TOPIC/partitions", Some(Operation::Describe)),
+    ("GET /topics/TOPIC/partitions/0", Some(Operation::Describe)),
+    ("GET /topics/TOPIC/partitions/0/offsets", Some(Operation::Describe)),
+    ("GET /topics", None),
+    ("GET /openapi.json", None),
+    ("POST /consumers/group", None),
+];
+const STREAM: &str = "GET /topics/TOPIC/records?from=latest";
+
+/// Each has the right of its name on the topics that begin with `t`, and then also Describe.
+const USERS: [(&str, Option<Operation>); 5] = [
+    ("configs", Some(Operation::DescribeConfigs)),
+    ("write", Some(Operation::Write)),
+    ("read", Some(Operation::Read)),
+    ("describe", Some(Operation::Describe)),
+    ("nothing", None),
+];
+
+/// Two nodes. The first has the only replica of the topic `t`. The first Kafka listener needs no login.
+async fn cluster(home: &Path, needs_login: bool) -> Vec<Running> {
+    let loopback = |port| ListenAddress { host: "127.0.0.1".into(), port };
+    let voter = |node| Voter { node, address: loopback(chronik_kit::ports::free_port().expect("some are free")) };
+    let voters = vec![voter(1), voter(2)];
+    let start = |voter: &Voter| {
+        let mut config = Config::default();
+        switch_on(&mut config);
+        (config.node.id, config.node.data_dir) = (voter.node, home.join(voter.node.to_string()));
+        (config.replication.listen, config.admin.enabled) = (loopback(0), false);
+        (config.raft.listen, config.cluster.voters) = (voter.address.clone(), Voters(voters.clone()));
+        (config.limits.shutdown_ms, config.cluster.session_timeout_ms) = (Millis::seconds(1), Millis::minutes(1));
+        let open = Listener { name: "open".into(), listen: loopback(0), ..Listener::default() };
+        let sasl = Sasl { mechanisms: Mechanisms(vec![SaslMechanism::ScramSha256]), ..Sasl::default() };
+        config.kafka.listeners = vec![open.clone(), Listener { name: "users".into(), sasl, ..open }];
+        config.http.listener = (!needs_login).then(|| "open".into());
+        config.authorization.enabled = true;
+        config.authorization.super_users = Principals(vec![Principal::anonymous()]);
+        tokio::spawn(run(config))
+    };
+    let mut nodes = Vec::new();
+    for starting in Vec::from_iter(voters.iter().map(start)) {
+        nodes.push(starting.await.expect("it starts"));
+    }
+    let mut admin = Client::to(&nodes[0]).await;
+    for (user, operation) in USERS.into_iter().filter(|_| needs_login) {
+        let (mechanism, salt, iterations) = (ScramMechanism::Sha256, &b"a salt that is long enough"[..], 4_096);
+        let upsertions = vec![ScramCredentialUpsertion {
+            name: user.into(),
+            mechanism: mechanism.number(),
+            iterations,
+            salt: salt.into(),
+            salted_password: Secret(salt_password(mechanism, b"secret", salt, iterations as u32).into()),
+            keep_old_ms: 0,
+        }];
+        let set = admin.ask(AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await;
+        assert_eq!(set.results[0].error_code, 0);
+        let Some(operation) = operation else { continue };
+        let allow = |operation: Operation| AclCreation {
+            resource_type: 2,
+            resource_name: "t".into(),
+            resource_pattern_type: 4,
+            principal: (&*format!("User:{user}")).into(),
+            host: "127.0.0.1".into(),
+            operation: operation.number(),
+            permission_type: 3,
+        };
+        // Write and Read imply Describe.
+        let describe = (operation == Operation::DescribeConfigs).then_some(Operation::Describe);
+        let creations = describe.into_iter().chain([operation]).map(allow).collect();
+        assert_eq!(admin.ask(CreateAclsRequest { creations }).await.results[0].error_code, 0);
+    }
+    let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1] }];
+    let topic =
+        CreatableTopic { name: "t".into(), num_partitions: -1, replication_factor: -1, assignments, configs: vec![] };
+    assert_eq!(
+        admin.ask(CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await.topics[0].error_code,
+        0
+    );
+    for node in &nodes {
+        let mut client = Client::to(node).await;
+        until("the node knows the topic", async || topics(&mut client).await == ["t"]).await;
+    }
+    nodes
+}
+
+async fn topics(client: &mut Client) -> Vec<String> {
+    let all = client.ask(MetadataRequest { topics: None, ..Default::default() }).await.topics;
+    all.into_iter().filter(|topic| !topic.is_internal).map(|topic| topic.name.unwrap_or_default().to_string()).collect()
+}
+
+fn request(route: &str, topic: &str, headers: &str) -> Request {
+    let request = Request::new(&route.replace("TOPIC", topic)).headers(headers);
+    match route {
+        STREAM => request.headers("accept: text/event-stream"),
+        _ if route.starts_with("GET") => request,
+        _ => request.headers("content-type: application/vnd.kafka.json.v2+json").body(r#"{"records":[{"value":1}]}"#),
+    }
+}
+
+fn login(user: &str, password: &str) -> String {
+    format!("authorization: Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
+}
+
+/// A connection to each node. A connection remembers its login, which saves time.
+struct Connections(Vec<BufReader<TcpStream>>);
+
+impl Connections {
+    fn to(nodes: &[Running]) -> Self {
+        let connect = |node: &Running| BufReader::new(TcpStream::connect(node.http.expect("on")).expect("it listens"));
+        Self(nodes.iter().map(connect).collect())
+    }
+
+    fn send(&mut self, request: &Request) -> [Response; 2] {
+        [0, 1].map(|node| request.send_and_keep_open(&mut self.0[node]).expect("a complete response"))
+    }
+
+    /// Asserts that both nodes refuse the request with this code and the same body.
+    #[track_caller]
+    fn refuse(&mut self, route: &str, topic: &str, headers: &str, code: u32) -> Response {
+        let [leader, other] = self.send(&request(route, topic, headers));
+        let case = format!("{route} for {topic} with {headers}: {leader}\n{other}");
+        assert_eq!((leader.status, &leader.body), (other.status, &other.body), "{case}");
+        let body: Value = serde_json::from_str(&leader.body).expect(&case);
+        assert_eq!((u32::from(leader.status), &body["error_code"]), (code / 100, &json!(code)), "{case}");
+        leader
+    }
+}
+
+const OTHER_SITES: [&str; 3] = ["origin: https://example.org", "origin: null", "sec-fetch-site: cross-site"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_route_needs_a_login_its_right_and_its_topic() {
+    let home = tempfile::tempdir().expect("a directory");
+    let nodes = cluster(home.path(), true).await;
+    let mut both = Connections::to(&nodes);
+    for (route, _) in ROUTES {
+        for headers in ["", "cookie: a=b", "host: example.org"] {
+            assert!(both.refuse(route, "t", headers, 40101).head.contains("www-authenticate: Basic"));
+        }
+    }
+    both.refuse(ROUTES[0].0, "t", &login("write", "wrong"), 40101);
+    for (user, right) in USERS {
+        let login = login(user, "secret");
+        for (route, needed) in ROUTES {
+            for site in OTHER_SITES {
+                both.refuse(route, "t", &format!("{login}\n{site}"), 40301);
+            }
+            let Some(needed) = needed else { continue };
+            both.refuse(route, "t-missing", &login, if right.is_some() { 40401 } else { 40301 });
+            let hidden = both.refuse(route, "other", &login, 40301);
+            if right.is_none() {
+                let existing = both.refuse(route, "t", &login, 40301).body;
+                assert_eq!(
+                    existing,
+                    hidden.body.replace("other", "t"),
+                    "the answer does not tell that the topic exists"
+                );
+            } else if right != Some(needed) && needed != Operation::Describe {
+                both.refuse(route, "t", &login, 40301);
+            } else if route != STREAM {
+                let answers = both.send(&request(route, "t", &login));
+                assert_eq!(answers.each_ref().map(|answer| answer.status), [200; 2], "{user} {route}: {answers:?}");
+                assert!(route.starts_with("POST") || answers[0].body == answers[1].body, "{route}: {answers:?}");
+            }
+        }
+        let listed = both.send(&request("GET /topics", "", &login)).map(|answer| body(&answer, 200));
+        assert_eq!(listed, [0, 1].map(|_| json!(Vec::from_iter(right.map(|_| "t")))));
+    }
+    let mut admin = Client::to(&nodes[0]).await;
+    assert_eq!(stored(&mut admin, "t", 0).await.len(), 6, "only the writer has written: by three routes, on two nodes");
+    assert_eq!(topics(&mut admin).await, ["t"], "no route creates a topic");
+    drop(both);
+    futures_util::future::join_all(nodes.into_iter().map(Running::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_login_each_route_refuses_other_sites_and_foreign_hosts() {
+    let home = tempfile::tempdir().expect("a directory");
+    let nodes = cluster(home.path(), false).await;
+    let mut both = Connections::to(&nodes);
+    for (route, needed) in ROUTES {
+        for site in OTHER_SITES {
+            assert!(both.refuse(route, "t", site, 40301).body.contains("Web pages may not"));
+        }
+        assert!(both.refuse(route, "t", "host: example.org:8082", 40301).body.contains("http.hosts"));
+        if needed.is_some() {
+            both.refuse(route, "t-missing", "", 40401);
+        }
+    }
+    let mut admin = Client::to(&nodes[0]).await;
+    assert_eq!((stored(&mut admin, "t", 0).await, topics(&mut admin).await), (vec![], vec!["t".to_owned()]));
+    for host in ["host: 127.0.0.1:8082", "host: chronik.default.svc"] {
+        assert_eq!(both.send(&request(ROUTES[0].0, "t", host)).map(|answer| answer.status), [200; 2]);
+    }
+
+    let described = both.send(&request("GET /openapi.json", "", "")).map(|answer| body(&answer, 200));
+    for (path, methods) in described[0]["paths"].as_object().expect("paths") {
+        let path = path.replace("{topic}", "TOPIC").replace("{partition}", "0");
+        for method in ["get", "post", "put", "delete"].into_iter().filter(|method| methods.get(method).is_some()) {
+            let line = format!("{} {path}", method.to_uppercase());
+            let is_tried = ROUTES.iter().any(|(route, _)| route.split('?').next() == Some(&line));
+            assert!(is_tried || path.starts_with("/consumers"), "the table lacks {line}");
+        }
+    }
+    drop(both);
+    futures_util::future::join_all(nodes.into_iter().map(Running::stop)).await;
+}

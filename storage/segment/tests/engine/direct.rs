@@ -131,6 +131,21 @@ fn sealed_and_closed_segments_have_the_same_bytes_as_without_direct_writes() {
 }
 
 #[test]
+fn headers_of_an_open_table_in_the_last_block_are_kept_and_direct_runs_begin_no_table() {
+    let disk = SimDisk::default();
+    let options = SegmentOptions { format: 2, table_from_bytes: 1, direct_from_bytes: 1, ..options() };
+    let bench = synced_always(Bench::open_with(&disk, 1, options).expect("an empty disk is usable"));
+    segmented(&bench).set_syncs_each_append(false);
+    // The first run changes the format. The table begins in the middle of a block, so its last slots share one with the payloads.
+    let mut runs = store(&bench, &[2000, 10]);
+    segmented(&bench).set_syncs_each_append(true);
+    let writes = disk.count(Kind::Write);
+    runs.extend(store(&bench, &[10; 70]));
+    assert_eq!((disk.direct_segment_writes(), disk.count(Kind::Write) - writes), (70, 70 + 63));
+    assert_survives_power_cut(&disk, &runs);
+}
+
+#[test]
 fn a_nearly_full_disk_gets_no_window() {
     let disk = SimDisk::default();
     disk.set_capacity(Some(50 << 20));

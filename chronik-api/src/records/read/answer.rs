@@ -24,7 +24,6 @@ use serde_json::json;
 use std::convert::Infallible;
 use std::io::Write;
 use std::mem::take;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -37,8 +36,8 @@ const STREAM_LIFE: Duration = Duration::from_secs(540);
 const COMMENT_EVERY: Duration = Duration::from_secs(15);
 /// A client that takes nothing of a page for this long loses the rest of it, if that holds memory of a budget.
 const STALL_MAX: Duration = Duration::from_secs(10);
-/// A stream drops its fetches if its client needs longer for a page.
-const FETCHES_KEPT_FOR: Duration = Duration::from_millis(100);
+/// A stream frees its memory if its client needs longer for a page.
+const PAGE_KEPT_FOR: Duration = Duration::from_millis(200);
 
 type Pieces = mpsc::Sender<Bytes>;
 
@@ -76,7 +75,7 @@ pub async fn records(
         reader.wait(end(until, &mut records.stopping.clone())).await?;
         let page = finish(reader)?;
         response.headers_mut().insert(CONTENT_LENGTH, page.text.len().into());
-        records.broker.runtime.spawn(async move { _ = send(page, &pieces).await });
+        records.broker.runtime.spawn(async move { _ = send(&page, &mut 0, &pieces).await });
     }
     let frames =
         stream::poll_fn(move |context| sent.poll_recv(context).map(|piece| piece.map(|piece| Ok(Frame::data(piece)))));
@@ -125,15 +124,16 @@ async fn stream(mut reader: Reader, pieces: Pieces, mut stopping: watch::Receive
                 trouble.map_or("idle".into(), |why| why.message.replace(['\n', '\r'], " "))
             );
         }
-        known.clone_from(&reader.progress.cursor);
-        let mut sending = pin!(send(page, &pieces));
-        let is_sent = match timeout(FETCHES_KEPT_FOR, &mut sending).await {
-            Ok(is_sent) => is_sent,
-            Err(_) => {
-                reader.release();
-                sending.await
-            }
+        let mut sent = 0;
+        let in_time = timeout(PAGE_KEPT_FOR, send(&page, &mut sent, &pieces)).await;
+        let is_sent = if let Ok(is_sent) = in_time {
+            drop(page);
+            is_sent
+        } else {
+            let Some(rest) = reader.set_back(page, sent) else { return };
+            send(&rest, &mut 0, &pieces).await
         };
+        known.clone_from(&reader.progress.cursor);
         if !is_sent || Instant::now() >= last || *stopping.borrow() {
             return;
         }
@@ -149,17 +149,13 @@ async fn stream(mut reader: Reader, pieces: Pieces, mut stopping: watch::Receive
     }
 }
 
-/// Returns whether the connection has taken all of the page.
-async fn send(page: Page, pieces: &Pieces) -> bool {
+/// Returns whether the connection has taken all of the page. `sent` counts its bytes.
+async fn send(page: &Page, sent: &mut usize, pieces: &Pieces) -> bool {
     let patience = if page.holds_memory() { STALL_MAX } else { STREAM_LIFE };
-    let mut rest = &page.text[..];
-    while !rest.is_empty() {
-        let Ok(Ok(room)) = timeout(patience, pieces.reserve()).await else { return false };
-        let piece = &rest[..rest.len().min(SMALL_BYTES)];
-        // A stream that is cut ends after an event, unless that is larger than a piece.
-        let length = piece.windows(2).rposition(|pair| pair == b"\n\n").map_or(piece.len(), |end| end + 2);
-        room.send(Bytes::copy_from_slice(&piece[..length]));
-        rest = &rest[length..];
+    for piece in page.text.chunks(SMALL_BYTES) {
+        let Ok(Ok(place)) = timeout(patience, pieces.reserve()).await else { return false };
+        place.send(Bytes::copy_from_slice(piece));
+        *sent += piece.len();
     }
     true
 }

@@ -1,7 +1,7 @@
 //! Turns fetched batches into the text of one answer, or of one run of events, and moves the cursor over them.
 //!
 //! Batches are decompressed one record at a time, so their size does not matter. The cursor passes a record only when the text
-//! has it. A page never waits for memory: it ends earlier.
+//! has it. A page that has begun never waits for memory: it ends earlier.
 
 use super::cursor::{Cursor, read_length};
 use super::shown::Show;
@@ -22,7 +22,7 @@ use std::io::{BufRead, Read, Write};
 pub const SMALL_BYTES: usize = 16 << 10;
 /// The memory for each byte of the record that is being shown: its copy, and its text.
 const MEMORY_PER_BYTE: usize = 3;
-/// Each of the two budgets is this part of `limits.memory_bytes`, and has room for a record of 4 MiB.
+/// First records have this part of `limits.memory_bytes`, and room for one of 4 MiB. Polls and streams have half as much each.
 const MEMORY_PART: usize = 8;
 const MEMORY_BYTES_MIN: usize = 16 << 20;
 
@@ -31,17 +31,27 @@ const MEMORY_BYTES_MIN: usize = 16 << 20;
 pub struct Memory {
     /// For the first record of each page, without which its reader cannot continue.
     first: MemoryBudget,
-    /// For the other records.
-    further: MemoryBudget,
+    /// For the other records. Nobody waits for it, since a slow client holds it for long.
+    polls: MemoryBudget,
+    /// The same for streams. They wait for it, since a stream with a slow client returns it soon.
+    streams: MemoryBudget,
     record_bytes_max: usize,
 }
 
 impl Memory {
     pub fn new(node_bytes: usize) -> Self {
         let bytes = (node_bytes / MEMORY_PART).max(MEMORY_BYTES_MIN);
-        Self { first: MemoryBudget::new(bytes), further: MemoryBudget::new(bytes), record_bytes_max: bytes / 4 }
+        let [first, polls, streams] = [bytes, bytes / 2, bytes / 2].map(MemoryBudget::new);
+        Self { first, polls, streams, record_bytes_max: bytes / 4 }
+    }
+
+    pub fn further(&self, is_stream: bool) -> &MemoryBudget {
+        if is_stream { &self.streams } else { &self.polls }
     }
 }
+
+/// The memory for the text of one fetch, and its size. A large fetch takes it first, so that not all readers fetch at once.
+pub type Room = Option<(MemoryPermit, usize)>;
 
 #[derive(Default)]
 pub struct Page {
@@ -54,6 +64,29 @@ pub struct Page {
 impl Page {
     pub fn holds_memory(&self) -> bool {
         self.reserved_bytes > 0
+    }
+
+    /// Keeps only the rest of the event that is being sent, and returns the cursor after it. `None` if that needs memory that is in use.
+    pub fn cut(&mut self, sent: usize, memory: &Memory) -> Option<Cursor> {
+        // Only the end of an event has an empty line, and each event of a large page begins with its id.
+        let is_end = |pair: &[u8]| pair == b"\n\n";
+        let start = self.text[..sent].windows(2).rposition(is_end).map_or(0, |end| end + 2);
+        let end = start + self.text[start..].windows(2).position(is_end)? + 2;
+        let id = self.text[start..].strip_prefix(b"id: ")?.split(|byte| *byte == b'\n').next()?;
+        let cursor = Cursor::parse(str::from_utf8(id).ok()?).ok()?;
+        *self = Self { text: self.text[sent..end].to_vec(), ..Self::default() };
+        self.reserve(&memory.first).ok()?;
+        Some(cursor)
+    }
+
+    /// Takes the memory that the text lacks.
+    fn reserve(&mut self, budget: &MemoryBudget) -> Result<(), Stop> {
+        let missing = self.text.len().saturating_sub(SMALL_BYTES + self.reserved_bytes).next_multiple_of(SMALL_BYTES);
+        if missing > 0 {
+            self.permits.push(take(budget, missing)?);
+            self.reserved_bytes += missing;
+        }
+        Ok(())
     }
 }
 
@@ -90,7 +123,14 @@ pub struct Progress {
 
 impl Progress {
     /// Adds records until the page is full. With records in the page, a failure only ends it: the next page meets it again.
-    pub fn add(&mut self, fetched: &[PartitionData], show: &mut Show, memory: &Memory) -> Result<(), Refusal> {
+    pub fn add(
+        &mut self,
+        fetched: &[PartitionData],
+        room: Room,
+        show: &mut Show,
+        memory: &Memory,
+    ) -> Result<(), Refusal> {
+        self.page.reserved_bytes += room.as_ref().map_or(0, |(_, bytes)| *bytes);
         let mut served = BTreeSet::new();
         let mut result = Ok(());
         for data in fetched {
@@ -116,6 +156,12 @@ impl Progress {
             }
         }
         self.page.text.shrink_to_fit();
+        if let Some((mut permit, bytes)) = room {
+            let spare = (SMALL_BYTES + self.page.reserved_bytes).saturating_sub(self.page.text.len()).min(bytes);
+            self.page.reserved_bytes -= spare;
+            permit.shrink_to(bytes - spare);
+            self.page.permits.extend((spare < bytes).then_some(permit));
+        }
         self.cursor.positions.sort_by_key(|(partition, _)| served.contains(partition));
         result
     }
@@ -214,15 +260,9 @@ impl Progress {
 
     /// Takes memory for the text, which had this size before its last record.
     fn reserve(&mut self, before: usize, memory: &Memory) -> Result<(), Stop> {
-        let page = &mut self.page;
-        if before > 0 && page.text.len() > self.bytes_max {
+        if before > 0 && self.page.text.len() > self.bytes_max {
             return Err(Stop::Full);
         }
-        let missing = page.text.len().saturating_sub(SMALL_BYTES + page.reserved_bytes).next_multiple_of(SMALL_BYTES);
-        if missing > 0 {
-            page.permits.push(take(if before == 0 { &memory.first } else { &memory.further }, missing)?);
-            page.reserved_bytes += missing;
-        }
-        Ok(())
+        self.page.reserve(if before == 0 { &memory.first } else { memory.further(self.is_stream) })
     }
 }

@@ -4,7 +4,7 @@
 //! be read now does not stop the others.
 
 use super::cursor::{Cursor, PARTITIONS_MAX};
-use super::page::Progress;
+use super::page::{Page, Progress, Room, SMALL_BYTES};
 use super::query::{Format, Query, Start};
 use super::shown::Show;
 use super::topics::{ANSWER_WITHIN, READ_COMMITTED, READ_UNCOMMITTED, RETRY_AFTER, no_partition, not_now, offsets};
@@ -17,18 +17,18 @@ use chronik_client::fetcher::millis;
 use chronik_client::schemas::subject;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::topic_config::{SCHEMA_CONTEXT, schema_context};
-use chronik_core::metadata::{ConfigResource, Image, Topic};
+use chronik_core::metadata::{ConfigResource, Image, Partition, Topic};
 use chronik_host::kafka::callers::{CallerError, CallerRequests};
 use chronik_host::runtime::watch;
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Names topics by id, so that a topic that was created again is not read.
 const FETCH_VERSION: i16 = 13;
@@ -36,9 +36,15 @@ const FETCH_VERSION: i16 = 13;
 const FETCH_WAIT: Duration = Duration::from_secs(30);
 /// The cursor names records that the log does not have.
 const OUT_OF_RANGE: u32 = 41601;
+/// The pages of a stream are no larger, so that many streams have one at a time.
+const STREAM_BYTES_MAX: usize = 1 << 20;
 
-/// The answer of a leader, and when it was asked.
-type Fetched = (NodeId, Instant, Result<FetchResponse, CallerError>);
+struct Fetched {
+    leader: NodeId,
+    began: Instant,
+    room: Room,
+    response: Result<FetchResponse, CallerError>,
+}
 
 pub struct Reader {
     records: Arc<Records>,
@@ -71,7 +77,8 @@ impl Reader {
             (described, topic, Start::At(_)) => described.and(topic.ok_or_else(|| deleted(name)))?,
         };
         let cursor = start(&requests, &topic, &query).await?;
-        let progress = Progress { cursor, is_stream, bytes_max: query.bytes_max, ..Progress::default() };
+        let bytes_max = if is_stream { query.bytes_max.min(STREAM_BYTES_MAX) } else { query.bytes_max };
+        let progress = Progress { cursor, is_stream, bytes_max, ..Progress::default() };
         let fetches = FuturesUnordered::new();
         let mut reader = Self {
             records,
@@ -88,8 +95,8 @@ impl Reader {
         reader.adopt_partitions()?;
         for leader in reader.leaders() {
             if !reader.progress.page.is_full {
-                let (.., response) = reader.fetch(leader, Instant::now(), Duration::ZERO).await;
-                reader.receive(response).await?;
+                let fetched = reader.fetch(leader, Instant::now(), Duration::ZERO).await;
+                reader.receive(fetched).await?;
             }
         }
         Ok(reader)
@@ -106,9 +113,10 @@ impl Reader {
                 biased;
                 () = &mut end => return self.records.check_login(&self.request).await,
                 Ok(()) = self.images.changed() => self.follow_topic()?,
-                Some((leader, began, response)) = self.fetches.next() => {
+                Some(fetched) = self.fetches.next() => {
+                    let Fetched { leader, began, .. } = fetched;
                     self.asked.remove(&leader);
-                    if !self.receive(response).await? {
+                    if !self.receive(fetched).await? {
                         self.ask(leader, began + RETRY_AFTER);
                     }
                 }
@@ -117,8 +125,24 @@ impl Reader {
         Ok(())
     }
 
-    /// Drops the fetches, whose answers would hold the node's memory while nobody takes them.
-    pub fn release(&mut self) {
+    /// For a stream whose client has taken only `sent` bytes of a page: frees the memory of the fetches and of the later events,
+    /// which are then read again. Returns the rest of the page, or `None` if there is no memory for it.
+    pub fn set_back(&mut self, mut page: Page, sent: usize) -> Option<Page> {
+        self.release();
+        if !page.holds_memory() {
+            page.text.drain(..sent);
+            return Some(page);
+        }
+        let passed = BTreeMap::from_iter(page.cut(sent, &self.records.readers.memory)?.positions);
+        // The order stays, so that other partitions have the next turn.
+        for (partition, offset) in &mut self.progress.cursor.positions {
+            *offset = *passed.get(partition)?;
+            self.progress.behind.insert(*partition);
+        }
+        Some(page)
+    }
+
+    fn release(&mut self) {
         self.fetches.clear();
         self.asked.clear();
     }
@@ -161,23 +185,25 @@ impl Reader {
     fn ask(&mut self, leader: NodeId, not_before: Instant) {
         if self.asked.insert(leader) {
             // Only an answer shows that a partition is read to its end.
-            let is_led =
-                |partition: &i32| self.topic.partition(*partition).is_some_and(|state| state.leader == Some(leader));
-            let wait = if self.progress.behind.iter().any(is_led) { Duration::ZERO } else { FETCH_WAIT };
+            let is_behind =
+                self.progress.behind.iter().any(|partition| led_by(&self.topic, *partition, leader).is_some());
+            let wait = if is_behind { Duration::ZERO } else { FETCH_WAIT };
             self.fetches.push(self.fetch(leader, not_before, wait));
         }
     }
 
+    /// A fetch that waits holds no memory, so it is small.
     fn fetch(&self, leader: NodeId, not_before: Instant, wait: Duration) -> BoxFuture<'static, Fetched> {
-        let max_bytes = self.query.bytes_max.saturating_sub(self.progress.page.text.len()) as i32;
-        let partitions = self.progress.cursor.positions.iter().filter_map(|&(partition, fetch_offset)| {
-            let current_leader_epoch =
-                self.topic.partition(partition).filter(|state| state.leader == Some(leader))?.leader_epoch.0;
+        let Progress { cursor, page, is_stream, bytes_max, .. } = &self.progress;
+        let bytes = bytes_max.saturating_sub(page.text.len());
+        let partitions = cursor.positions.iter().filter_map(|&(partition, fetch_offset)| {
+            let current_leader_epoch = led_by(&self.topic, partition, leader)?.leader_epoch.0;
+            let partition_max_bytes = bytes as i32;
             Some(FetchPartition {
                 partition,
                 current_leader_epoch,
                 fetch_offset,
-                partition_max_bytes: max_bytes,
+                partition_max_bytes,
                 ..Default::default()
             })
         });
@@ -186,32 +212,55 @@ impl Reader {
             partitions: partitions.collect(),
             ..Default::default()
         }];
-        let request = FetchRequest {
-            max_wait_ms: millis(wait),
-            min_bytes: 1,
-            max_bytes,
-            isolation_level: READ_COMMITTED,
-            topics,
-            ..Default::default()
-        };
         let requests = self.requests.clone();
+        let budget = self.records.readers.memory.further(*is_stream).clone();
+        // Pages that hold memory would wait for each other.
+        let waits_for_room = *is_stream && page.text.is_empty();
         Box::pin(async move {
             if not_before > Instant::now() {
                 sleep_until(not_before).await;
             }
-            (leader, Instant::now(), requests.send(leader, &request, FETCH_VERSION, wait + ANSWER_WITHIN).await)
+            // The request would wait for the quota while it holds memory.
+            if let Some(pause) = requests.pause::<FetchRequest>().filter(|pause| *pause < ANSWER_WITHIN) {
+                sleep(pause).await;
+            }
+            let permit = if !wait.is_zero() {
+                None
+            } else if waits_for_room {
+                budget.take(bytes).await
+            } else {
+                budget.try_take(bytes)
+            };
+            let max_bytes = if permit.is_some() { bytes } else { bytes.min(SMALL_BYTES) } as i32;
+            let request = FetchRequest {
+                max_wait_ms: millis(wait),
+                min_bytes: 1,
+                max_bytes,
+                isolation_level: READ_COMMITTED,
+                topics,
+                ..Default::default()
+            };
+            let began = Instant::now();
+            let response = requests.send(leader, &request, FETCH_VERSION, wait + ANSWER_WITHIN).await;
+            Fetched { leader, began, room: permit.map(|permit| (permit, bytes)), response }
         })
     }
 
     /// Returns whether the cursor has moved.
-    async fn receive(&mut self, response: Result<FetchResponse, CallerError>) -> Result<bool, Refusal> {
+    async fn receive(&mut self, Fetched { leader, room, response, .. }: Fetched) -> Result<bool, Refusal> {
         self.records.check_login(&self.request).await?;
         let offsets = |cursor: &Cursor| cursor.positions.iter().map(|(_, offset)| i128::from(*offset)).sum::<i128>();
         let before = offsets(&self.progress.cursor);
         let has_records = !self.progress.page.text.is_empty();
         let result = match response {
-            Ok(response) => self.add(response).await,
-            Err(why) => Err(why.into()),
+            Ok(response) => self.add(response, room).await,
+            Err(why) => {
+                let partitions = self.progress.cursor.positions.iter().map(|(partition, _)| *partition);
+                self.progress
+                    .behind
+                    .extend(partitions.filter(|partition| led_by(&self.topic, *partition, leader).is_some()));
+                Err(why.into())
+            }
         };
         match result {
             Err(why) if matches!(why.code, code::RETRY | code::THROTTLED) => self.trouble = Some(why),
@@ -222,7 +271,7 @@ impl Reader {
         Ok(offsets(&self.progress.cursor) > before)
     }
 
-    async fn add(&mut self, response: FetchResponse) -> Result<(), Refusal> {
+    async fn add(&mut self, response: FetchResponse, room: Room) -> Result<(), Refusal> {
         let fetched: Vec<PartitionData> = response.responses.into_iter().flat_map(|topic| topic.partitions).collect();
         if fetched.is_empty() && response.throttle_time_ms > 0 {
             return Err(
@@ -248,7 +297,7 @@ impl Reader {
         let mut show = Show::new(self.requests.clone(), topic, key_format, value_format);
         let Records { broker, readers, .. } = &*self.records;
         if fetched.iter().all(|data| data.records.as_ref().is_none_or(|records| records.is_empty())) {
-            return self.progress.add(&fetched, &mut show, &readers.memory);
+            return self.progress.add(&fetched, room, &mut show, &readers.memory);
         }
         let turns = if has_schemas { &readers.decodings } else { &broker.computations };
         let Ok(Ok(turn)) = timeout(ANSWER_WITHIN, turns.clone().acquire_owned()).await else {
@@ -258,7 +307,7 @@ impl Reader {
         let mut progress = take(&mut self.progress);
         let add = move || {
             let _turn = turn;
-            (progress.add(&fetched, &mut show, &memory), progress)
+            (progress.add(&fetched, room, &mut show, &memory), progress)
         };
         let result;
         (result, self.progress) = broker.runtime.blocking(add).await;
@@ -296,6 +345,10 @@ impl Reader {
         }
         Err(Refusal::new(OUT_OF_RANGE, format!("{why} To continue there, use from={next}")))
     }
+}
+
+fn led_by(topic: &Topic, partition: i32, leader: NodeId) -> Option<&Partition> {
+    topic.partition(partition).filter(|state| state.leader == Some(leader))
 }
 
 fn deleted(topic: &str) -> Refusal {

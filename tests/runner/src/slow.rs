@@ -48,6 +48,8 @@ pub const SLOW: &[(&str, &[&str])] = &[
     ("chronik-e2e clients_groups::committed_offsets", &[]),
     ("chronik-e2e clients_groups::members_of_java", &[]),
     ("chronik-e2e clients_sasl::", &["every_client_logs_in"]),
+    ("chronik-e2e http::proxy::each_transport", &[]),
+    ("chronik-e2e http::readers::readers_that", &[]),
     ("chronik-e2e cluster::", &["all_nodes_measure", "three_blank_nodes"]),
     ("chronik-e2e grpc::proxies::a_cluster_", &[]),
     ("chronik-e2e handing_over::", &["a_replica_rejoins"]),

@@ -1,0 +1,5 @@
+//! Records over HTTP, with real clients.
+
+mod clients;
+mod proxy;
+mod readers;

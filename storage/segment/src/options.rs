@@ -47,6 +47,9 @@ pub struct SegmentOptions {
     /// A segment is sent as a file only if its runs are smaller than this. Its last run stands for all. A file saves the work for
     /// each run, which is too little with larger ones to make up for the pause.
     pub transfer_runs_below_bytes: u64,
+    /// Larger rounds are *medium*. They use the journal only if they share its sync, and while the disk is fast.
+    #[doc(hidden)]
+    pub small_round_bytes: u64,
     /// With 16 or more sync threads, one job reports at most so many of the rounds that one sync of the journal has made
     /// durable. Waking a thread takes as long as a few reports.
     #[doc(hidden)]
@@ -110,6 +113,7 @@ impl Default for SegmentOptions {
             table_from_bytes: 8 << 10,
             transfer_from_bytes: 32 * MIB,
             transfer_runs_below_bytes: 8 << 10,
+            small_round_bytes: 64 * KIB,
             reports_per_job: 32,
             read_threads: 4,
             send_from_files: true,

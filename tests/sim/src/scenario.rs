@@ -271,10 +271,12 @@ impl Scenario {
             engine.sync.filesystem = SyncFilesystem::Always;
             engine.sync.filesystem_from_logs = 2;
         }
-        // Half of the runs with a journal work as on a large machine, although few logs wait together.
+        // Half of the runs with a journal work as on a large machine, although few logs wait together. Most of their rounds
+        // count as medium.
         if engine.sync.journal_bytes > 0 && !snapshots_often {
             engine.sync.threads = 16;
             engine.reports_per_job = 1;
+            engine.small_round_bytes = 200;
         }
         let node = NodeSettings {
             raft,

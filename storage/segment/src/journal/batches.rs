@@ -5,7 +5,7 @@
 
 use super::format::{BLOCK_BYTES, Draft, ENTRY_BYTES};
 use super::segments::{Entered, Postponed};
-use super::{BATCH_BYTES_MAX, Journal, JournalOutcome, NotWritten, PendingRound, SMALL_PART_BYTES_MAX, Slot, State};
+use super::{BATCH_BYTES_MAX, Journal, JournalOutcome, NotWritten, PendingRound, Slot, State};
 use crate::disk::{DiskFile, Shortage, write_all};
 use crate::shared::Shared;
 use chronik_base::ids::LogId;
@@ -25,7 +25,8 @@ impl Journal {
     /// Separates the rounds for the journal from those to be synced in their own files.
     pub fn choose(&self, rounds: Vec<PendingRound>, takes_medium: bool) -> (Vec<PendingRound>, Vec<PendingRound>) {
         let is_shared = rounds.iter().filter(|one| one.round.is_small()).count() > 1;
-        let suits = |bytes| bytes <= SMALL_PART_BYTES_MAX || takes_medium && is_shared && self.bandwidth.admits(bytes);
+        let suits =
+            |bytes| bytes <= self.small_round_bytes || takes_medium && is_shared && self.bandwidth.admits(bytes);
         rounds.into_iter().partition(|one| one.round.is_small() && suits(one.round.bytes()))
     }
 
@@ -129,7 +130,7 @@ impl Journal {
         debug_assert!(slot.position + bytes <= state.file_bytes, "{bytes} bytes do not fit at {}", slot.position);
         let batch = draft.finish(slot.generation, slot.sequence);
         // Smaller batches are left out, which saves a single record the clock.
-        let began = if bytes > SMALL_PART_BYTES_MAX { shared.threads.now() } else { None };
+        let began = if bytes > self.small_round_bytes { shared.threads.now() } else { None };
         let written = slot.write(&*file, batch, &mut state.needs_page_cache);
         match written.and_then(|()| file.sync_data()) {
             Ok(()) => {

@@ -53,8 +53,6 @@ const FILES: [&str; 2] = ["journal-0", "journal-1"];
 
 /// Largest round that is copied. For larger rounds, copying costs more than a sync.
 pub const PART_BYTES_MAX: u64 = 96 << 10;
-/// Larger rounds are *medium*. They are copied only if they share the sync, and if [`bandwidth`] allows it.
-const SMALL_PART_BYTES_MAX: u64 = 64 << 10;
 
 /// A batch is built in memory and written with one write. This is its limit for each unit of [`crate::SyncPolicy::scale`].
 /// Replay takes batches of any size, also in earlier releases, and relies on files being full up to this many bytes.
@@ -104,6 +102,7 @@ pub struct Journal {
     files_max: usize,
     /// The size of a batch for which the journal must have room to be ready.
     batch_bytes_max: u64,
+    small_round_bytes: u64,
     /// See [`crate::SyncPolicy::scale`].
     scale: usize,
     ready: AtomicBool,
@@ -212,6 +211,7 @@ impl Journal {
             file_bytes_max: file_bytes,
             files_max: options.descriptors_max / DESCRIPTORS_PART,
             batch_bytes_max,
+            small_round_bytes: options.small_round_bytes,
             scale: options.sync.scale(),
             ready: AtomicBool::new(state.has_room(batch_bytes_max)),
             requests: AtomicU32::new(0),

@@ -68,7 +68,7 @@ impl Round {
         self.dirty.iter().map(Dirty::bytes).sum()
     }
 
-    /// Whether the round has few bytes, all in one file whose name is durable.
+    /// Whether the round is small or medium: it has few bytes, all in one file whose name is durable.
     pub fn is_small(&self) -> bool {
         self.dirty.len() == 1 && !self.names && self.bytes() <= PART_BYTES_MAX
     }

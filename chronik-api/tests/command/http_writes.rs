@@ -97,14 +97,16 @@ async fn a_producer_begins_a_new_epoch_after_an_abandoned_request_and_after_an_u
     assert_eq!([second.base_sequence, third.base_sequence], [0, 0]);
     assert!(of("abandoned").len() <= 1 && of("unknown").len() <= 1, "attempts store a batch once: {stored:?}");
 
-    // More writes than producers wait for a leader that is gone.
+    // Of 100 writes, 48 wait for a leader that is gone. That leaves producers for other topics.
     signal(Signal::KILL);
-    let before = received();
+    let unavailable = r#"chronik_http_errors_total{method="POST",route="/topics/{}/records",status="503"}"#;
+    let before = metric(admin[0], unavailable);
+    let refused = || metric(admin[0], unavailable) - before;
     let waiting = [(); 100].map(|()| TcpStream::connect(http[0]).expect("it listens"));
     waiting.iter().for_each(|mut stream| stream.write_all(request.as_bytes()).expect("sent"));
-    until("the node has the requests", async || received() >= before + 900.0).await;
+    until("the others are refused", async || refused() >= 52.0).await;
     let unaffected = Request::new("POST /topics/other/records").send(http[0]).expect("a response");
-    assert_eq!(unaffected.status, 200, "{unaffected}");
+    assert_eq!((unaffected.status, refused()), (200, 52.0), "{unaffected}");
 }
 
 /// Both kinds of clients send the same prepared request again and again, so they take little processor time.

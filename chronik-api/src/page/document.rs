@@ -7,10 +7,15 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 const HTML: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
 /// They are concatenated to one script, in this order.
-const SCRIPTS: [&str; 16] = [
+const SCRIPTS: [&str; 23] = [
     include_str!("web/text.js"),
     include_str!("web/elements.js"),
+    include_str!("web/parts.js"),
+    include_str!("web/charts.js"),
     include_str!("web/marks.js"),
+    include_str!("web/json.js"),
+    include_str!("web/commands.js"),
+    include_str!("web/dialogs.js"),
     include_str!("web/overview.js"),
     include_str!("web/disks.js"),
     include_str!("web/racks.js"),
@@ -18,11 +23,13 @@ const SCRIPTS: [&str; 16] = [
     include_str!("web/mirrors.js"),
     include_str!("web/changes.js"),
     include_str!("web/search.js"),
+    include_str!("web/downloads.js"),
     include_str!("web/records.js"),
     include_str!("web/topics.js"),
     include_str!("web/groups.js"),
     include_str!("web/clients.js"),
     include_str!("web/schemas.js"),
+    include_str!("web/jump.js"),
     include_str!("web/main.js"),
 ];
 

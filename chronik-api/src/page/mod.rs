@@ -246,8 +246,9 @@ impl Page {
     }
 
     async fn topic(&self, broker: &Arc<Broker>, name: &str) -> Answer {
-        let Some(mut shown) = overview::topic(&self.sampler.samples(broker).await, name) else { return no_topic(name) };
-        shown["history"] = json!(self.throughput.of(name));
+        let Some(mut shown) = overview::topic(&self.sampler.samples(broker).await, &self.throughput, name) else {
+            return no_topic(name);
+        };
         shown["validation"] =
             json!(broker.metadata.image().topic(name).map(|topic| schemas::validation(broker, topic)));
         found(shown)

@@ -1,6 +1,6 @@
 //! The JSON data of all views of the page except the records.
 
-use super::throughput::{self, ALL_TOPICS};
+use super::throughput::{self, ALL_TOPICS, Throughput};
 use super::{Page, moves, racks};
 use crate::cluster::moves::Moves;
 use crate::cluster::status::{numbers, peer};
@@ -36,6 +36,8 @@ const DELETED_MAX: usize = 100;
 const DRAWN_MAX: usize = 100;
 /// … and the number of points in this chart.
 const DRAWN_POINTS: usize = 60;
+/// Snapshots are taken only for visitors. One that is older belongs to an earlier visit, and says nothing about the present rate.
+const RATE_SECONDS_MAX: f64 = 60.0;
 
 /// The write rate of a partition, per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -63,7 +65,7 @@ impl Recent {
         };
         let then = before.log(id).filter(|_| leader(before) == leader(newest))?;
         let seconds = newest.at.duration_since(before.at).as_secs_f64();
-        if seconds <= 0.0 {
+        if seconds <= 0.0 || seconds > RATE_SECONDS_MAX {
             return None;
         }
         let records = (now.end - then.end).max(0) as f64;
@@ -114,7 +116,7 @@ impl Page {
         let totals = recent.totals(of_users.iter().map(|topic| -> &Topic { topic }));
         let mut drawn_topics = 0;
         let summaries = Vec::from_iter(topics.iter().take(TOPICS_MAX).map(|topic| {
-            let mut shown = topic_summary(&recent, topic);
+            let mut shown = topic_summary(&recent, &self.throughput, topic);
             if drawn_topics < DRAWN_MAX
                 && let Some(points) = self.throughput.downsampled(&topic.name, DRAWN_POINTS)
             {
@@ -124,7 +126,7 @@ impl Page {
             shown
         }));
         let writes = json!({
-            "records_per_second": totals.rate.map(|rate| rate.records),
+            "records_per_second": totals.rate.map(|rate| rate.records).or_else(|| self.throughput.last(ALL_TOPICS)),
             "bytes_per_second": totals.rate.map(|rate| rate.bytes),
             "history": self.throughput.of(ALL_TOPICS),
             "sample_seconds": throughput::interval(image.partitions_count()).as_secs(),
@@ -258,7 +260,7 @@ fn not_in_sync(snapshot: &ClusterSnapshot) -> Vec<Value> {
     found.into_iter().map(|(_, shown)| shown).collect()
 }
 
-fn topic_summary(recent: &Recent, topic: &Topic) -> Value {
+fn topic_summary(recent: &Recent, throughput: &Throughput, topic: &Topic) -> Value {
     let (totals, image) = (recent.totals([topic]), &recent.now.cluster.image);
     let tiers = (0..).zip(&topic.partitions).filter_map(|(partition, _)| image.tier(topic, partition));
     json!({
@@ -269,14 +271,14 @@ fn topic_summary(recent: &Recent, topic: &Topic) -> Value {
         "records": totals.records,
         "bytes": totals.bytes,
         "remote_bytes": tiers.map(|tier| tier.head.bytes).reduce(|sum, bytes| sum + bytes),
-        "records_per_second": totals.rate.map(|rate| rate.records),
+        "records_per_second": totals.rate.map(|rate| rate.records).or_else(|| throughput.last(&topic.name)),
         "bytes_per_second": totals.rate.map(|rate| rate.bytes),
         "missing": totals.missing,
     })
 }
 
 /// The details of a topic: partitions, configurations, and the groups that have offsets for it.
-pub(super) fn topic(recent: &Recent, name: &str) -> Option<Value> {
+pub(super) fn topic(recent: &Recent, throughput: &Throughput, name: &str) -> Option<Value> {
     let snapshot = &recent.now.cluster;
     let topic = snapshot.image.topic(name)?;
     let partitions = (0..).zip(&topic.partitions).map(|(partition, facts)| {
@@ -318,7 +320,8 @@ pub(super) fn topic(recent: &Recent, name: &str) -> Option<Value> {
         })
     });
     Some(json!({
-        "summary": topic_summary(recent, topic),
+        "summary": topic_summary(recent, throughput, topic),
+        "history": throughput.of(name),
         "partitions": partitions.collect::<Vec<_>>(),
         "configs": snapshot.image.overrides(&ConfigResource::Topic(name.to_owned())),
         "effective_configs": configs(&snapshot.image, name),

@@ -101,6 +101,11 @@ impl Throughput {
         lock(&self.history).of(topic).into_iter().map(|(time, point)| (time, per_second(point))).collect()
     }
 
+    /// The newest rate of a topic.
+    pub fn last(&self, topic: &str) -> Option<f64> {
+        per_second(lock(&self.history).last(topic))
+    }
+
     /// The rates of a topic, merged to at most `count` points. `None` if nothing was written.
     pub fn downsampled(&self, topic: &str, count: usize) -> Option<Vec<Option<f64>>> {
         let points = lock(&self.history).downsampled(topic, count);

@@ -97,6 +97,11 @@ impl History {
         self.times.iter().copied().zip(points).collect()
     }
 
+    /// The newest point of a series.
+    pub fn last(&self, name: &str) -> Point {
+        *self.series.get(name)?.back()?
+    }
+
     /// The points of a series, merged to at most `count` points.
     pub fn downsampled(&self, name: &str, count: usize) -> Vec<Point> {
         let Some(points) = self.series.get(name) else { return Vec::new() };

@@ -5,12 +5,6 @@ const clientSoftware = row => (row.software === null ? null : `${row.software} $
 const clientLogin = row => [row.mechanism, row.has_old_password && 'old password'].filter(Boolean).join(', ')
 const clientNote = text => !!text && el('div', { class: 'note' }, untrusted(text))
 
-function roughTime(ms) {
-  const units = [[86400000, 'd'], [3600000, 'h'], [60000, 'min'], [1000, 's']]
-  const [length, unit] = units.find(([length]) => ms >= 2 * length) ?? [1, 'ms']
-  return `${Math.floor(ms / length)}\u00a0${unit}`
-}
-
 function clientColumns({ closed, grouped }) {
   const amount = (name, field, format, wide = true) => ({ name, number: true, wide, value: row => row[field], cell: row => format(row[field]) })
   const addresses = row => [...row.addresses, ...(row.has_more_addresses ? ['…'] : [])].join(', ')
@@ -24,7 +18,7 @@ function clientColumns({ closed, grouped }) {
     amount('Requests', 'requests', number),
     amount('Received', 'received_bytes', bytes),
     amount('Sent', 'sent_bytes', bytes),
-    amount('Throttled', 'throttled_ms', ms => (ms ? roughTime(ms) : '–')),
+    { ...amount('Throttled', 'throttled_ms', ms => (ms ? roughTime(ms) : '–')), help: 'The time for which quotas have made the client wait.' },
     !closed && amount('Age', 'age_ms', roughTime),
     closed ? amount('Closed', 'idle_ms', ms => `${roughTime(ms)} ago`) : amount('Idle', 'idle_ms', roughTime),
   ].filter(Boolean)
@@ -38,14 +32,14 @@ function clients(_, listing) {
     connections: ['Open connections', ' --connections'],
     closed: ['The latest closed connections, grouped', ' --closed'],
   }[shown]
-  const choice = ([name, text], place) =>
-    [place > 0 && ' · ', name === shown ? el('strong', null, text) : el('a', { href: `#/clients/${name}` }, text)]
+  const tab = ([part, name]) => ({ name, href: addressOf('clients', part), isShown: part === shown })
+  const none = closed ? empty('No connection has been closed', 'The latest closed connections appear here, each with its reason.')
+    : empty('No client is connected', `Connect any Kafka client to \`${ownAddress()}\`. It appears here.`)
   return [
-    el('h1', { tabindex: -1 }, 'Clients'),
-    el('p', null, [['', 'Grouped'], ['connections', 'Single connections'], ['closed', 'Closed connections']].map(choice)),
+    heading('Clients'),
+    tabs('Kinds of connections', [['', 'Grouped'], ['connections', 'Single connections'], ['closed', 'Closed connections']].map(tab)),
     missing.map(({ node, why }) => el('p', { class: 'problem warn' }, `The connections of node ${node} are missing: ${why}.`)),
-    el('div', { class: 'clients' },
-      table(caption, clientColumns(listing), rows, { none: closed ? 'No connection has been closed.' : 'No client is connected.' })),
+    el('section', { class: 'clients' }, rows.length ? table(caption, clientColumns(listing), rows, { titled: true }) : none),
     omitted > 0 && el('p', { class: 'quiet' },
       withCode(`Left out: ${several(omitted, 'row')} with ${several(listing.omitted_connections, 'connection')}. \`chronik client list${flag}\` has filters.`)),
   ]

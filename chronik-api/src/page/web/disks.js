@@ -20,7 +20,7 @@ const disks = state => state.disks.some(disk => !disk.is_data_dir) && el('sectio
   table('Disks', [
     { name: 'Node', cell: disk => String(disk.node) },
     { name: 'Path', cell: disk => untrusted(disk.path) },
-    { name: 'State', cell: diskState },
+    { name: 'State', help: 'A cordoned disk gets no new replicas. A draining one gives its replicas to the others.', cell: diskState },
     { name: 'Replicas', number: true, cell: disk => number(disk.replicas) },
     { name: 'Logs', number: true, wide: true, cell: disk => bytes(disk.log_bytes) },
     { name: 'Free', number: true, cell: disk => (disk.total_bytes ? `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)}` : '–') },

@@ -1,6 +1,11 @@
 // Functions that build the document. Text is only added as text nodes, so names and records cannot contain markup.
 
-const HANDLERS = ['onclick', 'onsubmit', 'onchange', 'oninput', 'ontoggle']
+/** A node, a text, nothing, or a list of these. @typedef {Node | string | false | null | undefined | any[]} Content */
+/** `true` is an attribute without a value. `false` and `null` are none. @typedef {Record<string, unknown>} Attributes */
+
+const HANDLERS = ['onclick', 'onsubmit', 'onchange', 'oninput', 'ontoggle', 'onkeydown', 'onpointermove', 'onpointerleave']
+// Control characters, and those that are invisible or change the direction of text. Joiners stay, since emoji need them.
+const HIDDEN_CHARACTERS = /([\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff])/
 
 function add(node, children) {
   for (const child of children.flat(Infinity)) {
@@ -22,12 +27,25 @@ const el = (tag, attributes, ...children) => add(fill(document.createElement(tag
 const svg = (tag, attributes, ...children) =>
   add(fill(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes), children)
 
+/** A text with its hidden characters shown by their numbers. @type {(text: string) => Content} */
+const visible = text => text.split(HIDDEN_CHARACTERS).map((part, place) =>
+  (place % 2 ? el('span', { class: 'control' }, `U+${part.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')}`) : part || null))
 // Text that clients have chosen, such as names. <bdi> isolates its direction from the surrounding text.
-const untrusted = text => el('bdi', { title: text.length > 200 ? text.slice(0, 2000) : null }, shortened(text))
+const untrusted = text => el('bdi', { title: text.length > 200 ? text.slice(0, 2000) : null }, visible(shortened(text)))
 // Text of the page itself. Parts between backticks are shown as code.
-const withCode = text => text.split('`').map((part, place) => (place % 2 ? el('code', null, part) : part))
+const withCode = text => text.split('`').map((part, place) => (place % 2 ? el('code', null, visible(part)) : visible(part)))
 const mark = (kind, text) => el('span', { class: `mark ${kind}` }, text)
-const link = (text, ...path) => el('a', { href: `#/${path.map(encodeURIComponent).join('/')}` }, untrusted(text))
+const addressOf = (...path) => `#/${path.map(encodeURIComponent).join('/')}`
+const link = (text, ...path) => el('a', { href: addressOf(...path) }, untrusted(text))
+
+/** @type {WeakMap<Element, { sources: unknown[], build: () => Content, builtFrom?: unknown[] }>} */
+const lazyContents = new WeakMap()
+
+/** Gives an element a content that is built again only if one of its `sources` has changed. @type {(node: Element, sources: unknown[], build: () => Content) => Element} */
+function lazy(node, sources, build) {
+  lazyContents.set(fill(node, { 'data-lazy': true }), { sources, build })
+  return node
+}
 
 // Updates `old` to match `now`, and keeps unchanged nodes. So the focus, open details and text in input fields are
 // preserved.
@@ -44,6 +62,13 @@ function morph(old, now) {
   for (const { name } of [...old.attributes]) if (!now.hasAttribute(name) && name !== 'open') old.removeAttribute(name)
   for (const { name, value } of [...now.attributes]) if (old.getAttribute(name) !== value) old.setAttribute(name, value)
   for (const name of HANDLERS) if (old[name] !== now[name]) old[name] = now[name]
+  if (lazyContents.has(now)) lazyContents.set(old, { ...lazyContents.get(old), ...lazyContents.get(now) })
+  else if (lazyContents.delete(old)) old.replaceChildren(...now.childNodes)
+  else morphChildren(old, now)
+}
+
+function morphChildren(old, now) {
+  const key = node => node.dataset?.key
   const keyed = new Map([...old.childNodes].filter(key).map(child => [key(child), child]))
   let place = old.firstChild
   for (const wanted of [...now.childNodes]) {
@@ -63,15 +88,31 @@ function morph(old, now) {
   }
 }
 
+/** Updates the content of an element of the document. @type {(node: HTMLElement, ...children: Content[]) => void} */
+function show(node, ...children) {
+  const had = /** @type {HTMLElement} */ (document.activeElement)
+  morphChildren(node, add(document.createDocumentFragment(), children))
+  for (const part of node.querySelectorAll('[data-lazy]')) {
+    const content = lazyContents.get(part)
+    if (content.builtFrom && content.sources.every((source, place) => source === content.builtFrom[place])) continue
+    content.builtFrom = content.sources
+    part.replaceChildren(add(document.createDocumentFragment(), [content.build()]))
+  }
+  // The keyboard must reach what scrolls.
+  for (const part of node.querySelectorAll('.scroll')) if (part.scrollWidth > part.clientWidth) part.setAttribute('tabindex', '0')
+  // Moving a node in the document removes its focus.
+  if (had !== document.activeElement && had.isConnected) had.focus({ preventScroll: true })
+}
+
 // The sort column of each table, by its caption, and whether the order is descending.
 const sorting = {}
 let redraw = () => {}
 const SHORT_ROWS_MAX = 12
 
 // A table. A column has a name and `cell(row)`. Optional: `number` (aligned to the right), `wide` (hidden on phones),
-// and `value(row)` (the column can be sorted). With `titled`, the caption repeats the heading above the table, so it is
-// only for screen readers. With `short`, a table with many rows scrolls, so that what follows it stays near.
-function table(caption, columns, rows, { key, none = 'None.', titled = false, short = false } = {}) {
+// `value(row)` (the column can be sorted), and `help` (explains the name). With `titled`, the caption repeats the heading above
+// the table, so it is only for screen readers. With `short`, a table with many rows scrolls, so that what follows it stays near.
+function table(caption, columns, rows, { key = null, none = 'None.', titled = false, short = false } = {}) {
   if (!rows.length) return el('p', { class: 'quiet' }, withCode(none))
   const by = sorting[caption]
   const sorted = by && columns.find(column => column.name === by.name)
@@ -87,7 +128,7 @@ function table(caption, columns, rows, { key, none = 'None.', titled = false, sh
   }
   const head = columns.map(column =>
     el('th', { scope: 'col', class: kind(column), 'aria-sort': column === sorted && (by.down ? 'descending' : 'ascending') },
-      column.value ? el('button', { type: 'button', onclick: sortBy(column) }, column.name) : column.name))
+      column.value ? button(column.name, sortBy(column), { class: 'sort' }) : column.name, explained(column.name, column.help)))
   const line = row => el('tr', { 'data-key': key?.(row) },
     columns.map((column, place) =>
       el(place ? 'td' : 'th', { class: kind(column), scope: place ? null : 'row' }, column.cell(row))))
@@ -96,60 +137,5 @@ function table(caption, columns, rows, { key, none = 'None.', titled = false, sh
     el('table', null, el('caption', titled ? { class: 'visually-hidden' } : null, caption), el('thead', null, el('tr', null, head)), el('tbody', null, rows.map(line))))
 }
 
-// A command with a button that copies it.
-function command(text) {
-  const copy = async event => {
-    const button = event.currentTarget
-    try {
-      await navigator.clipboard.writeText(text)
-      button.textContent = 'Copied'
-    } catch {
-      // Browsers allow access to the clipboard only on localhost and over HTTPS.
-      getSelection().selectAllChildren(button.previousSibling)
-      button.textContent = 'Selected'
-    }
-  }
-  return el('div', { class: 'command' }, el('code', null, text),
-    el('button', { type: 'button', class: 'small', onclick: copy, 'aria-label': `Copy the command ${text}` }, 'Copy'))
-}
-
-// Lines for a series of values. `null` is a gap.
-function lines(values, width, height) {
-  const top = Math.max(1, ...values.filter(value => value !== null))
-  const x = place => ((place / Math.max(1, values.length - 1)) * width).toFixed(1)
-  const y = value => (height - 2 - (value / top) * (height - 4)).toFixed(1)
-  const parts = [[]]
-  values.forEach((value, place) => {
-    if (value === null) parts.push([])
-    else parts.at(-1).push(`${x(place)},${y(value)}`)
-  })
-  // A single point is drawn as a dot.
-  const drawn = parts.filter(part => part.length).map(part => (part.length === 1 ? [...part, ...part] : part))
-  return drawn.map(part => svg('polyline', { class: 'line', points: part.join(' ') }))
-}
-
-function chart(kind, label, values, width, height) {
-  return svg('svg', { class: kind, role: 'img', 'aria-label': label, viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: 'none' },
-    lines(values, width, height))
-}
-
-const bar = share =>
-  svg('svg', { class: 'bar', 'aria-hidden': 'true' }, svg('rect', { width: `${Math.max(0.5, share * 100).toFixed(1)}%`, height: '100%', rx: 2 }))
-
 const facts = pairs =>
   el('dl', { class: 'facts' }, pairs.map(([name, value]) => el('div', null, el('dt', null, name), el('dd', null, value))))
-
-// The field that filters a list. Enter opens the only match, or else the typed name, which a long list may lack.
-function filterForm(label, kind, text, names, setText) {
-  const type = event => {
-    setText(event.target.value)
-    redraw()
-  }
-  const open = event => {
-    event.preventDefault()
-    const name = names.length === 1 ? names[0] : text
-    if (name) location.hash = `#/${kind}/${encodeURIComponent(name)}`
-  }
-  return el('form', { role: 'search', onsubmit: open },
-    el('label', null, label, el('input', { type: 'search', value: text, oninput: type, autocomplete: 'off' })))
-}

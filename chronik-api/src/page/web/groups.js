@@ -10,30 +10,25 @@ const GROUP_STATES = {
   Reconciling: ['warn', 'moving partitions'],
 }
 const groupState = group => (group.share?.waits.paused ? mark('warn', 'paused') : mark(...(GROUP_STATES[group.state] ?? ['none', group.state])))
+const LAG_HELP = 'The records that the group still has to read. With ≥, the lag of some partitions is not known.'
 // While the lag of some partitions is unknown, each figure of the group is a lower bound.
 const lagFigure = (group, lag) => (group.unknown && lag !== null ? `≥ ${number(lag)}` : number(lag))
 const lagOf = group => lagFigure(group, group.lag)
 // Charts show the lag in the partitions with an offset. They have a gap while the end of one of these is unknown.
 const drawnLag = group => (group.unknown > group.uncommitted ? null : group.lag)
-// It describes the chart, and is no upper bound: an earlier point may lack partitions, too.
-const highest = (group, known) => `highest point ${lagFigure(group, Math.max(...known))}`
-const course = (group, known) => `at first ${lagFigure(group, known[0])}, ${highest(group, known)}, now ${lagOf(group)}`
 
 function spark(state, group) {
   const values = [...(group.history ?? []), drawnLag(group)]
-  const known = values.filter(value => value !== null)
-  if (known.length < 2) return ''
-  const label = `Lag since ${timeOfDay(state.history_since ?? state.now)}: ${course(group, known)}`
-  return chart('spark', label, values, 130, 26)
+  return sparkline(`Lag since ${timeOfDay(state.history_since ?? state.now)}`, values)
 }
 
-const groupsTable = (state, caption, groups, isPlain) => table(caption, [
+const groupsTable = (state, caption, groups, { isPlain = false, isShort = false } = {}) => table(caption, [
   { name: 'Group', value: group => group.group, cell: group => link(group.group, 'group', group.group) },
-  { name: 'Type', wide: true, value: group => group.type, cell: group => group.type },
+  ...(isShort ? [] : [{ name: 'Type', wide: true, value: group => group.type, cell: group => group.type }]),
   { name: 'State', wide: true, value: group => group.state, cell: groupState },
-  { name: 'Lag', number: true, value: group => group.lag, cell: lagOf },
+  { name: 'Lag', help: LAG_HELP, number: true, value: group => group.lag, cell: lagOf },
   ...(isPlain ? [] : [{ name: 'Over time', cell: group => spark(state, group) }]),
-], groups, { key: group => group.group, none: 'There are no groups.' })
+], groups, { key: group => group.group, none: 'No group has committed an offset yet.', titled: true })
 
 const failing = ({ failing }) => failing.reduce((sum, { records }) => sum + records, 0)
 const givenUp = ({ records }) => records.rejected + records.exhausted
@@ -44,11 +39,11 @@ const counted = (name, value, wide) => ({ name, number: true, wide, value, cell:
 const queuesTable = queues => table('Records of share groups', [
   { name: 'Group', value: group => group.group, cell: group => link(group.group, 'group', group.group) },
   counted('Waiting', waiting),
-  counted('Of these, not due', ({ share }) => share.waits.retries + share.waits.delayed, true),
+  { ...counted('Of these, not due', ({ share }) => share.waits.retries + share.waits.delayed, true), help: 'Records that are delayed, or wait for their next attempt.' },
   counted('In progress', ({ share }) => share.acquired),
   counted('Failed before', ({ share }) => failing(share), true),
-  counted('Given up', ({ share }) => givenUp(share)),
-], queues, { key: group => group.group })
+  { ...counted('Given up', ({ share }) => givenUp(share)), help: 'Records that a member has rejected, or that were delivered too often.' },
+], queues, { key: group => group.group, titled: true })
 
 const SHARE_EVENTS = {
   delivered: 'Delivered, each attempt counted',
@@ -67,8 +62,7 @@ function queue(detail) {
   const { share } = detail
   const { waits } = share
   const due = time => dateAndTime(time).replace(/\.\d+$/, '')
-  return [
-    el('h2', null, 'Records'),
+  return panel('Records',
     share.missing_nodes.length > 0 && el('p', { class: 'problem warn' }, `The numbers of node ${share.missing_nodes.join(', ')} are missing, because it does not answer.`),
     share.records.dead_letter_lost > 0 && el('p', { class: 'problem warn' }, 'Failed records have no complete dead letter. The logs of the brokers name them and the reason.'),
     share.records.deleted_before_retry > 0 && el('p', { class: 'problem warn' }, 'Records were deleted while they waited for a retry. The retention of their topic must be longer than all waits together.'),
@@ -88,62 +82,61 @@ function queue(detail) {
     table('Since the brokers started', [
       { name: 'Event', cell: event => SHARE_EVENTS[event] },
       counted('Records', event => share.records[event]),
-    ], Object.keys(SHARE_EVENTS), { key: event => event }),
-  ]
+    ], Object.keys(SHARE_EVENTS), { key: event => event }))
 }
+
+let groupFilter = ''
 
 function groups(state) {
-  const heading = el('h1', { tabindex: -1 }, 'Groups')
-  if (state.starting) return [heading, problems(state)]
+  const found = state.groups.filter(group => group.group.toLowerCase().includes(groupFilter.toLowerCase()))
   const left = state.groups_count - state.groups.length
-  const queues = state.groups.filter(group => group.share)
+  const queues = found.filter(group => group.share)
   const silent = state.nodes.filter(node => node.why).map(node => node.node)
   return [
-    heading,
+    heading('Groups'),
     silent.length > 0 && el('p', { class: 'problem warn' }, `Groups that node ${silent.join(', ')} coordinates may be missing, because it does not answer.`),
-    left > 0 && el('p', null, withCode(`${several(left, 'group')} with a smaller lag are not listed. \`chronik group list\` shows all.`)),
-    groupsTable(state, `Lag: records that are still to be read${state.history_since ? `, since ${timeOfDay(state.history_since)}` : ''}`, state.groups),
-    queues.length > 0 && [el('h2', null, 'Queues'), queuesTable(queues)],
+    el('section', { 'data-key': 'list' }, state.groups.length ? [
+      filterForm('Filter by name', 'group', groupFilter, found.map(group => group.group), text => { groupFilter = text }),
+      left > 0 && el('p', null, withCode(`${several(left, 'group')} with a smaller lag are not listed. Type a whole name and press Enter to open one; \`chronik group list\` shows all.`)),
+      found.length ? groupsTable(state, 'Groups', found) : el('p', { class: 'quiet' }, 'No group has such a name.'),
+    ] : empty('There are no groups yet', 'Start a consumer with a `group.id`. Its group appears here, with its lag.',
+      command(commandLine('consume', state.topics.find(topic => !topic.internal)?.topic ?? 'orders', { group: 'readers', 'from-beginning': true })))),
+    queues.length > 0 && panel('Queues', queuesTable(queues)),
   ]
 }
 
-function history(detail, now) {
-  const points = [...detail.history, [now, drawnLag(detail)]]
-  const known = points.map(([, lag]) => lag).filter(lag => lag !== null)
-  if (points.length < 3 || !known.length) {
-    return el('p', { class: 'quiet' }, `The lag is recorded every ${detail.sample_seconds} seconds. There is not enough data for a chart yet.`)
-  }
-  const begin = timeOfDay(points[0][0])
-  return el('figure', { class: 'history' },
-    el('div', { class: 'axis' }, el('span', null, highest(detail, known)), el('span', null, `now ${lagOf(detail)}`)),
-    chart('chart', `Lag from ${begin} until now: ${course(detail, known)}`, points.map(([, lag]) => lag), 600, 170),
-    el('div', { class: 'axis' }, el('span', null, begin), el('span', null, timeOfDay(points[Math.floor(points.length / 2)][0])), el('span', null, 'now')))
-}
+const lagChart = (detail, now) => timeChart({
+  what: 'Records still to be read', points: [...detail.history, [now, drawnLag(detail)]], seconds: detail.sample_seconds,
+  format: lag => lagFigure(detail, lag), now: lagOf(detail),
+})
 
 function group(state, detail) {
   const readers = at => detail.members?.filter(member => member.partitions.includes(`${at.topic}-${at.partition}`)) ?? []
   const readBy = members => (members.length > 1 ? several(members.length, 'member') : members.length ? untrusted(members[0].client) : '–')
   const tasks = (name, role) => ({ name, cell: member => untrusted(member.tasks?.[role].join(' ') || '–') })
   return [
-    el('h1', { tabindex: -1 }, 'Group ', untrusted(detail.group)),
-    facts([['Type', detail.type], ['State', groupState(detail)], ['Lag', lagOf(detail)], ['Coordinator', `node ${detail.coordinator}`]]),
+    heading(titleOf('Group', detail.group), resetGroup(detail)),
+    tiles([
+      { name: 'Lag', figure: lagOf(detail), help: LAG_HELP },
+      { name: 'State', figure: groupState(detail) },
+      { name: 'Members', figure: number(detail.members?.length) },
+      { name: 'Type', figure: detail.type },
+      { name: 'Coordinator', figure: `node ${detail.coordinator}`, help: 'The node that manages the members and the offsets of the group.' },
+    ]),
+    panel('Lag over time', lagChart(detail, state.now)),
     detail.share && queue(detail),
-    el('h2', null, 'Lag over time'),
-    history(detail, state.now),
-    el('h2', null, 'Partitions'),
-    detail.uncommitted > 0 && el('p', { class: 'problem warn' }, withCode(
-      `The group has no offset in ${several(detail.uncommitted, 'partition')} that may have records, so its lag may be greater. ` +
-      `\`${detail.share ? 'share.auto.offset.reset` of the group' : 'auto.offset.reset` of its consumers'} decides where it begins there.`)),
-    table(detail.share ? 'Start offsets: all records before them are finished' : 'Committed offsets', [
-      { name: 'Partition', value: at => `${at.topic}-${String(at.partition).padStart(6, '0')}`, cell: at => link(`${at.topic}-${at.partition}`, 'topic', at.topic) },
-      { name: detail.share ? 'Start' : 'Committed', number: true, wide: true, cell: at => (at.committed === null ? 'none' : number(at.committed)) },
-      { name: 'End', number: true, wide: true, cell: at => number(at.end) },
-      { name: 'Lag', number: true, value: at => at.lag ?? at.lag_max, cell: at => (at.lag_max ? `up to ${number(at.lag_max)}` : number(at.lag)) },
-      { name: 'Read by', cell: at => readBy(readers(at)) },
-    ], detail.partitions, { key: at => `${at.topic}-${at.partition}`, none: detail.share ? 'No start offsets are known.' : 'The group has committed nothing.' }),
-    resetGroup(state, detail),
-    el('h2', null, 'Members'),
-    detail.members_why
+    panel('Partitions',
+      detail.uncommitted > 0 && el('p', { class: 'problem warn' }, withCode(
+        `The group has no offset in ${several(detail.uncommitted, 'partition')} that may have records, so its lag may be greater. ` +
+        `\`${detail.share ? 'share.auto.offset.reset` of the group' : 'auto.offset.reset` of its consumers'} decides where it begins there.`)),
+      table(detail.share ? 'Start offsets: all records before them are finished' : 'Committed offsets', [
+        { name: 'Partition', value: at => `${at.topic}-${String(at.partition).padStart(6, '0')}`, cell: at => link(`${at.topic}-${at.partition}`, 'topic', at.topic) },
+        { name: detail.share ? 'Start' : 'Committed', number: true, wide: true, cell: at => (at.committed === null ? 'none' : number(at.committed)) },
+        { name: 'End', number: true, wide: true, cell: at => number(at.end) },
+        { name: 'Lag', number: true, value: at => at.lag ?? at.lag_max, cell: at => (at.lag_max ? `up to ${number(at.lag_max)}` : number(at.lag)) },
+        { name: 'Read by', cell: at => readBy(readers(at)) },
+      ], detail.partitions, { key: at => `${at.topic}-${at.partition}`, short: true, none: detail.share ? 'No start offsets are known.' : 'The group has committed nothing.' })),
+    panel('Members', detail.members_why
       ? el('p', { class: 'problem warn' }, `The members are not known: ${detail.members_why}`)
       : table('Clients that read now', [
         { name: 'Client', cell: member => untrusted(member.client) },
@@ -151,6 +144,6 @@ function group(state, detail) {
         { name: 'Partitions', number: true, cell: member => number(member.partitions.length) },
         ...(detail.type === 'streams' ? [tasks('Active tasks', 'active'), tasks('Standby tasks', 'standby')] : []),
         { name: 'Member', wide: true, cell: member => untrusted(member.member) },
-      ], detail.members, { key: member => member.member, none: 'The group has no members now.' }),
+      ], detail.members, { key: member => member.member, none: 'The group has no members now.' })),
   ]
 }

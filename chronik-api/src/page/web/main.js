@@ -6,17 +6,22 @@ const HIDDEN_UPDATE_MS = 20000
 // The timeout of a request.
 const TIMEOUT_MS = 15000
 
+// A view with a `title` is in the navigation. The others belong to the one named by `of`. `detail` names its further data.
 const VIEWS = {
-  overview: { draw: overview },
-  topics: { draw: topics },
-  groups: { draw: groups },
-  latency: { draw: latency },
-  topic: { draw: topic, detail: 'topic', of: 'topics', onDetail: followRecords },
+  overview: { title: 'Overview', draw: overview },
+  topics: { title: 'Topics', draw: topics },
+  groups: { title: 'Groups', draw: groups },
+  schemas: { title: 'Schemas', draw: subjects, detail: 'subjects' },
+  clients: { title: 'Clients', draw: clients, detail: 'clients' },
+  latency: { title: 'Latency', draw: latency },
+  topic: { draw: topic, detail: 'topic', of: 'topics' },
   group: { draw: group, detail: 'group', of: 'groups' },
-  clients: { draw: clients, detail: 'clients' },
-  schemas: { draw: subjects, detail: 'subjects' },
   subject: { draw: subject, detail: 'subject', of: 'schemas' },
 }
+
+/** @returns {{ view: any, title: string, href: string }[]} */
+const mainViews = () => Object.keys(VIEWS).filter(view => VIEWS[view].title)
+  .map(view => ({ view, title: VIEWS[view].title, href: view === 'overview' ? '#/' : addressOf(view) }))
 
 // Where the browser keeps the key of the link that the broker prints. Without it, the broker shows no records.
 const KEY = 'chronik-key'
@@ -37,6 +42,13 @@ function takeKey() {
 }
 takeKey()
 
+// During an upgrade, a load balancer may pass requests to a node that lacks these figures.
+const STATE_OF_EARLIER_RELEASES = {
+  internal: { topics: 0, partitions: 0 },
+  stored: { bytes: null },
+  writes: { records_per_second: null, bytes_per_second: null, history: [], sample_seconds: 10 },
+}
+
 let state = null
 let detail = null
 let detailError = null
@@ -47,14 +59,13 @@ let lastResponseAt = null
 let isUnreachable = false
 let lastRefresh = 0
 
-// With `sent`, the request changes something.
-async function ask(what, sent) {
+// With `sent`, the request changes something. `read` reads the response, unless it is an error.
+async function ask(what, sent = null, read = answer => answer.json()) {
   try {
-    const headers = key && (sent || /^(records|subject|clients)/.test(what)) ? { 'x-chronik-key': key } : {}
+    const headers = key && (sent || /^(records|download|subject|clients)/.test(what)) ? { 'x-chronik-key': key } : {}
     const post = sent && { method: 'POST', headers: { ...headers, 'content-type': 'application/json' }, body: JSON.stringify(sent) }
     const answer = await fetch(`page/${what}`, { headers, ...post, signal: AbortSignal.timeout(TIMEOUT_MS) })
-    const body = await answer.json()
-    return answer.ok ? { data: body } : { error: body.error }
+    return answer.ok ? { data: await read(answer) } : { error: (await answer.json()).error }
   } catch {
     return { error: 'The broker does not answer.', isUnreachable: true }
   }
@@ -62,7 +73,8 @@ async function ask(what, sent) {
 
 function place() {
   const [, path, query] = /^#?\/?([^?]*)\??(.*)$/s.exec(location.hash)
-  const [view, name, version] = path.split('/')
+  // `part` is the version of a subject, or a tab or a record of a topic.
+  const [view, name, part] = path.split('/')
   let decoded = ''
   try {
     decoded = decodeURIComponent(name ?? '')
@@ -70,7 +82,7 @@ function place() {
     // The name of an invalid link is used as it is. It does not exist, and the view says so.
     decoded = name
   }
-  return Object.hasOwn(VIEWS, view) ? { view, name: decoded, version, query } : { view: 'overview', name: '' }
+  return Object.hasOwn(VIEWS, view) ? { view, name: decoded, part, query } : { view: 'overview', name: '', part: '', query: '' }
 }
 
 // Other fragments, such as that of the link "Skip to the content", do not change the view.
@@ -78,12 +90,6 @@ const isView = () => location.hash === '' || location.hash.startsWith('#/')
 let current = place()
 
 const main = document.getElementById('content')
-const show = (node, ...children) => {
-  const had = document.activeElement
-  morph(node, add(node.cloneNode(false), children))
-  // Moving a node in the document removes its focus.
-  if (had !== document.activeElement && had.isConnected) had.focus({ preventScroll: true })
-}
 
 function summary() {
   if (isUnreachable) return ['bad', `No answer since ${lastResponseAt ? timeOfDay(lastResponseAt) : 'the page was opened'}`]
@@ -98,13 +104,11 @@ redraw = () => {
   const { view, name } = current
   const { draw, of } = VIEWS[view]
   const [kind, words] = summary()
-  const title = { overview: 'Overview', topics: 'Topics', groups: 'Groups', clients: 'Clients', schemas: 'Schemas', latency: 'Latency' }[view] ?? name
+  const title = VIEWS[view].title ?? name
   document.title = `${isUnreachable || state?.problems.length ? `(${words}) ` : ''}${title} – chronik`
   show(document.getElementById('summary'), el('a', { href: '#/', class: `mark ${kind}` }, words))
-  for (const link of document.querySelectorAll('nav a')) {
-    if (link.dataset.view === (of ?? view)) link.setAttribute('aria-current', of ? 'true' : 'page')
-    else link.removeAttribute('aria-current')
-  }
+  show(document.getElementById('views'), mainViews().map(it =>
+    el('a', { href: it.href, 'aria-current': it.view === (of ?? view) && (of ? 'true' : 'page') }, icon(it.view), it.title)))
   const lost = isUnreachable && el('div', { class: 'problem bad', role: 'alert' },
     el('strong', null, `The broker at ${location.host} does not answer.`),
     el('p', null, `${lastResponseAt ? `What is shown below is from ${timeOfDay(lastResponseAt)}. ` : ''}Start it, or open this page at another node of the cluster. This page continues by itself when the broker is back.`))
@@ -112,29 +116,40 @@ redraw = () => {
   const needsDetail = VIEWS[view].detail && !state?.starting
   let content = el('p', { class: 'quiet' }, isUnreachable || refusal ? '' : 'Loading …')
   if (state && needsDetail && detailError) {
-    content = [el('h1', { tabindex: -1 }, untrusted(title)), el('p', { class: 'problem warn' }, withCode(detailError))]
+    content = [heading(untrusted(title)), el('p', { class: 'problem warn' }, withCode(detailError))]
   } else if (state?.starting) content = overview(state)
   else if (state && (!needsDetail || detail)) content = draw(state, detail)
-  show(main, lost, refused, el('div', { 'data-key': `${view}/${name}` }, content))
+  show(main, lost, refused, el('div', { class: 'view', 'data-key': `${view}/${name}` }, content))
+  drawDialog()
   show(document.getElementById('footer'), state?.cluster_id
     ? `chronik ${state.version}, node ${state.node} of cluster ${state.cluster_id}. Updated at ${timeOfDay(lastResponseAt)}.`
     : '')
 }
 
+// The data of the view besides the state.
+async function askForDetail({ view, name, part }) {
+  const query = new URLSearchParams(view === 'subject' && part ? { name, version: part } : { name })
+  const [more, registry] = await Promise.all([ask(`${VIEWS[view].detail}?${query}`), view === 'topic' && part === 'schemas' && ask('subjects')])
+  if (more.data && registry) more.data.registry = registry
+  return more
+}
+
 async function refresh() {
   const thisRefresh = ++lastRefresh
-  const { view, name, version, query } = current
-  const wanted = VIEWS[view]
+  const { view, part, query } = current
+  const needsDetail = () => VIEWS[view].detail && state && !isUnreachable && !refusal && !state.starting
+  // If the broker has answered before, both requests are sent at once.
+  const early = needsDetail() && askForDetail(current)
   const news = await ask('state')
   if (thisRefresh !== lastRefresh) return
   isUnreachable = !!news.isUnreachable
   if (news.data) {
-    state = news.data
+    state = { ...STATE_OF_EARLIER_RELEASES, ...news.data }
     lastResponseAt = Date.now()
   }
   if (!isUnreachable) refusal = news.error ?? null
-  if (wanted.detail && !isUnreachable && !refusal && !state?.starting) {
-    const more = await ask(`${wanted.detail}?${new URLSearchParams(version ? { name, version } : { name })}`)
+  if (needsDetail()) {
+    const more = await (early || askForDetail(current))
     if (thisRefresh !== lastRefresh) return
     if (!more.isUnreachable) {
       detail = more.data ?? null
@@ -142,7 +157,7 @@ async function refresh() {
       if (!detail) endVisit()
     }
   }
-  if (detail && wanted.onDetail) wanted.onDetail(detail, version, query)
+  if (detail && view === 'topic' && topicTab(part) === 'records') followRecords(detail, part, query)
   redraw()
 }
 
@@ -157,17 +172,22 @@ async function update() {
 addEventListener('hashchange', async () => {
   takeKey()
   if (!isView()) return
+  const before = current
   current = place()
   endVisit()
-  if (changed?.at !== location.hash) changed = null
-  detail = null
-  detailError = null
+  closeDialog()
+  // The tabs of a topic share its data.
+  if (current.view !== 'topic' || before.view !== 'topic' || current.name !== before.name) {
+    detail = null
+    detailError = null
+    scrollTo(0, 0)
+  }
   redraw()
-  scrollTo(0, 0)
   await update()
   // Screen readers continue at the focused element. Keep the focus if the user has already moved it into the content.
-  if (!main.contains(document.activeElement)) main.querySelector('h1')?.focus({ preventScroll: true })
+  if (!dialog && !main.contains(document.activeElement)) main.querySelector('h1')?.focus({ preventScroll: true })
 })
 document.addEventListener('visibilitychange', () => document.hidden || update())
+show(document.getElementById('jump'), button([icon('search'), 'Jump to', el('kbd', { 'aria-hidden': 'true' }, '/')], openJump, { 'aria-keyshortcuts': '/ Control+K' }))
 redraw()
 update()

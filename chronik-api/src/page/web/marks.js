@@ -24,16 +24,16 @@ function marked(pieces, marks = []) {
     }
     append(text.slice(done), false)
   }
-  return runs.map(({ text, isMarked }) => (isMarked ? el('mark', null, text) : text))
+  return runs.map(({ text, isMarked }) => (isMarked ? el('mark', null, visible(text)) : visible(text)))
 }
 
-// The beginning of a text, or the part with its first match if that is not among the `visible` characters.
-function excerpt({ text, marks = [] }, visible = VISIBLE_LENGTH) {
+// The beginning of a text, or the part with its first match if that is not among the `inView` characters.
+function excerpt({ text, marks = [] }, inView = VISIBLE_LENGTH) {
   const first = marks[0]?.[0] ?? 0
-  let start = first >= visible ? first - BEFORE_MATCH : 0
+  let start = first >= inView ? first - BEFORE_MATCH : 0
   // The second half of a character such as an emoji.
   if (/[\udc00-\udfff]/.test(text[start] ?? '')) start += 1
   const end = start + PREVIEW_LENGTH
   return el('bdi', { title: start > 0 || end < text.length ? text.slice(0, 2000) : null },
-    start > 0 && '…', marked([{ text: text.slice(start, end), at: start }], marks), end < text.length && '…')
+    start > 0 && '…', colouredLine(text, start, end, marks), end < text.length && '…')
 }

@@ -10,42 +10,66 @@ const STATES = {
 
 const problem = ({ urgent, what, todo, command: line }) =>
   el('li', { class: `problem ${urgent ? 'bad' : 'warn'}`, 'data-key': what },
-    el('strong', null, what), el('p', null, withCode(todo)), line && command(line))
+    el('strong', null, visible(what)), el('p', null, withCode(todo)), line && command(line))
+
+/** The partitions of topics that are not internal. */
+const ownPartitionsCount = state => state.partitions - state.internal.partitions
 
 function well(state) {
   const nodes = several(state.nodes.length, 'node')
-  const what = state.partitions
-    ? `${nodes} ${state.nodes.length === 1 ? 'serves' : 'serve'} ${several(state.partitions, 'partition')}, and all replicas are in sync.`
+  const what = ownPartitionsCount(state)
+    ? `${nodes} ${state.nodes.length === 1 ? 'serves' : 'serve'} ${several(ownPartitionsCount(state), 'partition')}, and all replicas are in sync.`
     : `${nodes} ${state.nodes.length === 1 ? 'is' : 'are'} ready for topics.`
-  return el('div', { class: 'well good' }, el('strong', null, 'No problems'), what)
+  return el('div', { class: 'well good' }, icon('check'), el('strong', null, 'No problems'), ' ', what)
 }
 
 const problems = state =>
   state.problems.length ? el('ul', { class: 'problems', 'aria-label': 'Problems' }, state.problems.map(problem)) : well(state)
 
+function keyFigures(state) {
+  const { internal, stored, writes } = state
+  const serving = state.nodes.filter(node => node.state === 'serves').length
+  const apart = amount => amount > 0 && `and ${number(amount)} internal`
+  const lag = Math.max(0, ...state.groups.map(group => group.lag ?? 0))
+  return tiles([
+    { name: 'Nodes', figure: serving < state.nodes.length ? `${serving} of ${state.nodes.length}` : number(serving), note: serving === 1 ? 'serves clients' : 'serve clients' },
+    { name: 'Topics', figure: number(ownTopicsCount(state)), note: apart(internal.topics) },
+    { name: 'Partitions', figure: number(ownPartitionsCount(state)), note: apart(internal.partitions) },
+    { name: 'Stored', figure: SIZE.cell(stored), note: 'without copies', help: 'The size of one replica of each partition on the nodes, without internal topics.' },
+    { name: 'Records written', figure: perSecond(writes.records_per_second), note: writes.bytes_per_second !== null && byteRate(writes.bytes_per_second) },
+    { name: 'Groups', figure: number(state.groups_count), note: state.groups_count > 0 && `greatest lag ${compact.format(lag)}` },
+  ])
+}
+
+const firstSteps = () => panel('First steps',
+  el('p', { class: 'quiet' }, withCode(`Any Kafka client can connect to \`${ownAddress()}\`. Or try it in a terminal:`)),
+  el('ol', { class: 'steps' },
+    el('li', null, 'Create a topic.', command(commandLine('topic create', 'orders', { partitions: '3' }))),
+    el('li', null, 'Write a record.', command(`echo hello | ${commandLine('produce', 'orders')}`)),
+    el('li', null, 'Read it in a group.', command(commandLine('consume', 'orders', { group: 'readers', 'from-beginning': true })))))
+
 const disk = node => {
   if (!node.device_bytes) return '–'
-  return `${bytes(node.free_bytes)} of ${bytes(node.device_bytes)}`
+  return [bytes(node.free_bytes), el('span', { class: 'quiet wide' }, ` of ${bytes(node.device_bytes)}`)]
 }
 
 const checked = ({ scrub }) => {
   if (!scrub) return '–'
-  const minutes = Math.floor(scrub.age_seconds / 60)
-  const age = scrub.age_seconds === null ? 'not yet' : minutes < 120 ? `${minutes} min ago` : `${Math.floor(minutes / 60)} h ago`
+  const age = scrub.age_seconds === null ? 'not yet' : `${roughTime(Math.max(2, scrub.age_seconds) * 1000)}\u00a0ago`
   return [age, scrub.found > 0 && [' ', mark('warn', `${several(scrub.found, 'finding')}, ${several(scrub.repaired, 'repair')}`)]]
 }
 
 const role = node => (node.votes === null ? 'single broker' : node.controller ? 'controller, voter' : node.votes ? 'voter' : 'no vote')
 
 const nodes = state => table('Nodes', [
-  { name: 'Node', cell: node => [String(node.node), node.node === state.node && el('span', { class: 'quiet' }, ' (this one)')] },
+  { name: 'Node', cell: node => [String(node.node), node.node === state.node && el('span', { class: 'note unbroken' }, ' (this one)')] },
   { name: 'State', cell: node => [mark(...(STATES[node.state] ?? ['none', node.state])), node.drained && [' ', mark('none', node.replicas ? 'draining' : 'drained')]] },
-  { name: 'Role', wide: true, cell: role },
-  { name: 'Address', wide: true, cell: node => el('span', { class: 'address' }, untrusted(node.address)) },
-  { name: 'Rack', wide: true, cell: node => (node.rack ? untrusted(node.rack) : '–') },
-  { name: 'Scrubbed', wide: true, cell: checked },
-  { name: 'Replicas', number: true, cell: node => number(node.replicas) },
-  { name: 'Leads', number: true, wide: true, cell: node => number(node.leads) },
+  { name: 'Role', help: 'The controller decides about topics and leaders. The voters elect it.', wide: true, cell: role },
+  { name: 'Address', wide: true, cell: node => el('span', { class: 'unbroken' }, untrusted(node.address)) },
+  ...(state.nodes.some(node => node.rack) ? [{ name: 'Rack', wide: true, cell: node => (node.rack ? untrusted(node.rack) : '–') }] : []),
+  { name: 'Scrubbed', help: 'When the node has last read all its logs to find and repair damage.', wide: true, cell: checked },
+  { name: 'Replicas', help: 'The copies of partitions on the node, internal ones too.', number: true, cell: node => number(node.replicas) },
+  { name: 'Leads', help: 'The partitions whose writes the node takes.', number: true, wide: true, cell: node => number(node.leads) },
   { name: 'Disk free', number: true, cell: disk },
 ], state.nodes, { key: node => node.node, titled: true })
 
@@ -58,9 +82,9 @@ function roundTrip(peer) {
 }
 
 // The two columns of a plane. A row has the links of both planes to one node.
-const planeColumns = (name, plane, wide) => [
-  { name, wide, cell: ({ [plane]: it }) => (it?.up ? transport(it) : mark('bad', 'not connected')) },
-  { name: 'Round trip', wide, cell: ({ [plane]: it }) => roundTrip(it) },
+const planeColumns = (name, plane, wide, help) => [
+  { name, wide, help, cell: row => (row[plane]?.up ? transport(row[plane]) : mark('bad', 'not connected')) },
+  { name: 'Round trip', wide, cell: row => roundTrip(row[plane]) },
 ]
 
 function ownLinks(state) {
@@ -68,8 +92,8 @@ function ownLinks(state) {
   const others = state.nodes.filter(({ node }) => node !== state.node)
   return table(`From node ${state.node}; the other nodes show their own round trips`, [
     { name: 'To node', cell: row => String(row.node) },
-    ...planeColumns('Raft', 'raft', true),
-    ...planeColumns('Replication', 'replication', false),
+    ...planeColumns('Raft', 'raft', true, 'The link on which the nodes agree about topics and leaders.'),
+    ...planeColumns('Replication', 'replication', false, 'The link on which records are copied.'),
   ], others.map(({ node }) => ({ node, raft: to('raft', node), replication: to('replication', node) })), { key: row => row.node })
 }
 
@@ -113,31 +137,35 @@ const behind = state => (state.not_in_sync_count > 0 || !state.in_sync_known) &&
   ], state.not_in_sync, { key: at => `${at.topic}-${at.partition}` }))
 
 function overview(state) {
-  if (state.starting) return [el('h1', { tabindex: -1 }, 'Overview'), problems(state)]
+  if (state.starting) return [heading('Overview'), problems(state)]
   const busiest = state.topics.filter(topic => !topic.internal)
     .sort((a, b) => (b.records_per_second ?? 0) - (a.records_per_second ?? 0) || b.bytes - a.bytes).slice(0, 5)
+  const isNodeMissing = state.nodes.some(node => node.state !== 'serves')
   return [
-    el('h1', { tabindex: -1 }, 'Overview'),
+    heading('Overview', !busiest.length && createTopic('main')),
     problems(state),
     ...state.not_asked.map(({ node, why }) => el('p', { class: 'note' }, `Problems that only node ${node} knows are missing: ${why}.`)),
-    el('h2', null, 'Nodes'),
-    nodes(state),
-    disks(state),
+    keyFigures(state),
+    isNodeMissing && panel('Nodes', nodes(state)),
     behind(state),
     moves(state),
+    busiest.length ? [
+      panel('Throughput', writesChart(state, state.writes.history, state.writes.records_per_second)),
+      el('div', { class: 'two', 'data-key': 'lists' },
+        excerptPanel('Busiest topics', ['All topics', '#/topics'], topicsTable('Busiest topics', busiest, true)),
+        excerptPanel('Greatest lag', ['All groups', '#/groups'], groupsTable(state, 'Greatest lag', state.groups.slice(0, 5), { isShort: true }))),
+    ] : firstSteps(),
+    !isNodeMissing && panel('Nodes', nodes(state)),
+    disks(state),
     mirrors(state),
     links(state),
     rackTraffic(state),
     upgrade(state),
-    el('div', { class: 'two' },
-      el('section', null, el('h2', null, 'Busiest topics'), topicsTable('Writes are records per second', busiest, true)),
-      el('section', null, el('h2', null, 'Groups with the greatest lag'), groupsTable(state, 'Records that are still to be read', state.groups.slice(0, 5)))),
-    el('h2', null, 'Latency'),
-    el('p', null, slowest(state), ' ', el('a', { href: '#/latency' }, 'All stages')),
-    el('h2', null, 'Backup and undo'),
-    el('p', null,
-      state.last_backup === null ? 'The cluster knows of no backup.' : `The last backup is from ${dateAndMinute(state.last_backup)}.`, ' ',
-      state.deleted_count > 0 && el('a', { href: '#/topics' }, `${undoable(state)} can be undone.`)),
+    el('div', { class: 'two', 'data-key': 'notes' },
+      excerptPanel('Latency', ['All stages', '#/latency'], el('p', null, slowest(state))),
+      panel('Backup and undo', el('p', null,
+        state.last_backup === null ? 'The cluster knows of no backup.' : `The last backup is from ${dateAndMinute(state.last_backup)}.`, ' ',
+        state.deleted_count > 0 && el('a', { href: '#/topics' }, `${undoable(state)} can be undone.`)))),
   ]
 }
 
@@ -145,14 +173,31 @@ function overview(state) {
 const undoable = ({ deleted_count: all, deleted_topics_count: deletions }) =>
   [deletions > 0 && several(deletions, 'deletion'), all > deletions && several(all - deletions, 'lowered retention')].filter(Boolean).join(' and ')
 
-// The likely causes of a high value, by stage.
-const STAGES = {
+// When each stage ends.
+const STAGE_ENDS = {
+  read: 'the last byte of the request has arrived',
+  decode: 'the batch is checked',
+  queue: 'the log is asked to write',
+  append: 'the operating system has the batch',
+  local_sync: 'the batch is on the leader’s disk',
+  followers: 'all in-sync replicas have the batch',
+  watermark: 'the batch counts as committed',
+  reply: 'the response is sent',
+  send: 'the links to all followers have the batch',
+  round_trip: 'all followers have confirmed the batch',
+  follower_append: 'the operating system has the batch',
+  follower_sync: 'the batch is on this node’s disk',
+}
+// The mean from which a stage counts as slow, and its likely causes are shown.
+const SLOW_STAGE_MS = 50
+const isSlow = stage => stage.mean_ms >= SLOW_STAGE_MS && Object.hasOwn(SLOW_CAUSES, stage.stage)
+const SLOW_CAUSES = {
   read: 'the client’s network, requests of megabytes, or no free processor.',
   decode: 'requests of one connection wait for each other, or no free processor.',
   queue: 'many producers write to one partition: use more partitions.',
   append: 'writeback fills the page cache, or the storage engine is slow.',
   local_sync: 'a slow or shared disk: see iostat.',
-  followers: 'a follower is slow: look at “To the followers” in the view Latency, and at the followers’ own pages.',
+  followers: 'a follower is slow: see “To the followers” under Latency, and the followers’ own pages.',
   watermark: 'no free processor on the leader.',
   reply: 'no free processor, a slow partition in the same request, or a client that does not read.',
   send: 'the connections to the followers are busy: raise replication.lanes.',
@@ -164,45 +209,53 @@ const WAITS = { all: 'acks=all', 1: 'acks=1', '': '' }
 
 const ofRequest = (state, acks) => state.acks.stages.filter(stage => stage.path === 'request' && stage.acks === acks)
 const total = stages => stages.reduce((sum, stage) => sum + stage.mean_ms, 0)
+const longest = stages => stages.reduce((a, b) => (b.mean_ms > a.mean_ms ? b : a))
 
 function slowest(state) {
   const acks = ['all', '1'].find(acks => ofRequest(state, acks).length)
   if (!acks) return 'No write to this node was measured since it started.'
   const stages = ofRequest(state, acks)
-  const most = stages.reduce((a, b) => (b.mean_ms > a.mean_ms ? b : a))
+  const most = longest(stages)
   const when = state.acks.recent ? 'now' : 'since the start'
-  return `Writes with ${WAITS[acks]} take ${milliseconds(total(stages))} on this node ${when}, most of it in the stage ${most.stage} (${milliseconds(most.mean_ms)}). A high value there means: ${STAGES[most.stage] ?? 'see the manual.'}`
+  return `Writes with ${WAITS[acks]} take ${milliseconds(total(stages))} on this node ${when}, most of it in the stage ${most.stage} (${milliseconds(most.mean_ms)}).${isSlow(most) ? ` Likely causes: ${SLOW_CAUSES[most.stage]}` : ''}`
 }
 
 function stagesTable(caption, stages) {
   const sum = total(stages)
-  return table(caption, [
-    { name: 'Stage', cell: stage => stage.stage },
+  return el('div', { class: 'stages' }, table(caption, [
+    { name: 'Stage', cell: stage => [stage.stage, isSlow(stage) && [' ', mark('warn', 'slow'), el('div', { class: 'note' }, `Likely causes: ${SLOW_CAUSES[stage.stage]}`)]] },
+    { name: 'Ends when', wide: true, cell: stage => el('span', { class: 'quiet' }, STAGE_ENDS[stage.stage]) },
     { name: 'Mean', number: true, cell: stage => milliseconds(stage.mean_ms) },
     { name: 'Share', cell: stage => bar(sum ? stage.mean_ms / sum : 0) },
     { name: '99% below', number: true, wide: true, cell: stage => milliseconds(stage.p99_ms) },
-    { name: 'A high value means', wide: true, cell: stage => STAGES[stage.stage] ?? '' },
-  ], stages, { key: stage => stage.stage })
+  ], stages, { key: stage => stage.stage }))
 }
 
 function latency(state) {
-  const heading = el('h1', { tabindex: -1 }, 'Latency')
-  if (state.starting) return [heading, problems(state)]
   const when = state.acks.recent ? 'in the last seconds' : 'since the start of this node'
   const other = path => state.acks.stages.filter(stage => stage.path === path && (path === 'follower' || stage.acks === 'all'))
-  const section = (name, ...content) => el('section', null, el('h2', null, name), content)
+  const figuresOf = acks => {
+    const stages = ofRequest(state, acks)
+    return !stages.length ? [] : [
+      { name: `Writes with ${WAITS[acks]}`, figure: milliseconds(total(stages)), note: `on average, ${when}` },
+      { name: 'Their longest stage', figure: longest(stages).stage, note: milliseconds(longest(stages).mean_ms) },
+    ]
+  }
+  if (!state.acks.stages.length) {
+    return [heading('Latency'), el('section', null, empty('No write was measured yet', `Write to a partition that node ${state.node} leads. This view then shows where the time goes.`))]
+  }
+  const figures = ['all', '1'].flatMap(figuresOf)
   return [
-    heading,
-    el('p', null, slowest(state)),
-    el('p', { class: 'quiet' },
-      `Where acknowledgements of node ${state.node} spend their time, ${when}. Each node measures the partitions that it leads: the others have pages of their own, at their admin.listen. `,
-      'The metric is chronik_ack_stage_seconds.'),
+    heading('Latency'),
+    el('p', { class: 'quiet' }, withCode(
+      `Where acknowledgements of node ${state.node} spend their time. Each node measures the partitions that it leads, and has its own page. The metric is \`chronik_ack_stage_seconds\`.`)),
+    figures.length > 0 && tiles(figures),
     ['all', '1'].map(acks => {
       const stages = ofRequest(state, acks)
-      return stages.length > 0 && section(`Writes with ${WAITS[acks]}`,
-        stagesTable(`${milliseconds(total(stages))} in the leader, one stage after the other`, stages))
+      return stages.length > 0 && panel(`Stages with ${WAITS[acks]}`,
+        stagesTable('In the leader, one after the other', stages))
     }),
-    other('replication').length > 0 && section('To the followers', stagesTable('At the same time as the stages above', other('replication'))),
-    other('follower').length > 0 && section('As a follower', stagesTable('For partitions that other nodes lead', other('follower'))),
+    other('replication').length > 0 && panel('To the followers', stagesTable('At the same time as the stages above', other('replication'))),
+    other('follower').length > 0 && panel('As a follower', stagesTable('For partitions that other nodes lead', other('follower'))),
   ]
 }

@@ -4,7 +4,6 @@ const SECONDS_OF_30_DAYS = 30 * 24 * 3600
 const RACKS_DIFFER = { different: 'yes', same: 'no', unknown: 'not known' }
 
 const rackName = name => (name ? untrusted(name) : 'no rack')
-const byteRate = value => (value === null ? '–' : `${bytes(value)}/s`)
 
 const rackTraffic = ({ racks: it }) => it.rows.length > 0 && el('section', { 'data-key': 'racks' },
   el('h2', null, 'Traffic between racks'),

@@ -8,20 +8,58 @@ const preview = part => {
 }
 
 const typeOf = part => (part?.type || part?.may_be) && el('p', { class: 'note' },
-  part.type ? `${part.type} of Java` : `It may be the ${part.may_be.type} ${part.may_be.text} of Java. To search for such numbers, choose their type above.`)
+  part.type ? `${part.type} of Java` : `It may be the ${part.may_be.type} ${part.may_be.text} of Java. To search for such numbers, choose their type under “Filters”.`)
 
 // A field that chooses how keys or values are read or written. `none` names what happens without a type.
-const typeField = (label, name, none, chosen) => el('label', null, label, el('select', { name }, el('option', { value: '' }, none),
-  Object.entries(JAVA_TYPES).map(([value, text]) => el('option', { value, selected: value === chosen }, text))))
+const typeField = (label, name, none, chosen) => field(label, select(name, [['', none], ...Object.entries(JAVA_TYPES)], chosen))
 
-function whole(part) {
-  if (part === null || part.text === '') return el('p', { class: 'quiet' }, part ? 'empty' : 'null')
-  const shown = part.hex === undefined ? new TextEncoder().encode(part.text).length : part.hex.length / 2
+const partitionField = (label, none, partitions, chosen) =>
+  field(label, select('partition', [['', none], ...partitions.map(at => [String(at.partition), String(at.partition)])], chosen))
+
+const shownBytes = part => (part.hex === undefined ? new TextEncoder().encode(part.text).length : part.hex.length / 2)
+const isCut = part => shownBytes(part) < part.bytes
+/** The bytes that are shown of binary data. Each takes five characters. */
+const DUMPED_BYTES_MAX = 200_000
+
+/**
+ * The key or the value of an open record.
+ * @param {any} at
+ * @param {'key' | 'value'} name
+ * @param {string} title
+ */
+function recordPart(at, name, title) {
+  const uncut = visit.uncut.get(recordKey(at))
+  const part = uncut[name] ?? at[name]
+  if (part === null || part.text === '') {
+    return [el('div', { class: 'row' }, el('h3', null, title)), el('p', { class: 'note' }, part ? 'empty' : 'null')]
+  }
+  const load = async () => {
+    try {
+      uncut[name] = await uncutPart(at, name)
+      redraw()
+    } catch (error) {
+      notify(error.message)
+    }
+  }
+  const isText = part.hex === undefined
+  const isTooLong = isText ? part.text.length > SHOWN_LENGTH_MAX : part.hex.length > 2 * DUMPED_BYTES_MAX
   return [
-    part.hex === undefined ? el('pre', { class: 'data', dir: 'auto', tabindex: 0 }, marked(indentedPieces(part.text), part.marks)) : el('pre', { class: 'data bytes', tabindex: 0 }, dump(part.hex)),
-    shown < part.bytes && el('p', { class: 'quiet' }, `The first ${bytes(shown)} of ${bytes(part.bytes)}.`),
+    el('div', { class: 'row' }, el('h3', null, title), el('span', { class: 'note' }, !part.schema && !part.type && bytes(part.bytes)),
+      copyButton([unseen(`the ${name}`), !isText && ' as hex'], async () => (await uncutPart(at, name))[isText ? 'text' : 'hex'])),
+    isText ? textBox(part.text, part.marks)
+      : lazy(el('pre', { class: 'data bytes', tabindex: 0 }), [part.hex], () => dump(part.hex.slice(0, 2 * DUMPED_BYTES_MAX))),
+    schemaOf(part), typeOf(part),
+    !uncut[name] && isCut(part) && el('p', { class: 'note' }, `The first ${bytes(shownBytes(part))} of ${bytes(part.bytes)}. `,
+      button(`Show the whole ${name}`, load, { class: 'small' })),
+    isTooLong && el('p', { class: 'note' }, 'The rest is too long for the page. Copies and downloads have it.'),
   ]
 }
+
+const recordHeaders = ({ headers, headers_count: all }) => headers.length > 0 && [
+  el('div', { class: 'row' }, el('h3', null, all > headers.length ? `The first ${headers.length} of ${all} headers` : 'Headers')),
+  el('dl', { class: 'headers data' }, headers.map(([name, value]) =>
+    el('div', null, el('dt', null, preview(name)), el('dd', null, value?.text ? excerpt(value, PREVIEW_LENGTH) : preview(value))))),
+]
 
 const TRANSACTIONS = {
   aborted: ['bad', 'Its transaction was aborted. Consumers with `read_committed` skip it.'],
@@ -42,34 +80,35 @@ function originalOf({ headers }) {
     el('p', null, 'A dead letter of ', recordLink(`${topic} ${partition}:${offset}`, topic, partition, offset))
 }
 
-function record(at) {
+function record(at, row) {
   const key = recordKey(at)
-  const { topic: name, opened } = visit
+  const { topic: name, opened, uncut } = visit
   const [kind, explanation] = TRANSACTIONS[at.transaction] ?? []
   const toggle = event => {
     if (event.target.open === opened.has(key)) return
-    if (event.target.open) opened.add(key)
-    else opened.delete(key)
+    if (event.target.open) {
+      opened.set(key, row)
+      uncut.set(key, {})
+    } else {
+      opened.delete(key)
+      uncut.delete(key)
+    }
     redraw()
   }
-  const isCut = part => part !== null && (part.hex === undefined ? part.bytes > part.text.length * 4 || part.bytes > 16384 : part.bytes > part.hex.length / 2)
-  return el('li', { 'data-key': key }, el('details', { ontoggle: toggle },
-    el('summary', null,
+  return el('li', { 'data-key': key }, el('details', { ontoggle: toggle, open: opened.has(key) },
+    lazy(el('summary'), [at], () => [
       el('span', null, dateAndTime(at.timestamp)),
-      el('span', { class: 'quiet', title: 'partition : offset' }, key),
+      el('span', { class: 'quiet', title: `partition ${at.partition}, offset ${at.offset}` }, key),
       el('span', { class: 'data key' }, preview(at.key)),
-      el('span', { class: 'data' }, kind && [mark(kind, at.transaction), ' '], preview(at.value))),
+      el('span', { class: 'data' }, kind && [mark(kind, at.transaction), ' '], preview(at.value)),
+    ]),
     opened.has(key) && el('div', { class: 'record' },
-      el('p', null, recordLink('Link to this record', name, at.partition, at.offset)),
       originalOf(at),
       kind && el('p', null, withCode(explanation)),
-      el('h3', null, 'Key'), schemaOf(at.key), typeOf(at.key), whole(at.key),
-      el('h3', null, 'Value'), schemaOf(at.value), typeOf(at.value), whole(at.value),
-      at.headers.length > 0 && [
-        el('h3', null, at.headers_count > at.headers.length ? `The first ${at.headers.length} of ${at.headers_count} headers` : 'Headers'),
-        at.headers.map(([header, value]) => el('div', null, preview(header), ': ', value?.text ? excerpt(value, PREVIEW_LENGTH) : preview(value))),
-      ],
-      isCut(at.value) && [el('h3', null, 'The whole value'), command(`chronik consume ${name} --partition ${at.partition} --offset ${at.offset} -n 1${at.value.schema ? ' --decode' : ''}`)])))
+      el('div', { 'data-key': 'value' }, recordPart(at, 'value', 'Value')),
+      el('div', { 'data-key': 'key' }, recordPart(at, 'key', 'Key'), recordHeaders(at)),
+      el('div', { class: 'row note' }, copyButton(' as JSON', () => uncutLine(at)),
+        recordLink('Link to this record', name, at.partition, at.offset)))))
 }
 
 function searchForm(detail) {
@@ -85,25 +124,30 @@ function searchForm(detail) {
     beginSearch(detail, asked)
   }
   // An empty field follows the last condition.
-  const condition = (_, place) => el('label', { 'data-key': `where ${place}` }, place ? 'And where' : 'Where',
-    el('input', { type: 'search', name: 'where', value: first.where[place], placeholder: place ? 'value.total>=42' : 'key=order-17', autocomplete: 'off', autocapitalize: 'off', oninput: () => {
+  const condition = (_, place) => el('label', { class: 'condition', 'data-key': `where ${place}` }, place ? 'And where' : 'Where',
+    input('where', { type: 'search', value: first.where[place], placeholder: place ? 'value.total>=42' : 'key=order-17', oninput: () => {
       visit.conditions = Math.min(CONDITIONS_MAX, Math.max(visit.conditions, place + 2))
       redraw()
     } }))
+  const toggle = () => {
+    visit.hasFilters = !visit.hasFilters
+    redraw()
+  }
+  const used = filtersIn(search.asked)
   return el('form', { role: 'search', onsubmit: submit },
-    el('label', null, 'Key, value or header contains', el('input', { type: 'search', name: 'text', value: first.text, autocomplete: 'off' })),
-    el('label', null, 'Regular expression', el('input', { type: 'search', name: 'grep', value: first.grep, autocomplete: 'off', autocapitalize: 'off' })),
-    Array.from({ length: visit.conditions }, condition),
-    el('div', { class: 'break' }),
-    el('label', null, 'Partition', el('select', { name: 'partition' }, el('option', { value: '' }, 'all'),
-      detail.partitions.map(at => String(at.partition)).map(value => el('option', { value, selected: value === first.partition }, value)))),
-    el('label', null, 'Up to offset', el('input', { name: 'offset', inputmode: 'numeric', pattern: '[0-9]{1,15}', title: 'A whole number', size: 12, value: first.offset, autocomplete: 'off' })),
-    el('label', null, 'Before', el('input', { type: 'datetime-local', name: 'until', step: 1, value: first.until })),
-    typeField('Type of keys', 'key_type', 'automatic', first.key_type),
-    typeField('Type of values', 'value_type', 'automatic', first.value_type),
-    el('button', null, 'Search'),
-    el('label', { class: 'check' },
-      el('input', { type: 'checkbox', checked: true, onchange: event => { visit.isLive = event.target.checked } }), 'Show new records'))
+    el('div', { class: 'row' },
+      findField('Key, value or header contains', { name: 'text', value: first.text }),
+      el('button', null, 'Search'),
+      button([icon('filter'), 'Filters', used > 0 && el('span', { class: 'mark warn' }, String(used))], toggle, { 'aria-expanded': String(visit.hasFilters) }),
+      button([icon('download'), 'Download'], openDownload, { disabled: !search.found.length })),
+    el('div', { class: 'fields filters', hidden: !visit.hasFilters },
+      Array.from({ length: visit.conditions }, condition),
+      field('Regular expression', input('grep', { type: 'search', value: first.grep })),
+      partitionField('Partition', 'all', detail.partitions, first.partition),
+      field('Up to offset', input('offset', { inputmode: 'numeric', pattern: '[0-9]{1,15}', title: 'A whole number', value: first.offset })),
+      field('Before', input('until', { type: 'datetime-local', step: 1, value: first.until })),
+      typeField('Type of keys', 'key_type', 'automatic', first.key_type),
+      typeField('Type of values', 'value_type', 'automatic', first.value_type)))
 }
 
 function searchStatus() {
@@ -112,31 +156,44 @@ function searchStatus() {
   const done = sum(span => span.high - span.low)
   const all = done + sum(span => run?.isForwards ? span.end - span.high : span.low - span.start)
   const isBusy = isSearching()
-  let words = isBusy ? 'Reading …' : !found.length && !hasOlder() && !hasNewer() && 'There are no records.'
+  let words = isBusy ? 'Reading …' : found.length > 0 && `${several(found.length, 'record')}, the newest first.`
+  if (isFollowing() && isHeld()) words = 'New records wait while one is open.'
   if (isFiltered) {
     const where = isBusy || hasOlder() ? `${number(done)} of ${several(all, 'offset')}` : several(done, 'offset')
     words = `${isBusy ? 'Searching: ' : isCancelled ? 'Cancelled: ' : ''}${several(found.length, 'record')} found in ${where}.`
   }
-  return el('div', { class: 'searching', 'data-key': 'status' },
-    isBusy && isFiltered && [el('button', { type: 'button', class: 'small', onclick: cancelSearch }, 'Cancel'), progress('Progress of the search', done, all)],
-    el('p', { class: 'quiet', role: 'status', 'data-key': 'words' }, (!error || done > 0) && words))
+  const follow = event => {
+    visit.isLive = event.target.checked
+    redraw()
+  }
+  return el('div', { class: 'row searching', 'data-key': 'status' },
+    isBusy && isFiltered && [button('Cancel', cancelSearch, { class: 'small' }), progress('Progress of the search', done, all)],
+    el('p', { class: 'quiet', role: 'status', 'data-key': 'words' }, (!error || done > 0) && words),
+    el('label', { class: 'check', 'data-key': 'live' }, el('input', { type: 'checkbox', checked: true, onchange: follow }), 'Show new records'))
+}
+
+function noRecords({ summary: { topic: name, internal } }) {
+  if (search.isFiltered) return empty('No record matches', 'Change the search, or keep it open: new matches appear here.')
+  if (internal || search.asked.partition || search.asked.until) return empty('There are no records', 'New ones appear here.')
+  return empty('There are no records', `Write the first one${state.changes ? ' with the button above, or' : ''} with any Kafka client. It appears here.`,
+    command(`echo hello | ${commandLine('produce', name)}`))
 }
 
 function records(detail) {
-  if (!search) return null
-  const { asked, found, isFiltered } = search
+  if (!search) return el('p', { class: 'quiet' }, 'Reading …')
+  const { found, isFiltered } = search
   const notes = new Set([...search.notes, ...search.failures.flat()])
-  const more = (which, isForwards) => el('p', { 'data-key': which }, el('button', { type: 'button', onclick: () => continueSearch(isForwards), disabled: isSearching() },
-    `${isFiltered ? 'Search in' : 'Show'} ${which} records`))
-  return el('section', { 'data-key': 'records' },
-    el('h2', null, asked.offset || asked.until ? 'Records' : 'Newest records'),
+  const more = (which, isForwards) => el('p', { class: 'more', 'data-key': which },
+    button(`${isFiltered ? 'Search in' : 'Show'} ${which} records`, () => continueSearch(isForwards), { disabled: isSearching() }))
+  return el('section', { 'data-key': 'records', 'aria-label': 'Records' },
     searchForm(detail),
     search.error && el('p', { class: 'problem warn', role: 'alert' }, withCode(search.error)),
     [...notes].map(note => el('p', { class: 'problem warn' }, note)),
     searchStatus(),
     !isSearching() && search.hints.map(({ text }) => text && el('p', { class: 'problem warn hint' }, el('bdi', null, sentence(text)))),
+    !found.length && !isSearching() && !search.error && !hasOlder() && (isFiltered || !hasNewer()) && noRecords(detail),
     hasNewer() && !isFollowing() && more('newer', true),
-    found.length > 0 && el('div', { class: 'heads wide', 'aria-hidden': 'true', 'data-key': 'heads' }, ['Time', 'Offset', 'Key', 'Value'].map(name => el('span', null, name))),
+    found.length > 0 && el('div', { class: 'heads wide', 'aria-hidden': 'true', 'data-key': 'heads' }, ['Time', 'Partition:offset', 'Key', 'Value'].map(name => el('span', null, name))),
     found.length > 0 && el('ol', { class: 'records', 'data-key': 'list', 'aria-label': 'Records: time, partition and offset, key, value' }, found.map(record)),
     hasOlder() && more('older', false))
 }

@@ -6,25 +6,48 @@ const versionLink = (subject, version) => [link(subject, 'subject', subject, ver
 
 let subjectFilter = ''
 
-function subjects(state, detail) {
-  const heading = el('h1', { tabindex: -1 }, 'Schemas')
-  if (detail.off) return [heading, el('p', { class: 'quiet' }, withCode(detail.off))]
-  const found = detail.subjects.filter(it => it.subject.toLowerCase().includes(subjectFilter.toLowerCase()))
+function subjectsTable(found) {
   const latest = [
     { name: 'Format', value: it => it.format, cell: it => formatName(it.format) },
     { name: 'Version', number: true, value: it => it.version, cell: it => String(it.version ?? '–') },
-    { name: 'Id', number: true, wide: true, value: it => it.id, cell: it => String(it.id ?? '–') },
+    { name: 'Id', help: 'The number by which records name the schema.', number: true, wide: true, value: it => it.id, cell: it => String(it.id ?? '–') },
   ]
-  return [
-    heading,
+  return table('Subjects and their latest versions', [
+    { name: 'Subject', value: it => it.subject, cell: it => link(it.subject, 'subject', it.subject) },
+    ...(found.some(it => it.format) ? latest : []),
+    { name: 'Topic', wide: true, cell: it => (it.topic ? link(it.topic, 'topic', it.topic) : '–') },
+  ], found, { key: it => it.subject, none: 'No subject has such a name.', titled: true })
+}
+
+/** @type {(title: string, topic: string) => Element} */
+const noSchemas = (title, topic) => empty(title, 'Register a schema in Avro, Protobuf or JSON Schema. Records that name it are then shown as JSON.',
+  command(commandLine('schema register', [`${topic}-value`, 'FILE'])))
+
+const registryIsOff = why => empty('The schema registry is off', why)
+
+function subjects(state, detail) {
+  const found = detail.subjects.filter(it => it.subject.toLowerCase().includes(subjectFilter.toLowerCase()))
+  const list = () => [
     filterForm('Filter by subject', 'subject', subjectFilter, found.map(it => it.subject), text => { subjectFilter = text }),
     detail.has_more && el('p', null, withCode('Further subjects are not listed. Type a whole name and press Enter to open one; `chronik schema list` shows all.')),
-    table('Subjects and their latest versions', [
-      { name: 'Subject', value: it => it.subject, cell: it => link(it.subject, 'subject', it.subject) },
-      ...(found.some(it => it.format) ? latest : []),
-      { name: 'Topic', wide: true, cell: it => (it.topic ? link(it.topic, 'topic', it.topic) : '–') },
-    ], found, { key: it => it.subject, none: subjectFilter ? 'No subject has such a name.' : 'There are no schemas yet. `chronik schema register SUBJECT FILE` adds one.' }),
+    subjectsTable(found),
   ]
+  return [
+    heading('Schemas'),
+    el('section', null, detail.off ? registryIsOff(detail.off) : detail.subjects.length ? list() : noSchemas('There are no schemas yet', 'TOPIC')),
+  ]
+}
+
+/** The tab of a topic. `registry` is the response to the request for all subjects. */
+function topicSchemas(state, detail) {
+  const { registry: { data, error } = { data: null, error: null }, summary: { topic: name } } = detail
+  const own = data?.subjects.filter(it => it.topic === name) ?? []
+  let content = el('p', { class: error ? 'problem warn' : 'quiet' }, withCode(error ?? 'Loading …'))
+  if (data?.off) content = registryIsOff(data.off)
+  else if (own.length) content = subjectsTable(own)
+  else if (data?.has_more) content = el('p', null, 'There are too many subjects for a list. Open ', link(`${name}-value`, 'subject', `${name}-value`), ' by its name.')
+  else if (data) content = noSchemas('No subject is named after this topic', name)
+  return [el('section', { 'data-key': 'subjects' }, content), validation(state, detail)]
 }
 
 // Everything that makes a version differ from another one, as lines.
@@ -89,35 +112,37 @@ function versionChanges({ subject, shown, previous }) {
   })
   const tags = { '+': 'ins', '-': 'del' }
   return el('pre', { class: 'data changes', tabindex: 0 },
-    parts.map(({ kind, text }) => el(tags[kind] ?? 'span', kind === '…' ? { class: 'quiet' } : null, text)))
+    parts.map(({ kind, text }) => el(tags[kind] ?? 'span', kind === '…' ? { class: 'quiet' } : null, visible(text))))
 }
+
+const COMPATIBILITY_HELP = 'What a new version must allow. Backward: it reads the records of the version before. Forward: that version reads its records. ' +
+  'Full: both. Transitive: the same for all earlier versions.'
 
 function subject(state, detail) {
   const { shown, previous, versions, deleted } = detail
   const choose = event => {
     location.hash = `#/subject/${encodeURIComponent(detail.subject)}/${event.target.value}`
   }
-  const asJson = (name, value) => value && [el('h2', null, name), el('pre', { class: 'data', tabindex: 0 }, indented(JSON.stringify(value)))]
+  const asJson = (name, value) => value && panel(name, textBox(JSON.stringify(value)))
   const isDeleted = new Set(deleted)
   return [
-    el('h1', { tabindex: -1 }, 'Subject ', untrusted(detail.subject)),
-    facts([
-      ['Versions', number(versions.length - deleted.length)], ['Compatibility', detail.compatibility ?? '–'],
-      ...(detail.topic ? [['Topic', link(detail.topic, 'topic', detail.topic)]] : []),
+    heading(titleOf('Subject', detail.subject), el('select', { 'aria-label': 'Version', onchange: choose, 'data-key': `version ${shown.version}` },
+      versions.map(version => el('option', { value: version, selected: version === shown.version }, `Version ${version}${isDeleted.has(version) ? ' (deleted)' : ''}`)).reverse())),
+    tiles([
+      { name: 'Format', figure: formatName(shown.format) },
+      { name: 'Versions', figure: number(versions.length - deleted.length) },
+      { name: 'Compatibility', figure: detail.compatibility?.toLowerCase().replace('_', ', ') ?? '–', help: COMPATIBILITY_HELP },
+      detail.topic && { name: 'Topic', figure: link(detail.topic, 'topic', detail.topic) },
     ]),
-    el('form', null, el('label', null, 'Version', el('select', { onchange: choose, 'data-key': `version ${shown.version}` },
-      versions.map(version => el('option', { value: version, selected: version === shown.version }, `${version}${isDeleted.has(version) ? ' (deleted)' : ''}`)).reverse()))),
-    facts([['Format', formatName(shown.format)], ['Id', String(shown.id)], ...(shown.guid ? [['Guid', untrusted(shown.guid)]] : [])]),
-    previous && [el('h2', null, `Changes from version ${previous.version} to ${shown.version}`), versionChanges(detail)],
-    el('h2', null, `Version ${shown.version}`),
-    el('pre', { class: 'data', tabindex: 0 }, indented(shown.text)),
-    shown.references.length > 0 && [
-      el('h2', null, 'References'),
-      table('References', [
-        { name: 'Name', cell: it => untrusted(it.name) },
-        { name: 'Subject', cell: it => versionLink(it.subject, it.version) },
-      ], shown.references, { titled: true }),
-    ],
+    previous && panel(`Changes from version ${previous.version} to ${shown.version}`, versionChanges(detail)),
+    el('section', { 'data-key': 'text' },
+      el('div', { class: 'row' }, el('h2', null, `Version ${shown.version}`), copyButton(unseen('the schema'), () => shown.text)),
+      facts([['Id', String(shown.id)], ...(shown.guid ? [['Guid', untrusted(shown.guid)]] : [])]),
+      textBox(shown.text)),
+    shown.references.length > 0 && panel('References', table('References', [
+      { name: 'Name', cell: it => untrusted(it.name) },
+      { name: 'Subject', cell: it => versionLink(it.subject, it.version) },
+    ], shown.references, { titled: true })),
     asJson('Metadata', shown.metadata),
     asJson('Rules', shown.rules),
   ]

@@ -10,6 +10,8 @@ const CONDITIONS_MAX = 8
 // More would make each update of the page slow.
 const FOUND_MAX = 500
 const NOTES_MAX = 20
+// The rows by which new records may push an open one down. Further ones wait until it is closed.
+const PUSHED_ROWS_MAX = 5
 // The last part of the address of a record.
 const LINKED_RECORD = /^(\d{1,9})-(\d{1,15})$/
 // The types of Java's serializers, by their names in requests.
@@ -25,6 +27,13 @@ const hasOlder = () => search.spans.some(span => hasMore(span, false))
 const hasNewer = () => search.spans.some(span => hasMore(span, true))
 const isSearching = () => !!search.run && !search.run.isQuiet
 const isFollowing = () => visit.isLive && search.isAtEnd && !search.isCancelled
+
+// Whether new records wait for an open one. `visit.opened` has the row in which each was opened.
+function isHeld() {
+  const added = search.spans.reduce((sum, span) => sum + (span.isNew ? 0 : Math.max(0, span.end - span.high)), 0)
+  const isPushedAway = (at, row) => row + added > Math.min(STEP_RECORDS - 1, visit.opened.get(recordKey(at)) + PUSHED_ROWS_MAX)
+  return !search.isFiltered && added > 0 && search.found.some(isPushedAway)
+}
 
 function endVisit() {
   visit = search = null
@@ -56,6 +65,9 @@ function askedIn(query) {
   }
 }
 
+// The number of fields in use, besides the text.
+const filtersIn = ({ text, ...filters }) => Object.values(filters).flat().filter(Boolean).length
+
 // With `isQuiet`, the former records stay until the new ones have arrived.
 async function beginSearch(detail, asked, isQuiet = false) {
   const isFiltered = !!(asked.text || asked.grep || asked.where?.length)
@@ -86,16 +98,15 @@ async function beginSearch(detail, asked, isQuiet = false) {
 function showLinked() {
   const [{ partition, start, end, low, isNew }] = search.spans
   const offset = Number(search.asked.offset)
-  const summary = document.querySelector(`.records [data-key="${partition}:${offset}"] summary`)
+  const summary = /** @type {HTMLElement} */ (document.querySelector(`.records [data-key="${partition}:${offset}"] summary`))
   if (summary) {
-    summary.parentNode.open = true
+    summary.closest('details').open = true
     summary.focus()
   } else if (!isNew && (low <= offset || offset < start)) {
     const why = offset < start ? `It begins at ${start} now.` : offset >= end ? `It ends at ${end}.` : 'That is the marker of a transaction, or compaction has removed the record.'
     search.notes.add(`Partition ${partition} has no record at offset ${offset}. ${why}`)
     redraw()
   }
-  document.querySelector('section[data-key=records]')?.scrollIntoView()
 }
 
 function continueSearch(isForwards) {
@@ -198,8 +209,9 @@ function followRecords(detail, linked, query) {
     const [, partition, offset] = LINKED_RECORD.exec(linked ?? '') ?? []
     const first = { ...askedIn(query), ...(offset && { partition, offset }) }
     const conditions = Math.min(CONDITIONS_MAX, first.where.length + 1)
-    // The form begins with `first`, and then keeps what the user enters.
-    visit = { topic: detail.summary.topic, isLive: true, first, conditions, opened: new Set() }
+    const hasFilters = filtersIn(first) > 0 && !offset
+    // The form begins with `first`, and then keeps what the user enters. `uncut` has the whole keys and values of open records.
+    visit = { topic: detail.summary.topic, isLive: true, first, conditions, hasFilters, opened: new Map(), uncut: new Map() }
     beginSearch(detail, first)
     return
   }
@@ -209,7 +221,7 @@ function followRecords(detail, linked, query) {
     for (const { partition } of detail.partitions.slice(spans.length)) spans.push({ partition, start: 0, end: 0, low: 0, high: 0 })
   }
   for (const span of spans) span.end = Math.max(span.end, detail.partitions[span.partition]?.end ?? 0)
-  if (search.run || !isFollowing()) return
+  if (search.run || !isFollowing() || isHeld()) return
   // A filter sees every new record. Without one, only the newest are read.
   if (isFiltered) runSearch({ isForwards: true, isQuiet: true })
   else if (hasNewer() || search.isOutdated || search.ends !== detail.partitions.map(at => at.end).join()) beginSearch(detail, asked, true)

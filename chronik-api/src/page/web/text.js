@@ -1,7 +1,10 @@
-// Formats numbers, sizes and times.
+// Formats numbers, sizes, times and JSON.
 
 const count = new Intl.NumberFormat('en')
 const small = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 })
+
+/** @type {[number, string][]} */
+const TIME_UNITS = [[86400000, 'd'], [3600000, 'h'], [60000, 'min'], [1000, 's']]
 
 const number = value => (value === null || value === undefined ? '–' : count.format(Math.round(value)))
 
@@ -19,7 +22,21 @@ function bytes(value) {
 const perSecond = value =>
   value === null || value === undefined ? '–' : `${value >= 100 ? number(value) : small.format(value)}/s`
 
+const byteRate = value => (value === null ? '–' : `${bytes(value)}/s`)
+
 const milliseconds = value => (value === null || value === undefined ? '–' : `${small.format(value)} ms`)
+
+/** A length of time in its largest unit: "7 d", "1.5 h". @param {number} ms */
+function duration(ms) {
+  const [length, unit] = TIME_UNITS.find(([length]) => ms >= length) ?? [1, 'ms']
+  return `${small.format(ms / length)}\u00a0${unit}`
+}
+
+// The same, rounded down to a whole number.
+function roughTime(ms) {
+  const [length, unit] = TIME_UNITS.find(([length]) => ms >= 2 * length) ?? [1, 'ms']
+  return `${Math.floor(ms / length)}\u00a0${unit}`
+}
 
 // "one partition", "2 partitions"
 const several = (amount, one, many = `${one}s`) => `${number(amount)} ${amount === 1 ? one : many}`
@@ -41,9 +58,14 @@ function dateAndTime(time) {
 const dateAndMinute = time => dateAndTime(time).replace(/:\d\d\.\d+$/, '')
 
 // A message of the broker that begins in lower case and has no full stop.
-const sentence = text => `${text[0].toUpperCase()}${text.slice(1)}${text.endsWith('.') ? '' : '.'}`
+const sentence = text => `${text[0].toUpperCase()}${text.slice(1)}${/[.?]$/.test(text) ? '' : '.'}`
 
 const shortened = (text, length = 200) => (text.length > length ? `${text.slice(0, length)}…` : text)
+
+// Deeper JSON is not indented, since the spaces would grow with the square of its length.
+const DEPTH_MAX = 64
+
+/** A part of a text, and its place in that text. Added white space has no place. @typedef {{ text: string, at?: number }} Piece */
 
 // Indents JSON, and returns the pieces of the result. Each token has its place in the text. Tokens stay unchanged, since
 // parsing would round large numbers.
@@ -56,6 +78,7 @@ function indentedPieces(text) {
   } catch {
     return unchanged
   }
+  /** @type {Piece[]} */
   const pieces = []
   let depth = 0
   const newLine = () => pieces.push({ text: `\n${'  '.repeat(depth)}` })
@@ -66,6 +89,7 @@ function indentedPieces(text) {
     }
     pieces.push({ text: token, at })
     if (token === '{' || token === '[') depth += 1
+    if (depth > DEPTH_MAX) return unchanged
     if (token === '{' || token === '[' || token === ',') newLine()
     if (token === ':') pieces.push({ text: ' ' })
   }

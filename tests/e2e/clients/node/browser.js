@@ -1,5 +1,5 @@
-// Tests of the web page in Chromium. Run by tests/browser.rs: `node browser.js SCENARIO URL BROKERS`. With
-// CHRONIK_PAGE_PICTURES=DIRECTORY, each scenario saves screenshots there.
+// Tests of the web page in Chromium. Run by tests/e2e/browser.rs: `node browser.js SCENARIO URL BROKERS`. With
+// CHRONIK_PAGE_PICTURES=DIRECTORY, each scenario saves screenshots there. Further scenarios are in browser_daily.js.
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
@@ -7,45 +7,12 @@ const { once } = require('node:events')
 const net = require('node:net')
 const path = require('node:path')
 const { chromium } = require('playwright-core')
+const { scenario, url, bootstrap, TIMEOUT_MS, DESKTOP, PHONE, HOSTILE, chronik, open, see, goTo, openTab, picture, checkPage } = require('./browser_checks')
 
-const [scenario, url, bootstrap] = process.argv.slice(2)
 const OPTIONS = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync', '--host-resolver-rules=MAP other.test 127.0.0.1']
-const TIMEOUT_MS = 15000
-const DESKTOP = { viewport: { width: 1280, height: 900 } }
-const PHONE = { viewport: { width: 360, height: 740 }, isMobile: true, hasTouch: true }
-// Markup that would run a script if it were not escaped.
-const HOSTILE = '<img src=x onerror="window.ran=1">'
 
 const found = (process.env.PATH ?? '').split(path.delimiter).map(folder => path.join(folder, 'chromium'))
 const executablePath = found.find(file => require('node:fs').existsSync(file))
-
-async function open(browser, options) {
-  const context = await browser.newContext(options)
-  const page = await context.newPage()
-  page.setDefaultTimeout(TIMEOUT_MS)
-  page.wrong = []
-  page.on('pageerror', error => page.wrong.push(error.stack))
-  page.on('console', message => message.type() === 'error' && page.wrong.push(message.text()))
-  page.on('request', request => new URL(request.url()).origin === new URL(url).origin || page.wrong.push(`request to another origin: ${request.url()}`))
-  return page
-}
-
-const see = (page, text) => page.locator('main', { hasText: text }).waitFor()
-
-async function picture(page, name) {
-  const folder = process.env.CHRONIK_PAGE_PICTURES
-  if (folder) await page.screenshot({ path: path.join(folder, `${scenario}-${name}.png`), fullPage: true })
-}
-
-// Checks that there were no errors, that no markup of clients became part of the page, and that nothing is wider than
-// the screen.
-async function checkPage(page, where) {
-  assert.deepEqual(page.wrong, [], where)
-  const [ran, images, width, screen] = await page.evaluate(() =>
-    [window.ran, document.images.length, document.documentElement.scrollWidth, window.innerWidth])
-  assert.deepEqual([ran, images], [undefined, 0], `${where}: markup of clients became part of the page`)
-  assert.ok(width <= screen, `${where}: ${width} pixels on a screen of ${screen}`)
-}
 
 // Opens a connection to the broker, and sends ApiVersions with this client id.
 async function connect(clientId) {
@@ -57,7 +24,15 @@ async function connect(clientId) {
   return socket
 }
 
+// Shows the fields that a search has besides its text.
+async function showFilters(page) {
+  const filters = page.getByRole('button', { name: 'Filters' })
+  if (await filters.getAttribute('aria-expanded') === 'false') await filters.click()
+}
+
 const SCENARIOS = {
+  ...require('./browser_daily'),
+
   // The topic `orders` has records with markup. A group with markup in its name has a lag.
   async records(browser) {
     for (const [name, options] of Object.entries({ desktop: DESKTOP, dark: { ...DESKTOP, colorScheme: 'dark' }, phone: PHONE })) {
@@ -67,12 +42,12 @@ const SCENARIOS = {
       await see(page, HOSTILE)
       await checkPage(page, `${name}: overview`)
       await picture(page, `${name}-overview`)
-      await page.getByRole('link', { name: 'Topics' }).click()
+      await goTo(page, 'Topics')
       await page.getByRole('link', { name: 'orders' }).click()
       await see(page, HOSTILE)
       await page.locator('.records summary', { hasText: 'onerror' }).first().click()
       await page.getByText('Headers', { exact: true }).waitFor()
-      assert.equal(await page.getByRole('button', { name: 'Delete the topic' }).count(), 0, 'the page is read-only')
+      assert.equal(await page.getByRole('button', { name: /^Delete|^Write/ }).count(), 0, 'the page is read-only')
       await checkPage(page, `${name}: topic`)
       await picture(page, `${name}-topic`)
       // New records appear without a reload, and an open record stays open.
@@ -80,14 +55,14 @@ const SCENARIOS = {
       execFileSync(process.env.CHRONIK_BIN, ['produce', 'orders', '--bootstrap', bootstrap], { input: `${value}\n` })
       await see(page, value)
       await page.getByText('Headers', { exact: true }).waitFor()
-      await page.getByRole('link', { name: 'Groups' }).click()
+      await goTo(page, 'Groups')
       await page.getByRole('link', { name: HOSTILE }).click()
       await page.getByRole('heading', { name: `Group ${HOSTILE}` }).waitFor()
       await checkPage(page, `${name}: group`)
       await picture(page, `${name}-group`)
       // The consumer of the group has closed its connections. A client with the same id is connected.
       const client = await connect(HOSTILE)
-      await page.getByRole('link', { name: 'Clients' }).click()
+      await goTo(page, 'Clients')
       await page.getByRole('row', { name: HOSTILE }).getByText('ANONYMOUS').waitFor()
       await checkPage(page, `${name}: clients`)
       await picture(page, `${name}-clients`)
@@ -99,8 +74,8 @@ const SCENARIOS = {
       await page.getByRole('row', { name: HOSTILE }).getByText('the client closed the connection').first().waitFor()
       await checkPage(page, `${name}: closed connections`)
       await picture(page, `${name}-closed`)
-      await page.getByRole('link', { name: 'Latency' }).click()
-      await see(page, 'Writes with acks=all')
+      await goTo(page, 'Latency')
+      await see(page, 'Stages with acks=all')
       await checkPage(page, `${name}: latency`)
       await picture(page, `${name}-latency`)
       await page.context().close()
@@ -138,7 +113,7 @@ const SCENARIOS = {
         await picture(page, `${name}-${view}`)
       }
       await page.goto(url)
-      await page.getByRole('link', { name: 'Schemas' }).click()
+      await goTo(page, 'Schemas')
       await page.getByRole('row', { name: /^orders-value JSON Schema 2/ }).waitFor()
       await see(page, HOSTILE)
       await check('subjects')
@@ -157,7 +132,11 @@ const SCENARIOS = {
       await page.getByRole('heading', { name: 'Version 1', exact: true }).waitFor()
       assert.equal(await page.locator('.changes').count(), 0)
       await page.getByRole('link', { name: 'orders', exact: true }).click()
+      await openTab(page, 'Schemas')
       await page.getByRole('row', { name: 'Values the schema id and the content orders-value' }).waitFor()
+      await page.getByRole('row', { name: /^orders-value JSON Schema 2/ }).waitFor()
+      await check('validation')
+      await openTab(page, 'Records')
       await page.locator('.records summary', { hasText: '9007199254740993' }).click()
       await page.locator('.record', { hasText: 'orders-value, version 2' }).locator('pre', { hasText: `${inJson}: ${inJson}` }).waitFor()
       await page.locator('.records summary', { hasText: 'bytes: 00' }).click()
@@ -169,7 +148,6 @@ const SCENARIOS = {
 
   // The topic `payments` has one record, of an aborted transaction.
   async search(browser) {
-    const chronik = (line, input) => execFileSync(process.env.CHRONIK_BIN, [...line.split(' '), '--bootstrap', bootstrap], { input, stdio: 'pipe' })
     const write = (to, records) => chronik(`produce ${to} --input json`, records.map(one => `${JSON.stringify(one)}\n`).join(''))
     const began = Math.floor(Date.now() / 60000) * 60000 - 1200000
     const order = n => ({ key: `order-${n}`, value: JSON.stringify({ customer: { id: n % 100 }, note: HOSTILE }), timestamp_ms: began + n * 1000 })
@@ -186,6 +164,7 @@ const SCENARIOS = {
     const go = path => page.goto(url.replace(/#.*/, `#/topic/${path}`))
     const press = name => page.getByRole('button', { name, exact: true }).click()
     const find = async fields => {
+      await showFilters(page)
       for (const [label, text] of Object.entries(fields)) await page.getByLabel(label, { exact: true }).first().fill(text)
       await press('Search')
     }
@@ -200,9 +179,11 @@ const SCENARIOS = {
     await page.goto(url)
     await page.getByRole('link', { name: 'orders' }).click()
     await shows('69:599', 50)
-    await page.getByRole('row', { name: 'retention.ms 3600000 changed for all brokers' }).waitFor()
-    await page.getByRole('row', { name: 'max.message.bytes 2000000 changed for this topic' }).waitFor()
+    await openTab(page, 'Configuration')
+    await page.getByRole('row', { name: 'retention.ms 1 h 3600000 changed for all brokers' }).waitFor()
+    await page.getByRole('row', { name: 'max.message.bytes 1.91 MiB 2000000 changed for this topic' }).waitFor()
     assert.equal(await page.getByRole('row', { name: /min.insync.replicas.*changed/ }).count(), 0)
+    await openTab(page, 'Records')
     await find({ Where: 'value.customer.id=42', 'And where': `value.note=${HOSTILE}`, 'Regular expression': '^order-[1-6]42$' })
     await shows('69:542', 5)
     write('orders -p 3', orders(600, 150))
@@ -249,15 +230,18 @@ const SCENARIOS = {
     await go('payments/0-1')
     await see(page, 'Partition 0 has no record at offset 1. That is the marker')
     await page.locator('.records summary', { hasText: `aborted ${HOSTILE}` }).click()
-    await page.getByText('Defaults', { exact: true }).click()
     await check('phone-aborted')
+    await openTab(page, 'Configuration')
+    await page.getByRole('heading', { name: 'Defaults' }).waitFor()
+    await check('phone-configuration')
+    await openTab(page, 'Records')
     chronik('topic configure letters retention.ms=30m')
     await find({ Where: HOSTILE })
     await page.getByRole('alert').getByText('<img src=x').waitFor()
     // The browser logs the status of the refusal.
     page.wrong = page.wrong.filter(text => !text.includes('status of 400'))
     await check('phone-refused')
-    await page.getByRole('link', { name: 'Overview' }).click()
+    await goTo(page, 'Overview')
     await page.getByRole('link', { name: /^\d+ lowered retentions? can be undone/ }).waitFor()
   },
 
@@ -268,6 +252,7 @@ const SCENARIOS = {
       const field = label => page.getByLabel(label, { exact: true }).first()
       const go = path => page.goto(url.replace(/#.*/, `#/topic/${path}`))
       const find = async fields => {
+        await showFilters(page)
         for (const [label, text] of Object.entries(fields)) await field(label).fill(text)
         await page.getByRole('button', { name: 'Search', exact: true }).click()
       }
@@ -286,8 +271,8 @@ const SCENARIOS = {
       await marks('.records summary', found)
       await page.locator('.records summary').click()
       await marks('.record pre', found)
-      await marks('.record > div', [HOSTILE])
-      assert.deepEqual(JSON.parse(await page.locator('.record pre').last().textContent()), { text: '😀'.repeat(30), name: 'Zoë', tags: [9, 10], note: HOSTILE })
+      await marks('.record .headers', [HOSTILE])
+      assert.deepEqual(JSON.parse(await page.locator('.record [data-key=value] pre').textContent()), { text: '😀'.repeat(30), name: 'Zoë', tags: [9, 10], note: HOSTILE })
       await check('marks')
 
       // The address has the search, also for a reload and for the Back button.
@@ -318,7 +303,7 @@ const SCENARIOS = {
       assert.equal(await page.locator('.hint').count(), 0)
       await check('protobuf')
       await go('pay/0-1?key_type=long')
-      await page.locator('.record', { hasText: 'Long of Java9007199254740993' }).waitFor()
+      await page.locator('.record [data-key=key]', { hasText: '9007199254740993Long of Java' }).waitFor()
       assert.equal(await page.getByRole('link', { name: 'Link to this record' }).evaluate(link => link.href), page.url())
       await page.context().close()
     }
@@ -358,7 +343,7 @@ const SCENARIOS = {
     }
     await tabTo('Topics')
     await page.keyboard.press('Enter')
-    await page.getByRole('heading', { name: 'Topics' }).waitFor()
+    await page.getByRole('heading', { name: 'Topics', exact: true }).waitFor()
     await tabTo('INPUT')
     await page.keyboard.type('rder')
     await page.keyboard.press('Enter')
@@ -375,6 +360,26 @@ const SCENARIOS = {
     await page.waitForTimeout(2500)
     assert.match(await focused(), /onerror/, 'the focus is lost')
     await checkPage(page, 'keyboard')
+    // A dialog takes the focus, and returns it.
+    await page.keyboard.press('/')
+    await page.getByRole('dialog', { name: 'Jump to' }).waitFor()
+    await page.keyboard.press('Escape')
+    await page.getByRole('dialog').waitFor({ state: 'detached' })
+    assert.match(await focused(), /onerror/)
+    await page.keyboard.press('Control+k')
+    await page.keyboard.type('or')
+    await page.getByRole('option', { name: 'orders topic', selected: true }).waitFor()
+    await page.keyboard.press('ArrowDown')
+    await page.getByRole('option', { name: `${HOSTILE} group`, selected: true }).waitFor()
+    await page.keyboard.press('Enter')
+    await page.getByRole('heading', { name: `Group ${HOSTILE}` }).waitFor()
+    await page.locator('h1:focus').waitFor()
+    // The first button of this view explains the lag.
+    await page.keyboard.press('Tab')
+    await page.locator('#explanation', { hasText: 'still has to read' }).waitFor()
+    await page.keyboard.press('Escape')
+    await page.locator('#explanation').waitFor({ state: 'hidden' })
+    await checkPage(page, 'jump')
     await page.context().close()
   },
 
@@ -382,41 +387,93 @@ const SCENARIOS = {
   async changes(browser) {
     for (const [name, options] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
       const page = await open(browser, options)
-      const press = button => page.getByRole('button', { name: button }).click()
+      const dialog = page.getByRole('dialog')
+      const press = button => page.getByRole('button', { name: button, exact: true }).click()
+      const notice = text => page.locator('#notice p', { hasText: text }).waitFor()
+      const check = async view => {
+        await checkPage(page, `${name}: ${view}`)
+        await picture(page, `${name}-${view}`)
+      }
+      // Runs the command that the dialog shows, in a shell.
+      const runShown = async () => execFileSync('bash', ['-ec', `chronik() { "$CHRONIK_BIN" "$@"; }\n${await dialog.locator('.command code').textContent()}`], { stdio: 'pipe' })
+      const stored = () => chronik(`consume ${name} --from-beginning -e --json`).trim().split('\n').map(line => ({ ...JSON.parse(line), offset: 0, timestamp_ms: 0 }))
       await page.goto(url)
-      await page.getByRole('link', { name: 'Topics' }).click()
-      await page.getByLabel('Name', { exact: true }).fill(name)
+      await goTo(page, 'Topics')
+      await press('New topic')
+      await page.getByLabel('Name', { exact: true }).fill(`-${name}`)
       await page.getByRole('spinbutton', { name: 'Partitions' }).fill('2')
+      await runShown()
       await press('Create the topic')
-      await see(page, `Topic ${name} was created.`)
-      await picture(page, `${name}-topics`)
-      await page.getByRole('link', { name, exact: true }).click()
-      await page.getByLabel('Value', { exact: true }).fill(HOSTILE)
-      await page.getByLabel('To partition').selectOption('1')
-      await press('Write the record')
-      await see(page, 'offset 0 in partition 1')
+      await dialog.getByRole('alert').getByText('already exists').waitFor()
+      // The browser logs the status of a refusal.
+      const forgetRefusal = () => { page.wrong = page.wrong.filter(text => !text.includes('status of 409')) }
+      forgetRefusal()
+      await check('refused')
+      await page.getByLabel('Name', { exact: true }).fill(name)
+      await press('Create the topic')
+      await notice(`Topic ${name} was created.`)
+      await page.getByRole('link', { name: 'Partitions 2' }).waitFor()
+      await see(page, 'There are no records')
+      await check('empty-topic')
+
+      // The dialog and its command write the same bytes, and the shell runs nothing of them.
+      const value = `${HOSTILE}\n'$(exit 1)' \`exit 1\` \\n!`
+      for (const key of ["--help'; exit 1; '", 'a\u202eb\u001b[2J\'\\x41']) {
+        await press('Write a record')
+        await page.getByLabel('Key', { exact: true }).fill(key)
+        await page.getByRole('textbox', { name: 'Value', exact: true }).fill(value)
+        await page.getByLabel('To partition').selectOption('1')
+        assert.doesNotMatch(await dialog.locator('.command code').textContent(), /[\u202e\u001b]/)
+        await runShown()
+        await press('Write the record')
+        await dialog.waitFor({ state: 'detached' })
+        const record = { topic: name, partition: 1, offset: 0, timestamp_ms: 0, key, value }
+        assert.deepEqual(stored().slice(-2), [record, record])
+      }
+      await notice('offset 3 in partition 1')
       await page.locator('.records', { hasText: HOSTILE }).waitFor()
+      await press('Write a record')
+      await page.getByRole('textbox', { name: 'Value', exact: true }).fill(HOSTILE)
+      await page.getByLabel('To partition').selectOption('1')
       await page.getByLabel('Write the value as').selectOption('long')
       await press('Write the record')
-      await see(page, 'is no Long')
-      // The browser logs the status of the refusal.
-      page.wrong = page.wrong.filter(text => !text.includes('status of 409'))
-      await page.getByLabel('Value', { exact: true }).fill('-17')
+      await dialog.getByRole('alert').getByText('is no Long').waitFor()
+      forgetRefusal()
+      await check('write')
+      await page.getByRole('textbox', { name: 'Value', exact: true }).fill('-17')
+      await runShown()
       await press('Write the record')
-      await page.locator('.records', { hasText: '-17 as Long' }).waitFor()
-      await checkPage(page, `${name}: topic`)
-      await picture(page, `${name}-topic`)
-      page.once('dialog', dialog => dialog.accept())
+      await page.locator('.records li[data-key="1:5"]', { hasText: '-17 as Long' }).waitFor()
+      assert.deepEqual(stored().at(-2), stored().at(-1))
+      await check('topic')
+
+      // Only the topic's name confirms its deletion.
+      await press('Delete')
+      await page.getByLabel('to confirm').fill(name.toUpperCase())
+      await page.keyboard.press('Enter')
+      assert.ok(await page.getByRole('button', { name: 'Delete the topic' }).isDisabled())
+      assert.equal(stored().length, 6)
+      assert.equal(await dialog.locator('.command code').textContent(), `chronik topic delete ${name} --bootstrap ${bootstrap}`)
+      await page.getByLabel('to confirm').fill(name)
       await press('Delete the topic')
-      await see(page, `Topic ${name} was deleted.`)
+      await notice(`Topic ${name} was deleted.`)
+      await page.getByRole('link', { name: 'orders' }).waitFor()
       await page.getByRole('link', { name, exact: true }).waitFor({ state: 'detached' })
-      await page.getByRole('link', { name: 'Groups' }).click()
+      await goTo(page, 'Groups')
       await page.getByRole('link', { name: HOSTILE }).click()
+      const lagIs = lag => page.locator('.tile', { hasText: new RegExp(`^Lag${lag}$`) }).waitFor()
       for (const [to, lag] of [['end', 0], ['start', 3]]) {
+        await press('Reset offsets')
         await page.getByLabel('Continue at').selectOption(to)
         await press('Reset the offsets')
-        await page.locator('.facts', { hasText: `Lag${lag}` }).waitFor()
+        await lagIs(lag)
       }
+      await press('Reset offsets')
+      await page.getByLabel('Continue at').selectOption('end')
+      await runShown()
+      await press('Cancel')
+      await lagIs(0)
+      chronik(['group', 'reset-offsets', HOSTILE, '--to-start'])
       await checkPage(page, `${name}: group`)
       await page.context().close()
     }
@@ -425,12 +482,11 @@ const SCENARIOS = {
   // A cluster of four nodes, of which the last has no vote. `orders` has 70 MB, `payments` has moved to another storage engine,
   // `drafts` was deleted, and there is a backup.
   async moves(browser) {
-    const chronik = (...words) => execFileSync(process.env.CHRONIK_BIN, [...words, '--bootstrap', bootstrap])
     const row = (page, table, name) => page.getByRole('table', { name: table }).getByRole('row', { name })
     const page = await open(browser, DESKTOP)
     await page.goto(url)
     await row(page, 'Nodes', /controller, voter/).waitFor()
-    const replicas = Number(await row(page, 'Nodes', /^4 serves no vote/).getByRole('cell').nth(5).innerText())
+    const replicas = Number(await row(page, 'Nodes', /^4 serves no vote/).getByRole('cell').nth(4).innerText())
     for (const node of [2, 3, 4]) {
       await row(page, /^From node 1/, new RegExp(`^${node}( (tcp|grpc|quic), with TLS [\\d.,]+ ms){2}$`)).waitFor()
     }
@@ -438,18 +494,12 @@ const SCENARIOS = {
     await see(page, 'The last backup is from')
 
     // The copies of `orders` take minutes at this rate.
-    chronik('cluster', 'drain', '4', '--rate', '100KiB', '--no-wait')
+    chronik('cluster drain 4 --rate 100KiB --no-wait')
     await row(page, 'Nodes', /^4 serves draining/).waitFor()
     await row(page, 'Running moves', new RegExp(`^Drain of node 4 .*[1-9]\\d% [3-9] of ${replicas} replicas [\\d.]+ MiB`)).waitFor()
     await row(page, /being copied/, /^orders-\d .* [1-9]\d?% node 4 node [123] [\d.]+ MiB/).first().waitFor()
     await checkPage(page, 'overview')
-    const folder = process.env.CHRONIK_PAGE_PICTURES
-    if (folder) {
-      await page.setViewportSize({ width: 1000, height: 900 })
-      await page.waitForTimeout(20000)
-      const { y, height } = await page.locator('[data-key=links]').boundingBox()
-      await page.screenshot({ path: path.join(folder, 'moves-manual.png'), fullPage: true, clip: { x: 0, y: 0, width: 1000, height: y + height + 16 } })
-    }
+    await picture(page, 'desktop-overview')
 
     for (const [name, options] of Object.entries({ dark: { ...DESKTOP, colorScheme: 'dark' }, phone: PHONE })) {
       const page = await open(browser, options)
@@ -463,8 +513,9 @@ const SCENARIOS = {
       await checkPage(page, `${name}: topics`)
       await picture(page, `${name}-topics`)
       await page.getByRole('link', { name: 'orders' }).click()
+      await page.locator('.records').waitFor()
+      await openTab(page, 'Partitions')
       await see(page, /copying to [123]/)
-      assert.deepEqual((await page.locator('h2').allInnerTexts()).slice(0, 2), ['Partitions', 'Newest records'])
       await checkPage(page, `${name}: topic`)
       await picture(page, `${name}-topic`)
       await page.context().close()
@@ -472,15 +523,15 @@ const SCENARIOS = {
 
     // Many partitions do not push the records off the screen.
     await page.goto(url.replace(/#.*/, '#/topic/clicks'))
-    assert.ok((await page.getByRole('heading', { name: 'Newest records' }).boundingBox()).y < 700)
+    assert.ok((await page.getByRole('region', { name: 'Records' }).boundingBox()).y < 300)
     // The command that the page shows restores the topic.
-    await page.getByRole('link', { name: 'Topics' }).click()
-    chronik(...(await page.locator('[data-key=deleted] code').innerText()).split(' ').slice(1))
+    await goTo(page, 'Topics')
+    execFileSync(process.env.CHRONIK_BIN, (await page.locator('[data-key=deleted] code').innerText()).split(' ').slice(1))
     await page.getByRole('link', { name: 'drafts' }).waitFor()
     await page.getByRole('heading', { name: 'Deleted topics' }).waitFor({ state: 'detached' })
-    await page.getByRole('link', { name: 'Overview' }).click()
-    chronik('cluster', 'drain', '4', '--cancel')
-    chronik('topic', 'replicas', 'orders', '4', '--no-wait')
+    await goTo(page, 'Overview')
+    chronik('cluster drain 4 --cancel')
+    chronik('topic replicas orders 4 --no-wait')
     await row(page, 'Running moves', /^More replicas for orders .* [1-4] of 16 replicas/).waitFor()
     assert.equal(await row(page, 'Running moves', /^Drain/).count(), 0)
     await checkPage(page, 'the end')
@@ -488,7 +539,7 @@ const SCENARIOS = {
 
   // A cluster of three nodes. Node 3 was killed.
   async broken(browser) {
-    for (const [name, options] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
+    for (const [name, options] of Object.entries({ desktop: DESKTOP, dark: { ...DESKTOP, colorScheme: 'dark' }, phone: PHONE })) {
       const page = await open(browser, options)
       await page.goto(url)
       await page.getByRole('status').getByText('problem').waitFor()
@@ -500,12 +551,13 @@ const SCENARIOS = {
       await see(page, /Node 3 at 127\.0\.0\.1:\d+ is down/)
       assert.match(await page.title(), /problem/)
       // The other topics are still shown.
-      await page.getByRole('link', { name: 'Topics' }).click()
+      await goTo(page, 'Topics')
       await page.getByRole('link', { name: 'everywhere' }).click()
       await see(page, 'still here')
       await checkPage(page, name)
-      await page.getByRole('link', { name: 'Overview' }).click()
+      await goTo(page, 'Overview')
       await page.getByRole('heading', { name: 'Nodes' }).waitFor()
+      await checkPage(page, `${name}: overview`)
       await picture(page, name)
       await page.context().close()
     }

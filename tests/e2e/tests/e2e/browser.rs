@@ -190,6 +190,57 @@ fn the_page_of_a_broker_for_development_changes_topics_and_groups() {
     run_scenario("changes", || broker.log(), &broker.bootstrap());
 }
 
+/// Opens each view and dialog of a cluster for development, on a screen of `browser_daily.js`.
+fn check_looks(screen: &str) {
+    if is_missing("browser") {
+        return;
+    }
+    // The charts need the offsets of the other nodes, too.
+    let mut cluster = Cluster::start(3, &[WITH_REGISTRY]);
+    cluster.terminate(1);
+    cluster.start_node(1, &["--development"]);
+    cluster.wait("all nodes serve", Cluster::is_whole);
+    run_scenario(screen, || cluster.log(1), &cluster.bootstrap_of(1));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn each_view_and_dialog_is_accessible_in_the_light_theme() {
+    check_looks("light");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn each_view_and_dialog_is_accessible_in_the_dark_theme() {
+    check_looks("dark");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn each_view_and_dialog_is_accessible_on_a_phone() {
+    check_looks("phone");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn copies_and_downloads_are_uncut_and_equal_what_consume_prints() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = Broker::with(&["storage.engine=memory", WITH_REGISTRY]);
+    run_scenario("uncut", || broker.log(), &broker.bootstrap());
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn the_types_of_the_script_are_consistent() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = healthy_broker();
+    run_scenario("types", || broker.log(), &broker.bootstrap());
+}
+
 #[test]
 #[ignore = "run by tests/run"]
 fn a_node_that_is_down_is_reported_and_the_others_are_shown() {

@@ -49,7 +49,7 @@ use workload::Workload;
 /// A quick run has the first two of each. So have the partitions of a run with full batches.
 const PARTITIONS: [u16; 4] = [1, 100, 1_000, 4_000];
 const RATES: [u32; 4] = [300, 1_000, 3_000, 10_000];
-/// The journal of the engine `segment` takes batches of 60 records, but not those of 64.
+/// The journal of the engine `segment` always takes batches of 60 records, and those of 64 only on a fast disk.
 const BATCH_KIB: [u16; 6] = [1, 16, 60, 64, 256, 1_024];
 const BATCH_KIB_QUICK: [u16; 2] = [16, 256];
 const TOPIC_MIB: u32 = 2_048;

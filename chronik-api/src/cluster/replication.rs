@@ -1,5 +1,8 @@
 //! Replication sessions with other brokers.
 
+#[cfg(test)]
+mod tests;
+
 use super::certificates::NodeCertificates;
 use super::listeners::{self, Configured, Listeners};
 use super::{ClusterError, advertised_text};

@@ -61,7 +61,7 @@ impl Control {
         Arc::new(Self { requests, rules: Mutex::default(), origins, copies })
     }
 
-    fn broker(&self) -> &Arc<Broker> {
+    pub(crate) fn broker(&self) -> &Arc<Broker> {
         &self.requests.serve.broker
     }
 

@@ -111,7 +111,7 @@ fn one_option_gives_each_node_a_port_for_records() {
         assert_eq!(answer.status, 200, "{answer}");
     }
     let first = urls.split(',').next().expect("three");
-    assert_eq!(trial.after("curl --data 'hello, world' "), format!("{first}/topics/hello/records"));
+    assert_eq!(trial.after("curl --data '\"hello, world\"' "), format!("{first}/topics/hello/records"));
     assert_eq!(
         out(dir.path(), &["consume", "hello", "-o", "beginning", "-e", "--bootstrap", &bootstrap]),
         "text\n".repeat(3)

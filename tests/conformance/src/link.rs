@@ -149,6 +149,7 @@ async fn all(setup: &Setup) {
     raft::a_snapshot_does_not_delay_heartbeats(setup).await;
     replication::is_ordered_and_each_session_is_independent(setup).await;
     replication::works_between_nodes_with_different_numbers_of_lanes(setup).await;
+    replication::carries_the_requests_of_callers(setup).await;
     replication::connects_many_lanes_to_a_distant_node(setup).await;
     replication::has_lanes_before_the_first_session(setup).await;
     replication::reads_while_its_sends_are_blocked(setup).await;

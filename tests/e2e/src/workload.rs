@@ -112,7 +112,7 @@ pub fn leaders(cluster: &Cluster) -> BTreeMap<i32, usize> {
 }
 
 /// Reads all records. Returns the offsets and values by partition.
-fn read_all(mut config: ClientConfig) -> BTreeMap<i32, Vec<(i64, String)>> {
+pub fn read_all(mut config: ClientConfig) -> BTreeMap<i32, Vec<(i64, String)>> {
     config.set("group.id", "reader").set("enable.auto.commit", "false").set("enable.partition.eof", "true");
     let consumer: BaseConsumer = config.create().expect("a consumer");
     let mut all = TopicPartitionList::new();

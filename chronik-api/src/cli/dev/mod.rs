@@ -106,7 +106,7 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
             writeln!(out, "  export CHRONIK_BOOTSTRAP={bootstrap}")?;
             writeln!(out, "  chronik topic create hello --partitions 3")?;
             if let Some(url) = http.first() {
-                writeln!(out, "  curl --data 'hello, world' {url}/topics/hello/records")?;
+                writeln!(out, r#"  curl --data '"hello, world"' {url}/topics/hello/records"#)?;
                 writeln!(out, "  curl '{url}/topics/hello/records?from=earliest'")?;
             }
         }

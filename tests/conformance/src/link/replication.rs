@@ -2,6 +2,7 @@
 
 use super::sessions::{send, test_peer, with_long_time_out};
 use super::{Setup, identity, listener, within_limit};
+use bytes::Bytes;
 use chronik_core::batch::{Batch, Builder, RecordOut};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::replication::{Event, Message, Progress, Records, ReplicationChannel};
@@ -12,6 +13,7 @@ use chronik_link::replication::{Events, ReplicationLanes, encode, settings};
 use chronik_link::session::Settings;
 use chronik_link::tls::Credentials;
 use chronik_link::{Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
+use chronik_proto_cluster::frames::{ABANDON, CALL, CALLED};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -166,6 +168,68 @@ pub async fn works_between_nodes_with_different_numbers_of_lanes(setup: &Setup) 
         }
         [one, two].iter().for_each(|node| node.lanes.stop());
     }
+}
+
+/// Sends each request for a caller back as its answer, and keeps the other frames.
+#[derive(Default)]
+struct Calls {
+    lanes: OnceLock<Arc<ReplicationLanes>>,
+    received: Mutex<Vec<(u8, u64, Bytes)>>,
+    events: EventLog,
+}
+
+impl Events for Calls {
+    fn take(&self, event: Event) {
+        self.events.take(event);
+    }
+
+    fn admits(&self, _: NodeId, _: Offset) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn take_call(&self, from: NodeId, kind: u8, number: u64, body: Bytes) {
+        if let (CALL, Some(lanes)) = (kind, self.lanes.get()) {
+            lanes.send_call(from, CALLED, number, [body.clone()].into_iter().collect());
+        }
+        self.received.lock().expect("no rule panics in here").push((kind, number, body));
+    }
+}
+
+pub async fn carries_the_requests_of_callers(setup: &Setup) {
+    const REQUESTS: u64 = 40;
+    let (incoming, at) = listener(setup, 2).await;
+    let [one, two] = [1, 2].map(|node| {
+        let calls = Arc::new(Calls::default());
+        let own = identity(node, Plane::Replication, "c");
+        let settings = with_long_time_out(settings(2));
+        calls.lanes.get_or_init(|| ReplicationLanes::new((setup.node)(node), own, settings, calls.clone()));
+        calls
+    });
+    let [asking, serving] = [&one, &two].map(|calls| calls.lanes.get().expect("they were set").clone());
+    assert!(!asking.send_call(NodeId(2), ABANDON, 0, Default::default()), "there is no session");
+    serving.listen(incoming);
+    asking.set_peers(vec![at]);
+    for node in [&one, &two] {
+        node.events.until("a session", |all| !all.is_empty()).await;
+    }
+    let parts = |number: u64| [Bytes::from_static(b"caller"), vec![number as u8; 1 + 3_000 * number as usize].into()];
+    for number in 0..REQUESTS {
+        assert!(asking.send_call(NodeId(2), CALL, number, parts(number).into_iter().collect()));
+        assert!(asking.send_call(NodeId(2), ABANDON, number, Default::default()));
+    }
+    let received = |calls: &Calls| calls.received.lock().expect("no rule panics in here").clone();
+    let count = REQUESTS as usize;
+    one.events.until("all frames arrive", |_| received(&one).len() == count && received(&two).len() == 2 * count).await;
+    for number in 0..REQUESTS {
+        let of = |calls| Vec::from_iter(received(calls).into_iter().filter(|frame| frame.1 == number));
+        let body = Bytes::from(parts(number).concat());
+        assert!(of(&two) == [(CALL, number, body.clone()), (ABANDON, number, Bytes::new())], "request {number}");
+        assert!(of(&one) == [(CALLED, number, body)], "answer {number}");
+    }
+    serving.stop();
+    one.events.until("the end is reported", |all| all.contains(&Event::Down { peer: NodeId(2) })).await;
+    assert!(!asking.send_call(NodeId(2), ABANDON, 0, Default::default()), "the session has ended");
+    asking.stop();
 }
 
 /// A transport whose connections take half a second, as between continents.

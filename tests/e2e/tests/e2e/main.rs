@@ -29,6 +29,7 @@ mod full_load;
 mod grpc;
 mod handing_over;
 mod healthy;
+mod http;
 mod image;
 mod impaired;
 mod java_tools;

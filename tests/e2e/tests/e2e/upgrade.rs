@@ -5,6 +5,7 @@
 mod commands;
 mod disks;
 mod engines;
+mod http;
 mod obstacles;
 mod spares;
 mod transports;

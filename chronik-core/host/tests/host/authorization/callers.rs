@@ -34,7 +34,6 @@ const TOPIC: &str = "secret";
 enum Fault {
     #[default]
     None,
-    Copies,
     Stalls,
     NoSession,
 }
@@ -45,7 +44,7 @@ struct Wire {
     to: OnceLock<Weak<Exchange>>,
     fault: Mutex<Fault>,
     /// The frames of a stalled wire.
-    stalled: Mutex<Vec<(u8, Slices)>>,
+    stalled: Mutex<Vec<(u8, u64, Slices)>>,
 }
 
 impl Wire {
@@ -57,7 +56,7 @@ impl Wire {
         *self.fault.lock().expect("not poisoned") = fault;
     }
 
-    fn take_stalled(&self) -> Vec<(u8, Slices)> {
+    fn take_stalled(&self) -> Vec<(u8, u64, Slices)> {
         std::mem::take(&mut self.stalled.lock().expect("not poisoned"))
     }
 }
@@ -66,11 +65,9 @@ impl CallChannel for Wire {
     fn send(&self, _: NodeId, kind: u8, number: u64, body: Slices) -> bool {
         let Some(to) = self.to.get().and_then(Weak::upgrade) else { return false };
         let fault = *self.fault.lock().expect("not poisoned");
-        let deliver = || to.receive(self.from, kind, number, body.concat().into());
         match fault {
-            Fault::None => deliver(),
-            Fault::Copies => (0..2).for_each(|_| deliver()),
-            Fault::Stalls => self.stalled.lock().expect("not poisoned").push((kind, body)),
+            Fault::None => to.receive(self.from, kind, number, body.concat().into()),
+            Fault::Stalls => self.stalled.lock().expect("not poisoned").push((kind, number, body)),
             Fault::NoSession => return false,
         }
         true
@@ -232,7 +229,7 @@ async fn only_users_are_callers() {
         pair.far.exchange.receive(NEAR, CALL, number, [&head, &request[..]].concat().into());
         let answers = pair.far.wire.take_stalled();
         let expected = [&[calls::REFUSED], &b"it names no valid caller"[..]].concat();
-        assert_eq!((answers[0].0, answers[0].1.concat()), (CALLED, expected), "{head:?}");
+        assert_eq!((answers[0].0, answers[0].2.concat()), (CALLED, expected), "{head:?}");
     }
     pair.far.wire.set(Fault::None);
     pair.far.exchange.receive(NEAR, CALL, 200, [&valid.to_bytes(), &request[..]].concat().into());
@@ -242,11 +239,16 @@ async fn only_users_are_callers() {
 #[tokio::test]
 async fn a_copy_of_a_request_is_dropped() {
     let pair = Pair::start().await;
-    pair.near.wire.set(Fault::Copies);
-    pair.far.wire.set(Fault::Copies);
-    for offset in 0..3 {
-        assert_eq!(write(&pair.user("admin"), FAR, 1).await, Ok((ErrorCode::NONE, offset)));
-    }
+    let admin = pair.user("admin");
+    pair.near.wire.set(Fault::Stalls);
+    let mut first = Box::pin(write(&admin, FAR, 1));
+    assert!(first.as_mut().now_or_never().is_none());
+    let (kind, number, body) = pair.near.wire.take_stalled().pop().expect("the request");
+    pair.near.wire.set(Fault::None);
+    pair.far.exchange.receive(NEAR, kind, number, body.concat().into());
+    assert_eq!(first.await, Ok((ErrorCode::NONE, 0)));
+    pair.far.exchange.receive(NEAR, kind, number, body.concat().into());
+    assert_eq!(write(&admin, FAR, 1).await, Ok((ErrorCode::NONE, 1)));
 }
 
 #[tokio::test]
@@ -370,7 +372,7 @@ async fn few_bytes_wait_in_the_lanes_of_a_slow_node() {
     let sent = join_all((0..6).map(|_| admin.send(FAR, &request, 12, Duration::from_millis(50)))).await;
     let has_effect = Vec::from_iter(sent.into_iter().map(|sent| sent.expect_err("no answer").may_have_effect()));
     assert_eq!(has_effect, [true, true, true, true, false, false]);
-    assert_eq!(pair.near.wire.take_stalled().iter().filter(|(kind, _)| *kind == CALL).count(), 4);
+    assert_eq!(pair.near.wire.take_stalled().iter().filter(|(kind, ..)| *kind == CALL).count(), 4);
     pair.near.wire.set(Fault::None);
     assert_eq!(write(&admin, FAR, 1_000_000).await, Ok((ErrorCode::NONE, 0)));
 }

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 /// Delay before a call that failed because of a missing resource is repeated.
-const RETRY: Duration = Duration::from_millis(100);
+pub const RETRY: Duration = Duration::from_millis(100);
 
 /// Name of a file in the root of the data directory that tests whether the disk works, and its size. The size is larger
 /// than the data that a file system can store without allocating blocks.

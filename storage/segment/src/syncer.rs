@@ -16,7 +16,7 @@ use crate::disk::{Disk, Shortage};
 use crate::journal::{JournalOutcome, PendingRound};
 use crate::log::SegmentLog;
 use crate::options::SegmentOptions;
-use crate::shared::Shared;
+use crate::shared::{RETRY, Shared};
 use crate::threads::{Job, Lane};
 use std::collections::VecDeque;
 use std::io;
@@ -62,14 +62,20 @@ struct Queue {
     /// A job is gathering, or a delayed gathering is scheduled.
     gathering: bool,
     running: usize,
-    /// Jobs of [`Syncer::set_timer`] that have not run.
-    timers: usize,
+    /// Jobs of [`Syncer::run_beside`] and [`Syncer::set_timer`] that have not begun.
+    other_jobs: usize,
 }
 
 impl Queue {
     /// Whether a job or a timer will take the waiting logs when the present gathering is complete.
     fn is_gathering(&self) -> bool {
         self.gathering || self.reporting > 0
+    }
+
+    /// Whether a job could begin a sync now.
+    fn has_syncs(&self) -> bool {
+        let can_take_waiting = !self.waiting.is_empty() && !self.is_gathering();
+        can_take_waiting || !self.in_place.is_empty() || !self.direct.is_empty()
     }
 }
 
@@ -131,15 +137,23 @@ impl Syncer {
         shared.threads.run(Lane::Sync, Box::new(move || own.syncer.work(&own)));
     }
 
-    /// Runs `job` after `wait`, also if the syncer never runs out of work.
+    /// Runs `job` in the lane of syncs, also if the syncer never runs out of work. Its jobs can occupy all threads of that lane.
+    pub fn run_beside(&self, shared: &Arc<Shared>, job: Job) {
+        shared.threads.run(Lane::Sync, self.counted(shared, job));
+    }
+
+    /// Like [`Self::run_beside`], after `wait`.
     pub fn set_timer(&self, shared: &Arc<Shared>, wait: Duration, job: Job) {
-        self.queue().timers += 1;
+        shared.threads.run_after(wait, Lane::Sync, self.counted(shared, job));
+    }
+
+    fn counted(&self, shared: &Arc<Shared>, job: Job) -> Job {
+        self.queue().other_jobs += 1;
         let own = shared.clone();
-        let expire = move || {
-            own.syncer.queue().timers -= 1;
+        Box::new(move || {
+            own.syncer.queue().other_jobs -= 1;
             job();
-        };
-        shared.threads.run_after(wait, Lane::Sync, Box::new(expire));
+        })
     }
 
     fn work(&self, shared: &Arc<Shared>) {
@@ -162,8 +176,8 @@ impl Syncer {
                 }
             }
             let queue = self.queue();
-            // Threads check timers only between two jobs.
-            if queue.timers > 0 && !(queue.waiting.is_empty() && queue.in_place.is_empty() && queue.direct.is_empty()) {
+            // A thread takes another job, or checks timers, only when its job has ended.
+            if queue.other_jobs > 0 && queue.has_syncs() {
                 drop(queue);
                 return Self::add_job(shared);
             }
@@ -259,15 +273,14 @@ impl Syncer {
         // If rounds must be synced in their own files, or the next batch is full, no extra delay is needed.
         let waits = many && queue.in_place.is_empty() && queue.waiting.len() < self.gathered_max;
         queue.gathering = waits;
-        if waits {
-            let after = shared.clone();
-            let again = Box::new(move || after.syncer.gather_again(&after));
-            shared.threads.run_after(self.gather_wait, Lane::Sync, again);
-        }
         // This job continues with one of them or gathers the waiting logs.
         let alone = if waits || shared.journal.is_ready() { 0 } else { queue.waiting.len() };
         let count = (queue.in_place.len() + alone).min(self.threads_max);
         drop(queue);
+        if waits {
+            let after = shared.clone();
+            self.set_timer(shared, self.gather_wait, Box::new(move || after.syncer.gather_again(&after)));
+        }
         (1..count).for_each(|_| self.start(shared, self.queue()));
     }
 
@@ -316,7 +329,7 @@ impl Syncer {
             Err(error) if Shortage::of(&error).is_some() => {
                 let again = shared.clone();
                 let resume = move || Self::sync_in_place(&again, PendingRound { log, round });
-                shared.run_later(Lane::Sync, resume);
+                shared.syncer.set_timer(shared, RETRY, Box::new(resume));
             }
             outcome => {
                 log.report_round(&round, outcome.map_err(Arc::new));

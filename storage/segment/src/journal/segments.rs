@@ -244,8 +244,8 @@ impl Journal {
 
     /// Starts jobs for the postponed files that are due. A job that ends starts the next ones.
     pub(super) fn sync_postponed(&self, shared: &Arc<Shared>, state: &mut State) {
-        let (lane, files_max) =
-            if self.scale > 1 { (Lane::Sync, FILES_OF_SHORT_JOB) } else { (Lane::Work, WRITTEN_BACK_TOGETHER) };
+        let uses_sync_threads = self.scale > 1;
+        let files_max = if uses_sync_threads { FILES_OF_SHORT_JOB } else { WRITTEN_BACK_TOGETHER };
         let position = state.slots[state.active].position;
         let full = &mut state.slots[1 - state.active];
         while Arc::strong_count(&full.jobs) <= JOBS_MAX * self.scale
@@ -265,7 +265,11 @@ impl Journal {
                     own.journal.sync_postponed(&own, state);
                 }
             };
-            shared.threads.run(lane, Box::new(job));
+            if uses_sync_threads {
+                shared.syncer.run_beside(shared, Box::new(job));
+            } else {
+                shared.threads.run(Lane::Work, Box::new(job));
+            }
         }
     }
 

@@ -10,7 +10,6 @@
 
 use super::{Dirty, Inner, SegmentLog};
 use crate::disk::DiskFile;
-use crate::threads::Lane;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -58,6 +57,6 @@ impl SegmentLog {
             drop(inner);
             next.into_iter().for_each(|next| log.write_back(next));
         };
-        self.shared.threads.run(Lane::Sync, Box::new(job));
+        self.shared.syncer.run_beside(&self.shared, Box::new(job));
     }
 }

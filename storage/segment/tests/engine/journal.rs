@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 mod batches;
+mod busy;
 mod damage;
 mod many_logs;
 

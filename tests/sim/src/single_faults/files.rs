@@ -94,10 +94,21 @@ pub struct FileKind {
     pub needs: Needs,
     pub written: Written,
     pub disk: OnDisk,
+    /// The engine has many sync threads, and copies the journal's batches from its tail cache.
+    pub has_large_machine: bool,
 }
 
 const fn kind(name: &'static str, directory: Directory, suffix: &'static str, written: Written) -> FileKind {
-    FileKind { name, directory, suffix, which: Which::Last, needs: Needs::Nothing, written, disk: OnDisk::Only }
+    FileKind {
+        name,
+        directory,
+        suffix,
+        which: Which::Last,
+        needs: Needs::Nothing,
+        written,
+        disk: OnDisk::Only,
+        has_large_machine: false,
+    }
 }
 
 impl FileKind {
@@ -111,6 +122,10 @@ impl FileKind {
 
     const fn on(self, disk: OnDisk) -> Self {
         Self { disk, ..self }
+    }
+
+    const fn on_large_machine(self) -> Self {
+        Self { has_large_machine: true, ..self }
     }
 
     /// Whether this is such a file, or the draft that replaces one.
@@ -139,6 +154,7 @@ pub const KINDS: &[FileKind] = &[
     kind("sealed-index", Replica, ".index", WithoutSync).which(Which::First),
     kind("control", Replica, "control", WithSync),
     kind("journal", Root, JOURNALS[0], WithSync).needs(Needs::Journal),
+    kind("journal-large-machine", Root, JOURNALS[0], WithSync).needs(Needs::Journal).on_large_machine(),
     kind("idle-journal", Root, JOURNALS[1], Never).needs(Needs::Journal),
     kind("checkpoint-segment", Checkpoints, ".log", WithSync),
     kind("checkpoint-index", Checkpoints, ".index", WithoutSync).needs(Needs::Stop),

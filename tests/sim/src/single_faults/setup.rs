@@ -92,6 +92,11 @@ impl Setup {
         // Without the cache, consumers get what the files have.
         node.engine = SegmentOptions { tail_cache_bytes: 0, write_ahead_bytes: 8 << 10, ..SegmentOptions::default() };
         node.engine.sync.journal_bytes = if file.needs == Needs::Journal { JOURNAL_BYTES as u64 } else { 0 };
+        if file.has_large_machine {
+            node.engine.tail_cache_bytes = SegmentOptions::default().tail_cache_bytes;
+            node.engine.sync.threads = 16;
+            node.engine.reports_per_job = 1;
+        }
         if file.needs == Needs::Format2 {
             node.engine.table_from_bytes = 1;
         }

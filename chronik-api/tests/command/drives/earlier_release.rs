@@ -1,12 +1,13 @@
 //! Until an upgrade is finalized, a node may return to the earlier release, also after a power cut. That release must then
-//! replay this one's journal, whose batches are larger than its own.
+//! replay this one's journal, whose batches are larger than its own, and open segments that were written directly.
 
 use super::client::Client;
 use super::volume::{FileSystem, Volume};
-use super::{FOLDER, SMALL_BYTES, Trial, WAIT};
+use super::{FOLDER, SMALL_BYTES, Setup, Trial, WAIT};
 use crate::accidents::earlier_commands::{is_unprepared, release};
 use crate::executable::{Broker, optimised};
 use chronik_base::rng::Rng;
+use chronik_kit::ports::free_port;
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -113,5 +114,50 @@ fn release_0_4_serves_the_records_that_only_the_journal_has_after_a_power_cut() 
         let mut client = Client::of(&earlier);
         trial.acknowledged.lock().expect("no panic").iter().for_each(|record| client.check(record));
     }
+    earlier.stop();
+}
+
+#[test]
+#[ignore = "needs root, tools for the file systems, and the earlier release"]
+fn release_0_4_serves_directly_written_records_after_a_power_cut() {
+    const PARTITIONS: i32 = super::PARTITIONS;
+    if is_unprepared() {
+        return;
+    }
+    let mut trial = Trial {
+        volume: Volume::new(FileSystem::Ext4),
+        setup: Setup { writes_directly: true, ..FOLDER },
+        admin: format!("127.0.0.1:{}", free_port().expect("a port is free")),
+        acknowledged: Mutex::default(),
+        answered_requests: 0.into(),
+    };
+    let earlier = start(&trial, &release(EARLIER));
+    Client::of(&earlier).create_topic(PARTITIONS);
+    trial.write_to_all(&mut Client::of(&earlier));
+    earlier.stop();
+
+    let broker = trial.start();
+    let running = &trial;
+    std::thread::scope(|scope| {
+        let mut client = Client::of(&broker);
+        let mut sizes = super::RECORD_BYTES.into_iter().cycle();
+        scope.spawn(move || sizes.all(|bytes| running.produce(&mut client, 0..PARTITIONS, bytes).is_some()));
+        running.await_requests(12);
+        let direct_writes = running.direct_writes();
+        running.volume.drive().cut_power(&mut Rng::new(1));
+        drop(broker);
+        assert!(direct_writes > PARTITIONS, "only {direct_writes} writes were direct");
+    });
+    trial.volume.restart();
+
+    let padded_segments = || {
+        let lengths = String::from_utf8(in_logs(&trial, "stat -c %s */*.log")).expect("numbers");
+        lengths.lines().filter(|bytes| bytes.parse::<u64>().expect("a number").is_multiple_of(4096)).count()
+    };
+    assert!(padded_segments() > PARTITIONS as usize / 2, "only {} segments end with zeros", padded_segments());
+    let earlier = start(&trial, &release(EARLIER));
+    let mut client = Client::of(&earlier);
+    trial.write_to_all(&mut client);
+    trial.acknowledged.lock().expect("no panic").iter().for_each(|record| client.check(record));
     earlier.stop();
 }

@@ -504,8 +504,17 @@ async fn show_cluster(tls: ServerTls) {
     }
     // The status asks only for the offsets of partitions that groups read.
     for (asking, asked) in brokers.iter().zip(&brokers[1..]) {
-        data(asking, "/cluster").await;
-        assert!(!get(asked, "/metrics", &[]).await.1.contains(r#"api="ListOffsets""#));
+        let requests = async || {
+            let (_, metrics) = get(asked, "/metrics", &[]).await;
+            String::from_iter(metrics.lines().filter(|line| line.contains(r#"api="ListOffsets""#)))
+        };
+        let asks_for_none = async || {
+            let before = requests().await;
+            data(asking, "/cluster").await;
+            requests().await == before
+        };
+        // A sample of the throughput may come in between. The pause is longer than the status is cached.
+        Wait::at_most(TIMEOUT).pause_ms(1_500).until_async("the status asks for no offsets", asks_for_none).await;
     }
     commit(&brokers.iter().collect::<Vec<_>>(), "readers", "on-2", 1).await;
     for broker in &brokers {

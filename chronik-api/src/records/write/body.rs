@@ -132,9 +132,11 @@ struct Input<'b> {
 impl<'b> Input<'b> {
     /// Skips white space.
     fn rest(&mut self) -> &'b str {
-        let rest = self.text[self.at..].trim_start_matches([' ', '\t', '\r', '\n']);
-        self.at = self.text.len() - rest.len();
-        rest
+        let bytes = self.text.as_bytes();
+        while self.at < bytes.len() && matches!(bytes[self.at], b' ' | b'\t' | b'\r' | b'\n') {
+            self.at += 1;
+        }
+        &self.text[self.at..]
     }
 
     fn take(&mut self, token: &str) -> bool {

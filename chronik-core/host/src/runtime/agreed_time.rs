@@ -51,7 +51,8 @@ impl Runtime {
 
     /// Like [`Runtime::now`], for checking the timestamps of records.
     #[inline]
-    pub(crate) fn now_with_leeway(&self) -> (Now, Leeway) {
+    #[doc(hidden)]
+    pub fn now_with_leeway(&self) -> (Now, Leeway) {
         let own = self.own_now();
         let now = self.0.time.correct(own);
         if now.wall == own.wall || self.0.time.is_known_wrong.load(Ordering::Relaxed) {

@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::oneshot;
 
-/// The requests and responses that may wait in the lanes to one node. Others wait before the lanes, so that they delay replication
-/// by no more than this. A larger one is sent alone. Their memory is counted in the node's budgets already.
+/// What each of the two queues to a node lets into its lanes. The rest waits before the lanes, so that it does not delay
+/// replication. A larger frame is sent alone. Their memory is counted in the node's budgets already.
 const QUEUE_BYTES: usize = 4 << 20;
 
 /// Sends frames to other nodes.
@@ -44,6 +44,8 @@ pub struct Exchange {
 /// The requests of one session. Dropping a sender ends its request.
 struct Peer {
     queue: MemoryBudget,
+    /// For the responses of fetches. One write can cause a thousand, and other writes must not wait for them.
+    fetch_queue: MemoryBudget,
     asked: BTreeMap<u64, oneshot::Sender<Bytes>>,
     served: BTreeMap<u64, oneshot::Sender<()>>,
 }
@@ -65,7 +67,12 @@ impl Exchange {
     }
 
     fn with_peer<T>(&self, node: NodeId, change: impl FnOnce(&mut Peer) -> T) -> T {
-        let new = || Peer { queue: MemoryBudget::new(QUEUE_BYTES), asked: BTreeMap::new(), served: BTreeMap::new() };
+        let new = || Peer {
+            queue: MemoryBudget::new(QUEUE_BYTES),
+            fetch_queue: MemoryBudget::new(QUEUE_BYTES),
+            asked: BTreeMap::new(),
+            served: BTreeMap::new(),
+        };
         change(lock(&self.peers).entry(node).or_insert_with(new))
     }
 
@@ -152,14 +159,14 @@ impl Exchange {
 
     fn serve(self: &Arc<Self>, broker: Arc<Broker>, from: NodeId, number: u64, admitted: Admitted) {
         let (wanted, abandoned) = oneshot::channel();
+        let is_fetch = admitted.is_fetch();
         let queue = self.with_peer(from, |peer| {
             peer.served.insert(number, wanted);
-            peer.queue.clone()
+            if is_fetch { peer.fetch_queue.clone() } else { peer.queue.clone() }
         });
         let exchange = self.clone();
         broker.runtime.clone().spawn(async move {
             let answering = async {
-                let is_fetch = admitted.is_fetch();
                 let response = admitted.respond().await?;
                 let place = queue.take(response.bytes()).await;
                 let memory = broker.callers.hold_response(&broker, response.bytes(), is_fetch)?;

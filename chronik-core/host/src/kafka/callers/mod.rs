@@ -81,12 +81,18 @@ pub struct CallerRequests {
     pub broker: Arc<Broker>,
     pub caller: Caller,
     kafka_listener: String,
+    obeys_pauses: bool,
 }
 
 impl CallerRequests {
     /// Responses have the addresses of the Kafka listener with this name.
     pub fn new(broker: Arc<Broker>, caller: Caller, kafka_listener: &str) -> Self {
-        Self { broker, caller, kafka_listener: kafka_listener.to_owned() }
+        Self { broker, caller, kafka_listener: kafka_listener.to_owned(), obeys_pauses: true }
+    }
+
+    /// For work that must not end in its middle. Quotas still count these requests, and their pause applies to later ones.
+    pub fn ignoring_pauses(self) -> Self {
+        Self { obeys_pauses: false, ..self }
     }
 
     /// Fails while a node may have an earlier release. That also holds for requests to this node, so that all answer alike.
@@ -138,7 +144,7 @@ impl CallerRequests {
             if bytes > bytes_max {
                 return Err(CallerError::TooLarge { bytes, bytes_max });
             }
-            match self.pause_of(key) {
+            match self.pause_of(key).filter(|_| self.obeys_pauses) {
                 Some(pause) if pause >= timeout => return Err(CallerError::Throttled(pause)),
                 Some(pause) => broker.runtime.sleep(pause).await,
                 None => {}

@@ -24,6 +24,8 @@ use std::sync::{Arc, OnceLock};
 
 /// Counted for each request besides its frame: its task and the state of its handler. So the budgets also bound their number.
 const REQUEST_STATE_BYTES: usize = 4 << 10;
+/// Counted for each byte of a fetch. A partition has 33 bytes in the request, and up to about 500 while the fetch waits.
+const FETCH_MEMORY_PER_BYTE: usize = 16;
 /// For requests, and as much for responses, while the node's budget is full. It may be full of the bodies of callers, which need
 /// these requests to end, or of the records that a response is copied from. A larger message takes the whole reserve.
 const RESERVE_BYTES: usize = 4 << 20;
@@ -103,7 +105,7 @@ impl Callers {
         }
         let opened = self.opened.get().ok_or(CallerError::Unreachable(broker.node))?;
         let is_fetch = has_key(&frame, FetchRequest::KEY);
-        let bytes = REQUEST_STATE_BYTES + frame.len();
+        let bytes = REQUEST_STATE_BYTES + frame.len() * if is_fetch { FETCH_MEMORY_PER_BYTE } else { 1 };
         let busy = || CallerError::Busy(broker.node);
         let memory = if is_fetch {
             // It may wait for minutes, and would keep the whole buffer into which it was received.

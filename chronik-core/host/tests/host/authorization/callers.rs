@@ -376,3 +376,37 @@ async fn few_bytes_wait_in_the_lanes_of_a_slow_node() {
     pair.near.wire.set(Fault::None);
     assert_eq!(write(&admin, FAR, 1_000_000).await, Ok((ErrorCode::NONE, 0)));
 }
+
+#[tokio::test]
+async fn the_answer_to_a_write_does_not_wait_for_the_responses_of_fetches() {
+    let pair = Pair::start().await;
+    let admin = pair.user("admin");
+    assert_eq!(write(&admin, FAR, 1_000_000).await, Ok((ErrorCode::NONE, 0)));
+    pair.far.wire.set(Fault::Stalls);
+    let mut fetches = Vec::from_iter((0..8).map(|_| Box::pin(read(&admin, FAR))));
+    assert!(fetches.iter_mut().all(|fetch| fetch.now_or_never().is_none()));
+    until("four responses fill their queue", || pair.far.wire.stalled.lock().expect("not poisoned").len() == 4).await;
+    let unsent = pair.far.wire.take_stalled();
+    pair.far.wire.set(Fault::None);
+    assert_eq!(write(&admin, FAR, 1).await, Ok((ErrorCode::NONE, 1)));
+    assert!(fetches.iter_mut().all(|fetch| fetch.now_or_never().is_none()), "the other four still wait");
+    drop(unsent);
+}
+
+#[tokio::test]
+async fn a_waiting_fetch_takes_memory_for_each_of_its_partitions() {
+    let pair = Pair::start().await;
+    let admin = pair.user("admin");
+    let topics = vec![FetchTopic {
+        topic: TOPIC.into(),
+        partitions: vec![FetchPartition::default(); 1_000],
+        ..Default::default()
+    }];
+    let fetch = FetchRequest { max_wait_ms: 300_000, min_bytes: 1, topics, ..Default::default() };
+    for (node, side) in pair.targets() {
+        let mut waiting = Box::pin(admin.send(node, &fetch, 12, TIMEOUT));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(!side.has_free_request_bytes(BUDGET_BYTES - 500_000));
+        assert!(side.has_free_request_bytes(BUDGET_BYTES - 600_000));
+    }
+}

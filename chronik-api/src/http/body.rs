@@ -109,19 +109,14 @@ fn discard(mut body: Incoming) {
     tokio::spawn(timeout(DISCARD_WITHIN, async move { while let Some(Ok(_)) = body.frame().await {} }));
 }
 
-/// The body of a response, with memory that was taken for it before.
-pub fn with_permits(mut bytes: Vec<u8>, permits: Vec<MemoryPermit>) -> Bytes {
-    bytes.shrink_to_fit();
-    Bytes::from_owner(Held { bytes, permits })
-}
-
 /// The body of a response. It takes memory from the budget until the client has read it.
-pub fn with_memory(bytes: Vec<u8>, memory: &MemoryBudget) -> Result<Bytes, Error> {
+pub fn with_memory(mut bytes: Vec<u8>, memory: &MemoryBudget) -> Result<Bytes, Error> {
     if bytes.len() <= SMALL_BYTES {
         return Ok(bytes.into());
     }
     let permit = take(memory, bytes.len())?;
-    Ok(with_permits(bytes, vec![permit]))
+    bytes.shrink_to_fit();
+    Ok(Bytes::from_owner(Held { bytes, permits: vec![permit] }))
 }
 
 /// It does not wait: requests that each hold a part of the budget would wait for each other.

@@ -4,8 +4,9 @@
 //! log apply as for any client. Any node answers any request.
 //!
 //! [`write`] has the routes that store records, and [`read`] the others. `topic` finds the leaders of a topic.
-//! `refusal` has the errors.
+//! `refusal` has the errors, and `pieces` sends large answers.
 
+mod pieces;
 pub mod read;
 mod refusal;
 mod topic;

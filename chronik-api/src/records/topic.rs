@@ -2,6 +2,7 @@
 
 use super::refusal::{Refusal, code};
 use chronik_core::ids::NodeId;
+use chronik_core::security::Operation;
 use chronik_host::kafka::callers::CallerRequests;
 use chronik_proto_kafka::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
@@ -18,6 +19,8 @@ pub struct Topic {
     pub id: Uuid,
     /// By index.
     pub partitions: Vec<MetadataResponsePartition>,
+    /// Whether [`Topic::find`] has seen that the caller has the right Write.
+    pub may_write: bool,
 }
 
 impl Topic {
@@ -26,15 +29,23 @@ impl Topic {
         // A longer name is invalid, too, and its first characters get the same answer.
         let name = &name[..name.floor_char_boundary(1_000)];
         let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
-        let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+        let request = MetadataRequest {
+            topics,
+            allow_auto_topic_creation: false,
+            include_topic_authorized_operations: true,
+            ..Default::default()
+        };
         let mut response = requests.send(requests.broker.node, &request, METADATA_VERSION, METADATA_WITHIN).await?;
         Self::of(response.topics.pop().ok_or_else(|| Refusal::kafka(ErrorCode::UNKNOWN_SERVER_ERROR, None, name))?)
     }
 
     pub fn of(found: MetadataResponseTopic) -> Result<Self, Refusal> {
         let name = found.name.as_deref().unwrap_or_default();
+        let may_write = found.topic_authorized_operations & (1 << Operation::Write.number()) != 0;
         match ErrorCode(found.error_code) {
-            ErrorCode::NONE => Ok(Self { name: name.to_owned(), id: found.topic_id, partitions: found.partitions }),
+            ErrorCode::NONE => {
+                Ok(Self { name: name.to_owned(), id: found.topic_id, partitions: found.partitions, may_write })
+            }
             // No topic can have this name.
             ErrorCode::INVALID_TOPIC_EXCEPTION => {
                 Err(Refusal::kafka(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None, name))
@@ -54,7 +65,7 @@ impl Topic {
         let leader = self.partition(index)?.leader_id;
         if leader < 0 {
             let why = format!("Partition {index} of topic {} has no leader.", self.name);
-            return Err(Refusal::new(code::RETRY, format!("{why} Try again, and see `chronik status`.")));
+            return Err(Refusal::new(code::RETRY, format!("{why} Try again, and see `chronik cluster status`.")));
         }
         Ok(NodeId(leader))
     }

@@ -97,6 +97,19 @@ async fn a_producer_begins_a_new_epoch_after_an_abandoned_request_and_after_an_u
     assert_eq!([second.base_sequence, third.base_sequence], [0, 0]);
     assert!(of("abandoned").len() <= 1 && of("unknown").len() <= 1, "attempts store a batch once: {stored:?}");
 
+    // More writes than there are producers wait for a leader that does not answer. Other leaders still get theirs.
+    signal(Signal::STOP);
+    let before = received();
+    let waiting = [(); 400].map(|()| TcpStream::connect(http[0]).expect("it listens"));
+    waiting.iter().for_each(|mut stream| stream.write_all(request.as_bytes()).expect("sent"));
+    until("the node has the requests", async || received() - before >= 400.0 * 9.0).await;
+    let unaffected = Request::new("POST /topics/other/records").send(http[0]).expect("a response");
+    assert_eq!(unaffected.status, 200, "{unaffected}");
+    for mut stream in waiting {
+        stream.shutdown(Shutdown::Write).expect("it is open");
+        stream.read_to_end(&mut Vec::new()).expect("the request ends");
+    }
+
     // Of 100 writes, 48 wait for a leader that is gone. That leaves producers for other topics.
     signal(Signal::KILL);
     let unavailable = r#"chronik_http_errors_total{method="POST",route="/topics/{}/records",status="503"}"#;

@@ -1,8 +1,20 @@
 //! The answer to a write. **Its status is 200 only if all records are stored.**
 
 use super::sending::{Fate, Outcome};
+use crate::http::body::SMALL_BYTES;
+use crate::http::{self, Response};
 use crate::records::refusal::Refusal;
+use crate::records::{Records, V2, pieces};
+use bytes::Bytes;
+use chronik_host::runtime::memory_budget::MemoryPermit;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::StatusCode;
+use hyper::header::CONTENT_LENGTH;
 use serde::Serialize;
+use std::convert::Infallible;
+
+pub type Answered = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 /// The failed records that have a message. A message is much longer than the smallest record.
 const MESSAGES_MAX: usize = 100;
@@ -56,6 +68,31 @@ pub fn of(outcomes: &[Outcome], records: usize, schema_ids: [Option<i32>; 2]) ->
     let [key_schema_id, value_schema_id] = schema_ids;
     let answer = Answer { error_code, message, offsets, key_schema_id, value_schema_id };
     (serde_json::to_vec(&answer).unwrap_or_default(), worst)
+}
+
+/// A large answer keeps its part of the request's `memory`. It must not fail for lack of memory, since records are stored.
+pub fn respond(records: &Records, mut text: Vec<u8>, refusal: Option<&Refusal>, memory: Vec<MemoryPermit>) -> Answered {
+    let mut response = http::protected(StatusCode::OK, V2, String::new());
+    if let Some(refusal) = refusal {
+        response = refusal.with_status(response);
+    }
+    if text.len() <= SMALL_BYTES {
+        return response.map(|_| Full::from(text).boxed_unsync());
+    }
+    response.headers_mut().insert(CONTENT_LENGTH, text.len().into());
+    text.shrink_to_fit();
+    let mut permits = memory.into_iter();
+    let mut memory = permits.next();
+    if let Some(kept) = &mut memory {
+        permits.for_each(|permit| kept.merge(permit));
+        kept.shrink_to(text.len());
+    }
+    let (sender, body) = pieces::body();
+    records.broker.runtime.spawn(async move {
+        pieces::send(&text, pieces::STALL_MAX, &mut 0, &sender).await;
+        drop(memory);
+    });
+    response.map(|_| body.boxed_unsync())
 }
 
 fn is_retried(refusal: Option<&Refusal>) -> bool {

@@ -5,9 +5,10 @@ use crate::http::body;
 use crate::records::refusal::{Refusal, code};
 use crate::records::topic::Topic;
 use chronik_client::partitioner::partition_of_key;
-use chronik_core::batch::{Builder, HEADER_BYTES, RecordOut};
+use chronik_core::batch::{Builder, HEADER_BYTES, RecordOut, TimestampType};
 use chronik_core::metadata::TopicConfig;
 use chronik_core::time::Timestamp;
+use chronik_core::vitals::clock::Leeway;
 use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use std::collections::BTreeMap;
 
@@ -44,6 +45,7 @@ pub struct Destination<'a> {
     /// For records without a key and a partition.
     pub spare_partition: i32,
     pub now: Timestamp,
+    pub leeway: Leeway,
 }
 
 pub fn refuse_record(code: u32, position: usize, why: &str) -> Refusal {
@@ -99,9 +101,29 @@ impl Destination<'_> {
         }
     }
 
+    fn check_timestamp(&self, timestamp: Timestamp) -> Result<(), String> {
+        if self.config.message_timestamp_type == TimestampType::LogAppendTime {
+            return Ok(());
+        }
+        let (side, allowed_ms, leeway_ms) = if timestamp < self.now {
+            ("before", self.config.message_timestamp_before_max_ms, self.leeway.before_ms)
+        } else {
+            ("after", self.config.message_timestamp_after_max_ms, self.leeway.after_ms)
+        };
+        if timestamp.0.abs_diff(self.now.0) <= allowed_ms.saturating_add(leeway_ms).unsigned_abs() {
+            return Ok(());
+        }
+        Err(format!(
+            "its timestamp {} is more than {allowed_ms} ms {side} this node's time. Send milliseconds since 1970, or raise \
+             message.timestamp.{side}.max.ms of topic {}",
+            timestamp.0, self.topic.name
+        ))
+    }
+
     fn push(&self, batches: &mut Vec<Unsent>, position: usize, record: &Record, bytes: usize) -> Result<(), Refusal> {
         let limit = self.config.max_message_bytes;
         let timestamp = record.timestamp.map_or(self.now, Timestamp);
+        self.check_timestamp(timestamp).map_err(|why| refuse_record(code::INVALID, position, &why))?;
         let room = bytes + RECORD_OVERHEAD_MAX + HEADER_OVERHEAD_MAX * record.headers.len();
         let open = batches.pop_if(|last| last.builder.size_bytes() + room <= limit.min(BATCH_BYTES_MAX));
         let mut batch = open.unwrap_or_else(|| Unsent { builder: Builder::new(timestamp), positions: Vec::new() });

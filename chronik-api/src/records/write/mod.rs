@@ -13,10 +13,10 @@ pub mod webhook;
 
 use super::refusal::{Refusal, code};
 use super::topic::Topic;
-use super::{Records, V2, route};
-use crate::http::body::{SMALL_BYTES, Takes, media_type, take, with_permits};
+use super::{Records, route};
+use crate::http::body::{SMALL_BYTES, Takes, media_type, take};
 use crate::http::router::{Request, Route};
-use crate::http::{self, Response};
+use answer::Answered;
 use batches::{Destination, refuse_record};
 use body::{ELEMENT_BYTES_MIN, ELEMENTS_MAX, FORMATS, Format, MEDIA_TYPES, Written};
 use chronik_client::schemas::decoder::Part;
@@ -65,7 +65,7 @@ pub(super) fn routes(bytes_max: usize) -> Vec<Route<Records>> {
     ]
 }
 
-/// A request whose caller may see its topic.
+/// A request whose caller may write to its topic.
 struct Write {
     records: Arc<Records>,
     request: Request,
@@ -74,7 +74,7 @@ struct Write {
     memory: Vec<MemoryPermit>,
 }
 
-async fn write_one(records: Arc<Records>, request: Request) -> Result<Response, Refusal> {
+async fn write_one(records: Arc<Records>, request: Request) -> Result<Answered, Refusal> {
     let write = Write::begin(records, request).await?;
     let Request { uri, headers, body, .. } = &write.request;
     let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
@@ -83,7 +83,7 @@ async fn write_one(records: Arc<Records>, request: Request) -> Result<Response, 
     write.store(Written { records: vec![record], ..Written::default() }, Format::Binary).await
 }
 
-async fn write_v2(records: Arc<Records>, request: Request) -> Result<Response, Refusal> {
+async fn write_v2(records: Arc<Records>, request: Request) -> Result<Answered, Refusal> {
     if request.headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
         let why = "This route takes no compressed body. Send it without Content-Encoding.";
         return Err(Refusal::new(code::MEDIA_TYPE, why));
@@ -124,6 +124,10 @@ impl Write {
         let requests = records.caller(&request);
         check_quota(&requests)?;
         let topic = Topic::find(&requests, &request.parameters[0]).await?;
+        // Before any check, since their errors tell the topic's configuration.
+        if !topic.may_write {
+            return Err(sending::deny(&requests, &topic).await);
+        }
         Ok(Self { records, request, requests, topic, memory: Vec::new() })
     }
 
@@ -144,7 +148,7 @@ impl Write {
         led().nth(((mixed * led().count() as u64) >> 32) as usize).map_or(0, |partition| partition.partition_index)
     }
 
-    async fn store(self, written: Written, format: Format) -> Result<Response, Refusal> {
+    async fn store(self, written: Written, format: Format) -> Result<Answered, Refusal> {
         let (partition, spare_partition) = (self.partition()?, self.spare_partition());
         let Self { records, request, requests, topic, mut memory } = self;
         let config = records.broker.metadata.image().topic(&topic.name).map(|known| known.config.clone());
@@ -171,8 +175,9 @@ impl Write {
                 let done = encoders.as_ref().map_or(Ok(()), |encoders| schemas::encode(encoders, &mut record));
                 done.map(|()| record).map_err(|why| refuse_record(code::INVALID, position, &why))
             });
-            let now = service.broker.runtime.wall();
-            let destination = Destination { topic: &topic, config: &config, partition, spare_partition, now };
+            let (now, leeway) = service.broker.runtime.now_with_leeway();
+            let destination =
+                Destination { topic: &topic, config: &config, partition, spare_partition, now: now.wall, leeway };
             let batches =
                 destination.batches(encoded, body_bytes, service.broker.config.http_body_bytes(), &service.memory)?;
             Ok::<_, Refusal>((topic, batches))
@@ -180,17 +185,16 @@ impl Write {
         let (topic, batches) = compute(&records, is_long, build).await?;
         memory.extend(batches.memory);
 
-        let producer = records.writers.producers.lease(&requests, &topic.name).await?;
-        // A request that has waited must not hold its producer through a pause.
+        let leaders = batches.by_partition.keys().map(|&partition| topic.leader(partition).ok());
+        let only_leader = leaders.reduce(|one, other| one.filter(|_| one == other)).flatten();
+        let producer = records.writers.producers.lease(&requests, &topic.name, only_leader).await?;
+        // A quota refuses all records or none. A client that repeated a request would otherwise store only its beginning, again
+        // and again.
         check_quota(&requests)?;
+        let requests = requests.ignoring_pauses();
         let outcomes = Sending::run(&requests, producer, topic, batches.by_partition).await;
         let (body, refusal) = answer::of(&outcomes, batches.records, schema_ids);
-        // The answer takes over the request's memory. It must not fail for lack of memory, since records are stored.
-        let response = http::protected(StatusCode::OK, V2, String::new()).map(|_| with_permits(body, memory).into());
-        Ok(match refusal {
-            Some(refusal) => refusal.with_status(response),
-            None => response,
-        })
+        Ok(answer::respond(&records, body, refusal, memory))
     }
 }
 

@@ -7,23 +7,26 @@
 
 use crate::records::refusal::{Refusal, code};
 use chronik_core::batch::{Batch, Builder, sequence_after};
-use chronik_core::ids::ProducerId;
+use chronik_core::ids::{NodeId, ProducerId};
 use chronik_host::kafka::callers::CallerRequests;
 use chronik_host::runtime::lock;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use std::collections::HashMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// The requests that write at the same time. With 5 ms for each, a node takes 12,800 in a second.
-const PRODUCERS_MAX: usize = 64;
+/// The requests that write to the same leader at the same time, and those that write to several leaders. With 5 ms for each,
+/// that is 12,800 in a second.
+const OF_LEADER_MAX: usize = 64;
+/// All requests that write at the same time. A leader that does not answer leaves 16 producers for the others.
+const PRODUCERS_MAX: usize = 2 * OF_LEADER_MAX + 16;
 /// Those that may repeat their batches. The others fail at once, so partitions without a leader cannot occupy all producers.
 const REPEATING_MAX: usize = 48;
 /// How long a request waits for a producer, and for a new id.
 const PRODUCER_WITHIN: Duration = Duration::from_secs(10);
-/// A producer that has written to more partitions begins a new epoch, and forgets them. All producers then have 13 MiB.
+/// A producer that has written to more partitions begins a new epoch, and forgets them. All producers then have 30 MiB.
 const SEQUENCES_MAX: usize = 4_096;
 const INIT_VERSION: i16 = 4;
 
@@ -36,6 +39,8 @@ struct Producer {
 
 pub struct Producers {
     turns: Semaphore,
+    /// Taken before one of `turns`, by the only leader of a request. The lock is held to find an entry.
+    turns_of_leaders: Mutex<HashMap<Option<NodeId>, Arc<Semaphore>>>,
     repeating: Semaphore,
     /// The last one is used first, so a node with few requests needs few ids. The lock is held to take or add one.
     idle: Mutex<Vec<Producer>>,
@@ -43,7 +48,12 @@ pub struct Producers {
 
 impl Default for Producers {
     fn default() -> Self {
-        Self { turns: Semaphore::new(PRODUCERS_MAX), repeating: Semaphore::new(REPEATING_MAX), idle: Mutex::default() }
+        Self {
+            turns: Semaphore::new(PRODUCERS_MAX),
+            turns_of_leaders: Mutex::default(),
+            repeating: Semaphore::new(REPEATING_MAX),
+            idle: Mutex::default(),
+        }
     }
 }
 
@@ -55,16 +65,25 @@ pub struct Lease<'p> {
     is_fenced: bool,
     pool: &'p Producers,
     repeating: Option<SemaphorePermit<'p>>,
-    _turn: SemaphorePermit<'p>,
+    _turns: (OwnedSemaphorePermit, SemaphorePermit<'p>),
 }
 
 impl Producers {
-    /// `topic` is for errors.
-    pub async fn lease(&self, requests: &CallerRequests, topic: &str) -> Result<Lease<'_>, Refusal> {
-        let Ok(Ok(turn)) = tokio::time::timeout(PRODUCER_WITHIN, self.turns.acquire()).await else {
-            let why =
-                format!("Nothing is stored: {PRODUCERS_MAX} other writes of this node wait for their partitions.");
-            return Err(Refusal::new(code::RETRY, format!("{why} Try again, and see `chronik status`.")));
+    /// `topic` is for errors. `only_leader` is `None` for a request with several leaders.
+    pub async fn lease(
+        &self,
+        requests: &CallerRequests,
+        topic: &str,
+        only_leader: Option<NodeId>,
+    ) -> Result<Lease<'_>, Refusal> {
+        let new = || Arc::new(Semaphore::new(OF_LEADER_MAX));
+        let of_leader = lock(&self.turns_of_leaders).entry(only_leader).or_insert_with(new).clone();
+        let waiting = async { Some((of_leader.acquire_owned().await.ok()?, self.turns.acquire().await.ok()?)) };
+        let Ok(Some(turns)) = tokio::time::timeout(PRODUCER_WITHIN, waiting).await else {
+            let why = format!(
+                "Nothing is stored: at least {OF_LEADER_MAX} other writes of this node wait for their leaders."
+            );
+            return Err(Refusal::new(code::RETRY, format!("{why} Try again, and see `chronik cluster status`.")));
         };
         let idle = lock(&self.idle).pop();
         let producer = match idle {
@@ -78,7 +97,7 @@ impl Producers {
                 Producer { id: ProducerId(given.producer_id), epoch: given.producer_epoch, sequences: HashMap::new() }
             }
         };
-        Ok(Lease { producer, unconfirmed: 0, is_fenced: false, pool: self, repeating: None, _turn: turn })
+        Ok(Lease { producer, unconfirmed: 0, is_fenced: false, pool: self, repeating: None, _turns: turns })
     }
 }
 

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use chronik_core::batch::Batch;
 use chronik_core::ids::NodeId;
 use chronik_host::kafka::callers::{CallerError, CallerRequests};
-use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
 };
+use chronik_proto_kafka::{ErrorCode, Uuid};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -75,6 +75,18 @@ pub struct Sending<'a> {
     deadline: Instant,
     /// Whether a batch waits for another attempt.
     has_failed: bool,
+}
+
+/// Refuses a caller without the right Write. A request without records puts the denial into this node's audit log.
+pub async fn deny(requests: &CallerRequests, topic: &Topic) -> Refusal {
+    let request = produce(topic.id, vec![PartitionProduceData { index: 0, records: None }]);
+    let _ = requests.send(requests.broker.node, &request, PRODUCE_VERSION, ANSWER_WITHIN).await;
+    Refusal::kafka(ErrorCode::TOPIC_AUTHORIZATION_FAILED, None, &topic.name)
+}
+
+fn produce(topic_id: Uuid, partition_data: Vec<PartitionProduceData>) -> ProduceRequest {
+    let topic_data = vec![TopicProduceData { topic_id, partition_data, ..Default::default() }];
+    ProduceRequest { transactional_id: None, acks: -1, timeout_ms: COMMIT_WITHIN.as_millis() as i32, topic_data }
 }
 
 impl<'a> Sending<'a> {
@@ -154,9 +166,7 @@ impl<'a> Sending<'a> {
         let (requests, topic_id) = (self.requests, self.topic.id);
         let sent = by_leader.into_iter().map(|(leader, (_, partition_data))| async move {
             let partitions: Vec<i32> = partition_data.iter().map(|data| data.index).collect();
-            let topic_data = vec![TopicProduceData { topic_id, partition_data, ..Default::default() }];
-            let timeout_ms = COMMIT_WITHIN.as_millis() as i32;
-            let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms, topic_data };
+            let request = produce(topic_id, partition_data);
             (partitions, requests.send(leader, &request, PRODUCE_VERSION, ANSWER_WITHIN).await)
         });
         for (partitions, answer) in join_all(sent).await {

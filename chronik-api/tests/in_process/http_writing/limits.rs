@@ -5,7 +5,7 @@ use chronik_api::config::ByteSize;
 use chronik_core::ids::LeaderEpoch;
 use chronik_core::metadata::mirror::{NewMirror, Source};
 use chronik_proto_kafka::api::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
-use std::io::{BufReader, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -67,6 +67,38 @@ async fn large_bodies_share_a_budget_that_does_not_hold_up_small_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unread_answer_keeps_only_its_own_memory_and_not_for_long() {
+    // The budget has 32 MiB. A request needs 23, and its answer 8.
+    let (broker, _) = with_topic(1, &[], |config| {
+        (config.http.body_bytes, config.limits.memory_bytes) = (ByteSize::mib(4), ByteSize::mib(64));
+    })
+    .await;
+    let records = format!(r#"{{"records":[{}]}}"#, vec![r#"{"value":0}"#; 100_000].join(","));
+    let kind = "content-type: application/vnd.kafka.json.v2+json";
+    let head = format!("POST /topics/t HTTP/1.1\r\nhost: localhost\r\n{kind}\r\ncontent-length: {}", records.len());
+    let unread = [(); 2].map(|()| {
+        let mut stream = connect(&broker);
+        stream.get_mut().write_all(format!("{head}\r\n\r\n{records}").as_bytes()).expect("sent");
+        let mut status = String::new();
+        stream.read_line(&mut status).expect("a response");
+        assert_eq!(status, "HTTP/1.1 200 OK\r\n");
+        stream
+    });
+    let mut answer = String::new();
+    until("an unread answer is given up", async || {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let response = send(&broker, v2("/topics/t", "json", &records));
+        answer = response.body;
+        response.status == 200
+    })
+    .await;
+    assert_eq!(answer.matches(r#""result":"stored""#).count(), 100_000);
+    assert!(answer.contains(r#""offset":299999,"#) && answer.ends_with(r#""value_schema_id":null}"#));
+    drop(unread);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_address_has_a_limited_number_of_connections() {
     let (broker, _) = with_topic(1, &[], |config| config.http.connections_per_address = Some(2)).await;
     let mut open = vec![connect(&broker), connect(&broker)];
@@ -80,21 +112,22 @@ async fn an_address_has_a_limited_number_of_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_above_its_quota_gets_429_and_stores_nothing() {
-    let (broker, mut client) = with_topic(1, &[], |_| {}).await;
+async fn a_quota_lets_a_request_end_and_refuses_all_of_the_next() {
+    let (broker, mut client) = with_topic(1, &[("max.message.bytes", "200000")], |_| {}).await;
     let quota = |remove| {
         let entity = vec![EntityData { entity_type: "user".into(), entity_name: None }];
         let ops = vec![OpData { key: "producer_byte_rate".into(), value: 1_000.0, remove }];
         AlterClientQuotasRequest { entries: vec![EntryData { entity, ops }], validate_only: false }
     };
     assert_eq!(client.ask(quota(false)).await.entries[0].error_code, 0);
-    body(&send(&broker, hook(&"x".repeat(500_000))), 200);
+    let three_batches = json!({"records": vec![json!({"value": "x".repeat(150_000)}); 3]});
+    assert_eq!(column(&body(&send(&broker, v2("/topics/t", "text", three_batches)), 200), "offset"), json!([0, 1, 2]));
     let refused = send(&broker, hook("a"));
     assert_refused(&refused, 429, 42901, "quota");
     let seconds = refused.head.lines().find_map(|line| line.strip_prefix("retry-after: ")?.parse::<u32>().ok());
     assert!(seconds.is_some_and(|seconds| seconds > 1), "{refused}");
     assert_eq!(client.ask(quota(true)).await.entries[0].error_code, 0);
-    assert_eq!(column(&body(&send(&broker, hook("b")), 200), "offset"), json!([1]));
+    assert_eq!(column(&body(&send(&broker, hook("b")), 200), "offset"), json!([3]));
     broker.stop().await;
 }
 

@@ -218,6 +218,25 @@ async fn a_request_with_a_mistake_stores_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn timestamps_are_checked_before_the_first_record_is_stored() {
+    const MINUTE_MS: i64 = 60_000;
+    let before = ("message.timestamp.before.max.ms", "7200000");
+    let (broker, mut client) = with_topic(2, &[before], |_| {}).await;
+    client.create_topic("appended", 2, &[before, ("message.timestamp.type", "LogAppendTime")]).await;
+    let write = |path: &str, minutes: i64| {
+        let second = json!({"value": 2, "partition": 1, "timestamp": now_ms() + minutes * MINUTE_MS});
+        send(&broker, v2(path, "json", json!({"records": [{"value": 1, "partition": 0}, second]})))
+    };
+    for (minutes, part) in [(70, "more than 3600000 ms after"), (-130, "more than 7200000 ms before")] {
+        assert_refused(&write("/topics/t", minutes), 422, 42201, part);
+        body(&write("/topics/appended", minutes), 200);
+    }
+    assert_eq!(column(&body(&write("/topics/t", 50), 200), "offset"), json!([0, 0]));
+    assert_eq!(column(&body(&write("/topics/t", -110), 200), "offset"), json!([1, 1]));
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_keeps_its_body_and_only_the_chosen_headers() {
     let (broker, mut client) = with_topic(2, &[], |config| config.http.stored_headers.0.push("X-Event".into())).await;
     let headers = "content-type: text/html\nx-event: push\nauthorization: Bearer secret\ncookie: a=secret\nx-other: 1\n\

@@ -193,11 +193,46 @@ async fn each_route_needs_a_login_its_right_and_its_topic() {
         let listed = both.send(&request("GET /topics", "", &login)).map(|answer| body(&answer, 200));
         assert_eq!(listed, [0, 1].map(|_| json!(Vec::from_iter(right.map(|_| "t")))));
     }
+    let too_large =
+        |user| Request::new("POST /topics/t/records").headers(&login(user, "secret")).body(&"x".repeat(1_100_000));
+    assert_refused(&send(&nodes[1], too_large("write")), 413, 41301, "max.message.bytes");
+    assert_refused(&send(&nodes[1], too_large("describe")), 403, 40301, "lacks a right");
     let mut admin = Client::to(&nodes[0]).await;
     assert_eq!(stored(&mut admin, "t", 0).await.len(), 6, "only the writer has written: by three routes, on two nodes");
     assert_eq!(topics(&mut admin).await, ["t"], "no route creates a topic");
     drop(both);
     futures_util::future::join_all(nodes.into_iter().map(Running::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_of_a_caller_who_may_only_describe_is_audited_as_denied() {
+    let home = tempfile::tempdir().expect("a directory");
+    let log = home.path().join("audit.log");
+    let broker = start(|config| {
+        switch_on(config);
+        config.audit.file = Some(log.clone());
+        config.authorization.enabled = true;
+        config.authorization.super_users = Principals(vec![Principal::user("admin")]);
+        config.authorization.allow_everyone_if_no_acl_found = true;
+    })
+    .await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[("cleanup.policy", "compact")]).await;
+    let creations = vec![AclCreation {
+        resource_type: 2,
+        resource_name: "t".into(),
+        resource_pattern_type: 3,
+        principal: "User:*".into(),
+        host: "*".into(),
+        operation: Operation::Describe.number(),
+        permission_type: 3,
+    }];
+    assert_eq!(client.ask(CreateAclsRequest { creations }).await.results[0].error_code, 0);
+    assert_refused(&send(&broker, Request::new("POST /topics/t/records")), 403, 40301, "lacks a right");
+    broker.stop().await;
+    let audited = std::fs::read_to_string(log).expect("it exists");
+    let is_denial = |line: &&str| ["\"denied\"", "\"http\"", "Produce"].iter().all(|part| line.contains(part));
+    assert_eq!(audited.lines().filter(is_denial).count(), 1, "{audited}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

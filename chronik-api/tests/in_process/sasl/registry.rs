@@ -159,6 +159,7 @@ async fn a_token_of_the_provider_is_valid_until_it_expires() {
     };
     let broker = start_with_alice(|config| {
         switch_on(config);
+        config.http.listen = "127.0.0.1:0".parse().ok();
         let sasl = &mut config.kafka.listeners[1].sasl;
         sasl.mechanisms = Mechanisms(vec![SaslMechanism::OAuthBearer]);
         let provider = &mut sasl.oauthbearer;
@@ -169,6 +170,12 @@ async fn a_token_of_the_provider_is_valid_until_it_expires() {
     let mut connection = Connection::to(&broker);
     until("the keys are read", async || connection.status(&bearer("kafka", 600)) == 200).await;
     assert_eq!([connection.status(&bearer("other", 600)), connection.status(&basic("alice", "secret"))], [401, 401]);
+    Client::to(&broker).await.create_topic("t", 1, &[]).await;
+    let write = |login: &str| {
+        let request = http::Request::new("POST /topics/t/records").headers(login);
+        request.send(broker.http.expect("it is on")).expect("a response").status
+    };
+    assert_eq!([write(&bearer("kafka", 600)), write(&bearer("other", 600)), write("")], [200, 401, 401]);
     let mut brief = String::new();
     until("a brief token is accepted", async || {
         brief = bearer("kafka", 1);
@@ -176,5 +183,6 @@ async fn a_token_of_the_provider_is_valid_until_it_expires() {
     })
     .await;
     until("it has expired", async || connection.status(&brief) == 401).await;
+    assert_eq!(write(&brief), 401, "also for records");
     broker.stop().await;
 }

@@ -352,9 +352,13 @@ impl SegmentLog {
         wait: Wait,
     ) -> Result<bool, LookupError> {
         let file = &piece.file;
-        let watched = self.watched(file, &*handle.file);
         let wanted = gathered.bytes_left().saturating_add(gathered.bytes_left() / 16 + HEADERS_BYTES);
         let mut bytes = wanted.min(piece.end.data - at);
+        let watched = if bytes <= SCRATCH_BYTES as u64 {
+            self.watched_for_short_read(file, &*handle.file)
+        } else {
+            self.watched(file, &*handle.file)
+        };
         if bytes > SCRATCH_BYTES as u64 {
             match self.position_of_limit(piece, handle, gathered.range.upto, at + bytes, wait) {
                 Ok(Some(limit)) => bytes = bytes.min(limit.saturating_sub(at).max(HEADER_BYTES as u64)),

@@ -21,15 +21,33 @@ pub(crate) struct Watched<'a> {
     log: &'a SegmentLog,
     segment: u64,
     file: &'a dyn DiskFile,
-    /// The last value of [`DiskFile::blocks_read_by_thread`]. It is atomic only because a [`DiskFile`] is `Sync`. `None` if
-    /// nothing is sent from the file.
-    blocks: Option<AtomicU64>,
+    device_use: DeviceUse,
+}
+
+/// How a read learns whether it has used the device.
+enum DeviceUse {
+    /// Nothing is sent from the file.
+    Irrelevant,
+    /// The last value of [`DiskFile::blocks_read_by_thread`]. It is atomic only because a [`DiskFile`] is `Sync`.
+    Counted(AtomicU64),
+    /// Each read counts as one that has used it.
+    Assumed,
 }
 
 impl SegmentLog {
     pub(crate) fn watched<'a>(&'a self, segment: &SegmentFile, file: &'a dyn DiskFile) -> Watched<'a> {
         let blocks = if self.shared.options.send_from_files { file.blocks_read_by_thread() } else { None };
-        Watched { log: self, segment: segment.number, file, blocks: blocks.map(AtomicU64::new) }
+        let device_use = blocks.map_or(DeviceUse::Irrelevant, |blocks| DeviceUse::Counted(AtomicU64::new(blocks)));
+        Watched { log: self, segment: segment.number, file, device_use }
+    }
+
+    /// Like [`Self::watched`], for a read that costs less than the two system calls that count blocks. These are left out while
+    /// the log's runs are too small to be sent from files, since verified bytes are of no use then.
+    pub(super) fn watched_for_short_read<'a>(&'a self, segment: &SegmentFile, file: &'a dyn DiskFile) -> Watched<'a> {
+        if !self.inner().reads.small_runs {
+            return self.watched(segment, file);
+        }
+        Watched { log: self, segment: segment.number, file, device_use: DeviceUse::Assumed }
     }
 }
 
@@ -62,10 +80,16 @@ fn read_watched(
 
 impl DiskFile for Watched<'_> {
     fn read_at(&self, buffer: &mut [u8], position: u64, wait: Wait) -> io::Result<usize> {
-        let Some(blocks) = &self.blocks else { return self.file.read_at(buffer, position, wait) };
         let reach = position.saturating_add(buffer.len() as u64 + READ_AHEAD_BYTES_MAX);
         let forget_from = |from: u64| self.log.inner().reads.verified.remove(self.segment, from..reach);
-        read_watched(self.file, blocks, buffer, position, wait, forget_from)
+        match &self.device_use {
+            DeviceUse::Irrelevant => self.file.read_at(buffer, position, wait),
+            DeviceUse::Counted(blocks) => read_watched(self.file, blocks, buffer, position, wait, forget_from),
+            DeviceUse::Assumed => {
+                forget_from(position - position % PAGE_BYTES);
+                self.file.read_at(buffer, position, wait)
+            }
+        }
     }
 
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {

@@ -65,3 +65,21 @@ fn reads_from_the_page_cache_leave_later_runs_verified() {
         assert_eq!(log.wal.in_files(range(0, 50, 1 << 20)).map(|chunk| chunk.next_offset), Some(Offset(50)));
     });
 }
+
+#[test]
+fn a_short_read_among_small_runs_counts_as_one_from_the_device() {
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        append(&log, &[100, 100, LARGE, LARGE, LARGE, LARGE]).await;
+        let is_sent = || log.wal.in_files(range(30, 50, 1 << 20)).is_some();
+        // Only the second read knows that the runs are small. The third one finds a large run.
+        for (from, max_bytes) in [(0, 100), (10, 100), (20, LARGE)] {
+            read(&log, range(from, from + 10, max_bytes)).await.expect("the data is intact");
+        }
+        assert!(!is_sent(), "the second read may have started read-ahead");
+        read(&log, range(30, 50, 1 << 20)).await.expect("the data is intact");
+        assert!(is_sent());
+    });
+}

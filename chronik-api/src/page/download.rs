@@ -35,6 +35,8 @@ const OFFSETS_MAX: usize = 500;
 const ANSWER_BYTES: usize = 2 << 20;
 /// The largest record: its key, value and headers. With escapes, its line can be six times as long.
 const RECORD_BYTES_MAX: usize = 8 << 20;
+/// The memory that a header takes while its line is built: a JSON object with two names.
+const HEADER_BYTES: usize = 768;
 /// The responses that a node prepares or sends at a time. It bounds their memory.
 pub(super) const DOWNLOADS_MAX: usize = 4;
 /// How long a further request waits. With [`RECORDS_TIMEOUT`], it is below the timeout of the browser.
@@ -169,18 +171,24 @@ impl Download {
     fn add_line(&mut self, read: &StampedRecord<'_>) -> Result<(), String> {
         let StampedRecord { offset, record, .. } = read;
         let length = |bytes: Option<&[u8]>| bytes.unwrap_or_default().len();
-        // Each header becomes an object with two names.
-        let headers =
-            record.headers().map(|header| header.key.len() + length(header.value) + size_of::<serde_json::Value>());
+        let headers = record.headers().map(|header| header.key.len() + length(header.value) + HEADER_BYTES);
         let bytes = length(record.key) + length(record.value) + headers.sum::<usize>();
+        let too_large = || format!("the record at offset {offset} needs more than {} MiB", RECORD_BYTES_MAX >> 20);
         if bytes > RECORD_BYTES_MAX {
-            return Err(format!("the record at offset {offset} is larger than {} MiB", RECORD_BYTES_MAX >> 20));
+            return Err(too_large());
         }
-        let decoding = &mut self.decoding;
-        let line = json_line(&self.led, read, self.types, |part| match decoding {
-            Some(decoding) => decoding.decode(record, part, &[]),
-            None => Decoded::Plain,
+        let mut decoded_bytes = 0;
+        let line = json_line(&self.led, read, self.types, |part| {
+            let Some(decoding) = &mut self.decoding else { return Decoded::Plain };
+            let decoded = decoding.decode(record, part, &[]);
+            if let Decoded::Json { json, .. } = &decoded {
+                decoded_bytes += json.len();
+            }
+            if decoded_bytes > RECORD_BYTES_MAX { Decoded::Plain } else { decoded }
         });
+        if decoded_bytes > RECORD_BYTES_MAX {
+            return Err(too_large());
+        }
         if let Some(why) = self.decoding.as_ref().and_then(|decoding| decoding.hindrance.as_ref()) {
             return Err(format!("the record at offset {offset} was not decoded: {}", why.trim_end_matches('.')));
         }

@@ -137,7 +137,8 @@ fn rates<'a>(
         written.extend(growths.reduce(i64::saturating_add).map(|records| (name, records)));
     }
     let total = written.iter().map(|(_, records)| *records).reduce(i64::saturating_add);
-    written.extend(total.map(|records| (ALL_TOPICS, records)));
+    // Among equal rates, the history keeps the first ones.
+    written.splice(..0, total.map(|records| (ALL_TOPICS, records)));
     let point = |records: i64| Some((records as f64 * STORED_SECONDS / passed.as_secs_f64()).round() as i64);
     written.into_iter().map(|(name, records)| (name, point(records))).collect()
 }
@@ -157,7 +158,7 @@ mod tests {
         let topics = [("busy", id(1)), ("slow", id(2)), ("restored", id(3)), ("silent", id(4))];
         let found = rates(topics.into_iter(), &before, &now, Duration::from_secs(10));
         let found = Vec::from_iter(found.into_iter().map(|(name, point)| (name, per_second(point))));
-        assert_eq!(found, [("busy", Some(2.5)), ("slow", Some(0.1)), (ALL_TOPICS, Some(2.6))]);
+        assert_eq!(found, [(ALL_TOPICS, Some(2.6)), ("busy", Some(2.5)), ("slow", Some(0.1))]);
     }
 
     #[test]

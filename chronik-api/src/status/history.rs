@@ -26,6 +26,8 @@ pub struct History {
     times: VecDeque<i64>,
     /// Each series has one point for each element of `times`.
     series: BTreeMap<String, VecDeque<Point>>,
+    /// The last sample of each series. The last point can cover earlier ones, too.
+    newest: BTreeMap<String, i64>,
     samples_per_point: u32,
     /// The number of samples in the last point.
     samples_in_last: u32,
@@ -33,7 +35,13 @@ pub struct History {
 
 impl Default for History {
     fn default() -> Self {
-        Self { times: VecDeque::new(), series: BTreeMap::new(), samples_per_point: 1, samples_in_last: 0 }
+        Self {
+            times: VecDeque::new(),
+            series: BTreeMap::new(),
+            newest: BTreeMap::new(),
+            samples_per_point: 1,
+            samples_in_last: 0,
+        }
     }
 }
 
@@ -50,8 +58,9 @@ impl History {
         if let Some(last) = self.times.back_mut() {
             *last = now_ms;
         }
+        let values = Vec::from_iter(values);
         let mut new = Vec::new();
-        for (name, value) in values {
+        for &(name, value) in &values {
             match self.series.get_mut(name).and_then(VecDeque::back_mut) {
                 Some(last) => *last = (*last).max(value),
                 None => new.push((name, value)),
@@ -60,6 +69,8 @@ impl History {
         self.admit(new);
         // Remove series without any known value. Their group or topic was deleted.
         self.series.retain(|_, points| points.iter().any(Option::is_some));
+        let kept = values.into_iter().filter(|(name, _)| self.series.contains_key(*name));
+        self.newest = kept.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
     }
 
     /// Begins further series. At the limit, each replaces one with a lower value.
@@ -97,9 +108,9 @@ impl History {
         self.times.iter().copied().zip(points).collect()
     }
 
-    /// The newest point of a series.
+    /// The newest sample of a series.
     pub fn last(&self, name: &str) -> Point {
-        *self.series.get(name)?.back()?
+        self.newest.get(name).copied()
     }
 
     /// The points of a series, merged to at most `count` points.
@@ -147,6 +158,16 @@ mod tests {
         }
         assert!(history.times.len() <= POINTS_MAX);
         assert_eq!(history.series.keys().collect::<Vec<_>>(), ["b"], "a deleted group is removed");
+    }
+
+    #[test]
+    fn the_newest_sample_is_not_the_peak_of_its_point() {
+        let mut history = History::default();
+        for sample in 0..=POINTS_MAX as i64 {
+            history.add(sample, [("a", Some(9))].into_iter());
+        }
+        history.add(1_000, [("a", Some(0))].into_iter());
+        assert_eq!((history.of("a").last(), history.last("a")), (Some(&(1_000, Some(9))), Some(0)));
     }
 
     #[test]

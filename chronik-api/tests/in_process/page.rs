@@ -295,6 +295,10 @@ async fn downloads_have_uncut_records_and_need_the_key() {
         all.extend(found);
     }
     assert_eq!(all, [(1, 1), (3, 900_000), (4, 900_000), (5, 400_000), (6, 400_000), (7, 1)]);
+    // Empty headers have two bytes each, but their JSON needs much more memory.
+    let mut builder = Builder::new(Timestamp(now_ms()));
+    builder.push(&RecordOut { headers: &vec![(&b""[..], None); 11_000], ..RecordOut::default() });
+    assert_eq!(client.produce("t", -1, sealed(builder.build())).await.error_code, 0);
     let too_many = Vec::from_iter((0..501).map(|offset| offset.to_string())).join(",");
     for (query, headers, status) in [
         ("offsets=1", &[][..], 403),
@@ -302,6 +306,7 @@ async fn downloads_have_uncut_records_and_need_the_key() {
         ("offsets=1", &[key.as_str(), "sec-fetch-site: cross-site"], 403),
         ("offsets=1&partition=1", &[key.as_str()], 404),
         ("offsets=x", &[key.as_str()], 400),
+        ("offsets=8", &[key.as_str()], 422),
         (&format!("offsets={too_many}"), &[key.as_str()], 400),
     ] {
         let (head, _) = get(&broker, &format!("/page/download?name=t&{query}"), headers).await;

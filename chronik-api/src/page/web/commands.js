@@ -8,7 +8,8 @@ const ownAddress = () => state.nodes.find(node => node.node === state.node)?.add
 /** @param {string} text */
 function shellWord(text) {
   if (/^[\w.,:=@/+-]+$/.test(text) && text[0] !== '=') return text
-  if (text.search(HIDDEN_CHARACTERS) < 0 && !/[\t\r]/.test(text)) return `'${text.replaceAll("'", "'\\''")}'`
+  // A backslash stands outside the quotes, too: inside them, fish would take it as an escape.
+  if (text.search(HIDDEN_CHARACTERS) < 0 && !/[\t\r]/.test(text)) return `'${text.replace(/['\\]/g, "'\\$&'")}'`
   // Characters that a terminal would hide or act on are written as their bytes, as bash and zsh read them.
   const escaped = [...new TextEncoder().encode(text)].map(byte =>
     (byte < 32 || byte > 126 || "'\\!".includes(String.fromCharCode(byte)) ? `\\x${byte.toString(16).padStart(2, '0')}` : String.fromCharCode(byte)))

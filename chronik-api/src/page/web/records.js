@@ -41,11 +41,16 @@ function recordPart(at, name, title) {
       notify(error.message)
     }
   }
+  // The uncut part can be binary although its beginning is text.
+  const copied = async () => {
+    const whole = await uncutPart(at, name)
+    return whole.hex ?? whole.text
+  }
   const isText = part.hex === undefined
   const isTooLong = isText ? part.text.length > SHOWN_LENGTH_MAX : part.hex.length > 2 * DUMPED_BYTES_MAX
   return [
     el('div', { class: 'row' }, el('h3', null, title), el('span', { class: 'note' }, !part.schema && !part.type && bytes(part.bytes)),
-      copyButton([unseen(`the ${name}`), !isText && ' as hex'], async () => (await uncutPart(at, name))[isText ? 'text' : 'hex'])),
+      copyButton([unseen(`the ${name}`), !isText && ' as hex'], copied)),
     isText ? textBox(part.text, part.marks)
       : lazy(el('pre', { class: 'data bytes', tabindex: 0 }), [part.hex], () => dump(part.hex.slice(0, 2 * DUMPED_BYTES_MAX))),
     schemaOf(part), typeOf(part),

@@ -11,6 +11,7 @@ use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::requests::{Answer, Request};
 use chronik_core::replication::{Attach, Attached, FilePart, Message, ObjectId, Progress, Records, Span, Stored};
+use chronik_core::security::Principal;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::FileInfo;
 use chronik_link::handshake::{HELLO, Identity, Place, Plane, WELCOME, answer, greet};
@@ -19,6 +20,8 @@ use chronik_link::raft::{ANSWER, ASK, RAFT};
 use chronik_link::replication;
 use chronik_link::tls::Certified;
 use chronik_link::{Endpoint, Frame, Head, Lane, LaneReceiver, LaneSender, LinkError};
+use chronik_proto_cluster::calls::{ANSWERED, Caller};
+use chronik_proto_cluster::frames::{ABANDON, CALL, CALLED};
 use chronik_proto_cluster::greeting::{Hello, PROTOCOL_REVISION, PROTOCOL_VERSION, Welcome};
 use futures::executor::block_on;
 use prost::Message as _;
@@ -84,8 +87,16 @@ fn identity(plane: Plane) -> Identity {
 }
 
 /// Decodes a frame of the plane; `None` if it is invalid.
-fn read(plane: Plane, kind: u8, body: Bytes) -> Option<()> {
+fn read(plane: Plane, kind: u8, mut body: Bytes) -> Option<()> {
     match plane {
+        // The Kafka request and its response are left to the target `kafka`.
+        Plane::Replication if kind == CALL => {
+            let caller = Caller::split_from(&mut body)?;
+            let mut again = Bytes::from([caller.to_bytes(), body.clone()].concat());
+            assert_eq!((Caller::split_from(&mut again).as_ref(), again), (Some(&caller), body));
+            caller.principal.parse::<Principal>().ok()?;
+        }
+        Plane::Replication if matches!(kind, CALLED | ABANDON) => {}
         Plane::Replication => {
             let (log, message) = replication::decode(kind, body)?;
             let again = replication::encode(&log, message.clone());
@@ -272,7 +283,19 @@ fn frames_of(plane: Plane) -> Vec<Frame> {
     let log = LogId { topic: TopicId([7; 16]), partition: 12 };
     match plane {
         Plane::Replication => {
-            replication_messages().into_iter().map(|message| replication::encode(&log, message)).collect()
+            let caller = Caller {
+                principal: "User:alice".into(),
+                method: "plain".into(),
+                peer: "192.0.2.1:4711".into(),
+                listener: "http".into(),
+                kafka_listener: "users".into(),
+            };
+            let calls = [
+                Frame::new(CALL, 1).with(caller.to_bytes()).with(Bytes::from_static(b"request")),
+                Frame::new(CALLED, 1).with(Bytes::from_static(&[ANSWERED])),
+                Frame::new(ABANDON, 1),
+            ];
+            replication_messages().into_iter().map(|message| replication::encode(&log, message)).chain(calls).collect()
         }
         Plane::Raft => {
             let mut frames: Vec<_> = (super::raft::messages().iter())

@@ -1,5 +1,6 @@
 //! Records, segments and metadata that are damaged or missing on the disks of real nodes.
 
+mod cursors;
 mod elections;
 mod grown;
 mod reassignments;

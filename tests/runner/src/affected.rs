@@ -110,7 +110,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-api/src/metrics", &[SCRAPED, &["clients"]]),
     ("chronik-api/src/observed.rs", &[SCRAPED, STATUS]),
     ("chronik-api/src/page", &[&["browser"]]),
-    ("chronik-api/src/records", &[&["http", "fuzzing", "upgrade"]]),
+    ("chronik-api/src/records", &[&["http", "fuzzing", "repairs", "upgrade"]]),
     ("chronik-api/src/registry", &[SCHEMAS]),
     ("chronik-api/src/server", &[STARTS, ACCIDENTS, CLUSTERS, SECURITY, DISKS, IMAGES, PLATFORMS]),
     ("chronik-api/src/server.rs", &[STARTS, ACCIDENTS, CLUSTERS, SECURITY, DISKS, IMAGES, PLATFORMS]),

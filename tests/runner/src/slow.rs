@@ -13,6 +13,7 @@ pub const SLOW: &[(&str, &[&str])] = &[
     ("chronik amplified::repeated_elements", &[]),
     ("chronik each_node::each_command", &[]),
     ("chronik hidden_topics::", &[]),
+    ("chronik http_writing::limits::an_unread_answer", &[]),
     ("chronik impaired::", &["a_leader_whose_reads_fail"]),
     ("chronik isolation::conformance::in_c::", &[]),
     ("chronik isolation::kills::", &["a_single_broker"]),
@@ -35,6 +36,7 @@ pub const SLOW: &[(&str, &[&str])] = &[
     ("chronik problems::racks::a_store_that_fails", &[]),
     ("chronik problems::security::wrong_passwords", &[]),
     ("chronik repairs::", &[
+        "cursors::a_cursor_after", "cursors::a_reader_begins",
         "elections::a_damaged_last_batch", "giving_up_the_end", "missing_segments_are_copied", "rebuilding::an_only_copy",
         "removed::a_replica_keeps", "replicas_are_removed_only", "small_files::", "the_background_check",
     ]),

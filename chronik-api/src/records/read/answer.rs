@@ -3,30 +3,31 @@
 //! A task holds the page, and gives the connection small copies. So it can free the page when the client does not read.
 
 use super::cursor::Cursor;
-use super::page::{Page, SMALL_BYTES};
+use super::page::Page;
 use super::query::{Query, Start};
 use super::reader::Reader;
 use crate::http::router::Request;
 use crate::http::{self, JSON, Response};
 use crate::kafka::listener::stopped;
 use crate::records::Records;
+use crate::records::pieces::{self, Pieces, STALL_MAX};
 use crate::records::refusal::{Refusal, code};
 use bytes::Bytes;
 use chronik_commands::values::now_ms;
 use chronik_host::kafka::callers::CallerError;
 use chronik_proto_kafka::api::fetch::FetchRequest;
-use futures_util::{Stream, stream};
+use futures_util::{FutureExt, Stream, StreamExt};
 use http_body_util::StreamBody;
 use hyper::StatusCode;
 use hyper::body::Frame;
 use hyper::header::{ACCEPT, CONTENT_LENGTH, HeaderValue};
 use serde_json::json;
-use std::convert::Infallible;
-use std::io::Write;
+use std::future::ready;
+use std::io::{self, ErrorKind, Write};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 const EVENTS: &str = "text/event-stream";
@@ -34,17 +35,13 @@ const EVENTS: &str = "text/event-stream";
 const STREAM_LIFE: Duration = Duration::from_secs(540);
 /// An idle stream has a comment this often. Proxies close connections after 30 to 60 s of silence.
 const COMMENT_EVERY: Duration = Duration::from_secs(15);
-/// A client that takes nothing of a page for this long loses the rest of it, if that holds memory of a budget.
-const STALL_MAX: Duration = Duration::from_secs(10);
 /// A stream frees its memory if its client needs longer for a page.
 const PAGE_KEPT_FOR: Duration = Duration::from_millis(200);
-
-type Pieces = mpsc::Sender<Bytes>;
 
 pub async fn records(
     records: Arc<Records>,
     request: Request,
-) -> Result<Response<StreamBody<impl Stream<Item = Result<Frame<Bytes>, Infallible>>>>, Refusal> {
+) -> Result<Response<StreamBody<impl Stream<Item = io::Result<Frame<Bytes>>>>>, Refusal> {
     let invalid = |why: String| Refusal::new(code::BAD_REQUEST, why);
     let mut query = Query::parse(request.uri.query().unwrap_or_default(), now_ms()).map_err(invalid)?;
     let is_stream =
@@ -65,20 +62,22 @@ pub async fn records(
     let until = Instant::now()
         + query.wait.unwrap_or_default().min(records.broker.config.http.wait_ms.duration()).min(STREAM_LIFE);
     let mut reader = Reader::open(records.clone(), request, query, is_stream).await?;
-    let (pieces, mut sent) = mpsc::channel(1);
+    let (pieces, body) = pieces::body();
+    let (cut, was_cut) = oneshot::channel();
     let mut response = http::protected(StatusCode::OK, if is_stream { EVENTS } else { JSON }, String::new());
     if is_stream {
         // Without it, nginx holds events back.
         response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-        records.broker.runtime.spawn(Box::pin(stream(reader, pieces, records.stopping.clone())));
+        records.broker.runtime.spawn(Box::pin(stream(reader, pieces, cut, records.stopping.clone())));
     } else {
         reader.wait(end(until, &mut records.stopping.clone())).await?;
         let page = finish(reader)?;
         response.headers_mut().insert(CONTENT_LENGTH, page.text.len().into());
         records.broker.runtime.spawn(async move { _ = send(&page, &mut 0, &pieces).await });
     }
-    let frames =
-        stream::poll_fn(move |context| sent.poll_recv(context).map(|piece| piece.map(|piece| Ok(Frame::data(piece)))));
+    // A stream has no length, so only a broken connection shows that its last event is not whole.
+    let failure = was_cut.into_stream().filter_map(|cut| ready(cut.ok().map(|()| Err(ErrorKind::TimedOut.into()))));
+    let frames = body.map(|Ok(frame)| io::Result::Ok(frame)).chain(failure);
     Ok(response.map(|_| StreamBody::new(frames)))
 }
 
@@ -93,9 +92,10 @@ async fn end(at: Instant, stopping: &mut watch::Receiver<bool>) {
 
 /// The answer of a poll. An empty one would hide that a partition cannot be read.
 fn finish(reader: Reader) -> Result<Page, Refusal> {
+    let needs_cursor = reader.needs_its_cursor();
     let mut page = reader.progress.page;
     let has_more = !reader.progress.behind.is_empty();
-    if let Some(trouble) = reader.trouble.filter(|_| has_more && page.text.is_empty()) {
+    if let Some(trouble) = reader.trouble.filter(|_| has_more && page.text.is_empty() && !needs_cursor) {
         return Err(trouble);
     }
     let head = format!("{{\"cursor\":\"{}\",\"more\":{has_more},\"records\":[\n", reader.progress.cursor);
@@ -103,7 +103,7 @@ fn finish(reader: Reader) -> Result<Page, Refusal> {
     Ok(page)
 }
 
-async fn stream(mut reader: Reader, pieces: Pieces, mut stopping: watch::Receiver<bool>) {
+async fn stream(mut reader: Reader, pieces: Pieces, cut: oneshot::Sender<()>, mut stopping: watch::Receiver<bool>) {
     let last = Instant::now() + STREAM_LIFE;
     // The cursor that the client has.
     let mut known = Cursor::default();
@@ -129,12 +129,17 @@ async fn stream(mut reader: Reader, pieces: Pieces, mut stopping: watch::Receive
         let is_sent = if let Ok(is_sent) = in_time {
             drop(page);
             is_sent
-        } else {
-            let Some(rest) = reader.set_back(page, sent) else { return };
+        } else if let Some(rest) = reader.set_back(page, sent) {
             send(&rest, &mut 0, &pieces).await
+        } else {
+            false
         };
+        if !is_sent {
+            let _ = cut.send(());
+            return;
+        }
         known.clone_from(&reader.progress.cursor);
-        if !is_sent || Instant::now() >= last || *stopping.borrow() {
+        if Instant::now() >= last || *stopping.borrow() {
             return;
         }
         let read = tokio::select! {
@@ -152,10 +157,5 @@ async fn stream(mut reader: Reader, pieces: Pieces, mut stopping: watch::Receive
 /// Returns whether the connection has taken all of the page. `sent` counts its bytes.
 async fn send(page: &Page, sent: &mut usize, pieces: &Pieces) -> bool {
     let patience = if page.holds_memory() { STALL_MAX } else { STREAM_LIFE };
-    for piece in page.text.chunks(SMALL_BYTES) {
-        let Ok(Ok(place)) = timeout(patience, pieces.reserve()).await else { return false };
-        place.send(Bytes::copy_from_slice(piece));
-        *sent += piece.len();
-    }
-    true
+    pieces::send(&page.text, patience, sent, pieces).await
 }

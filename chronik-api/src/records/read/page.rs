@@ -3,7 +3,7 @@
 //! Batches are decompressed one record at a time, so their size does not matter. The cursor passes a record only when the text
 //! has it. A page that has begun never waits for memory: it ends earlier.
 
-use super::cursor::{Cursor, read_length};
+use super::cursor::{Cursor, Position, read_length};
 use super::shown::Show;
 use crate::records::refusal::{Refusal, code};
 use chronik_client::compression::records::stamped_records;
@@ -15,7 +15,10 @@ use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use chronik_proto_kafka::api::fetch::PartitionData;
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::io::{BufRead, Read, Write};
+use std::io::{BufRead, ErrorKind, Read, Write};
+use std::pin::Pin;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// A page of this size takes nothing from a budget, so that readers continue when others hold all of it. The number of
 /// connections bounds such pages.
@@ -25,6 +28,9 @@ const MEMORY_PER_BYTE: usize = 3;
 /// First records have this part of `limits.memory_bytes`, and room for one of 4 MiB. Polls and streams have half as much each.
 const MEMORY_PART: usize = 8;
 const MEMORY_BYTES_MIN: usize = 16 << 20;
+const LARGE_RECORD_REMEDY: &str = "Raise limits.memory_bytes, or use a Kafka client";
+/// How long a fetch waits for room, and how long it holds room without an answer. So a leader that hangs stops no other reader.
+const ROOM_WITHIN: Duration = Duration::from_millis(500);
 
 /// The memory of the node's pages. Writers have their own.
 #[derive(Clone)]
@@ -45,6 +51,11 @@ impl Memory {
         Self { first, polls, streams, record_bytes_max: bytes / 4 }
     }
 
+    /// The text of one record has at most this size, which `first` can hold.
+    pub fn text_bytes_max(&self) -> usize {
+        2 * self.record_bytes_max + SMALL_BYTES
+    }
+
     pub fn further(&self, is_stream: bool) -> &MemoryBudget {
         if is_stream { &self.streams } else { &self.polls }
     }
@@ -52,6 +63,24 @@ impl Memory {
 
 /// The memory for the text of one fetch, and its size. A large fetch takes it first, so that not all readers fetch at once.
 pub type Room = Option<(MemoryPermit, usize)>;
+
+pub async fn wait_for_room(budget: &MemoryBudget, bytes: usize) -> Option<MemoryPermit> {
+    timeout(ROOM_WITHIN, budget.take(bytes)).await.ok()?
+}
+
+/// Waits for the answer to a fetch. It keeps the room only if that comes soon.
+pub async fn holding<T>(
+    room: Option<MemoryPermit>,
+    mut answer: Pin<&mut impl Future<Output = T>>,
+) -> (Option<MemoryPermit>, T) {
+    if room.is_some()
+        && let Ok(answered) = timeout(ROOM_WITHIN, answer.as_mut()).await
+    {
+        return (room, answered);
+    }
+    drop(room);
+    (None, answer.await)
+}
 
 #[derive(Default)]
 pub struct Page {
@@ -96,6 +125,8 @@ enum Stop {
     /// Another attempt may succeed.
     NotNow(String),
     Unreadable(Box<dyn Error>),
+    /// The text of the record at this offset is too long.
+    TooLong(i64),
 }
 
 impl<E: Into<Box<dyn Error>>> From<E> for Stop {
@@ -144,7 +175,8 @@ impl Progress {
                     result = result.and(Err(why));
                 }
             }
-            let is_behind = data.error_code != 0 || self.cursor.positions[place].1 < data.last_stable_offset;
+            let is_refused = data.error_code != 0 || data.diverging_epoch.end_offset >= 0;
+            let is_behind = is_refused || self.cursor.positions[place].offset < data.last_stable_offset;
             if is_behind {
                 self.behind.insert(data.partition_index)
             } else {
@@ -162,7 +194,7 @@ impl Progress {
             permit.shrink_to(bytes - spare);
             self.page.permits.extend((spare < bytes).then_some(permit));
         }
-        self.cursor.positions.sort_by_key(|(partition, _)| served.contains(partition));
+        self.cursor.positions.sort_by_key(|position| served.contains(&position.partition));
         result
     }
 
@@ -176,12 +208,20 @@ impl Progress {
         let reading = |offset| format!("Offset {offset} of partition {} cannot be read", data.partition_index);
         let mut aborted = Aborted::new(data.aborted_transactions.as_deref().unwrap_or_default());
         for batch in batches(data.records.as_ref()) {
-            let offset = self.cursor.positions[place].1;
+            let offset = self.cursor.positions[place].offset;
             let batch = batch.map_err(|why| {
                 Refusal::new(code::KAFKA, format!("{}: {why}. Run chronik cluster scrub.", reading(offset)))
             })?;
-            let next = batch.header.next_offset().0.max(offset);
-            if !aborted.contains(&batch) && !batch.header.attributes.is_control() && next > offset {
+            let next = batch.header.next_offset().0;
+            let epoch = batch.header.leader_epoch.0;
+            if next <= offset {
+                continue;
+            }
+            if !aborted.contains(&batch) && !batch.header.attributes.is_control() {
+                let unreadable = |why: &str, offset: i64, next: i64, cursor: &Cursor| {
+                    let remedy = format!("To skip to offset {next}, use from={}", cursor.moved(place, next, epoch));
+                    Refusal::new(code::KAFKA, format!("{}: {why}. {remedy}", reading(offset)))
+                };
                 match self.add_batch(place, &batch, show, memory) {
                     Ok(()) => {}
                     Err(Stop::Full) => {
@@ -191,14 +231,16 @@ impl Progress {
                     Err(Stop::NotNow(why)) => {
                         return Err(Refusal::new(code::RETRY, format!("{} now: {why}.", reading(offset))));
                     }
-                    Err(Stop::Unreadable(why)) => {
-                        let remedy = format!("To skip to offset {next}, use from={}", self.cursor.moved(place, next));
-                        return Err(Refusal::new(code::KAFKA, format!("{}: {why}. {remedy}", reading(offset))));
+                    Err(Stop::Unreadable(why)) => return Err(unreadable(&why.to_string(), offset, next, &self.cursor)),
+                    Err(Stop::TooLong(offset)) => {
+                        let limit = memory.text_bytes_max();
+                        let why = format!("its text has more than {limit} bytes. {LARGE_RECORD_REMEDY}");
+                        return Err(unreadable(&why, offset, offset.saturating_add(1), &self.cursor));
                     }
                 }
             }
             // Compaction may have removed the last records of the batch.
-            self.cursor.positions[place].1 = next;
+            self.cursor.positions[place] = Position { partition: data.partition_index, offset: next, epoch };
         }
         Ok(())
     }
@@ -213,9 +255,7 @@ impl Progress {
                 let bytes = usize::try_from(length)?;
                 if bytes > memory.record_bytes_max {
                     let limit = memory.record_bytes_max;
-                    Err(format!(
-                        "a record has {bytes} bytes, and HTTP readers get {limit}. Raise limits.memory_bytes, or use a Kafka client"
-                    ))?;
+                    Err(format!("a record has {bytes} bytes, and HTTP readers get {limit}. {LARGE_RECORD_REMEDY}"))?;
                 }
                 let working =
                     (bytes > SMALL_BYTES).then(|| take(&memory.first, bytes * MEMORY_PER_BYTE)).transpose()?;
@@ -226,18 +266,21 @@ impl Progress {
                 record.resize(start + bytes, 0);
                 input.read_exact(&mut record[start..])?;
                 let stamped = stamped_records(&batch.header, &record).next().ok_or("a record is empty")??;
-                let (partition, offset) = self.cursor.positions[place];
-                if stamped.offset < offset {
+                let position = self.cursor.positions[place];
+                if stamped.offset < position.offset {
                     continue;
                 }
                 let before = self.page.text.len();
-                self.cursor.positions[place].1 = stamped.offset.saturating_add(1);
-                let shown = self.frame(|text| show.record(text, partition, &stamped));
+                let offset = stamped.offset.saturating_add(1);
+                self.cursor.positions[place] = Position { offset, epoch: batch.header.leader_epoch.0, ..position };
+                let shown = self.frame(|text| show.record(text, memory.text_bytes_max(), position.partition, &stamped));
                 drop(working);
-                if let Err(stop) =
-                    shown.map_err(|why| Stop::NotNow(why.to_string())).and_then(|()| self.reserve(before, memory))
-                {
-                    self.cursor.positions[place].1 = offset;
+                let shown = shown.map_err(|why| match why.kind() {
+                    ErrorKind::FileTooLarge => Stop::TooLong(stamped.offset),
+                    _ => Stop::NotNow(why.to_string()),
+                });
+                if let Err(stop) = shown.and_then(|()| self.reserve(before, memory)) {
+                    self.cursor.positions[place] = position;
                     self.page.text.truncate(before);
                     return Err(stop);
                 }
@@ -264,5 +307,27 @@ impl Progress {
             return Err(Stop::Full);
         }
         self.page.reserve(if before == 0 { &memory.first } else { memory.further(self.is_stream) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use tokio::time::sleep;
+
+    const BYTES: usize = 1 << 20;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fetch_without_an_answer_returns_its_room_and_nobody_waits_for_room_for_ever() {
+        let budget = MemoryBudget::new(BYTES);
+        let (kept, ()) = holding(budget.try_take(BYTES), pin!(sleep(ROOM_WITHIN / 2))).await;
+        assert!(kept.is_some() && wait_for_room(&budget, BYTES).await.is_none());
+        let late = pin!(async {
+            sleep(ROOM_WITHIN * 2).await;
+            budget.try_take(BYTES).is_some()
+        });
+        let (kept, was_free) = holding(kept, late).await;
+        assert!(kept.is_none() && was_free);
     }
 }

@@ -64,7 +64,7 @@ impl Query {
             ("from", _) => {
                 let time = values::time(value, now_ms)
                     .map_err(|why| format!("write earliest, latest, a cursor or a time. {why}"));
-                self.from = Start::At(time?);
+                self.from = Start::At(time?.max(0));
             }
             ("partition", _) => {
                 let why = || format!("write up to {PARTITIONS_MAX} partitions, like 3 or 0,2,10-19");

@@ -3,15 +3,15 @@
 //! It first asks one leader after the other without waiting. After that, one fetch waits at each leader. A partition that cannot
 //! be read now does not stop the others.
 
-use super::cursor::{Cursor, PARTITIONS_MAX};
-use super::page::{Page, Progress, Room, SMALL_BYTES};
+use super::cursor::{Cursor, NO_EPOCH, Position};
+use super::page::{Page, Progress, Room, SMALL_BYTES, holding, wait_for_room};
 use super::query::{Format, Query, Start};
 use super::shown::Show;
-use super::topics::{ANSWER_WITHIN, READ_COMMITTED, READ_UNCOMMITTED, RETRY_AFTER, no_partition, not_now, offsets};
+use super::start::{self, OUT_OF_RANGE, count, deleted};
+use super::topics::{self, ANSWER_WITHIN, READ_COMMITTED, RETRY_AFTER, epoch_end, not_now};
 use crate::http::router::Request;
 use crate::records::Records;
 use crate::records::refusal::{Refusal, code};
-use crate::records::topic::Topic as Described;
 use chronik_client::LATEST;
 use chronik_client::fetcher::millis;
 use chronik_client::schemas::subject;
@@ -24,6 +24,7 @@ use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchRespons
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
@@ -34,8 +35,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const FETCH_VERSION: i16 = 13;
 /// How long one fetch waits for records. Changes of the topic end it earlier.
 const FETCH_WAIT: Duration = Duration::from_secs(30);
-/// The cursor names records that the log does not have.
-const OUT_OF_RANGE: u32 = 41601;
 /// The pages of a stream are no larger, so that many streams have one at a time.
 const STREAM_BYTES_MAX: usize = 1 << 20;
 
@@ -59,24 +58,19 @@ pub struct Reader {
     fetches: FuturesUnordered<BoxFuture<'static, Fetched>>,
     /// The leaders of `fetches`.
     asked: BTreeSet<NodeId>,
+    /// At most one search for the offsets that the cursor lacks.
+    searches: FuturesUnordered<BoxFuture<'static, Result<Vec<Position>, Refusal>>>,
 }
 
 impl Reader {
     /// Finds the start, and reads what the leaders have now.
     pub async fn open(records: Arc<Records>, request: Request, query: Query, is_stream: bool) -> Result<Self, Refusal> {
         let requests = records.caller(&request);
-        let name = &request.parameters[0];
-        let described = Described::find(&requests, name).await;
+        let topic = start::topic(&requests, &request.parameters[0], &query.from).await?;
+        let cursor = start::cursor(&requests, &topic, &query).await?;
         let mut images = records.broker.metadata.subscribe();
-        let topic = images.borrow_and_update().topic(name).cloned();
-        let topic = match (described, topic, &query.from) {
-            (Err(why), ..) if why.code != code::NO_TOPIC => return Err(why),
-            (_, topic, Start::Cursor(cursor)) => {
-                topic.filter(|topic| topic.id == cursor.topic).ok_or_else(|| deleted(name))?
-            }
-            (described, topic, Start::At(_)) => described.and(topic.ok_or_else(|| deleted(name)))?,
-        };
-        let cursor = start(&requests, &topic, &query).await?;
+        // The search may have waited for an election.
+        let topic = images.borrow_and_update().topic_by_id(topic.id).cloned().ok_or_else(|| deleted(&topic.name))?;
         let bytes_max = if is_stream { query.bytes_max.min(STREAM_BYTES_MAX) } else { query.bytes_max };
         let progress = Progress { cursor, is_stream, bytes_max, ..Progress::default() };
         let fetches = FuturesUnordered::new();
@@ -91,8 +85,13 @@ impl Reader {
             trouble: None,
             fetches,
             asked: BTreeSet::new(),
+            searches: FuturesUnordered::new(),
         };
         reader.adopt_partitions()?;
+        reader.search(Duration::ZERO);
+        if let Some(starts) = reader.searches.next().await {
+            reader.adopt_starts(starts)?;
+        }
         for leader in reader.leaders() {
             if !reader.progress.page.is_full {
                 let fetched = reader.fetch(leader, Instant::now(), Duration::ZERO).await;
@@ -109,10 +108,12 @@ impl Reader {
             for leader in self.leaders() {
                 self.ask(leader, Instant::now());
             }
+            self.search(RETRY_AFTER);
             tokio::select! {
                 biased;
                 () = &mut end => return self.records.check_login(&self.request).await,
                 Ok(()) = self.images.changed() => self.follow_topic()?,
+                Some(starts) = self.searches.next() => self.adopt_starts(starts)?,
                 Some(fetched) = self.fetches.next() => {
                     let Fetched { leader, began, .. } = fetched;
                     self.asked.remove(&leader);
@@ -133,18 +134,59 @@ impl Reader {
             page.text.drain(..sent);
             return Some(page);
         }
-        let passed = BTreeMap::from_iter(page.cut(sent, &self.records.readers.memory)?.positions);
+        let passed = page.cut(sent, &self.records.readers.memory)?.positions;
+        let passed = BTreeMap::from_iter(passed.into_iter().map(|position| (position.partition, position)));
         // The order stays, so that other partitions have the next turn.
-        for (partition, offset) in &mut self.progress.cursor.positions {
-            *offset = *passed.get(partition)?;
-            self.progress.behind.insert(*partition);
+        for position in &mut self.progress.cursor.positions {
+            *position = *passed.get(&position.partition)?;
+            self.progress.behind.insert(position.partition);
         }
         Some(page)
+    }
+
+    /// Whether the reader began at the end of a partition without a leader. Another request would begin later in the others.
+    pub fn needs_its_cursor(&self) -> bool {
+        self.query.from == Start::At(LATEST) && !self.progress.cursor.positions.iter().all(Position::has_offset)
     }
 
     fn release(&mut self) {
         self.fetches.clear();
         self.asked.clear();
+    }
+
+    /// Begins to search for the offsets of partitions that have got a leader.
+    fn search(&mut self, pause: Duration) {
+        let has_leader = |partition| self.topic.partition(partition).is_some_and(|state| state.leader.is_some());
+        let positions = self.progress.cursor.positions.iter().copied();
+        let lacking = Vec::from_iter(positions.filter(|at| !at.has_offset() && has_leader(at.partition)));
+        if lacking.is_empty() || !self.searches.is_empty() {
+            return;
+        }
+        let requests = self.requests.clone();
+        let topic = self.topic.clone();
+        let time = self.progress.cursor.start;
+        self.searches.push(Box::pin(async move {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            start::late(&requests, &topic, &lacking, time).await
+        }));
+    }
+
+    fn adopt_starts(&mut self, starts: Result<Vec<Position>, Refusal>) -> Result<(), Refusal> {
+        match starts {
+            Ok(starts) => {
+                for start in starts.into_iter().filter(Position::has_offset) {
+                    if let Some(place) = self.progress.cursor.place(start.partition) {
+                        self.progress.cursor.positions[place] = start;
+                    }
+                }
+                self.release();
+            }
+            Err(why) if matches!(why.code, code::RETRY | code::THROTTLED) => self.trouble = Some(why),
+            Err(why) => return Err(why),
+        }
+        Ok(())
     }
 
     /// Adopts new leaders and partitions.
@@ -163,20 +205,21 @@ impl Reader {
         let Progress { cursor, behind, .. } = &mut self.progress;
         if cursor.is_whole {
             let added = cursor.positions.len() as i32..count(&self.topic)?;
-            cursor.positions.extend(added.map(|partition| (partition, 0)));
+            cursor.positions.extend(added.map(|partition| Position::without_epoch(partition, 0)));
         }
-        behind.extend(cursor.positions.iter().map(|(partition, _)| partition));
+        behind.extend(cursor.positions.iter().map(|position| position.partition));
         Ok(())
     }
 
     /// In the order of the cursor.
     fn leaders(&mut self) -> Vec<NodeId> {
         let mut leaders = Vec::new();
-        for (partition, _) in &self.progress.cursor.positions {
-            match self.topic.partition(*partition).and_then(|state| state.leader) {
-                Some(leader) if leaders.contains(&leader) => {}
+        for position in &self.progress.cursor.positions {
+            let partition = position.partition;
+            match self.topic.partition(partition).and_then(|state| state.leader) {
+                Some(leader) if leaders.contains(&leader) || !position.has_offset() => {}
                 Some(leader) => leaders.push(leader),
-                None => self.trouble = Some(not_now(&self.topic.name, *partition, ErrorCode::LEADER_NOT_AVAILABLE)),
+                None => self.trouble = Some(not_now(&self.topic.name, partition, ErrorCode::LEADER_NOT_AVAILABLE)),
             }
         }
         leaders
@@ -196,13 +239,15 @@ impl Reader {
     fn fetch(&self, leader: NodeId, not_before: Instant, wait: Duration) -> BoxFuture<'static, Fetched> {
         let Progress { cursor, page, is_stream, bytes_max, .. } = &self.progress;
         let bytes = bytes_max.saturating_sub(page.text.len());
-        let partitions = cursor.positions.iter().filter_map(|&(partition, fetch_offset)| {
+        let positions = cursor.positions.iter().filter(|position| position.has_offset());
+        let partitions = positions.filter_map(|&Position { partition, offset, epoch }| {
             let current_leader_epoch = led_by(&self.topic, partition, leader)?.leader_epoch.0;
             let partition_max_bytes = bytes as i32;
             Some(FetchPartition {
                 partition,
                 current_leader_epoch,
-                fetch_offset,
+                fetch_offset: offset,
+                last_fetched_epoch: epoch,
                 partition_max_bytes,
                 ..Default::default()
             })
@@ -227,7 +272,7 @@ impl Reader {
             let permit = if !wait.is_zero() {
                 None
             } else if waits_for_room {
-                budget.take(bytes).await
+                wait_for_room(&budget, bytes).await
             } else {
                 budget.try_take(bytes)
             };
@@ -241,7 +286,8 @@ impl Reader {
                 ..Default::default()
             };
             let began = Instant::now();
-            let response = requests.send(leader, &request, FETCH_VERSION, wait + ANSWER_WITHIN).await;
+            let answer = std::pin::pin!(requests.send(leader, &request, FETCH_VERSION, wait + ANSWER_WITHIN));
+            let (permit, response) = holding(permit, answer).await;
             Fetched { leader, began, room: permit.map(|permit| (permit, bytes)), response }
         })
     }
@@ -249,13 +295,13 @@ impl Reader {
     /// Returns whether the cursor has moved.
     async fn receive(&mut self, Fetched { leader, room, response, .. }: Fetched) -> Result<bool, Refusal> {
         self.records.check_login(&self.request).await?;
-        let offsets = |cursor: &Cursor| cursor.positions.iter().map(|(_, offset)| i128::from(*offset)).sum::<i128>();
+        let offsets = |cursor: &Cursor| cursor.positions.iter().map(|at| i128::from(at.offset)).sum::<i128>();
         let before = offsets(&self.progress.cursor);
         let has_records = !self.progress.page.text.is_empty();
         let result = match response {
             Ok(response) => self.add(response, room).await,
             Err(why) => {
-                let partitions = self.progress.cursor.positions.iter().map(|(partition, _)| *partition);
+                let partitions = self.progress.cursor.positions.iter().map(|position| position.partition);
                 self.progress
                     .behind
                     .extend(partitions.filter(|partition| led_by(&self.topic, *partition, leader).is_some()));
@@ -282,13 +328,16 @@ impl Reader {
             return Err(Refusal::kafka(ErrorCode(response.error_code), None, &self.topic.name));
         }
         for data in &fetched {
-            match ErrorCode(data.error_code) {
-                ErrorCode::NONE => {}
-                ErrorCode::OFFSET_OUT_OF_RANGE => self.check_range(data, &fetched).await?,
-                error if error.is_retriable() => {
-                    self.trouble = Some(not_now(&self.topic.name, data.partition_index, error))
-                }
-                error => return Err(Refusal::kafka(error, None, &self.topic.name)),
+            let checked = match ErrorCode(data.error_code) {
+                ErrorCode::NONE if data.diverging_epoch.end_offset < 0 => Ok(()),
+                // It is rare, and would make the future of each idle stream larger.
+                ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => Box::pin(self.check_range(data, &fetched)).await,
+                error if error.is_retriable() => Err(not_now(&self.topic.name, data.partition_index, error)),
+                error => Err(Refusal::kafka(error, None, &self.topic.name)),
+            };
+            match checked {
+                Err(why) if why.code == code::RETRY => self.trouble = Some(why),
+                checked => checked?,
             }
         }
         let Query { key_format, value_format, .. } = self.query;
@@ -299,7 +348,7 @@ impl Reader {
         if fetched.iter().all(|data| data.records.as_ref().is_none_or(|records| records.is_empty())) {
             return self.progress.add(&fetched, room, &mut show, &readers.memory);
         }
-        let turns = if has_schemas { &readers.decodings } else { &broker.computations };
+        let turns = if has_schemas { &readers.decodings } else { &readers.computations };
         let Ok(Ok(turn)) = timeout(ANSWER_WITHIN, turns.clone().acquire_owned()).await else {
             return Err(Refusal::new(code::RETRY, "This node is busy with the records of other readers. Try again."));
         };
@@ -325,22 +374,34 @@ impl Reader {
     async fn check_range(&mut self, data: &PartitionData, fetched: &[PartitionData]) -> Result<(), Refusal> {
         let partition = data.partition_index;
         let Some(place) = self.progress.cursor.place(partition) else { return Ok(()) };
-        let offset = self.progress.cursor.positions[place].1;
-        let (verb, limit) = if offset < data.log_start_offset {
-            ("begins", data.log_start_offset)
+        let position = self.progress.cursor.positions[place];
+        let offset = position.offset;
+        if data.diverging_epoch.end_offset >= offset {
+            // The log lacks only the epoch, which can have had no records.
+            self.progress.cursor.positions[place].epoch = data.diverging_epoch.epoch;
+            return Ok(());
+        }
+        // A replica that has ceased to lead answers fetches, too. Only a leader answers the requests for an end.
+        let limit = if offset < data.log_start_offset {
+            Position::without_epoch(partition, data.log_start_offset)
+        } else if position.epoch == NO_EPOCH {
+            let end = topics::offset(&self.requests, self.topic.id, &self.topic.name, partition, LATEST).await?;
+            Position::without_epoch(partition, end.min(offset))
         } else {
-            // A replica that has ceased to lead answers fetches, too. Only a leader answers this request.
-            let end = offsets(&self.requests, self.topic.id, &[partition], LATEST, READ_UNCOMMITTED).await?[0];
-            if offset <= end {
-                return Ok(());
-            }
-            ("ends", end)
+            let end = epoch_end(&self.requests, &self.topic, position).await?;
+            Position { offset: end.offset.min(offset), ..end }
         };
-        let why = format!("The cursor is at offset {offset} of partition {partition}, but its log {verb} at {limit}.");
-        let mut next = self.progress.cursor.moved(place, limit);
-        for (partition, offset) in &mut next.positions {
-            if let Some(data) = fetched.iter().find(|data| data.partition_index == *partition) {
-                *offset = data.log_start_offset.max(*offset);
+        let what = match limit.offset.cmp(&offset) {
+            Ordering::Equal => return Ok(()),
+            Ordering::Greater => format!("begins at {}", limit.offset),
+            Ordering::Less => format!("has lost the records from {} on, as after an unclean election", limit.offset),
+        };
+        let why = format!("The cursor is at offset {offset} of partition {partition}, but its log {what}.");
+        let mut next = self.progress.cursor.moved(place, limit.offset, limit.epoch);
+        for position in &mut next.positions {
+            let data = fetched.iter().find(|data| data.partition_index == position.partition);
+            if let Some(data) = data.filter(|data| position.offset < data.log_start_offset) {
+                *position = Position::without_epoch(position.partition, data.log_start_offset);
             }
         }
         Err(Refusal::new(OUT_OF_RANGE, format!("{why} To continue there, use from={next}")))
@@ -349,62 +410,4 @@ impl Reader {
 
 fn led_by(topic: &Topic, partition: i32, leader: NodeId) -> Option<&Partition> {
     topic.partition(partition).filter(|state| state.leader == Some(leader))
-}
-
-fn deleted(topic: &str) -> Refusal {
-    Refusal::new(
-        OUT_OF_RANGE,
-        format!("The cursor is of a deleted topic, or of another one than '{topic}'. Begin with from=earliest."),
-    )
-}
-
-/// The number of partitions, if a cursor can have all.
-fn count(topic: &Topic) -> Result<i32, Refusal> {
-    let count = topic.partitions.len();
-    if count > PARTITIONS_MAX {
-        let why = format!("'{}' has {count} partitions, and a cursor holds {PARTITIONS_MAX}.", topic.name);
-        return Err(Refusal::new(code::BAD_REQUEST, format!("{why} Choose some, like partition=0-499.")));
-    }
-    Ok(count as i32)
-}
-
-async fn start(requests: &CallerRequests, topic: &Topic, query: &Query) -> Result<Cursor, Refusal> {
-    let chosen = match (&query.partitions, &query.from) {
-        (None, Start::Cursor(cursor)) => return Ok(cursor.clone()),
-        (None, Start::At(_)) => Vec::from_iter(0..count(topic)?),
-        (Some(chosen), _) => Vec::from_iter(chosen.iter().copied()),
-    };
-    if let Some(missing) = chosen.iter().find(|partition| topic.partition(**partition).is_none()) {
-        return Err(no_partition(&topic.name, &missing.to_string(), topic.partitions.len()));
-    }
-    let mut start = Cursor { topic: topic.id, is_whole: query.partitions.is_none(), positions: Vec::new() };
-    match &query.from {
-        Start::Cursor(cursor) => {
-            start
-                .positions
-                .extend(cursor.positions.iter().filter(|(partition, _)| chosen.binary_search(partition).is_ok()));
-            for added in chosen.into_iter().filter(|partition| cursor.place(*partition).is_none()) {
-                if !cursor.is_whole {
-                    return Err(Refusal::new(
-                        code::BAD_REQUEST,
-                        format!("The cursor lacks partition {added}. Read that with a cursor of its own."),
-                    ));
-                }
-                start.positions.push((added, 0));
-            }
-        }
-        Start::At(time) => {
-            // The ends come first, so that no record that arrives between the two requests is missed.
-            let ends = if *time >= 0 {
-                offsets(requests, topic.id, &chosen, LATEST, READ_COMMITTED).await?
-            } else {
-                Vec::new()
-            };
-            let found = offsets(requests, topic.id, &chosen, *time, READ_COMMITTED).await?;
-            for (index, (partition, offset)) in chosen.into_iter().zip(found).enumerate() {
-                start.positions.push((partition, ends.get(index).copied().filter(|_| offset < 0).unwrap_or(offset)));
-            }
-        }
-    }
-    Ok(start)
 }

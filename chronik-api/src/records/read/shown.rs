@@ -10,11 +10,32 @@ use chronik_host::kafka::callers::CallerRequests;
 use chronik_host::kafka::registry;
 use serde::de::IgnoredAny;
 use serde_json::to_writer;
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use tokio::runtime::Handle;
 
 /// The schemas that the records of one fetch load. Other bytes can look like thousands of ids.
 const LOOK_UPS_MAX: usize = 200;
+/// Parsers refuse a whole page with deeper JSON: serde_json from 128 levels on.
+const DEPTH_MAX: usize = 100;
+
+/// Appends up to a length, and then fails with `FileTooLarge`.
+struct Limited<'a> {
+    text: &'a mut Vec<u8>,
+    end: usize,
+}
+
+impl Write for Limited<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.text.len() + bytes.len() > self.end {
+            return Err(ErrorKind::FileTooLarge.into());
+        }
+        self.text.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// The registry as the caller sees it, for a thread that may block.
 struct Registry(CallerRequests, Handle);
@@ -41,14 +62,24 @@ impl Show {
         Self { formats: [(Part::Key, key), (Part::Value, value)], topic, registry, decoder }
     }
 
-    /// Appends the record. It fails only if the registry does not answer.
-    pub fn record(&mut self, out: &mut Vec<u8>, partition: i32, stamped: &StampedRecord<'_>) -> io::Result<()> {
+    /// Appends the record. It fails with `FileTooLarge` above `bytes_max`, and otherwise only if the registry does not answer.
+    pub fn record(
+        &mut self,
+        text: &mut Vec<u8>,
+        bytes_max: usize,
+        partition: i32,
+        stamped: &StampedRecord<'_>,
+    ) -> io::Result<()> {
+        let out = &mut Limited { end: text.len() + bytes_max, text };
         let StampedRecord { offset, timestamp_ms, record } = stamped;
         write!(out, r#"{{"partition":{partition},"offset":{offset},"timestamp":{timestamp_ms}"#)?;
         for ((part, format), bytes) in self.formats.into_iter().zip([record.key, record.value]) {
             let name = part.name();
             if format == Format::Schema {
                 match self.decoder.decode(&mut self.registry, &self.topic, part, record) {
+                    Decoded::Json { json, .. } if is_too_deep(&json) => {
+                        write!(out, r#","{name}_error":"its JSON has more than {DEPTH_MAX} levels""#)?;
+                    }
                     Decoded::Json { id, json, .. } => {
                         let quote = if matches!(id, SchemaId::Guid(_)) { "\"" } else { "" };
                         write!(out, r#","{name}":{json},"{name}_schema_id":{quote}{id}{quote}"#)?;
@@ -64,26 +95,30 @@ impl Show {
             }
             member(out, name, bytes, format)?;
         }
-        out.extend_from_slice(br#","headers":["#);
+        out.write_all(br#","headers":["#)?;
         for (index, header) in record.headers().enumerate() {
             write!(out, r#"{}{{"key":"#, if index == 0 { "" } else { "," })?;
             to_writer(&mut *out, &String::from_utf8_lossy(header.key))?;
             member(out, "value", header.value, Format::Text)?;
-            out.push(b'}');
+            out.write_all(b"}")?;
         }
         out.write_all(b"]}")
     }
 }
 
 /// Appends a comma and a member. It is at most twice as long as the bytes, since text with rare control characters does not fit.
-fn member(out: &mut Vec<u8>, name: &str, bytes: Option<&[u8]>, format: Format) -> io::Result<()> {
+fn member(out: &mut impl Write, name: &str, bytes: Option<&[u8]>, format: Format) -> io::Result<()> {
     write!(out, r#","{name}":"#)?;
     let Some(bytes) = bytes else { return out.write_all(b"null") };
     match (format, str::from_utf8(bytes)) {
-        // The text `null` would look like a tombstone.
-        (Format::Json, Ok(text)) if text.trim() != "null" && serde_json::from_str::<IgnoredAny>(text).is_ok() => {
+        (Format::Json, Ok(text)) if fits_as_json(text) => {
             // A copy keeps the digits of numbers. JSON has line breaks only between its tokens.
-            out.extend(text.trim().bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
+            for (index, line) in text.trim().as_bytes().split(|byte| matches!(byte, b'\n' | b'\r')).enumerate() {
+                if index > 0 {
+                    out.write_all(b" ")?;
+                }
+                out.write_all(line)?;
+            }
             Ok(())
         }
         (Format::Text, Ok(text)) if bytes.iter().all(|byte| *byte >= b' ' || b"\t\n\r".contains(byte)) => {
@@ -91,6 +126,30 @@ fn member(out: &mut Vec<u8>, name: &str, bytes: Option<&[u8]>, format: Format) -
         }
         _ => write!(out, r#""{}","{name}_encoding":"base64""#, Base64Display::new(bytes, &BASE64_STANDARD)),
     }
+}
+
+fn fits_as_json(text: &str) -> bool {
+    // The text `null` would look like a tombstone.
+    text.trim() != "null" && serde_json::from_str::<IgnoredAny>(text).is_ok() && !is_too_deep(text)
+}
+
+/// `json` is valid.
+fn is_too_deep(json: &str) -> bool {
+    let mut depth = 0_usize;
+    let mut is_in_string = false;
+    let mut bytes = json.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => _ = bytes.next(),
+            _ if is_in_string => {}
+            b'[' | b'{' if depth == DEPTH_MAX => return true,
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    false
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Topics, partitions and offsets in the v2 format of Confluent's REST Proxy.
 
+use super::cursor::{NO_EPOCH, NO_OFFSET, Position};
 use crate::http::Response;
 use crate::http::router::Request;
 use crate::records::Records;
@@ -7,11 +8,15 @@ use crate::records::refusal::{Refusal, code};
 use crate::records::topic::Topic as Described;
 use chronik_client::{EARLIEST, LATEST};
 use chronik_core::ids::TopicId;
+use chronik_core::metadata::Topic;
 use chronik_host::kafka::callers::CallerRequests;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataResponsePartition};
+use chronik_proto_kafka::api::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,9 +77,9 @@ pub async fn partition(records: Arc<Records>, request: Request) -> Answer {
 pub async fn partition_offsets(records: Arc<Records>, request: Request) -> Answer {
     let requests = records.caller(&request);
     let topic = Described::find(&requests, &request.parameters[0]).await?;
-    let partition = [named(&topic, &request.parameters[1])?.partition_index];
-    let beginning = offsets(&requests, TopicId(topic.id.0), &partition, EARLIEST, READ_UNCOMMITTED).await?[0];
-    let end = offsets(&requests, TopicId(topic.id.0), &partition, LATEST, READ_UNCOMMITTED).await?[0];
+    let partition = named(&topic, &request.parameters[1])?.partition_index;
+    let beginning = offset(&requests, TopicId(topic.id.0), &topic.name, partition, EARLIEST).await?;
+    let end = offset(&requests, TopicId(topic.id.0), &topic.name, partition, LATEST).await?;
     records.json(json!({ "beginning_offset": beginning, "end_offset": end }).to_string().into())
 }
 
@@ -106,14 +111,28 @@ fn show(partition: &MetadataResponsePartition) -> Value {
     json!({ "partition": partition.partition_index, "leader": partition.leader_id, "replicas": replicas })
 }
 
-/// The offset of each partition at a timestamp of ListOffsets; −1 if all its records are older. It waits for new leaders.
-pub async fn offsets(
+/// The start or the high watermark of a partition.
+pub async fn offset(
+    requests: &CallerRequests,
+    topic: TopicId,
+    name: &str,
+    partition: i32,
+    timestamp: i64,
+) -> Result<i64, Refusal> {
+    let position = positions(requests, topic, &[partition], timestamp, READ_UNCOMMITTED).await?[0];
+    let offset = position.filter(Position::has_offset).map(|position| position.offset);
+    offset.ok_or_else(|| not_now(name, partition, ErrorCode::LEADER_NOT_AVAILABLE))
+}
+
+/// The position of each partition at a timestamp of ListOffsets; `None` if all its records are older. It waits while a leader does
+/// not answer. A partition without a leader gets no offset.
+pub async fn positions(
     requests: &CallerRequests,
     topic: TopicId,
     partitions: &[i32],
     timestamp: i64,
     isolation_level: i8,
-) -> Result<Vec<i64>, Refusal> {
+) -> Result<Vec<Option<Position>>, Refusal> {
     let deadline = Instant::now() + OFFSETS_WITHIN;
     let mut found = BTreeMap::new();
     loop {
@@ -121,13 +140,17 @@ pub async fn offsets(
         let topic = topic.ok_or_else(|| Refusal::new(code::NO_TOPIC, "The topic has just been deleted."))?;
         let mut trouble = Refusal::kafka(ErrorCode::LEADER_NOT_AVAILABLE, None, &topic.name);
         let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for &partition_index in partitions.iter().filter(|partition| !found.contains_key(*partition)) {
-            if let Some(leader) = topic.partition(partition_index).and_then(|state| state.leader) {
-                by_leader.entry(leader).or_default().push(ListOffsetsPartition {
-                    partition_index,
-                    timestamp,
-                    ..Default::default()
-                });
+        for &partition in partitions {
+            if found.contains_key(&partition) {
+                continue;
+            }
+            let state = topic.partition(partition);
+            if let Some(leader) = state.and_then(|state| state.leader) {
+                let wanted = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
+                by_leader.entry(leader).or_default().push(wanted);
+            } else {
+                let epoch = state.map_or(NO_EPOCH, |state| state.leader_epoch.0);
+                found.insert(partition, Some(Position { partition, offset: NO_OFFSET, epoch }));
             }
         }
         for (leader, partitions) in by_leader {
@@ -136,7 +159,11 @@ pub async fn offsets(
             let response = requests.send(leader, &request, 7, OFFSETS_WITHIN).await.map_err(|why| trouble = why.into());
             for result in response.into_iter().flat_map(|response| response.topics).flat_map(|topic| topic.partitions) {
                 match ErrorCode(result.error_code) {
-                    ErrorCode::NONE => _ = found.insert(result.partition_index, result.offset),
+                    ErrorCode::NONE => {
+                        let partition = result.partition_index;
+                        let position = Position { partition, offset: result.offset, epoch: result.leader_epoch };
+                        found.insert(partition, Some(position).filter(Position::has_offset));
+                    }
                     error if error.is_retriable() => trouble = not_now(&topic.name, result.partition_index, error),
                     error => return Err(Refusal::kafka(error, None, &topic.name)),
                 }
@@ -152,7 +179,28 @@ pub async fn offsets(
     }
 }
 
+/// Where the epoch of a position ends in the leader's log, with the last epoch that the log has up to there. It asks once.
+pub async fn epoch_end(requests: &CallerRequests, topic: &Topic, position: Position) -> Result<Position, Refusal> {
+    let partition = position.partition;
+    let failure = |error| not_now(&topic.name, partition, error);
+    let led = topic.partition(partition).and_then(|state| Some((state.leader?, state.leader_epoch.0)));
+    let (leader, current_leader_epoch) = led.ok_or_else(|| failure(ErrorCode::LEADER_NOT_AVAILABLE))?;
+    let partitions = vec![OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch: position.epoch }];
+    let topics = vec![OffsetForLeaderTopic { topic: (&*topic.name).into(), partitions }];
+    let request = OffsetForLeaderEpochRequest { topics, ..Default::default() };
+    let response = requests.send(leader, &request, 4, ANSWER_WITHIN).await?;
+    let end = response.topics.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
+    match ErrorCode(end.error_code) {
+        // The position is from a later leader, which this node does not know yet.
+        ErrorCode::NONE if end.end_offset < 0 => Err(failure(ErrorCode::UNKNOWN_LEADER_EPOCH)),
+        ErrorCode::NONE => Ok(Position { partition, offset: end.end_offset, epoch: end.leader_epoch }),
+        error if error.is_retriable() => Err(failure(error)),
+        error => Err(Refusal::kafka(error, None, &topic.name)),
+    }
+}
+
 /// For an error that may pass. A leader may not know a new topic yet, so only this node's metadata decides whether it exists.
 pub fn not_now(topic: &str, partition: i32, error: ErrorCode) -> Refusal {
-    Refusal::new(code::RETRY, format!("Partition {partition} of topic {topic} cannot be read now: {error}. Try again."))
+    let why = format!("Partition {partition} of topic {topic} cannot be read now: {error}.");
+    Refusal::new(code::RETRY, format!("{why} Try again, and see `chronik cluster status`."))
 }

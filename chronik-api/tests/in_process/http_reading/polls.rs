@@ -3,15 +3,17 @@
 use super::*;
 use crate::broker::{adjusted, batch_at, now_ms, run, until};
 use crate::producer::{Producer, Protocol, all_ended};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use chronik_api::config::{ByteSize, ListenAddress, Voter, Voters};
-use chronik_core::batch::{Builder, Compression, RecordOut};
+use chronik_core::batch::{Builder, Compression, RecordOut, put_varint};
 use chronik_core::time::Timestamp;
 use chronik_host::compression::deflate;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::{alter_client_quotas, create_topics};
 use std::time::Duration;
 
-fn compressed(codec: Compression, values: &[&str]) -> Bytes {
+pub(super) fn compressed(codec: Compression, values: &[&str]) -> Bytes {
     let batch = batch(values);
     let records = deflate(codec, &batch.records, None).expect("compressed");
     sealed(batch.with_records(codec, records))
@@ -142,6 +144,62 @@ async fn a_record_beyond_the_memory_is_refused_with_a_cursor_after_it() {
     let (status, refusal) = get(&broker, &format!("/topics/t/records?{}", after(&first))).await;
     assert!(status == 500 && refusal.to_string().contains("limits.memory_bytes"), "{refusal}");
     assert_eq!(all(&page(&broker, remedy(&refusal)).await, "value"), json!([3]));
+}
+
+#[tokio::test]
+async fn a_record_with_too_much_text_is_refused_with_a_cursor_after_it() {
+    let broker = start(|config| {
+        with_http(config);
+        config.limits.memory_bytes = ByteSize::mib(128);
+    })
+    .await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    // A control character in the key of a header takes six bytes as text.
+    let key = vec![1; 3 << 20];
+    let mut builder = Builder::new(Timestamp(now_ms()));
+    builder.push(&RecordOut { headers: &[(&key[..], None)], ..RecordOut::default() });
+    builder.push(&RecordOut { value: Some(b"2"), ..RecordOut::default() });
+    let batch = builder.build();
+    let records = deflate(Compression::Zstd, &batch.records, None).expect("compressed");
+    assert_eq!(try_write(&mut client, 0, sealed(batch.with_records(Compression::Zstd, records))).await, 0);
+    let (status, refusal) = get(&broker, "/topics/t/records").await;
+    assert!(status == 500 && refusal.to_string().contains("its text has more than"), "{refusal}");
+    assert_eq!(all(&page(&broker, remedy(&refusal)).await, "value"), json!([2]));
+}
+
+#[tokio::test]
+async fn deep_json_is_base64_so_that_its_page_can_be_parsed() {
+    let (broker, mut client) = broker_with(1).await;
+    let nested = |levels: usize, inner: &str| format!("{}{inner}{}", "[".repeat(levels), "]".repeat(levels));
+    let wide = nested(1, &["{}"; 200].join(","));
+    let values = [nested(100, r#""\"[{""#), wide, nested(100, r#""\\",{}"#), nested(5_000, "")];
+    write(&mut client, 0, &values.each_ref().map(String::as_str)).await;
+    assert_eq!(all(&page(&broker, "").await, "value_encoding"), json!([null, null, "base64", "base64"]));
+}
+
+#[tokio::test]
+async fn a_cursor_beyond_the_end_is_refused_with_a_cursor_at_the_end() {
+    let (broker, mut client) = broker_with(1).await;
+    write(&mut client, 0, &["1", "2"]).await;
+    let real = BASE64_URL_SAFE_NO_PAD.decode(&after(&page(&broker, "").await)["from=c".len()..]).expect("base64");
+    let at = |offset: i64, epoch: i64| {
+        let mut bytes = real[..17].to_vec();
+        [0, 1, 0, offset + 1, epoch + 1].into_iter().for_each(|number| put_varint(&mut bytes, number));
+        format!("/topics/t/records?from=c{}", BASE64_URL_SAFE_NO_PAD.encode(bytes))
+    };
+    let mut refusals = Vec::new();
+    for epoch in [-1, 0] {
+        assert_eq!(get(&broker, &at(2, epoch)).await.0, 200);
+        let (status, refusal) = get(&broker, &at(3, epoch)).await;
+        assert!(status == 416 && refusal.to_string().contains("from 2 on"), "{refusal}");
+        refusals.push(refusal);
+    }
+    assert_eq!(get(&broker, &at(3, 7)).await.0, 503, "a leader that this node does not know yet may have the offset");
+    write(&mut client, 0, &["3"]).await;
+    for refusal in refusals {
+        assert_eq!(all(&page(&broker, remedy(&refusal)).await, "value"), json!([3]));
+    }
 }
 
 #[tokio::test]

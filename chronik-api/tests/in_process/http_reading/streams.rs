@@ -4,6 +4,7 @@ use super::*;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use chronik_api::config::{Listener, Mechanisms, Principals, Sasl, SaslMechanism};
+use chronik_core::batch::Compression;
 use chronik_core::security::{Operation, Principal, ScramMechanism};
 use chronik_host::sasl::scram::salt_password;
 use chronik_proto_kafka::Secret;
@@ -13,8 +14,8 @@ use chronik_proto_kafka::api::alter_user_scram_credentials::{
 use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::net::{TcpSocket, TcpStream};
 
 struct Events(Lines<BufReader<TcpStream>>);
 
@@ -112,6 +113,31 @@ async fn an_idle_stream_has_comments_and_ends_with_its_broker() {
     assert_eq!(events.block().await.expect("a comment")[""], "idle");
     broker.stop().await;
     assert_eq!(events.next().await, None);
+}
+
+#[tokio::test]
+async fn a_stream_that_is_cut_within_an_event_does_not_end_like_a_whole_one() {
+    /// More than the buffers of the sockets hold.
+    const BYTES: usize = 7 << 20;
+    let (broker, mut client) = broker_with(1).await;
+    assert_eq!(try_write(&mut client, 0, polls::compressed(Compression::Zstd, &[&"x".repeat(BYTES)])).await, 0);
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_recv_buffer_size(64 << 10).expect("set");
+    let mut socket = socket.connect(broker.http.expect("it is on")).await.expect("it listens");
+    let headers = "host: localhost\r\naccept: text/event-stream\r\nconnection: close";
+    let request = format!("GET /topics/t/records?format=text HTTP/1.1\r\n{headers}\r\n\r\n");
+    socket.write_all(request.as_bytes()).await.expect("sent");
+    socket.read_u8().await.expect("the answer begins");
+    for _ in 0..5 {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(11)).await;
+        tokio::time::resume();
+    }
+    let mut answer = Vec::new();
+    let _ = tokio::time::timeout(Duration::from_secs(60), socket.read_to_end(&mut answer)).await.expect("it ends");
+    assert!((1_000..BYTES).contains(&answer.len()), "{} bytes", answer.len());
+    assert!(!answer.ends_with(b"\r\n0\r\n\r\n"), "it has the last chunk");
 }
 
 async fn set_password(admin: &mut Client, user: &str, password: &str) {

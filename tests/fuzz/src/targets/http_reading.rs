@@ -30,7 +30,10 @@ impl Target for Cursors {
             numbers.iter().for_each(|number| put_varint(&mut bytes, *number));
             bytes
         };
-        vec![cursor(1, &[3, 2, 0, 0, 300, 1, i64::MAX]), cursor(0, &[1, i32::MAX.into(), 5])]
+        vec![
+            cursor(1, &[0, 3, 2, 0, 1, 0, 300, 0, 1, i64::MAX, 7]),
+            cursor(0, &[NOW_MS, 1, i32::MAX.into(), 5, 1 << 31]),
+        ]
     }
 
     fn feed(&self, input: &[u8]) -> Seen {

@@ -1,6 +1,6 @@
 //! Turns fetched batches into the text of one answer, or of one run of events, and moves the cursor over them.
 //!
-//! Batches are decompressed one record at a time, so their size does not matter. The cursor passes a record only when the text
+//! Batches are decompressed one record at a time. The cursor passes a record only when the text
 //! has it. A page that has begun never waits for memory: it ends earlier.
 
 use super::cursor::{Cursor, Position, read_length};
@@ -10,13 +10,14 @@ use chronik_client::compression::records::stamped_records;
 use chronik_client::compression::with_decompressor;
 use chronik_client::fetcher::batches;
 use chronik_client::records::Aborted;
-use chronik_core::batch::{Batch, put_varint};
+use chronik_core::batch::{Batch, Compression, put_varint};
 use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use chronik_proto_kafka::api::fetch::PartitionData;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::io::{BufRead, ErrorKind, Read, Write};
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -28,6 +29,9 @@ const MEMORY_PER_BYTE: usize = 3;
 /// First records have this part of `limits.memory_bytes`, and room for one of 4 MiB. Polls and streams have half as much each.
 const MEMORY_PART: usize = 8;
 const MEMORY_BYTES_MIN: usize = 16 << 20;
+/// A block of snappy or the window of zstd can be as large as the batch. Up to this size, which is that of lz4's largest block, the
+/// turns of the readers bound their memory.
+const ORDINARY_BATCH_BYTES: usize = 4 << 20;
 const LARGE_RECORD_REMEDY: &str = "Raise limits.memory_bytes, or use a Kafka client";
 /// How long a fetch waits for room, and how long it holds room without an answer. So a leader that hangs stops no other reader.
 const ROOM_WITHIN: Duration = Duration::from_millis(500);
@@ -42,13 +46,24 @@ pub struct Memory {
     /// The same for streams. They wait for it, since a stream with a slow client returns it soon.
     streams: MemoryBudget,
     record_bytes_max: usize,
+    /// Held while a batch above [`ORDINARY_BATCH_BYTES`] is decompressed with snappy or zstd.
+    large_batch: Arc<Mutex<()>>,
+    /// The size of such a batch after decompression.
+    batch_bytes_max: usize,
 }
 
 impl Memory {
     pub fn new(node_bytes: usize) -> Self {
         let bytes = (node_bytes / MEMORY_PART).max(MEMORY_BYTES_MIN);
         let [first, polls, streams] = [bytes, bytes / 2, bytes / 2].map(MemoryBudget::new);
-        Self { first, polls, streams, record_bytes_max: bytes / 4 }
+        Self {
+            first,
+            polls,
+            streams,
+            record_bytes_max: bytes / 4,
+            large_batch: Arc::default(),
+            batch_bytes_max: 2 * bytes,
+        }
     }
 
     /// The text of one record has at most this size, which `first` can hold.
@@ -247,46 +262,69 @@ impl Progress {
 
     fn add_batch(&mut self, place: usize, batch: &Batch, show: &mut Show, memory: &Memory) -> Result<(), Stop> {
         let codec = batch.header.attributes.compression().ok_or("its compression is unknown")?;
-        with_decompressor(|decompressor| {
-            let mut input = decompressor.open(codec, &batch.records, i32::MAX as usize);
-            let mut record = Vec::new();
-            while batch.header.records_count > 0 && !input.fill_buf()?.is_empty() {
-                let length = read_length(&mut input)?;
-                let bytes = usize::try_from(length)?;
-                if bytes > memory.record_bytes_max {
-                    let limit = memory.record_bytes_max;
-                    Err(format!("a record has {bytes} bytes, and HTTP readers get {limit}. {LARGE_RECORD_REMEDY}"))?;
-                }
-                let working =
-                    (bytes > SMALL_BYTES).then(|| take(&memory.first, bytes * MEMORY_PER_BYTE)).transpose()?;
-                record.clear();
-                record.shrink_to(SMALL_BYTES);
-                put_varint(&mut record, length);
-                let start = record.len();
-                record.resize(start + bytes, 0);
-                input.read_exact(&mut record[start..])?;
-                let stamped = stamped_records(&batch.header, &record).next().ok_or("a record is empty")??;
-                let position = self.cursor.positions[place];
-                if stamped.offset < position.offset {
-                    continue;
-                }
-                let before = self.page.text.len();
-                let offset = stamped.offset.saturating_add(1);
-                self.cursor.positions[place] = Position { offset, epoch: batch.header.leader_epoch.0, ..position };
-                let shown = self.frame(|text| show.record(text, memory.text_bytes_max(), position.partition, &stamped));
-                drop(working);
-                let shown = shown.map_err(|why| match why.kind() {
-                    ErrorKind::FileTooLarge => Stop::TooLong(stamped.offset),
-                    _ => Stop::NotNow(why.to_string()),
-                });
-                if let Err(stop) = shown.and_then(|()| self.reserve(before, memory)) {
-                    self.cursor.positions[place] = position;
-                    self.page.text.truncate(before);
-                    return Err(stop);
-                }
-            }
-            Ok(())
+        // `None` if the batch is larger. The cursor has passed the records that were added.
+        let mut add_within = |bytes_max: usize| {
+            with_decompressor(|decompressor| {
+                let mut input = decompressor.open(codec, &batch.records, bytes_max);
+                let added = self.add_records(place, batch, &mut input, show, memory);
+                (!input.is_too_large()).then_some(added)
+            })
+        };
+        let may_keep_whole_batch = matches!(codec, Compression::Snappy | Compression::Zstd);
+        if may_keep_whole_batch && let Some(added) = add_within(ORDINARY_BATCH_BYTES) {
+            return added;
+        }
+        let limit = if may_keep_whole_batch { memory.batch_bytes_max } else { i32::MAX as usize };
+        let _turn = may_keep_whole_batch.then(|| memory.large_batch.lock().unwrap_or_else(PoisonError::into_inner));
+        add_within(limit).unwrap_or_else(|| {
+            Err(format!("its batch has more than {limit} bytes after decompression. {LARGE_RECORD_REMEDY}").into())
         })
+    }
+
+    fn add_records(
+        &mut self,
+        place: usize,
+        batch: &Batch,
+        input: &mut impl BufRead,
+        show: &mut Show,
+        memory: &Memory,
+    ) -> Result<(), Stop> {
+        let mut record = Vec::new();
+        while batch.header.records_count > 0 && !input.fill_buf()?.is_empty() {
+            let length = read_length(input)?;
+            let bytes = usize::try_from(length)?;
+            if bytes > memory.record_bytes_max {
+                let limit = memory.record_bytes_max;
+                Err(format!("a record has {bytes} bytes, and HTTP readers get {limit}. {LARGE_RECORD_REMEDY}"))?;
+            }
+            let working = (bytes > SMALL_BYTES).then(|| take(&memory.first, bytes * MEMORY_PER_BYTE)).transpose()?;
+            record.clear();
+            record.shrink_to(SMALL_BYTES);
+            put_varint(&mut record, length);
+            let start = record.len();
+            record.resize(start + bytes, 0);
+            input.read_exact(&mut record[start..])?;
+            let stamped = stamped_records(&batch.header, &record).next().ok_or("a record is empty")??;
+            let position = self.cursor.positions[place];
+            if stamped.offset < position.offset {
+                continue;
+            }
+            let before = self.page.text.len();
+            let offset = stamped.offset.saturating_add(1);
+            self.cursor.positions[place] = Position { offset, epoch: batch.header.leader_epoch.0, ..position };
+            let shown = self.frame(|text| show.record(text, memory.text_bytes_max(), position.partition, &stamped));
+            drop(working);
+            let shown = shown.map_err(|why| match why.kind() {
+                ErrorKind::FileTooLarge => Stop::TooLong(stamped.offset),
+                _ => Stop::NotNow(why.to_string()),
+            });
+            if let Err(stop) = shown.and_then(|()| self.reserve(before, memory)) {
+                self.cursor.positions[place] = position;
+                self.page.text.truncate(before);
+                return Err(stop);
+            }
+        }
+        Ok(())
     }
 
     /// Writes a record as an event, or as an element of a list.

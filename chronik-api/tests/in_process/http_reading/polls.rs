@@ -147,6 +147,30 @@ async fn a_record_beyond_the_memory_is_refused_with_a_cursor_after_it() {
 }
 
 #[tokio::test]
+async fn a_zstd_batch_is_read_up_to_a_quarter_of_the_memory() {
+    let broker = start(|config| {
+        with_http(config);
+        config.limits.memory_bytes = ByteSize::mib(128);
+    })
+    .await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    let start = BASE64_URL_SAFE_NO_PAD.decode(&after(&page(&broker, "").await)["from=c".len()..]).expect("base64");
+    let at = |offset: i64| {
+        let mut bytes = start[..17].to_vec();
+        [0, 1, 0, offset + 1, 0].into_iter().for_each(|number| put_varint(&mut bytes, number));
+        format!("format=text&max_bytes=1&from=c{}", BASE64_URL_SAFE_NO_PAD.encode(bytes))
+    };
+    let value = "x".repeat(1 << 20);
+    assert_eq!(try_write(&mut client, 0, compressed(Compression::Zstd, &[value.as_str(); 33])).await, 0);
+    write(&mut client, 0, &["3"]).await;
+    assert_eq!(all(&page(&broker, &at(5)).await, "offset"), json!([5]));
+    let (status, refusal) = get(&broker, &format!("/topics/t/records?{}", at(32))).await;
+    assert!(status == 500 && refusal.to_string().contains("more than 33554432 bytes after"), "{refusal}");
+    assert_eq!(all(&page(&broker, remedy(&refusal)).await, "value"), json!([3]));
+}
+
+#[tokio::test]
 async fn a_record_with_too_much_text_is_refused_with_a_cursor_after_it() {
     let broker = start(|config| {
         with_http(config);

@@ -193,6 +193,7 @@ pub const PARTS: &[Part] = &[
         "chronik-core copies::enumeration::no_sequence_of_six",
         "chronik-sim runs::a_cluster_spares",
         "chronik-sim runs::a_few_runs",
+        "chronik-sim runs::a_recovery_may_leave",
         "chronik-sim runs::another_storage_engine",
         "chronik-sim runs::clusters_survive_rollbacks",
         "chronik-sim runs::each_procedure_ends",

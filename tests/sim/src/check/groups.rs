@@ -162,6 +162,8 @@ impl Rule for CommittedOffsets {
 pub struct EnoughReplicas {
     /// There is nothing to check any more.
     is_settled: bool,
+    /// Metadata from after a recovery has been applied.
+    is_recovered: bool,
 }
 
 /// The configured number, in the simulation.
@@ -171,6 +173,11 @@ impl Rule for EnoughReplicas {
     fn observe(&mut self, fact: &Fact, _: &ClusterState) -> Result<(), Violation> {
         let Fact::Applied { image, term, .. } = fact else { return Ok(()) };
         self.is_settled |= *term == ALONE;
+        if !self.is_recovered && image.history().generation > 0 {
+            self.is_recovered = true;
+            // A recovery gives up the replicas of the lost nodes, also of a topic whose creation no node had applied.
+            self.is_settled |= image.topic(CONSUMER_OFFSETS).is_some();
+        }
         let Some(topic) = image.topic(CONSUMER_OFFSETS).filter(|_| !self.is_settled) else { return Ok(()) };
         // Later an operator may reassign its partitions.
         self.is_settled = true;

@@ -123,6 +123,13 @@ fn a_copy_of_a_marker_ends_no_later_transaction() {
     assert_eq!(outcome.violation, None, "{}", outcome.described);
 }
 
+/// The majority is lost while the creation of the offsets topic is in the survivor's log, but not applied.
+#[test]
+fn a_recovery_may_leave_a_new_offsets_topic_with_one_replica() {
+    let outcome = run_reduced(161_829_976_249, TraceOutput::Silent, &Reduction(Vec::new()), None);
+    assert_eq!(outcome.violation, None, "{}", outcome.described);
+}
+
 #[test]
 fn a_cluster_spares_a_store_that_it_does_not_own() {
     /// Not every run starts a node at the right time.

@@ -15,7 +15,7 @@ use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use chronik_proto_kafka::api::fetch::PartitionData;
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::io::{BufRead, ErrorKind, Read, Write};
+use std::io::{BufRead, ErrorKind, Write};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

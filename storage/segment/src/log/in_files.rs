@@ -46,8 +46,8 @@ impl SegmentLog {
         };
         let handle = self.handle(&piece.file, Wait::No).ok()?;
         let file = handle.file.clone().descriptor()?;
-        let watched = self.watched(&piece.file, &*handle.file);
         let mut position = self.position_of(&piece, &handle, from, Wait::No).ok()?;
+        let watched = self.watched_for_probes(&piece.file, &*handle.file, position);
         let mut headers = Headers::new(if piece.has_tables { TABLE_BYTES } else { HEADER_BYTES });
         let start = headers.at(&watched, position, piece.file.salt)?.span(position).added().start;
         let known_end = self.inner().reads.verified.verified_end(piece.file.number, start).min(piece.end.data);
@@ -88,6 +88,7 @@ impl SegmentLog {
         }
         let small_runs = bytes < chunk.parts.len() * RUN_BYTES_MIN;
         let is_useful = !small_runs && bytes >= ANSWER_BYTES_MIN && has_byte(&watched, end - 1);
+        drop(watched);
         let mut inner = self.inner();
         // The log was truncated, compacted or closed meanwhile, so the data may no longer exist.
         if inner.layout() != piece.layout || from < inner.offsets.start || inner.check_open().is_err() {

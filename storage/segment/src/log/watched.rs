@@ -30,6 +30,8 @@ enum DeviceUse {
     Irrelevant,
     /// The last value of [`DiskFile::blocks_read_by_thread`]. It is atomic only because a [`DiskFile`] is `Sync`.
     Counted(AtomicU64),
+    /// Counted once for all reads, when the [`Watched`] is dropped. They lie between `from` and `upto`.
+    CountedAtEnd { blocks: u64, from: u64, upto: AtomicU64 },
     /// Each read counts as one that has used it.
     Assumed,
 }
@@ -39,6 +41,22 @@ impl SegmentLog {
         let blocks = if self.shared.options.send_from_files { file.blocks_read_by_thread() } else { None };
         let device_use = blocks.map_or(DeviceUse::Irrelevant, |blocks| DeviceUse::Counted(AtomicU64::new(blocks)));
         Watched { log: self, segment: segment.number, file, device_use }
+    }
+
+    /// Like [`Self::watched`], for several probes from `from` on. Counting after each would double their cost. Read-ahead that
+    /// they start is noticed only when the result is dropped.
+    pub(super) fn watched_for_probes<'a>(
+        &'a self,
+        segment: &SegmentFile,
+        file: &'a dyn DiskFile,
+        from: u64,
+    ) -> Watched<'a> {
+        let mut watched = self.watched(segment, file);
+        if let DeviceUse::Counted(blocks) = &watched.device_use {
+            let blocks = blocks.load(Ordering::Relaxed);
+            watched.device_use = DeviceUse::CountedAtEnd { blocks, from, upto: AtomicU64::new(from) };
+        }
+        watched
     }
 
     /// Like [`Self::watched`], for a read that costs less than the two system calls that count blocks. These are left out while
@@ -52,9 +70,10 @@ impl SegmentLog {
 }
 
 /// Reads like [`DiskFile::read_at`]. Calls `forget_from` with the position from which the device may fill the page cache.
+/// Without `blocks`, only a miss is noticed.
 fn read_watched(
     file: &dyn DiskFile,
-    blocks: &AtomicU64,
+    blocks: Option<&AtomicU64>,
     buffer: &mut [u8],
     position: u64,
     wait: Wait,
@@ -68,14 +87,26 @@ fn read_watched(
         Ok(0) => forget_from(position),
         Ok(_) => {
             // A read that finds its bytes can still start read-ahead. A fast device can also answer before the call returns.
-            let blocks_now = file.blocks_read_by_thread().unwrap_or(0);
-            if blocks.swap(blocks_now, Ordering::Relaxed) != blocks_now {
-                forget_from(position);
+            if let Some(blocks) = blocks {
+                let blocks_now = file.blocks_read_by_thread().unwrap_or(0);
+                if blocks.swap(blocks_now, Ordering::Relaxed) != blocks_now {
+                    forget_from(position);
+                }
             }
             return cached;
         }
     }
     if wait == Wait::Yes { file.read_at(buffer, position, wait) } else { cached }
+}
+
+impl Drop for Watched<'_> {
+    fn drop(&mut self) {
+        if let DeviceUse::CountedAtEnd { blocks, from, upto } = &self.device_use
+            && self.file.blocks_read_by_thread() != Some(*blocks)
+        {
+            self.log.inner().reads.verified.remove(self.segment, *from..upto.load(Ordering::Relaxed));
+        }
+    }
 }
 
 impl DiskFile for Watched<'_> {
@@ -84,7 +115,11 @@ impl DiskFile for Watched<'_> {
         let forget_from = |from: u64| self.log.inner().reads.verified.remove(self.segment, from..reach);
         match &self.device_use {
             DeviceUse::Irrelevant => self.file.read_at(buffer, position, wait),
-            DeviceUse::Counted(blocks) => read_watched(self.file, blocks, buffer, position, wait, forget_from),
+            DeviceUse::Counted(blocks) => read_watched(self.file, Some(blocks), buffer, position, wait, forget_from),
+            DeviceUse::CountedAtEnd { upto, .. } => {
+                upto.fetch_max(reach, Ordering::Relaxed);
+                read_watched(self.file, None, buffer, position, wait, forget_from)
+            }
             DeviceUse::Assumed => {
                 forget_from(position - position % PAGE_BYTES);
                 self.file.read_at(buffer, position, wait)
@@ -135,7 +170,7 @@ mod tests {
         for (wait, expected) in [(Wait::Yes, 10), (Wait::No, 0)] {
             let mut forgotten = None;
             let forget_from = |from| forgotten = Some(from);
-            let read = read_watched(&Evicted, &AtomicU64::new(0), &mut [0; 10], PAGE_BYTES, wait, forget_from);
+            let read = read_watched(&Evicted, Some(&AtomicU64::new(0)), &mut [0; 10], PAGE_BYTES, wait, forget_from);
             assert_eq!((read.expect("read"), forgotten), (expected, Some(PAGE_BYTES)));
         }
     }

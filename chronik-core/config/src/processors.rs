@@ -86,8 +86,9 @@ mod tests {
     #[test]
     fn sync_threads_follow_the_workers_unless_they_are_configured() {
         let threads = |sets: &[&str]| {
+            let memory = Some(Memory { bytes: ByteSize::mib(8192), is_limit: true });
             let sets = sets.iter().map(ToString::to_string).collect();
-            load(&Sources { sets, ..Sources::default() }).expect("valid").config.storage.segment.sync_threads
+            load(&Sources { sets, memory, ..Sources::default() }).expect("valid").config.storage.segment.sync_threads
         };
         assert_eq!(threads(&["node.worker_threads=1"]), 8);
         assert_eq!(threads(&["node.worker_threads=32"]), 128);

@@ -2,7 +2,7 @@
 //!
 //! - [`connection`]: one connection to a broker, with its login ([`sasl`]) and its requests in flight. [`stream`]: what
 //!   carries them. [`error`]: why they fail.
-//! - [`security`]: how to encrypt connections and log in.
+//! - [`security`]: how to encrypt connections and log in. `changes`: a client that repeats no change.
 //! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups.
 //! - [`producer`]: writes records. [`partitioner`]: the partitions of keys.
 //! - [`operations`]: the commands and reports for which Kafka has no API. [`health`]: the report on health.
@@ -15,6 +15,7 @@
 //! broker, and retries retriable errors until its timeout. Before it sends, it waits as long as the broker throttles it,
 //! replaces a connection that was closed, and logs in again if its session is about to end. All waits are limited.
 
+mod changes;
 pub mod compression;
 mod connection;
 mod controller;
@@ -112,6 +113,7 @@ pub struct Client {
     connections: BTreeMap<String, Connection>,
     /// The bootstrap address that answered.
     bootstrapped_at: String,
+    changes: changes::Changes,
 }
 
 /// Kafka's isolation levels.
@@ -176,6 +178,7 @@ impl Client {
             nodes: BTreeMap::new(),
             connections: BTreeMap::new(),
             bootstrapped_at: String::new(),
+            changes: changes::Changes::default(),
         };
         client.connection(To::Any)?;
         Ok(client)
@@ -251,6 +254,7 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         let connection = self.connection(to)?;
         let pending = connection.send(request, connection.version::<R>(i16::MAX)?, timeout)?;
+        self.changes.count(R::KEY);
         self.receive(pending)
     }
 
@@ -262,11 +266,14 @@ impl Client {
         newest: i16,
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
-        let mut attempt = || self.send(to, request, newest, wait).and_then(|pending| self.receive(pending));
-        match attempt() {
+        let attempt = |client: &mut Self| client.send(to, request, newest, wait).and_then(|sent| client.receive(sent));
+        let before = self.changes;
+        match attempt(self) {
             // The broker may have closed the connection as idle. All requests except produce may be repeated.
-            Err(ClientError::Closed { .. } | ClientError::NeedsLogin { .. }) if R::KEY != ProduceRequest::KEY => {
-                attempt()
+            Err(ClientError::Closed { .. } | ClientError::NeedsLogin { .. })
+                if R::KEY != ProduceRequest::KEY && self.changes.may_repeat_since(before) =>
+            {
+                attempt(self)
             }
             answer => answer,
         }
@@ -283,7 +290,9 @@ impl Client {
     ) -> Result<Pending<R>, ClientError> {
         let timeout = self.timeout + wait;
         let connection = self.connection(to)?;
-        connection.send(request, connection.version::<R>(newest)?, timeout)
+        let pending = connection.send(request, connection.version::<R>(newest)?, timeout)?;
+        self.changes.count(R::KEY);
+        Ok(pending)
     }
 
     /// Waits for a response. The responses to several requests may be taken in any order.
@@ -291,7 +300,11 @@ impl Client {
         let response = match self.connections.get_mut(&pending.address) {
             Some(connection) => {
                 connection.read_while(|_| pending.is_in_flight());
-                pending.response().inspect(|response| connection.pause(response.throttle_time_ms()))
+                pending.response().inspect(|response| {
+                    if !connection.stream.takes_pause(R::KEY, response.throttle_time_ms()) {
+                        connection.pause(response.throttle_time_ms());
+                    }
+                })
             }
             None => pending.response(),
         };
@@ -358,8 +371,9 @@ impl Client {
     ) -> Result<T, ClientError> {
         let mut retries = Retries::within(self.timeout);
         loop {
+            let before = self.changes;
             match attempt(self) {
-                Err(why) if may_pass(self, &why) && retries.pause() => {}
+                Err(why) if may_pass(self, &why) && self.changes.may_repeat_since(before) && retries.pause() => {}
                 done => return done,
             }
         }

@@ -40,6 +40,12 @@ pub trait Stream: Send {
 
     /// The next response, without its length.
     fn receive(&mut self) -> io::Result<Bytes>;
+
+    /// Offers the throttle time of a response. A stream that takes it delays its own requests, so the client does not.
+    #[doc(hidden)]
+    fn takes_pause(&mut self, _api_key: i16, _throttle_time_ms: i32) -> bool {
+        false
+    }
 }
 
 /// Waits until the socket is readable, the time has passed or a signal arrives. Returns whether it is readable.

@@ -196,6 +196,15 @@ operations! {
     /// Opens that topic for clients. False if it was open already.
     #[doc(hidden)]
     EndRestore { topic_id: [u8; 16], dry_run: bool } => bool, Controller, [];
+    /// Ends a user's sessions of the console. Returns their number.
+    #[doc(hidden)]
+    LogOutUser { user: String } => usize, Controller, [Cluster(Alter)], takes 20;
+    /// Opens a session, unless the digest of the user's passwords has changed. This and the next one are only for nodes.
+    #[doc(hidden)]
+    OpenSession { id: [u8; 32], user: String, method: String, expires_ms: i64, passwords: Option<Vec<u8>> } => i64, Controller, [];
+    /// Ends a session. False if it does not exist.
+    #[doc(hidden)]
+    EndSession { id: [u8; 32], dry_run: bool } => bool, Controller, [];
     /// Asks the schema registry, which checks the rights on its subjects. Only nodes may name a `client`.
     Schemas { request: schemas::Request, client: Option<schemas::Forwarded> } => Result<schemas::Answer, schemas::Error>, Any, [], takes 15;
 }
@@ -284,6 +293,10 @@ impl Client {
         if !versions.supported_features.iter().any(|feature| *feature.name == *OPERATIONS) {
             return Err(unsupported(doing));
         }
-        O::decode(&self.ask_waiting(to, &request.encode(), 0, O::TAKES)?, doing)
+        let response = match self.changes.sends_once(O::NAME) {
+            true => self.ask_once(to, &request.encode(), O::TAKES),
+            false => self.ask_waiting(to, &request.encode(), 0, O::TAKES),
+        };
+        O::decode(&response?, doing)
     }
 }

@@ -128,7 +128,10 @@ impl CallerRequests {
         }
     }
 
-    fn send_frame(
+    /// Like [`CallerRequests::send`], for an encoded request without its length. The response's throttle time belongs into
+    /// [`CallerRequests::remember_pause`].
+    #[doc(hidden)]
+    pub fn send_frame(
         &self,
         node: NodeId,
         key: i16,
@@ -189,7 +192,8 @@ impl CallerRequests {
         (pause.quotas == quotas && now < pause.until).then(|| pause.until.0 - now.0)
     }
 
-    fn remember_pause(&self, api_key: i16, throttle_time_ms: i32) {
+    #[doc(hidden)]
+    pub fn remember_pause(&self, api_key: i16, throttle_time_ms: i32) {
         let Ok(millis @ 1..) = u64::try_from(throttle_time_ms) else { return };
         let Some(quotas) = self.broker.quotas.generation() else { return };
         let now = self.broker.runtime.monotonic();

@@ -51,10 +51,15 @@ impl DryRun {
 /// from giving the order.
 #[doc(hidden)]
 pub fn inventory(client: &mut Client, order: Order) {
+    inventory_lines(client, order).iter().for_each(|line| output::note(&printable(line)));
+}
+
+/// What [`inventory`] prints.
+pub(crate) fn inventory_lines(client: &mut Client, order: Order) -> Vec<String> {
     let to = if let Order::GiveUpDisk { node, .. } = order { To::Node(node) } else { To::Any };
     match client.operate_at(to, &DescribeLoss { order }, "listing the copies") {
-        Ok(loss) => print_loss(&loss),
-        Err(why) => output::note(&printable(&format!("Inventory: nothing was examined. {}", with_causes(&why)))),
+        Ok(loss) => loss.lines(),
+        Err(why) => vec![format!("Inventory: nothing was examined. {}", with_causes(&why))],
     }
 }
 

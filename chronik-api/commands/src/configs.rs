@@ -1,6 +1,6 @@
 //! The configurations of topics, groups and brokers, as commands read and change them.
 
-use super::announce::{DryRun, inventory};
+use super::announce::{DryRun, inventory_lines};
 use super::output::{self, Failure, Table, printable};
 use super::{ClientArgs, values};
 use chronik_client::operations::Place;
@@ -181,29 +181,68 @@ impl ChangeArgs {
     }
 }
 
+/// A change of several configurations of one owner.
+#[doc(hidden)]
+pub struct Plan<'a> {
+    owner: Owner<'a>,
+    /// Without a value, a configuration returns to its default.
+    pub changes: Vec<(&'a str, Option<&'a str>)>,
+    /// Sorted.
+    pub names: Vec<&'a str>,
+}
+
+impl<'a> Plan<'a> {
+    pub fn new(owner: Owner<'a>, values: &'a [(String, String)], reset: &'a [String]) -> Result<Self, Failure> {
+        let set = values.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+        let changes: Vec<_> = set.chain(reset.iter().map(|name| (name.as_str(), None))).collect();
+        let mut names: Vec<&str> = changes.iter().map(|(name, _)| *name).collect();
+        names.sort_unstable();
+        if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
+            return Err(Failure::usage(format!("{} is given twice", twice[0])));
+        }
+        Ok(Self { owner, changes, names })
+    }
+
+    /// If the change allows unclean elections: the copies of the partitions that these can harm, and what is lost.
+    pub fn inventory(&self, client: &mut Client) -> Vec<String> {
+        let allows_loss = |(name, value): &(&str, Option<&str>)| {
+            *name == UNCLEAN_ELECTIONS && value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        };
+        if !self.changes.iter().any(allows_loss) {
+            return Vec::new();
+        }
+        let topic = if let Owner::Topic(name) = self.owner { Some(name.to_owned()) } else { None };
+        inventory_lines(client, Order::ElectUnclean { topic })
+    }
+
+    pub fn apply(&self, client: &mut Client, validate_only: bool) -> Result<(), ClientError> {
+        let doing = format!("changing the configuration of {}", self.owner);
+        let operations: Vec<_> = self.changes.iter().map(|(name, value)| (*name, Operation::to(*value))).collect();
+        let attempt = |client: &mut Client, to| alter(client, to, &[self.owner], &operations, validate_only, &doing);
+        client.retry_with(Role::Controller, attempt)
+    }
+
+    /// Waits for a short time until a node has the new values, and returns those that it has.
+    pub fn wait(&self, client: &mut Client, to: To) -> Result<Vec<Described>, ClientError> {
+        let mut retries = Retries::within(BROKERS_LAG_MAX);
+        loop {
+            let now = self.owner.describe(client, to, &self.names)?;
+            if self.changes.iter().all(|(name, value)| self.owner.has(&now, name, *value)) || !retries.pause() {
+                return Ok(now);
+            }
+        }
+    }
+}
+
 /// Changes the configurations and prints the values that hold afterwards.
 pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> Result<(), Failure> {
-    let set = changes.values.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
-    let all: Vec<_> = set.chain(changes.reset.iter().map(|name| (name.as_str(), None))).collect();
-    let mut names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
-    names.sort_unstable();
-    if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(Failure::usage(format!("{} is given twice", twice[0])));
-    }
+    let plan = Plan::new(owner, &changes.values, &changes.reset)?;
+    let names = plan.names.join(", ");
     let mut client = args.connect()?;
-    let doing = format!("changing the configuration of {owner}");
-    let allows_loss = |(name, value): &(&str, Option<&str>)| {
-        *name == UNCLEAN_ELECTIONS && value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    };
-    if all.iter().any(allows_loss) {
-        let topic = if let Owner::Topic(name) = owner { Some(name.to_owned()) } else { None };
-        inventory(&mut client, Order::ElectUnclean { topic });
-    }
+    plan.inventory(&mut client).iter().for_each(|line| output::note(&printable(line)));
     // Some values delete records, like a lower retention.
-    DryRun { is_on: changes.dry_run }.announce(&mut client, &format!("change {} of {owner}", names.join(", ")))?;
-    let operations: Vec<_> = all.iter().map(|(name, value)| (*name, Operation::to(*value))).collect();
-    let attempt = |client: &mut Client, to| alter(client, to, &[owner], &operations, changes.dry_run, &doing);
-    client.retry_with(Role::Controller, attempt)?;
+    DryRun { is_on: changes.dry_run }.announce(&mut client, &format!("change {names} of {owner}"))?;
+    plan.apply(&mut client, changes.dry_run)?;
     if changes.dry_run {
         let line = format!("this change of {owner} is valid; nothing was changed, because of --dry-run");
         return args.say(json!({ "accepted": true, "changed": false }), &line);
@@ -214,19 +253,13 @@ pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> R
         // The controller knows the new values before the other nodes.
         _ => client.controller()?,
     };
-    let mut retries = Retries::within(BROKERS_LAG_MAX);
-    let now = loop {
-        let now = match owner.describe(&mut client, to, &names) {
-            Err(why) if matches!(owner, Owner::Broker(_)) && why.is_transient() => {
-                output::note(&format!("The change is stored. It applies when {owner} answers again: {why}"));
-                let stored = all.iter().map(|(name, value)| (name.to_string(), json!(value))).collect();
-                return args.say(stored, &format!("changed {} of {owner}", names.join(", ")));
-            }
-            now => now?,
-        };
-        if all.iter().all(|(name, value)| owner.has(&now, name, *value)) || !retries.pause() {
-            break now;
+    let now = match plan.wait(&mut client, to) {
+        Err(why) if matches!(owner, Owner::Broker(_)) && why.is_transient() => {
+            output::note(&format!("The change is stored. It applies when {owner} answers again: {why}"));
+            let stored = plan.changes.iter().map(|(name, value)| (name.to_string(), json!(value))).collect();
+            return args.say(stored, &format!("changed {names} of {owner}"));
         }
+        now => now?,
     };
     if let Owner::Group(name) = owner {
         crate::group::losses::check_settings(&mut client, to, name);

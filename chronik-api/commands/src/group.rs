@@ -6,7 +6,8 @@ mod export;
 mod lags;
 pub(crate) mod losses;
 mod offsets_file;
-mod reset;
+#[doc(hidden)]
+pub mod reset;
 pub(crate) mod waits;
 
 use super::announce::DryRun;

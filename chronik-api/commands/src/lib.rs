@@ -6,6 +6,7 @@
 //! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures, with their [`hints`].
 //! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
 //! - [`follow`]: waits for the cluster. [`earlier`]: runs operations also on nodes of earlier releases.
+//! - `plans`: what the commands share with the console.
 
 pub mod acl;
 pub mod announce;
@@ -30,6 +31,8 @@ pub mod moves;
 mod offsets;
 pub mod output;
 mod password;
+#[doc(hidden)]
+pub mod plans;
 pub mod produce;
 pub mod profile;
 pub mod properties;

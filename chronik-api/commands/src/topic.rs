@@ -1,31 +1,29 @@
-//! `chronik topic delete`, and the arguments of the other commands. [`create`], [`compact`]: one command each. [`show`]:
-//! `list|describe`. [`change`]: `configure|add-partitions|delete-records`.
+//! The arguments of `chronik topic`. [`create`], [`delete`], [`compact`]: one command each. [`show`]: `list|describe`.
+//! [`change`]: `configure|add-partitions|delete-records`.
 //! [`engines`]: `shadow|move-storage`. [`replicas`]: `replicas`. [`undo`]: `restore|erase`.
 
-mod change;
+#[doc(hidden)]
+pub mod change;
 mod compact;
-mod create;
+#[doc(hidden)]
+pub mod create;
+#[doc(hidden)]
+pub mod delete;
 mod engines;
 mod guards;
 mod reduce;
 mod replicas;
 mod show;
 mod sizes;
-mod undo;
+#[doc(hidden)]
+pub mod undo;
 
-use super::announce::{DryRun, amount_of_topic};
+use super::announce::DryRun;
 use super::configs::{self, ChangeArgs, Owner};
-use super::output::{self, Failure};
+use super::output::Failure;
 use super::{ClientArgs, values};
-use crate::hints::explained;
-use chronik_client::{Client, Retries, Role, check};
-use chronik_core::ids::TopicId;
-use chronik_proto_kafka::api::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest};
-use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
-use chronik_proto_kafka::{ErrorCode, Str};
 use clap::{Arg, ArgAction, Subcommand};
 use create::NewTopic;
-use serde_json::json;
 use show::Selection;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -215,7 +213,7 @@ pub fn run_with(command: TopicCommand, with_sizes: bool) -> Result<(), Failure> 
         TopicCommand::Shadow(args) => engines::shadow(&args),
         TopicCommand::MoveStorage(args) => engines::move_storage(&args),
         TopicCommand::Delete { names, if_exists, now, dry_run, client } => {
-            delete(&names, if_exists, now, dry_run, &client)
+            delete::run(&names, if_exists, now, dry_run, &client)
         }
         TopicCommand::Restore(args) => undo::restore(&args),
         TopicCommand::Erase(args) => undo::erase(&args),
@@ -231,91 +229,4 @@ fn first_pattern(names: &[String]) -> Option<&String> {
 fn without_repeats(names: &[String]) -> Vec<&String> {
     let mut seen = BTreeSet::new();
     names.iter().filter(|name| seen.insert(*name)).collect()
-}
-
-fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
-    if let Some(name) = first_pattern(names) {
-        return Err(Failure::usage(format!("{name} is no name of a topic. Name each topic: patterns delete nothing")));
-    }
-    let names: &[String] = &Vec::from_iter(without_repeats(names).into_iter().cloned());
-    let mut client = args.connect()?;
-    let verb = if now { "delete and erase" } else { "delete" };
-    let (mut planned, mut refused) = (Vec::new(), Vec::new());
-    for name in names {
-        let amount = match amount_of_topic(&mut client, name) {
-            Ok(amount) => format!(" with {amount}"),
-            Err(why) if if_exists && why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
-            // The right to delete topics can be given on the cluster, without that to describe them.
-            Err(why) if dry_run.is_on && why.code() != Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-                return Err(why.into());
-            }
-            Err(_) => String::new(),
-        };
-        let what = format!("{verb} topic {name}{amount}");
-        let refusal = if dry_run.is_on { guards::refusal(&mut client, name) } else { Ok(None) };
-        match refusal {
-            Ok(None) => dry_run.announce(&mut client, &what)?,
-            Ok(Some(why)) => {
-                refused.push(format!("deleting topic {name} would be refused: {why}"));
-                continue;
-            }
-            Err(why) => {
-                dry_run.announce(&mut client, &format!("try to {what}"))?;
-                output::note(&output::printable(&format!("It is not known whether the cluster forbids this: {why}")));
-            }
-        }
-        guards::warn(&mut client, name);
-        planned.push(json!({ "topic": name, "deleted": false }));
-    }
-    let mut mirrored = crate::mirror::among(&mut client, names);
-    if dry_run.is_on {
-        mirrored.retain(|topic| planned.iter().any(|it| it["topic"] == topic.name.as_str()));
-        crate::mirror::note_remaining_locks(&mirrored);
-        dry_run.print(args, planned.into())?;
-        return Failure::all(refused);
-    }
-    let state = |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
-    let request = DeleteTopicsRequest {
-        topics: names.iter().map(state).collect(),
-        topic_names: names.iter().map(|name| name.as_str().into()).collect(),
-        timeout_ms: args.timeout_ms(),
-    };
-    let answer = client.call(Role::Controller, &request, Ok)?;
-    let (mut shown, mut failed) = (Vec::new(), Vec::new());
-    for result in &answer.responses {
-        let name = result.name.as_ref().map(Str::to_string).unwrap_or_default();
-        let missing = ErrorCode(result.error_code) == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        let done = check(result.error_code, result.error_message.as_ref(), || format!("deleting topic {name}"));
-        let deleted = done.is_ok();
-        mirrored.retain(|topic| deleted || topic.name != name);
-        match done {
-            Err(_) if if_exists && missing => {}
-            Err(why) => failed.push(explained(&why)),
-            Ok(()) if now => {
-                let erased = undo::erase_deleted(&mut client, &name, TopicId(result.topic_id.0));
-                failed.extend(erased.as_ref().err().map(explained));
-            }
-            Ok(()) => {}
-        }
-        if !args.json && deleted {
-            output::line(&format!("topic {name} deleted"))?;
-        }
-        shown.push(json!({ "topic": name, "deleted": deleted, "error": ErrorCode(result.error_code).name() }));
-    }
-    crate::mirror::note_remaining_locks(&mirrored);
-    wait_until_gone(&mut client, &answer.responses);
-    if args.json {
-        output::json(shown)?;
-    }
-    Failure::all(failed)
-}
-
-/// Waits for a short time until the broker knows of the deletions, so that the next command of a script does not see the topics.
-fn wait_until_gone(client: &mut Client, results: &[DeletableTopicResult]) {
-    let deleted: Vec<_> = results.iter().filter(|result| result.error_code == 0).collect();
-    let names: Vec<&str> = deleted.iter().filter_map(|result| result.name.as_deref()).collect();
-    let ids: BTreeSet<_> = deleted.iter().map(|result| result.topic_id.0).collect();
-    let is_left = |topic: &MetadataResponseTopic| topic.error_code == 0 && ids.contains(&topic.topic_id.0);
-    let mut retries = Retries::within(configs::BROKERS_LAG_MAX);
-    while client.metadata(Some(&names), false).is_ok_and(|known| known.topics.iter().any(is_left)) && retries.pause() {}
 }

@@ -248,6 +248,8 @@ fn records_are_deleted_and_the_offsets_of_groups_are_reset() {
         assert_eq!(reset(&["--to-start", "--dry-run"]), 0);
         assert_eq!(read(), "", "a dry run changes nothing");
         assert_eq!(reset(&["--back", "3"]), 7);
+        assert_eq!(reset(&["--forward", "2"]), 9);
+        assert_eq!(reset(&["--back", "2"]), 7);
         assert_eq!(read(), "7\n8\n9\n");
         assert_eq!(reset(&["--to-offset", "1000", "--topic", "orders"]), 10, "the end");
         assert_eq!(reset(&["--to-time", "1h"]), 0);

@@ -2,11 +2,12 @@
 
 use super::offsets_file::{self, ByPartition};
 use crate::announce::DryRun;
-use crate::offsets::{Found, Place};
+use crate::offsets::Found;
 use crate::output::{Failure, Table, counted, note};
+use crate::plans::{Refusal, Remark};
 use crate::{ClientArgs, acl, rights, values};
 use chronik_client::offsets::Offsets;
-use chronik_client::{Client, Topic, groups};
+use chronik_client::{Client, ClientError, Topic, groups};
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
@@ -14,6 +15,8 @@ use serde_json::json;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+
+pub use crate::offsets::Place;
 
 #[derive(Args, Debug)]
 pub struct ResetArgs {
@@ -56,6 +59,9 @@ struct Target {
     /// Back by this number of offsets
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
     back: Option<i64>,
+    /// Forward by this number of offsets: skip these records
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
+    forward: Option<i64>,
     /// To the offsets in this file, or in standard input with -. It has lines like orders,0,1200, as `export-offsets` writes
     /// them. The formats of Kafka's tools and of rpk work, too
     #[arg(long, visible_alias = "from-file", value_name = "FILE")]
@@ -66,26 +72,43 @@ struct Target {
 }
 
 impl Target {
-    /// The place in the log. `--back` counts from the present offset instead.
-    fn place(&self) -> Result<Place, Failure> {
+    fn position(&self) -> Result<Position, Failure> {
         Ok(match self {
-            Self { to_start: true, .. } => Place::Earliest,
-            Self { to_offset: Some(offset), .. } => Place::At(*offset),
-            Self { to_time: Some(text), .. } => Place::at_time("--to-time", text, values::now_ms())?,
-            _ => Place::Latest,
+            Self { to_start: true, .. } => Position::At(Place::Earliest),
+            Self { to_offset: Some(offset), .. } => Position::At(Place::At(*offset)),
+            Self { to_time: Some(text), .. } => Position::At(Place::at_time("--to-time", text, values::now_ms())?),
+            Self { back: Some(back), .. } => Position::Shifted(-back),
+            Self { forward: Some(forward), .. } => Position::Shifted(*forward),
+            _ => Position::At(Place::Latest),
         })
     }
 }
 
+/// Where a group continues in each partition.
+#[derive(Clone, Copy, Debug)]
+pub enum Position {
+    At(Place),
+    /// This many offsets after the present one.
+    Shifted(i64),
+}
+
+/// The partitions of a group that are reset. An empty list stands for all.
+#[derive(Clone, Copy, Debug)]
+pub struct Selection<'a> {
+    pub group: &'a str,
+    pub topics: &'a [String],
+    pub partitions: &'a [i32],
+}
+
 /// The change in one partition.
-struct Reset {
-    topic: String,
-    partition: i32,
-    before: Option<i64>,
+pub struct Reset {
+    pub topic: String,
+    pub partition: i32,
+    pub before: Option<i64>,
     /// The offset that the user has named. The log may lack it.
     wanted: Option<i64>,
-    to: i64,
-    end: i64,
+    pub to: i64,
+    pub end: i64,
 }
 
 /// The offsets of a file or of another group.
@@ -98,7 +121,7 @@ struct Given {
 }
 
 pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
-    let place = args.to.place()?;
+    let position = args.to.position()?;
     if args.to.to_group.as_ref() == Some(&args.name) {
         return Err(Failure::usage(format!("--to-group needs another group than {}", args.name)));
     }
@@ -111,12 +134,15 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     if let Some(other) = &args.to.to_group {
         given = Some(offsets_of_other_group(&mut client, other)?);
     }
-    let existing = offsets_of_empty_group(&mut client, args)?;
+    let existing = offsets_of_empty_group(&mut client, &args.name, args.share)?;
     let creates_share_group = args.share || given.as_ref().is_some_and(|given| given.is_of_share_group);
     let offsets = existing.unwrap_or(if creates_share_group { Offsets::Start } else { Offsets::Committed });
     let resets = match &given {
         Some(given) => plan_given(&mut client, args, offsets, given)?,
-        None => plan(&mut client, args, offsets, place)?,
+        None => {
+            let selection = Selection { group: &args.name, topics: &args.topic, partitions: &args.partition };
+            plan(&mut client, selection, offsets, position)?
+        }
     };
     check_rights(&mut client, &resets, args.dry_run)?;
     if args.topic.is_empty() && args.to.to_file.is_none() {
@@ -131,7 +157,7 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
             "chronik: warning: group {group} does not exist, so this {creates} it as a {kind}. `chronik group list` shows all groups."
         ));
     }
-    warn_of_missing_offsets(&resets);
+    missing_offsets(&resets).iter().for_each(Remark::print);
     if !args.dry_run.is_on {
         offsets.set(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
     }
@@ -148,13 +174,15 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     args.client.show(json, &Table::of(&rows, &columns))
 }
 
-/// A broker would set the offsets of the topics that the user may read, and refuse only the others. A dry run only warns.
+/// The topics among these that the user may not read. A broker would refuse only their offsets, and set the others.
+pub fn unreadable<'a>(client: &mut Client, topics: impl Iterator<Item = &'a str>) -> Result<Vec<String>, ClientError> {
+    let rights = rights::on_topics(client, &Vec::from_iter(BTreeSet::from_iter(topics)))?;
+    Ok(rights.into_iter().filter(|(_, rights)| rights.lacks(Operation::Read)).map(|(topic, _)| topic).collect())
+}
+
+/// A dry run only warns.
 fn check_rights(client: &mut Client, resets: &[Reset], dry_run: DryRun) -> Result<(), Failure> {
-    let topics = BTreeSet::from_iter(resets.iter().map(|at| at.topic.as_str()));
-    for (topic, rights) in rights::on_topics(client, &Vec::from_iter(topics))? {
-        if !rights.lacks(Operation::Read) {
-            continue;
-        }
+    for topic in unreadable(client, resets.iter().map(|at| at.topic.as_str()))? {
         if dry_run.is_on {
             note(&format!(
                 "chronik: warning: this user may not read topic {topic}, so the reset would be refused \
@@ -170,8 +198,9 @@ fn check_rights(client: &mut Client, resets: &[Reset], dry_run: DryRun) -> Resul
     Ok(())
 }
 
-/// Such an offset is no error, since the partitions of a topic have different ends.
-fn warn_of_missing_offsets(resets: &[Reset]) {
+/// Warns of offsets that a log lacks. They are no error, since the partitions of a topic have different ends.
+pub fn missing_offsets(resets: &[Reset]) -> Vec<Remark> {
+    let mut remarks = Vec::new();
     for (side, place, effect) in [
         (Ordering::Greater, "after the end", "the end, which skips all present records"),
         (Ordering::Less, "before the start", "the oldest record"),
@@ -187,69 +216,72 @@ fn warn_of_missing_offsets(resets: &[Reset]) {
                 "the offsets of {partitions} are {place}, such as {wanted} in partition {partition} of {topic}. Each is"
             )
         };
-        note(&format!("chronik: warning: {warning} replaced by {effect}."));
+        remarks.push(Remark::Warning(format!("{warning} replaced by {effect}.")));
     }
+    remarks
 }
 
 /// Which offsets the group has, if it exists. It must have no members, since they would overwrite the new offsets with their own.
-fn offsets_of_empty_group(client: &mut Client, args: &ResetArgs) -> Result<Option<Offsets>, Failure> {
-    let group = &args.name;
-    match groups::find(client, group) {
-        Ok(found) if args.share && Offsets::of(found.kind) != Offsets::Start => Err(Failure::failed(format!(
-            "group {group} is a {} group: leave out --share, or choose another name",
-            found.kind
-        ))),
-        Ok(found) if found.members.is_empty() => Ok(Some(Offsets::of(found.kind))),
-        Ok(found) => Err(Failure::failed(format!(
+pub fn offsets_of_empty_group(client: &mut Client, group: &str, must_share: bool) -> Result<Option<Offsets>, Refusal> {
+    let why = match groups::find(client, group) {
+        Ok(found) if must_share && Offsets::of(found.kind) != Offsets::Start => {
+            format!("group {group} is a {} group: leave out --share, or choose another name", found.kind)
+        }
+        Ok(found) if found.members.is_empty() => return Ok(Some(Offsets::of(found.kind))),
+        Ok(found) => format!(
             "group {group} has {} members: stop its consumers first. `chronik group describe {group}` shows them",
             found.members.len()
-        ))),
+        ),
         // Offsets may be set before a group has its first member.
-        Err(why) if why.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(None),
-        Err(why) => Err(why.into()),
-    }
+        Err(why) if why.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => return Ok(None),
+        Err(why) => return Err(why.into()),
+    };
+    Err(Failure::failed(why).into())
 }
 
-fn plan(client: &mut Client, args: &ResetArgs, offsets: Offsets, place: Place) -> Result<Vec<Reset>, Failure> {
-    let (present, kind) = (offsets.read(client, &args.name)?, offsets.name());
-    let topics: BTreeSet<String> = match args.topic.is_empty() {
+/// Finds the new offsets. [`Offsets::set`] applies them.
+pub fn plan(
+    client: &mut Client,
+    chosen: Selection<'_>,
+    offsets: Offsets,
+    position: Position,
+) -> Result<Vec<Reset>, Refusal> {
+    let group = chosen.group;
+    let (present, kind) = (offsets.read(client, group)?, offsets.name());
+    let topics: BTreeSet<String> = match chosen.topics.is_empty() {
         true => present.keys().map(|(topic, _)| topic.clone()).collect(),
-        false => args.topic.iter().cloned().collect(),
+        false => chosen.topics.iter().cloned().collect(),
     };
     if topics.is_empty() {
-        return Err(Failure::failed(format!(
-            "group {} has no {kind} offsets: name the topics with --topic",
-            args.name
-        )));
+        return Err(
+            Failure::failed(format!("group {group} has no {kind} offsets: name the topics with --topic")).into()
+        );
     }
+    let place = if let Position::At(place) = position { place } else { Place::Latest };
+    let wanted = if let Place::At(offset) = place { Some(offset) } else { None };
     let mut resets = Vec::new();
     for name in topics {
         let mut topic: Topic = match client.topic(&name, false) {
             // The group's offsets of a deleted topic expire.
-            Err(why) if args.topic.is_empty() && why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+            Err(why) if chosen.topics.is_empty() && why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                continue;
+            }
             topic => topic?,
         };
-        topic.keep(&args.partition).map_err(Failure::usage)?;
+        topic.keep(chosen.partitions).map_err(Failure::usage)?;
         for (partition, found) in place.find(client, &topic)? {
             let before = present.get(&(name.clone(), partition)).map(|progress| progress.offset);
-            let to = match (args.to.back, before) {
-                (None, _) => found.inside(),
-                (Some(back), Some(before)) => Found { offset: before.saturating_sub(back), ..found }.inside(),
+            let to = match (position, before) {
+                (Position::At(_), _) => found.inside(),
+                (Position::Shifted(by), Some(before)) => Found { offset: before.saturating_add(by), ..found }.inside(),
                 // The group has read nothing here.
-                (Some(_), None) => continue,
+                (Position::Shifted(_), None) => continue,
             };
-            resets.push(Reset {
-                topic: name.clone(),
-                partition,
-                before,
-                wanted: args.to.to_offset,
-                to,
-                end: found.end,
-            });
+            resets.push(Reset { topic: name.clone(), partition, before, wanted, to, end: found.end });
         }
     }
     if resets.is_empty() {
-        return Err(Failure::failed(format!("group {} has no {kind} offsets in these partitions", args.name)));
+        return Err(Failure::failed(format!("group {group} has no {kind} offsets in these partitions")).into());
     }
     Ok(resets)
 }

@@ -99,7 +99,11 @@ pub(crate) fn among(client: &mut Client, names: &[String]) -> Vec<Mirrored> {
 
 /// Says how to remove the locks that these topics have left at their sources.
 pub(crate) fn note_remaining_locks(topics: &[Mirrored]) {
-    lock::remaining(topics).iter().for_each(|line| crate::output::note(line));
+    remaining_locks(topics).iter().for_each(|line| crate::output::note(line));
+}
+
+pub(crate) fn remaining_locks(topics: &[Mirrored]) -> Vec<String> {
+    lock::remaining(topics)
 }
 
 /// The mirrored topics with these names or patterns, or all if there are none. Fails if one matches no mirrored topic.

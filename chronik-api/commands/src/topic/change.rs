@@ -5,7 +5,7 @@ use crate::hints::explained;
 use crate::offsets::{Found, Place};
 use crate::output::{Failure, Table, counted};
 use crate::{ClientArgs, values};
-use chronik_client::{Client, ClientError, Role, To, check};
+use chronik_client::{Client, ClientError, Role, To, check, fetcher};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use chronik_proto_kafka::api::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -15,24 +15,32 @@ use serde_json::json;
 pub(super) fn add_partitions(name: &str, total: i32, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let before = client.topic(name, false)?.leaders.len();
-    let topic = CreatePartitionsTopic { name: name.into(), count: total, assignments: None };
-    let request =
-        CreatePartitionsRequest { topics: vec![topic], timeout_ms: args.timeout_ms(), validate_only: dry_run.is_on };
     dry_run.announce(&mut client, &format!("change the partitions of topic {name} from {before} to {total}"))?;
-    client.call(Role::Controller, &request, |answer| {
-        let result = answer.results.into_iter().next().unwrap_or_default();
-        check(result.error_code, result.error_message.as_ref(), || format!("adding partitions to {name}"))
-    })?;
+    apply_partitions(&mut client, name, total, dry_run.is_on)?;
     let json = json!({ "topic": name, "partitions": total, "before": before });
     if dry_run.is_on {
         return dry_run.print(args, json);
     }
-    // Wait until all partitions have leaders, so that scripts can use them immediately.
+    wait_for_partitions(&mut client, name, total)?;
+    args.say(json, &format!("topic {name} has {total} partitions, {before} before"))
+}
+
+/// Adds partitions until the topic has `total`.
+pub fn apply_partitions(client: &mut Client, name: &str, total: i32, validate_only: bool) -> Result<(), ClientError> {
+    let topics = vec![CreatePartitionsTopic { name: name.into(), count: total, assignments: None }];
+    let request = CreatePartitionsRequest { topics, timeout_ms: fetcher::millis(client.timeout()), validate_only };
+    client.call(Role::Controller, &request, |answer| {
+        let result = answer.results.into_iter().next().unwrap_or_default();
+        check(result.error_code, result.error_message.as_ref(), || format!("adding partitions to {name}"))
+    })
+}
+
+/// Waits until all partitions have leaders, so that scripts can use them immediately.
+pub fn wait_for_partitions(client: &mut Client, name: &str, total: i32) -> Result<(), ClientError> {
     client.retry(|client| match client.topic(name, false)?.leaders.len() {
         now if now < usize::try_from(total).unwrap_or_default() => Err(ClientError::not_yet("creating the partitions")),
         _ => Ok(()),
-    })?;
-    args.say(json, &format!("topic {name} has {total} partitions, {before} before"))
+    })
 }
 
 #[derive(Args, Debug)]

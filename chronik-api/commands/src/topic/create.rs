@@ -3,13 +3,13 @@
 use crate::ClientArgs;
 use crate::hints::explained;
 use crate::output::{self, Failure};
-use chronik_client::{Client, ClientError, Role};
+use chronik_client::{Client, ClientError, Role, Topic};
 use chronik_core::metadata::names::check_topic_name;
 use chronik_proto_kafka::ErrorCode;
 use serde_json::{Value, json};
 
 /// What all topics of one command get.
-pub(super) struct NewTopic {
+pub struct NewTopic {
     pub partitions: i32,
     pub replication_factor: i16,
     pub configs: Vec<(String, String)>,
@@ -56,16 +56,25 @@ pub(super) fn run(names: &[String], new: &NewTopic, args: &ClientArgs) -> Result
     Failure::all(failed).and(printed)
 }
 
+/// Returns whether the topic existed.
+pub fn apply(client: &mut Client, name: &str, new: &NewTopic) -> Result<bool, ClientError> {
+    let counts = (new.partitions, new.replication_factor);
+    match client.create_topic(Role::Controller, name, counts, new.configs.clone()) {
+        Ok(()) => Ok(false),
+        Err(why) if new.if_not_exists && why.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Ok(true),
+        Err(why) => Err(why),
+    }
+}
+
+/// Waits until all partitions have leaders, so that scripts can use the topic immediately.
+pub fn wait_for_leaders(client: &mut Client, name: &str) -> Result<Topic, ClientError> {
+    client.retry(|client| client.topic(name, false))
+}
+
 /// Returns the result as JSON and as a line.
 fn create(client: &mut Client, name: &str, new: &NewTopic) -> Result<(Value, String), ClientError> {
-    let counts = (new.partitions, new.replication_factor);
-    let existed = match client.create_topic(Role::Controller, name, counts, new.configs.clone()) {
-        Ok(()) => false,
-        Err(why) if new.if_not_exists && why.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => true,
-        Err(why) => return Err(why),
-    };
-    // Wait until all partitions have leaders, so that scripts can use the topic immediately.
-    let described = client.retry(|client| client.topic(name, false))?;
+    let existed = apply(client, name, new)?;
+    let described = wait_for_leaders(client, name)?;
     let partitions = described.leaders.len();
     let what = if existed { "exists already" } else { "created" };
     let json = json!({ "topic": name, "id": described.id.to_string(), "partitions": partitions, "created": !existed });

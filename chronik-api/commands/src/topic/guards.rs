@@ -1,6 +1,7 @@
 //! Whether the cluster would refuse to delete a topic. DeleteTopics cannot only validate, so a dry run reads the guards itself.
 
 use crate::configs::Owner;
+use crate::plans::Remark;
 use chronik_client::{Client, ClientError, To};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::controller::DeleteTopicError;
@@ -43,7 +44,7 @@ pub(super) fn refusal(client: &mut Client, name: &str) -> Result<Option<DeleteTo
 }
 
 /// Warns if groups or transactions need a topic that is about to be deleted.
-pub(super) fn warn(client: &mut Client, name: &str) {
+pub(super) fn remarks(client: &mut Client, name: &str) -> Vec<Remark> {
     let content = match name {
         names::SHARE_GROUP_STATE => {
             "the progress of all share groups. Without it, each of them gets no records until you stop its workers and run \
@@ -53,7 +54,5 @@ pub(super) fn warn(client: &mut Client, name: &str) {
         names::TRANSACTION_STATE => "the state of all transactions",
         _ => return crate::group::losses::check_deleted(client, name),
     };
-    crate::output::note(&format!(
-        "chronik: warning: the internal topic {name} cannot be restored. It holds {content}."
-    ));
+    vec![Remark::Warning(format!("the internal topic {name} cannot be restored. It holds {content}."))]
 }

@@ -4,6 +4,7 @@ use super::show::Selection;
 use crate::announce::DryRun;
 use crate::earlier;
 use crate::output::{self, Failure, Table, counted, date, printable};
+use crate::plans::{Refusal, Remark};
 use crate::{ClientArgs, acl};
 use chronik_client::operations::reports::{Kept, Text};
 use chronik_client::operations::{ListKept, Undo};
@@ -66,7 +67,7 @@ fn all_kept(client: &mut Client) -> Result<Vec<Kept>, ClientError> {
 }
 
 /// The entries with this name and id. There is at least one.
-fn select(client: &mut Client, name: &str, id: Option<&str>) -> Result<Vec<Kept>, Failure> {
+fn select(client: &mut Client, name: &str, id: Option<&str>) -> Result<Vec<Kept>, Refusal> {
     let mut kept = all_kept(client)?;
     kept.retain(|kept| kept.topic == name && id.is_none_or(|id| id == kept.id));
     if kept.is_empty() {
@@ -74,7 +75,7 @@ fn select(client: &mut Client, name: &str, id: Option<&str>) -> Result<Vec<Kept>
         let hidden = if acl::may_hide(client) { ", or this user may not describe it" } else { "" };
         return Err(Failure::failed(format!(
             "nothing is kept of topic {name}{with_id}{hidden}. `chronik topic list --deleted` shows what can be restored"
-        )));
+        )).into());
     }
     Ok(kept)
 }
@@ -108,71 +109,130 @@ pub(super) fn list(selection: &Selection, args: &ClientArgs) -> Result<(), Failu
     args.show(json!(all), &table)
 }
 
-pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
-    let (mut client, name) = (args.client.connect()?, &args.name);
-    let mut all = select(&mut client, name, args.id.as_deref())?;
-    if args.replace && all.iter().any(Kept::is_topic) {
+/// A restore that is not sent yet.
+pub struct Plan {
+    pub kept: Kept,
+    /// The number of earlier entries with its name.
+    earlier: usize,
+    how: Restore,
+    /// The topic follows the source of its mirror, so only its retention returns.
+    is_copy: bool,
+    pub remarks: Vec<Remark>,
+}
+
+/// Without an id, it takes the newest entry of the name.
+pub fn plan(client: &mut Client, name: &str, id: Option<&str>, how: Restore) -> Result<Plan, Refusal> {
+    let mut all = select(client, name, id)?;
+    if how.replaces && all.iter().any(Kept::is_topic) {
         all.retain(Kept::is_topic);
     }
     let kept = all.remove(0);
-    let how = Restore { replaces: args.replace, allows_loss: args.allow_loss };
-    let command = if kept.is_topic() { Command::Restore(kept.key.0, how) } else { Command::RestoreRecords(kept.key.0) };
-    let replaces = if args.replace && kept.is_topic() { ", and delete the topic that has its name" } else { "" };
-    let mirrored =
-        if kept.is_topic() { None } else { crate::mirror::among(&mut client, std::slice::from_ref(name)).pop() };
+    let mirrored = if kept.is_topic() { None } else { crate::mirror::among(client, &[name.to_owned()]).pop() };
     let is_copy = mirrored.as_ref().is_some_and(|topic| topic.mirror.state.is_before_switch());
-    let what = if is_copy { format!("only the former retention of topic {name}") } else { with_amount(&kept) };
-    if args.allow_loss && kept.is_topic() {
-        crate::announce::inventory(&mut client, Order::Restore { topic_id: kept.key.0.0 });
-    }
-    args.dry_run.announce(&mut client, &format!("restore {what}{replaces}"))?;
+    let mut remarks = Vec::new();
     if is_copy {
-        output::note(&format!(
+        remarks.push(Remark::Note(format!(
             "Topic {name} is a mirror: records that its source has removed are erased here, and the copier sets the source's \
              retention again. Restore the records at the source. When it has them, `chronik topic delete {name}` here lets \
              `chronik mirror run` copy them again."
-        ));
+        )));
     } else if mirrored.is_some() {
-        output::note("Records that were removed while the topic followed its source can only be restored there.");
+        let text = "Records that were removed while the topic followed its source can only be restored there.";
+        remarks.push(Remark::Note(text.into()));
     }
-    let sent = send(&mut client, name, command, args.dry_run.is_on, &format!("restoring topic {name}"));
+    Ok(Plan { kept, earlier: all.len(), how, is_copy, remarks })
+}
+
+/// A topic after its restore.
+pub struct Restored {
+    replicas: usize,
+    offline: usize,
+    pub remarks: Vec<Remark>,
+}
+
+impl Restored {
+    /// Says how many partitions have no leader, if any.
+    pub fn without_leader(&self) -> Option<String> {
+        let offline = self.offline;
+        (offline > 0).then(|| format!("{offline} partitions have no leader until a node with their records returns"))
+    }
+}
+
+impl Plan {
+    /// What is restored, like "topic orders, deleted at … (3 partitions)".
+    pub fn what(&self) -> String {
+        if self.is_copy {
+            format!("only the former retention of topic {}", self.kept.topic)
+        } else {
+            with_amount(&self.kept)
+        }
+    }
+
+    pub fn apply(&self, client: &mut Client, dry_run: bool) -> Result<(), ClientError> {
+        let Kept { topic, key, .. } = &self.kept;
+        let command =
+            if self.kept.is_topic() { Command::Restore(key.0, self.how) } else { Command::RestoreRecords(key.0) };
+        send(client, topic, command, dry_run, &format!("restoring topic {topic}"))
+    }
+
+    /// Waits until the client's broker knows the topic, so that scripts can use it immediately.
+    pub fn wait(&self, client: &mut Client) -> Result<Restored, ClientError> {
+        let Kept { topic, key, .. } = &self.kept;
+        let described = client.retry(|client| match client.describe_topic(topic, false)? {
+            described if described.topic_id.0 == key.0.0 => Ok(described),
+            _ => Err(ClientError::not_yet("waiting for the restored topic")),
+        })?;
+        let has_only_records = !self.kept.is_topic() && !self.is_copy;
+        Ok(Restored {
+            replicas: described.partitions.iter().map(|partition| partition.replica_nodes.len()).min().unwrap_or(0),
+            offline: described.partitions.iter().filter(|partition| partition.leader_id < 0).count(),
+            remarks: if has_only_records { crate::group::losses::check_restored(client, topic) } else { Vec::new() },
+        })
+    }
+}
+
+pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
+    let mut client = args.client.connect()?;
+    let how = Restore { replaces: args.replace, allows_loss: args.allow_loss };
+    let plan = plan(&mut client, &args.name, args.id.as_deref(), how)?;
+    let kept = &plan.kept;
+    let replaces = if args.replace && kept.is_topic() { ", and delete the topic that has its name" } else { "" };
+    if args.allow_loss && kept.is_topic() {
+        crate::announce::inventory(&mut client, Order::Restore { topic_id: kept.key.0.0 });
+    }
+    args.dry_run.announce(&mut client, &format!("restore {}{replaces}", plan.what()))?;
+    plan.remarks.iter().for_each(Remark::print);
+    let sent = plan.apply(&mut client, args.dry_run.is_on);
     // The message has the remedy. The usual hints for its code are about creating a topic.
     if let Err(ClientError::Refused { doing, message: Some(message), .. }) = sent {
         return Err(Failure::failed(format!("{doing}: {}", printable(&message))));
     }
     sent?;
     let mut shown = json!(kept);
-    if is_copy {
+    if plan.is_copy {
         shown["only_retention"] = true.into();
     }
     if args.dry_run.is_on {
         return args.dry_run.print(&args.client, shown);
     }
-    // Wait until this broker knows the topic, so that scripts can use it immediately.
-    let described = client.retry(|client| match client.describe_topic(name, false)? {
-        described if described.topic_id.0 == kept.key.0.0 => Ok(described),
-        _ => Err(ClientError::not_yet("waiting for the restored topic")),
-    })?;
-    let replicas = described.partitions.iter().map(|partition| partition.replica_nodes.len()).min().unwrap_or(0);
-    let offline = described.partitions.iter().filter(|partition| partition.leader_id < 0).count();
-    if !kept.is_topic() && !is_copy {
-        crate::group::losses::check_restored(&mut client, name);
-    }
+    let restored = plan.wait(&mut client)?;
+    restored.remarks.iter().for_each(Remark::print);
+    let Restored { replicas, offline, .. } = restored;
     let mut out = io::stdout().lock();
     if args.client.json {
         (shown["replicas"], shown["offline_partitions"]) = (replicas.into(), offline.into());
         return output::json(shown);
     }
     match kept.is_topic() {
-        true => writeln!(out, "restored {}; partitions: {}, replicas: {replicas}", describe(&kept), kept.partitions)?,
-        false if is_copy => writeln!(out, "restored {what}")?,
-        false => writeln!(out, "restored {}, and its former retention", describe(&kept))?,
+        true => writeln!(out, "restored {}; partitions: {}, replicas: {replicas}", describe(kept), kept.partitions)?,
+        false if plan.is_copy => writeln!(out, "restored {}", plan.what())?,
+        false => writeln!(out, "restored {}, and its former retention", describe(kept))?,
     }
-    if offline > 0 {
-        writeln!(out, "{offline} partitions have no leader until a node with their records returns")?;
+    if let Some(line) = restored.without_leader() {
+        writeln!(out, "{line}")?;
     }
-    if !all.is_empty() {
-        writeln!(out, "Earlier entries of this name: {}. `chronik topic list --deleted` shows them.", all.len())?;
+    if plan.earlier > 0 {
+        writeln!(out, "Earlier entries of this name: {}. `chronik topic list --deleted` shows them.", plan.earlier)?;
     }
     Ok(())
 }

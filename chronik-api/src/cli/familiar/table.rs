@@ -261,7 +261,7 @@ pub const OPTIONS: &[OtherOption] = &[
         "`--to-start`, `--to-end` or `--to-time TIME`",
     ),
     option(&["group reset-offsets"], &["--to-datetime", "--by-duration"], "`--to-time TIME`"),
-    option(&["group reset-offsets"], &["--shift-by"], "`--back NUMBER` or `--to-offset OFFSET`"),
+    option(&["group reset-offsets"], &["--shift-by"], "`--back NUMBER` or `--forward NUMBER`"),
     option(&["group reset-offsets"], &["--topics", "--all-topics"], "`--topic TOPIC` for each topic, or none for all"),
     option(&["group reset-offsets"], &["--execute"], "no option. Without `--dry-run`, the command changes the offsets"),
     option(&["acl add", "acl remove"], &["--allow-principal"], "`--principal NAME`"),

@@ -1,0 +1,54 @@
+//! What the commands share with the console. A change has a plan, which changes nothing, and a function that applies it. Both take
+//! a client, print nothing, and return values.
+
+use crate::output::{self, Failure};
+use chronik_client::ClientError;
+
+/// Why a change was not planned or not applied.
+#[derive(Debug)]
+pub enum Refusal {
+    Client(ClientError),
+    Other(Failure),
+}
+
+impl From<ClientError> for Refusal {
+    fn from(why: ClientError) -> Self {
+        Self::Client(why)
+    }
+}
+
+impl From<Failure> for Refusal {
+    fn from(why: Failure) -> Self {
+        Self::Other(why)
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(why: Refusal) -> Self {
+        match why {
+            Refusal::Client(why) => why.into(),
+            Refusal::Other(why) => why,
+        }
+    }
+}
+
+/// What the user should know about a change.
+#[derive(Clone, Debug)]
+pub enum Remark {
+    Warning(String),
+    Note(String),
+}
+
+impl Remark {
+    pub fn print(&self) {
+        match self {
+            Self::Warning(text) => output::note(&format!("chronik: warning: {text}")),
+            Self::Note(text) => output::note(text),
+        }
+    }
+
+    pub fn into_text(self) -> String {
+        let (Self::Warning(text) | Self::Note(text)) = self;
+        text.trim_start().to_owned()
+    }
+}

@@ -1,0 +1,155 @@
+//! The JSON data of one topic, and of one group.
+
+use super::schemas;
+use super::view::{Described, View};
+use crate::cluster::status::numbers;
+use crate::status::cluster_snapshot::Group;
+use crate::status::history::SAMPLE_EVERY;
+use crate::status::shares::{GROUPS_MAX, group_summary};
+use crate::status::uncommitted;
+use chronik_client::groups::GroupMember;
+use chronik_core::ids::LogId;
+use chronik_core::metadata::describe_config::{topic_entries, with_real_sources};
+use chronik_core::metadata::{ConfigResource, Topic};
+use chronik_core::security::{Operation, Resource};
+use chronik_host::runtime::lock;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+impl View {
+    /// The partitions and configurations of a topic, and the groups that have offsets for it.
+    pub(super) fn topic(&self, name: &str) -> Option<Value> {
+        let snapshot = &self.recent.now.cluster;
+        let topic = snapshot.image.topic(name).filter(|_| self.sight.shows_topic(name))?;
+        let groups = snapshot.groups().filter_map(|(_, group)| self.reader(group, name));
+        let mut shown = json!({ "history": self.throughput.of(name) });
+        shown["summary"] = self.topic_summary(topic);
+        shown["partitions"] = self.partitions(topic).into();
+        shown["groups"] = groups.take(GROUPS_MAX).collect();
+        if self.sight.allows(Operation::DescribeConfigs, Resource::Topic(name)) {
+            self.add_configs(&mut shown, name);
+        }
+        self.sight.add_rights(&mut shown, Resource::Topic(name));
+        Some(shown)
+    }
+
+    fn partitions(&self, topic: &Topic) -> Vec<Value> {
+        let snapshot = &self.recent.now.cluster;
+        let partitions = (0..).zip(&topic.partitions).map(|(partition, facts)| {
+            let id = LogId { topic: topic.id, partition };
+            let log = snapshot.log(id);
+            let rate = log.and_then(|log| self.recent.rate(id, log));
+            let leader = facts.leader.and_then(|leader| snapshot.nodes.get(&leader));
+            json!({
+                "partition": partition,
+                "leader": facts.leader.map(|leader| leader.0),
+                "replicas": numbers(&facts.replicas),
+                "adding": numbers(facts.adding.iter().filter(|_| self.sight.describes_cluster)),
+                "in_sync": numbers(&facts.isr),
+                "start": log.map(|log| log.start),
+                "end": log.map(|log| log.end),
+                "bytes": self.sight.bytes(log.map(|log| log.bytes)),
+                "remote_bytes": self.sight.bytes(snapshot.image.tier(topic, partition).map(|tier| tier.head.bytes)),
+                "records_per_second": rate.map(|rate| rate.records),
+                "why": leader.and_then(|node| self.why_silent(node)),
+            })
+        });
+        partitions.collect()
+    }
+
+    /// The lag of a group in one topic. `None` if it has no offset there, or is not shown.
+    fn reader(&self, group: &Group, topic: &str) -> Option<Value> {
+        let snapshot = &self.recent.now.cluster;
+        let of_topic = Vec::from_iter(group.progress.iter().filter(|((name, _), _)| name == topic));
+        if of_topic.is_empty() || !self.sight.shows_group(&group.name) {
+            return None;
+        }
+        let lags = of_topic.iter().map(|((_, partition), at)| Some(at.lag_to(snapshot.end(topic, *partition)??)));
+        let known = Vec::from_iter(lags.flatten());
+        let mut shown = json!({
+            "group": group.name,
+            "type": group.kind,
+            "state": group.state,
+            "lag": known.iter().sum::<i64>(),
+            "unknown": of_topic.len() - known.len(),
+        });
+        uncommitted::add_to_summary(&mut shown, &uncommitted::find(snapshot, group, [topic]));
+        Some(shown)
+    }
+
+    /// Adds the topic's own values, the effective ones with their sources, and what it validates.
+    fn add_configs(&self, shown: &mut Value, topic: &str) {
+        let image = &self.recent.now.cluster.image;
+        let own = image.overrides(&ConfigResource::Topic(topic.to_owned()));
+        let mut entries = with_real_sources(image, topic_entries(image, own));
+        entries.retain(|entry| entry.is_listed());
+        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        // The metadata also has values that clients are not told.
+        let is_shown = |name: &str| self.sight.person.is_none() || entries.iter().any(|entry| *entry.name == *name);
+        let own = own.iter().filter(|(name, _)| is_shown(name));
+        shown["configs"] = own.map(|(name, value)| (name.to_string(), json!(value))).collect();
+        let effective = entries.iter().map(|entry| {
+            let source = chronik_commands::configs::source(entry.source as i8);
+            json!({ "name": entry.name, "value": entry.value, "source": source })
+        });
+        shown["effective_configs"] = effective.collect();
+        let broker = &self.sight.broker;
+        shown["validation"] = json!(broker.metadata.image().topic(topic).map(|it| schemas::validation(broker, it)));
+    }
+
+    /// The offsets of a group, the history of its lag, and its members.
+    pub(super) fn group(&self, name: &str, described: &Described) -> Option<Value> {
+        let snapshot = &self.recent.now.cluster;
+        let (coordinator, whole) = snapshot.groups().find(|(_, group)| group.name == name)?;
+        let seen = self.sight.group(coordinator, whole)?;
+        let group = &*seen.group;
+        let members = described.iter().flat_map(|described| &described.members);
+        let assigned = members.flat_map(|member| &member.partitions).map(|(topic, _)| topic.as_str());
+        let (assigned, hidden): (BTreeSet<&str>, _) = assigned.partition(|topic| self.sight.shows_topic(topic));
+        let without_offset = uncommitted::find(snapshot, group, &uncommitted::topics_of(group) | &assigned);
+        let partitions = group.progress.iter().filter_map(|((topic, partition), progress)| {
+            let end = snapshot.end(topic, *partition)?;
+            Some(json!({
+                "topic": topic,
+                "partition": partition,
+                "committed": progress.offset,
+                "end": end,
+                "lag": end.map(|end| progress.lag_to(end)),
+            }))
+        });
+        let mut rows: Vec<Value> = partitions.chain(without_offset.iter().map(|it| it.to_json())).collect();
+        rows.sort_by_cached_key(|row| (row["topic"].as_str().map(str::to_owned), row["partition"].as_i64()));
+        let mut shown = group_summary(&snapshot.lag(coordinator, group), &self.shares());
+        uncommitted::add_to_summary(&mut shown, &without_offset);
+        shown["partitions"] = rows.into();
+        shown["sample_seconds"] = SAMPLE_EVERY.as_secs().into();
+        if seen.is_whole() {
+            shown["history"] = json!(lock(&self.sampler.history).of(name));
+        } else {
+            shown["history"] = json!([]);
+            shown["is_partial"] = true.into();
+        }
+        match described {
+            // Only classic groups are described to a client that may not describe all their topics.
+            Ok(described) if described.kind != "classic" && !hidden.is_empty() => {
+                shown["members_why"] = "they read a topic on which you lack the right Describe.".into();
+            }
+            Ok(described) => shown["members"] = described.members.iter().map(|it| member(it, &assigned)).collect(),
+            Err(why) => shown["members_why"] = why.as_str().into(),
+        }
+        self.sight.add_rights(&mut shown, Resource::Group(name));
+        Some(shown)
+    }
+}
+
+/// A member with its partitions of these topics.
+fn member(member: &GroupMember, topics: &BTreeSet<&str>) -> Value {
+    let partitions = member.partitions.iter().filter(|(topic, _)| topics.contains(topic.as_str()));
+    json!({
+        "member": member.id,
+        "client": member.client,
+        "host": member.host,
+        "partitions": Vec::from_iter(partitions.map(|(topic, partition)| format!("{topic}-{partition}"))),
+        "tasks": member.tasks,
+    })
+}

@@ -1,0 +1,94 @@
+//! Makes the answers that come from samples: the state, a topic, and a group.
+//!
+//! The admin endpoint caches its answers. Those for persons are made for each request, in one thread beside those that serve
+//! clients. So any number of browsers takes at most one processor.
+
+use super::sight::Sight;
+use super::throughput::Throughput;
+use super::{Page, found, no_group, no_topic};
+use crate::http::{Answer, Error, refuse};
+use crate::status::{Recent, Sampler};
+use chronik_client::{Client, To, groups};
+use hyper::StatusCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The answers for persons that are made at a time. Each connection of the console has at most one that waits.
+pub(super) const FILTERING_MAX: usize = 1;
+/// How long a request waits for its turn. With the time for a sample, it is below the timeout of the browser.
+const TURN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for the members of a group.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A group with its members, as its coordinator has told this node, or why it has not.
+pub(super) type Described = Result<Arc<groups::Group>, String>;
+
+/// What one answer is made from.
+pub(super) struct View {
+    pub sight: Sight,
+    pub recent: Recent,
+    pub sampler: Arc<Sampler>,
+    pub throughput: Arc<Throughput>,
+}
+
+impl Page {
+    pub(super) async fn state(&self, sight: Sight) -> Answer {
+        let may_change = sight.person.as_ref().map_or(self.allows_changes, |person| person.may_change);
+        self.make(self.view(sight).await, move |view| found(view.state(may_change))).await
+    }
+
+    pub(super) async fn topic(&self, sight: Sight, name: &str) -> Answer {
+        let name = name.to_owned();
+        self.make(self.view(sight).await, move |view| view.topic(&name).map_or_else(|| no_topic(&name), found)).await
+    }
+
+    pub(super) async fn group(&self, sight: Sight, name: &str) -> Answer {
+        let view = self.view(sight).await;
+        let sample = view.recent.now.clone();
+        let known = sample.cluster.groups().find(|(_, group)| group.name == name);
+        let Some((coordinator, _)) = known.filter(|_| view.sight.shows_group(name)) else {
+            return view.missing_group(name);
+        };
+        let address = self.address(&view.sight.broker, &sample.cluster.image, coordinator).unwrap_or_default();
+        let asked = name.to_owned();
+        let describe = move |client: &mut Client| groups::describe(client, To::Any, &asked).map(Arc::new);
+        let asking = self.sampler.brokers.ask(coordinator, &address, MEMBERS_TIMEOUT, describe);
+        let described = self.members.get(name, asking).await;
+        let name = name.to_owned();
+        self.make(view, move |view| view.group(&name, &described).map_or_else(|| view.missing_group(&name), found))
+            .await
+    }
+
+    async fn view(&self, sight: Sight) -> View {
+        let recent = self.sampler.samples(&sight.broker).await;
+        View { sight, recent, sampler: self.sampler.clone(), throughput: self.throughput.clone() }
+    }
+
+    async fn make(&self, view: View, answer: impl FnOnce(&View) -> Answer + Send + 'static) -> Answer {
+        if view.sight.person.is_none() {
+            return answer(&view);
+        }
+        let unavailable = |why: &str| Error(StatusCode::SERVICE_UNAVAILABLE, format!("{why} Try again in a moment."));
+        let Ok(Ok(turn)) = tokio::time::timeout(TURN_TIMEOUT, self.filtering.clone().acquire_owned()).await else {
+            return Err(unavailable("This node is busy with the views of other visitors."));
+        };
+        // The thread continues if the browser has gone, and keeps its turn until it ends.
+        let making = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            answer(&view)
+        });
+        making.await.map_err(|_| unavailable("This node has not completed the view."))?
+    }
+}
+
+impl View {
+    fn missing_group(&self, name: &str) -> Answer {
+        let silent = self.recent.now.cluster.nodes.iter().filter(|(_, node)| node.data.is_err());
+        let silent = Vec::from_iter(silent.map(|(id, _)| id.to_string()));
+        if silent.is_empty() {
+            return no_group(name);
+        }
+        let why = format!("No broker that answers has group {name}. These do not answer: node {}.", silent.join(", "));
+        refuse(StatusCode::NOT_FOUND, why)
+    }
+}

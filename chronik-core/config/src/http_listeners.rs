@@ -1,4 +1,4 @@
-//! Listeners for HTTP that take their TLS and their login from a Kafka listener: that of the registry, and that for records.
+//! Listeners for HTTP that take their TLS and their login from a Kafka listener: the registry, records and the console.
 
 use super::address::{AdvertisedAddress, ListenAddress};
 use super::sasl::Names;
@@ -98,20 +98,30 @@ impl HttpKeys<'_> {
                 found.push(Conflict::new(&[&self.key("hosts")], what, suggestion));
             }
         }
+        found.extend(self.port_conflict(config, further));
+    }
+
+    /// `further` are other HTTP listeners, with the names of their sections.
+    pub fn port_conflict<'a>(
+        &self,
+        config: &Config,
+        further: impl IntoIterator<Item = (&'a str, &'a ListenAddress)>,
+    ) -> Option<Conflict> {
         let listeners = config.listeners_with_sections();
         let mut others: Vec<_> = listeners.iter().map(|(at, listener)| (at.as_str(), &listener.listen)).collect();
         others.extend(config.admin.enabled.then_some(("admin", &config.admin.listen)));
-        others.extend(further);
+        for (at, listen) in further {
+            others.push((at, listen));
+        }
         if config.is_cluster() {
             others.extend([("raft", &config.raft.listen), ("replication", &config.replication.listen)]);
         }
-        let overlaps =
-            |other: &ListenAddress| other.host == own.listen.host || other.is_wildcard() || own.listen.is_wildcard();
-        let is_same = |other: &ListenAddress| other.port == own.listen.port && other.port != 0 && overlaps(other);
-        if let Some((at, _)) = others.into_iter().find(|(_, other)| is_same(other)) {
-            let other = format!("{at}.listen");
-            let what = format!("has the same port as {other}");
-            found.push(Conflict::new(&[&self.key("listen"), &other], what, "Give each its own port."));
-        }
+        let own = self.listen;
+        let overlaps = |other: &ListenAddress| other.host == own.host || other.is_wildcard() || own.is_wildcard();
+        let is_same = |other: &ListenAddress| other.port == own.port && other.port != 0 && overlaps(other);
+        let (at, _) = others.into_iter().find(|(_, other)| is_same(other))?;
+        let other = format!("{at}.listen");
+        let what = format!("has the same port as {other}");
+        Some(Conflict::new(&[&self.key("listen"), &other], what, "Give each its own port."))
     }
 }

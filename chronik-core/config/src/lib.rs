@@ -9,6 +9,8 @@ mod address;
 mod audit;
 mod authorization;
 mod cluster;
+mod console;
+mod console_sso;
 mod consumer_groups;
 mod delegation_tokens;
 mod disks;
@@ -54,6 +56,10 @@ pub use address::{AdvertisedAddress, ListenAddress, NotAnAddress, is_loopback};
 pub use audit::*;
 pub use authorization::*;
 pub use cluster::*;
+#[doc(hidden)]
+pub use console::Console;
+#[doc(hidden)]
+pub use console_sso::ConsoleSso;
 pub use consumer_groups::*;
 pub use delegation_tokens::*;
 pub use disks::Disks;

@@ -4,6 +4,7 @@ use super::address::{AdvertisedAddress, ListenAddress};
 use super::audit::Audit;
 use super::authorization::Authorization;
 use super::cluster::{Cluster, Raft, Replication};
+use super::console::Console;
 use super::consumer_groups::ConsumerGroups;
 use super::delegation_tokens::DelegationTokens;
 use super::http::Http;
@@ -31,6 +32,8 @@ section! {
         registry: Registry = Registry::default();
         /// Writing and reading records over HTTP.
         http: Http = Http::default();
+        /// The web page with personal logins.
+        console: Console = Console::default();
         /// A cluster of several nodes.
         cluster: Cluster = Cluster::default();
         /// The connections between nodes for metadata.

@@ -11,11 +11,15 @@ pub const HIDDEN: &str = "(hidden)";
 /// How the descriptions of types begin whose values are shown: choices, lists of them, paths and addresses.
 const TYPES: [&str; 5] = ["\"", "a list of \"", "a path", "a list of paths", "an address like"];
 /// How the keys end whose texts are shown.
-const TEXTS: [&str; 23] = [
+const TEXTS: [&str; 27] = [
     "audit.except_users",
     "audit.topic",
     "authorization.super_users",
     "cluster.voters",
+    "console.listener",
+    "console.sso.required_claim",
+    "console.sso.scope",
+    "console.sso.user_claim",
     "groups.share.dead_letter_prefix",
     "gssapi.principal_to_local_rules",
     "gssapi.service",
@@ -37,7 +41,15 @@ const TEXTS: [&str; 23] = [
     "].name",
 ];
 /// How the keys end of whose URLs the scheme and the host are shown.
-const URLS: [&str; 5] = ["oauthbearer.issuer", "oauthbearer.jwks", "proxy", "remote.endpoint", "remote.url"];
+const URLS: [&str; 7] = [
+    "console.sso.issuer",
+    "console.url",
+    "oauthbearer.issuer",
+    "oauthbearer.jwks",
+    "proxy",
+    "remote.endpoint",
+    "remote.url",
+];
 
 /// A configuration without its secrets.
 pub struct Shareable {

@@ -49,6 +49,7 @@ impl Config {
         self.audit_conflicts(&mut found);
         self.registry_conflicts(&mut found);
         self.http_conflicts(&mut found);
+        self.console_conflicts(&mut found);
         self.remote.conflicts(&mut found);
         for why in level_mistakes(&self.log.level) {
             found.push(Conflict::new(

@@ -84,6 +84,14 @@ http:
   # Set it if `config` asks for logins or certificates, or if everyone who reaches the port may use all topics.
   allowWithoutFirstUser: false
 
+# The web page with personal logins, on port 8443 of the same Service. It has the TLS and the passwords of clients in Kubernetes.
+console:
+  enabled: false
+  # The address in the browser, such as https://chronik.example.org for your proxy.
+  url: ""
+  # Lets people change what their ACLs allow. It needs audit.topic or audit.file in `config`.
+  changes: false
+
 # An Ingress for the page.
 ingress:
   # Empty: none.
@@ -99,7 +107,7 @@ adminHosts: []
 # A NetworkPolicy for connections to the brokers. It admits the brokers, the chart's jobs, and everyone to the port of `external`.
 networkPolicy:
   enabled: false
-  # Who may use Kafka's port, the registry and HTTP, and who the admin port. Empty: the pods of the release's namespace.
+  # Who may use Kafka's port, the registry, HTTP and the console, and who the admin port. Empty: the pods of the release's namespace.
   #   - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } }
   clients: []
   admin: []

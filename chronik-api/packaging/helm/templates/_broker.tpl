@@ -82,6 +82,9 @@ spec:
         {{- if (.Values.http).enabled }}
         - { name: records, containerPort: 8082 }
         {{- end }}
+        {{- if (.Values.console).enabled }}
+        - { name: console, containerPort: 8443 }
+        {{- end }}
       livenessProbe:
         httpGet: { path: /healthz, port: admin, scheme: {{ $scheme }} }
         timeoutSeconds: 5

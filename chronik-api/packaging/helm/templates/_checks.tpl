@@ -92,6 +92,24 @@
   {{- fail "the values in http have no effect without http.enabled: set it to true" }}
 {{- end }}
 
+{{- $console := .Values.console | default dict }}
+{{- if $console.enabled }}
+  {{- if not $console.url }}
+    {{- fail "console.enabled is set without console.url: write the address by which browsers reach the console, like https://chronik.example.org" }}
+  {{- end }}
+  {{- if not (or $secrets.firstUser (include "chronik.isConfigured" (list . `(certificate_logins|sso)`))) }}
+    {{- fail "console.enabled is set without secrets.firstUser, so nobody could log in: set the Secret" }}
+  {{- end }}
+  {{- if not (or $secrets.tls (include "chronik.isConfigured" (list . `unsafe_login_without_tls["'\s=]+true`))) }}
+    {{- fail "console.enabled is set without secrets.tls, so passwords and cookies would be sent without encryption: set the Secret, or write console.unsafe_login_without_tls = true into config if a proxy adds TLS" }}
+  {{- end }}
+  {{- if and $console.changes (not (include "chronik.isConfigured" (list . "audit"))) }}
+    {{- fail "console.changes is set without an audit log: write audit.topic or audit.file into config" }}
+  {{- end }}
+{{- else if or $console.url $console.changes }}
+  {{- fail "the values in console have no effect without console.enabled: set it to true" }}
+{{- end }}
+
 {{- $remote := .Values.remote | default dict }}
 {{- if $remote.url }}
   {{- if and $secrets.remote $remote.workloadIdentity }}

@@ -86,6 +86,10 @@ number of nodes.
   {{- $keys = merge $keys (dict "http.listen" (print $any ":8082") "http.listener" "kafka" "http.hosts" (join "," $hosts)) }}
   {{- if .Values.http.allowWithoutFirstUser }}{{ $_ := set $keys "http.unsafe_without_login" "true" }}{{ end }}
 {{- end }}
+{{- if (.Values.console).enabled }}
+  {{- $keys = merge $keys (dict "console.listen" (print $any ":8443") "console.listener" "kafka" "console.url" .Values.console.url) }}
+  {{- if .Values.console.changes }}{{ $_ := set $keys "console.changes" "true" }}{{ end }}
+{{- end }}
 
 {{- $plugins := list }}
 {{- range $plugin := .Values.plugins }}

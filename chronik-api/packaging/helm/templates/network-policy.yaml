@@ -31,6 +31,9 @@ spec:
         {{- if (.Values.http).enabled }}
         - { protocol: TCP, port: 8082 }
         {{- end }}
+        {{- if (.Values.console).enabled }}
+        - { protocol: TCP, port: 8443 }
+        {{- end }}
     - from: {{ toJson ($policy.admin | default $namespace) }}
       ports:
         - { protocol: TCP, port: 9644 }

@@ -14,6 +14,9 @@ spec:
     {{- if (.Values.http).enabled }}
     - { name: records, port: 8082 }
     {{- end }}
+    {{- if (.Values.console).enabled }}
+    - { name: console, port: 8443{{ if .Values.secrets.tls }}, appProtocol: https{{ end }} }
+    {{- end }}
 ---
 # The names of the nodes. They must resolve before the nodes are ready.
 apiVersion: v1

@@ -14,6 +14,7 @@ external:
   bootstrapAnnotations: { hostname: kafka.example.org }
 ingress: { host: page.example.org, className: nginx, tlsSecret: page, annotations: { a: b } }
 registry: { enabled: true, hosts: [schemas.example.org] }
+console: { enabled: true, url: "https://console.example.org" }
 http: { enabled: true, hosts: [records.example.org], allowWithoutFirstUser: true }
 adminHosts: [proxy.example.org]
 networkPolicy:

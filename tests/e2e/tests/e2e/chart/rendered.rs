@@ -174,6 +174,25 @@ fn the_port_for_records_is_opened_with_a_login_or_with_consent() {
 
 #[test]
 #[ignore = "needs helm: ./tests/run"]
+fn the_port_of_the_console_is_opened_with_its_url() {
+    if is_unprepared() {
+        return;
+    }
+    let (chart, secure) = (Chart::new(), format!("{CLUSTER},{SECURE},networkPolicy.enabled=true"));
+    assert!(!chart.install(&secure).0.iter().any(|object| object.to_string().contains("8443")));
+    for (more, changes) in [("", None), (",console.changes=true,config=audit.topic = 'a'", Some("true"))] {
+        let on = chart.install(&format!("{secure},console.enabled=true,console.url=https://c.example{more}"));
+        let port = json!({"name": "console", "port": 8443, "appProtocol": "https"});
+        assert_eq!(on.get("Service", NAME)["spec"]["ports"][1], port);
+        assert_eq!(on.broker()["ports"][2], json!({"name": "console", "containerPort": 8443}));
+        assert!(on.get("NetworkPolicy", NAME).to_string().contains("8443"));
+        let keys = ["console.listen", "console.url", "console.changes"].map(|key| on.key(key));
+        assert_eq!(keys, [Some("0.0.0.0:8443"), Some("https://c.example"), changes]);
+    }
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
 fn brokers_and_jobs_get_their_files_for_kerberos() {
     if is_unprepared() {
         return;
@@ -231,6 +250,14 @@ fn wrong_values_are_refused() {
         ("http.enabled=true,secrets.firstUser=a", "passwords over HTTP without encryption"),
         ("http.enabled=true,secrets.keytab=a,kerberos.configMap=a", "takes no Kerberos tickets"),
         ("http.hosts={a}", "without http.enabled"),
+        ("console.enabled=true", "without console.url"),
+        ("console.enabled=true,console.url=https://a", "nobody could log in"),
+        ("console.enabled=true,console.url=https://a,secrets.firstUser=a", "cookies would be sent without encryption"),
+        (
+            "console.enabled=true,console.url=https://a,secrets.firstUser=a,secrets.tls=a,console.changes=true",
+            "audit log",
+        ),
+        ("console.changes=true", "without console.enabled"),
         ("registry.hosts={a}", "without registry.enabled"),
         ("registry.enable=true", "enable"),
         ("secrets.keytab=a", "without kerberos.configMap"),

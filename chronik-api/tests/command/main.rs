@@ -26,6 +26,8 @@ mod drives;
 mod each_node;
 mod everyday;
 mod groups_by_command;
+#[cfg(target_os = "linux")]
+mod guide;
 mod health;
 mod hidden_topics;
 mod hostile;

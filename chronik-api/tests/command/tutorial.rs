@@ -62,14 +62,14 @@ fn sorted(list: &str) -> String {
 }
 
 /// A bash that reads commands from a pipe. When the pipe closes, it kills the nodes that it has started.
-struct Shell {
+pub struct Shell {
     bash: Child,
     exit_codes: BufReader<ChildStdout>,
     output: PathBuf,
 }
 
 impl Shell {
-    fn start(dir: &Path) -> Self {
+    pub fn start(dir: &Path) -> Self {
         let programs = Path::new(env!("CARGO_BIN_EXE_chronik")).parent().expect("a directory");
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").expect("it is set"));
         let mut command = Command::new("bash");
@@ -82,7 +82,7 @@ impl Shell {
     }
 
     /// Returns the exit code, and standard output together with standard error.
-    fn run(&mut self, command: &str) -> (i32, String) {
+    pub fn run(&mut self, command: &str) -> (i32, String) {
         let input = self.bash.stdin.as_mut().expect("piped");
         writeln!(input, "{{ {command}\n}} </dev/null >output 2>&1; echo $?").expect("bash runs");
         let mut code = String::new();

@@ -240,8 +240,7 @@ fn the_index_names_every_page() {
     let index = fs::read_to_string(docs.join("README.md")).expect("it is there");
     for entry in fs::read_dir(docs).expect("it is there").flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        // operations.md only leads to the index. Released packages name it.
-        let is_page = name.ends_with(".md") && !["README.md", "operations.md"].contains(&name.as_str());
+        let is_page = name.ends_with(".md") && name != "README.md";
         assert!(!is_page || index.contains(&format!("]({name})")), "docs/README.md lacks {name}");
     }
 }

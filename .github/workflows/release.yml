@@ -1,4 +1,5 @@
 # Builds the files of a release from a tag vVERSION, and attaches them to a draft. A maintainer publishes the draft.
+# If the repository's variable PUBLISH_SITE is true, it also publishes the manual on GitHub Pages.
 name: Release
 
 on:
@@ -39,11 +40,15 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      # The container lacks npm.
+      - run: chronik-api/packaging/site/tools target/site-tools mermaid
       # An executable needs the glibc that it was built with, and that of Debian 12 is older than the runner's.
       - name: Build the packages
         run: |
           docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD":/chronik --workdir /chronik \
-            "rust:$RUSTUP_TOOLCHAIN-bookworm" chronik-api/packaging/build
+            "rust:$RUSTUP_TOOLCHAIN-bookworm" bash -ec '
+              chronik-api/packaging/site/tools target/site-tools mdbook
+              PATH=/chronik/target/site-tools/bin:$PATH chronik-api/packaging/build'
       - name: Build the images
         working-directory: target/packages
         run: |
@@ -86,7 +91,8 @@ jobs:
           name=chronik-${GITHUB_REF_NAME#v}-macos-aarch64
           mkdir -p "target/packages/$name"
           cp target/dist/chronik "target/packages/$name"
-          chronik-api/packaging/manual "target/packages/$name/docs"
+          chronik-api/packaging/site/tools target/site-tools
+          PATH=$PWD/target/site-tools/bin:$PATH chronik-api/packaging/manual "target/packages/$name/docs"
           chronik-api/packaging/licences >"target/packages/$name/copyright"
           tar -czf "target/packages/$name.tar.gz" -C target/packages "$name"
       - uses: actions/upload-artifact@v5
@@ -112,3 +118,27 @@ jobs:
         run: |
           sha256sum chronik* >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes chronik* SHA256SUMS
+
+  site:
+    needs: draft
+    if: vars.PUBLISH_SITE == 'true'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    environment: github-pages
+    permissions:
+      contents: read
+      id-token: write
+      pages: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build the site
+        run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+          chronik-api/packaging/site/tools target/site-tools
+          PATH=$PWD/target/site-tools/bin:$PATH chronik-api/packaging/manual --site target/site
+      - uses: actions/upload-pages-artifact@v4
+        with:
+          path: target/site
+      - uses: actions/deploy-pages@v4

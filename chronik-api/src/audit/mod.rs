@@ -15,7 +15,7 @@ use crate::config::{self, AuditEvents};
 use chronik_commands::output::rfc3339;
 use chronik_core::security::Principal;
 use chronik_core::time::Timestamp;
-use chronik_host::audit::{AuditEvent, AuditLog, Kind, NoAudit, Outcome};
+use chronik_host::audit::{Action, ActionResult, AuditEvent, AuditLog, Kind, NoAudit, Outcome};
 use chronik_host::identity::AuthenticationMethod;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::clock::Clock;
@@ -32,12 +32,14 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use topic::TopicWriter;
 
-/// Events that wait to be written. With [`TEXT_BYTES_MAX`], they need at most about 20 MiB. Values of changed
+/// Events that wait to be written. With the limits of their texts, they need at most about 40 MiB. Values of changed
 /// configurations are kept whole, because a cut could hide a new super user. Each of them waits for the metadata log, so
 /// there are few.
 const QUEUE_MAX: usize = 10_000;
 /// The maximum length of each text from a client. Names of topics are shorter; client ids may have 32 KiB.
 const TEXT_BYTES_MAX: usize = 512;
+/// The maximum length of an action's target, which may consist of several names.
+const TARGET_BYTES_MAX: usize = 2_048;
 /// The size at which lines are written, even if more events wait.
 const WRITE_BYTES: usize = 32 << 10;
 /// The time between two log lines about dropped events.
@@ -72,7 +74,7 @@ enum Target {
 }
 
 enum Message {
-    Event(Timestamp, Box<AuditEvent>),
+    Event(Timestamp, Box<(AuditEvent, Option<Action>)>),
     /// Nothing important follows.
     End,
 }
@@ -176,9 +178,25 @@ impl AuditLog for Queue {
         }
     }
 
-    fn record(&self, mut event: AuditEvent) {
+    fn record(&self, event: AuditEvent) {
+        self.send(event, None);
+    }
+
+    fn record_action(&self, event: AuditEvent, mut action: Action) {
+        shorten_to(&mut action.target, TARGET_BYTES_MAX);
+        if let ActionResult::Failed(why) | ActionResult::Unknown(why) = &mut action.result {
+            shorten(why);
+        }
+        self.send(event, Some(action));
+    }
+}
+
+impl Queue {
+    fn send(&self, mut event: AuditEvent, action: Option<Action>) {
         let is_own = self.without_nodes && event.method == AuthenticationMethod::Node;
-        if is_own || event.outcome == Outcome::Allowed && self.except_users.contains(&event.principal) {
+        // What a person does on the console is always recorded. Reading these events causes no further ones.
+        let is_personal = action.is_some() && event.listener == "console";
+        if is_own || !is_personal && event.outcome == Outcome::Allowed && self.except_users.contains(&event.principal) {
             return;
         }
         let names = event.resource.as_mut().map(|(_, name)| name);
@@ -186,15 +204,19 @@ impl AuditLog for Queue {
         if let Cow::Owned(route) = &mut event.api {
             shorten(route);
         }
-        if self.sender.try_send(Message::Event(self.clock.wall(), Box::new(event))).is_err() {
+        if self.sender.try_send(Message::Event(self.clock.wall(), Box::new((event, action)))).is_err() {
             self.metrics.audit_dropped.one();
         }
     }
 }
 
 fn shorten(text: &mut String) {
-    if text.len() > TEXT_BYTES_MAX {
-        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    shorten_to(text, TEXT_BYTES_MAX);
+}
+
+fn shorten_to(text: &mut String, bytes_max: usize) {
+    if text.len() > bytes_max {
+        text.truncate(text.floor_char_boundary(bytes_max));
         text.push('…');
         text.shrink_to_fit();
     }
@@ -259,7 +281,7 @@ fn report(dropped: u64, written: io::Result<()>) {
     }
 }
 
-fn line(node: i32, time: Timestamp, event: &AuditEvent) -> Value {
+fn line(node: i32, time: Timestamp, (event, action): &(AuditEvent, Option<Action>)) -> Value {
     let AuditEvent { principal, method, peer, listener, client_id, api, operation, resource, outcome, reason, change } =
         event;
     let mut line = json!({
@@ -286,6 +308,18 @@ fn line(node: i32, time: Timestamp, event: &AuditEvent) -> Value {
     for (key, value) in optional {
         if let Some(value) = value {
             line[key] = value;
+        }
+    }
+    if let Some(Action { name, target, result }) = action {
+        line["action"] = json!(name);
+        line["target"] = json!(target);
+        line["result"] = json!(match result {
+            ActionResult::Done => "done",
+            ActionResult::Failed(_) => "failed",
+            ActionResult::Unknown(_) => "unknown",
+        });
+        if let ActionResult::Failed(why) | ActionResult::Unknown(why) = result {
+            line["error"] = json!(why);
         }
     }
     line
@@ -334,6 +368,25 @@ mod tests {
             })
         );
         assert_eq!(rfc3339(Timestamp(951_782_400_007)), "2000-02-29T00:00:00.007Z");
+    }
+
+    #[tokio::test]
+    async fn an_action_has_its_target_and_its_result_with_limited_lengths() {
+        let home = tempfile::tempdir().expect("a directory");
+        let config = config::Audit { file: Some(home.path().join("audit.log")), ..config::Audit::default() };
+        let audit = Audit::open(&config, 3, Clock::start(), Arc::default()).expect("a new file");
+        let long = "x".repeat(30_000);
+        for result in [ActionResult::Done, ActionResult::Failed(long.clone()), ActionResult::Unknown("late".into())] {
+            let action = Action { name: "create_acl", target: long.clone(), result };
+            audit.log.record_action(event("c", Outcome::Allowed), action);
+        }
+        audit.close().await;
+        let text = std::fs::read_to_string(home.path().join("audit.log")).expect("written");
+        let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("an object")).collect();
+        let cut = |bytes| format!("{}…", &long[..bytes]);
+        assert!(lines.iter().all(|line| line["action"] == "create_acl" && line["target"] == cut(TARGET_BYTES_MAX)));
+        let results: Value = lines.iter().map(|line| json!([line["result"], line["error"]])).collect();
+        assert_eq!(results, json!([["done", null], ["failed", cut(TEXT_BYTES_MAX)], ["unknown", "late"]]));
     }
 
     #[test]

@@ -18,6 +18,32 @@ pub trait AuditLog: Send + Sync {
     /// Stores an event later. Never blocks: events are dropped, counted and reported if they cannot be stored fast
     /// enough.
     fn record(&self, event: AuditEvent);
+
+    /// Like [`AuditLog::record`], for an event that also says what was done. By default, only the event is stored.
+    #[doc(hidden)]
+    fn record_action(&self, event: AuditEvent, _action: Action) {
+        self.record(event);
+    }
+}
+
+/// What a client has asked for, and what came of it. It contains no secrets and no records. The log cuts long texts.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Action {
+    /// Like `create_acl`.
+    pub name: &'static str,
+    pub target: String,
+    pub result: ActionResult,
+}
+
+/// The texts say why.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ActionResult {
+    Done,
+    Failed(String),
+    /// The action may have taken effect.
+    Unknown(String),
 }
 
 /// What an event is about, as far as an operator selects events by it.

@@ -7,12 +7,14 @@ pub use chronik_proto_kafka::api::create_acls::CreateAclsRequest;
 pub use chronik_proto_kafka::api::delete_acls::DeleteAclsRequest;
 pub use chronik_proto_kafka::api::describe_acls::DescribeAclsRequest;
 
+use super::actions::{self, Actions, Asked};
+use crate::audit::{Action, ActionResult};
 use crate::error_codes::{CodeAndMessage, KafkaError, code_and_message, with_message};
 use crate::kafka::authorizer::with_a_record;
 use crate::kafka::handler::{Call, Handler, Reply};
 use chronik_core::metadata::records::ACLS_SINCE;
 use chronik_core::metadata::{Image, controller};
-use chronik_core::security::acl::{Acl, AclFilter, RawAcl, ResourcePattern, UnknownFilter};
+use chronik_core::security::acl::{Acl, AclFilter, PatternFilter, RawAcl, ResourcePattern, UnknownFilter};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::create_acls::*;
 use chronik_proto_kafka::api::delete_acls::*;
@@ -87,10 +89,12 @@ impl Handler for CreateAclsRequest {
     fn handle(self, call: Call) -> Reply<CreateAclsResponse> {
         let result = |(error_code, error_message): CodeAndMessage| AclCreationResult { error_code, error_message };
         if let Err(refused) = check_change(&call) {
+            actions::refused(&call, self.creations.iter().map(asked_creation), &refused);
             let results = self.creations.iter().map(|_| result(refused.clone())).collect();
             return Reply::Now(CreateAclsResponse { results, ..Default::default() });
         }
         Reply::exclusive(async move {
+            let audited = Actions::begin(&call, self.creations.iter().map(asked_creation));
             let acls: Vec<_> = self.creations.iter().map(acl).collect();
             let wanted: Vec<Acl> = acls.iter().flatten().cloned().collect();
             let create =
@@ -101,9 +105,19 @@ impl Handler for CreateAclsRequest {
                 Ok(_) => result(created.clone()),
                 Err(why) => result(why.code_and_message()),
             });
-            CreateAclsResponse { results: results.collect(), ..Default::default() }
+            let results: Vec<_> = results.collect();
+            audited.end(results.iter().map(|it| actions::result(it.error_code, it.error_message.as_ref())));
+            CreateAclsResponse { results, ..Default::default() }
         })
     }
+}
+
+fn asked_creation(creation: &AclCreation) -> Asked {
+    let target = match acl(creation) {
+        Ok(acl) => acl.to_string(),
+        Err(_) => format!("a rule for {} on {}", creation.principal, creation.resource_name),
+    };
+    ("create_acl", target)
 }
 
 fn acl(creation: &AclCreation) -> Result<Acl, chronik_core::security::acl::InvalidAcl> {
@@ -129,26 +143,74 @@ impl Handler for DeleteAclsRequest {
             matching_acls: Vec::new(),
         };
         if let Err(why) = check_change(&call) {
+            let asked = self.filters.iter().map(|asked| asked_deletion(&filter(asked.clone())));
+            actions::refused(&call, asked, &why);
             let filter_results = self.filters.iter().map(|_| refused(why.clone())).collect();
             return Reply::Now(DeleteAclsResponse { filter_results, ..Default::default() });
         }
         Reply::exclusive(async move {
             let filters: Vec<_> = self.filters.into_iter().map(filter).collect();
+            let audited = Actions::begin(&call, filters.iter().map(asked_deletion));
             let valid: Vec<AclFilter> = filters.iter().flatten().cloned().collect();
             let delete = move |image: &Image| controller::delete_acls(image, &valid).map(|it| with_a_record(image, it));
             let deleted = call.broker.metadata.propose(delete).await;
             let deleted = call.broker.applied_by_all(deleted).await;
             let (failed, mut deleted) = (code_and_message(&deleted), deleted.unwrap_or_default().into_iter());
-            let filter_results = filters.into_iter().map(|filter| match filter {
-                Ok(_) => DeleteAclsFilterResult {
-                    matching_acls: deleted.next().unwrap_or_default().iter().map(matching).collect(),
-                    ..refused(failed.clone())
-                },
-                Err(why) => refused(why.code_and_message()),
+            let outcomes = filters.iter().map(|filter| match filter {
+                Ok(_) => (deleted.next().unwrap_or_default(), failed.clone()),
+                Err(why) => (Vec::new(), why.code_and_message()),
+            });
+            let outcomes: Vec<_> = outcomes.collect();
+            audited
+                .end_with(filters.iter().zip(&outcomes).flat_map(|(filter, (acls, why))| deletions(filter, acls, why)));
+            let filter_results = outcomes.into_iter().map(|(acls, why)| DeleteAclsFilterResult {
+                matching_acls: acls.iter().map(matching).collect(),
+                ..refused(why)
             });
             DeleteAclsResponse { filter_results: filter_results.collect(), ..Default::default() }
         })
     }
+}
+
+const DELETE_ACL: &str = "delete_acl";
+
+/// A filter in the form of a rule, with `ANY` for each condition that it lacks.
+fn asked_deletion(filter: &Result<AclFilter, UnknownFilter>) -> Asked {
+    const ANY: &str = "ANY";
+    let Ok(filter) = filter else { return (DELETE_ACL, "an invalid filter".into()) };
+    let pattern = match filter.pattern {
+        PatternFilter::Any => ANY,
+        PatternFilter::Match => "MATCH",
+        PatternFilter::Type(pattern_type) => pattern_type.name(),
+    };
+    let target = format!(
+        "{} {} {} on {} {pattern} {} from {}",
+        filter.permission.map_or(ANY, |permission| permission.name()),
+        filter.principal.as_deref().unwrap_or(ANY),
+        filter.operation.map_or(ANY, |operation| operation.name()),
+        filter.kind.map_or(ANY, |kind| kind.name()),
+        filter.name.as_deref().unwrap_or(ANY),
+        filter.host.as_deref().unwrap_or(ANY),
+    );
+    (DELETE_ACL, target)
+}
+
+/// An action for each rule that a filter has deleted. Without such a rule, the filter is the target.
+fn deletions(
+    filter: &Result<AclFilter, UnknownFilter>,
+    deleted: &[Acl],
+    (code, message): &CodeAndMessage,
+) -> Vec<Action> {
+    if !deleted.is_empty() {
+        let done = |acl: &Acl| Action { name: DELETE_ACL, target: acl.to_string(), result: ActionResult::Done };
+        return deleted.iter().map(done).collect();
+    }
+    let result = match actions::result(*code, message.as_ref()) {
+        ActionResult::Done => ActionResult::Failed("No rule matches.".into()),
+        other => other,
+    };
+    let (name, target) = asked_deletion(filter);
+    vec![Action { name, target, result }]
 }
 
 fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {

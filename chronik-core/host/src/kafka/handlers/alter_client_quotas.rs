@@ -2,8 +2,10 @@
 
 pub use chronik_proto_kafka::api::alter_client_quotas::AlterClientQuotasRequest;
 
+use super::actions::{self, Actions, Asked};
 use crate::error_codes::{KafkaError, code_and_message, with_message};
 use crate::kafka::handler::{Call, Handler, Reply};
+use chronik_core::metadata::client_quotas::QuotaKey;
 use chronik_core::metadata::controller::{self, QuotaAlteration};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::Str;
@@ -16,7 +18,9 @@ impl Handler for AlterClientQuotasRequest {
 
     fn handle(self, call: Call) -> Reply<AlterClientQuotasResponse> {
         if let Err((code, words)) = call.require_with_message(Operation::AlterConfigs, Resource::Cluster) {
-            let outcomes = vec![with_message(code, words); self.entries.len()];
+            let refused = with_message(code, words);
+            actions::refused(&call, asked_changes(&self), &refused);
+            let outcomes = vec![refused; self.entries.len()];
             return Reply::Now(respond(self.entries, outcomes));
         }
         let asked: Vec<QuotaAlteration> = self.entries.iter().map(alteration).collect();
@@ -24,21 +28,43 @@ impl Handler for AlterClientQuotasRequest {
         if controller::require_level(&image, Self::LEVEL).is_err() {
             // The reply states the reason for each entity.
             let refused = controller::alter_client_quotas(&image, &asked).reply;
-            return Reply::Now(respond(self.entries, refused.iter().map(code_and_message).collect()));
+            let outcomes: Vec<_> = refused.iter().map(code_and_message).collect();
+            if let Some(first) = outcomes.first() {
+                actions::refused(&call, asked_changes(&self), first);
+            }
+            return Reply::Now(respond(self.entries, outcomes));
         }
         Reply::exclusive(async move {
+            let audited = Actions::begin(&call, asked_changes(&self));
             let validate_only = self.validate_only;
             let decided = call.broker.metadata.propose_infallible::<_, Infallible>(move |image| {
                 let decision = controller::alter_client_quotas(image, &asked);
                 if validate_only { decision.without_records() } else { decision }
             });
-            let outcomes = match decided.await {
+            let outcomes: Vec<_> = match decided.await {
                 Ok(outcomes) => outcomes.iter().map(code_and_message).collect(),
                 Err(why) => vec![why.code_and_message(); self.entries.len()],
             };
+            audited.end(outcomes.iter().map(|(code, message)| actions::result(*code, message.as_ref())));
             respond(self.entries, outcomes)
         })
     }
+}
+
+/// Targets like `user=alice client-id: producer_byte_rate=1024, consumer_byte_rate removed`.
+fn asked_changes(request: &AlterClientQuotasRequest) -> impl ExactSizeIterator<Item = Asked> {
+    let part = |part: &EntityData| match &part.entity_name {
+        Some(name) => format!("{}={name}", part.entity_type),
+        None => part.entity_type.to_string(),
+    };
+    let op = |op: &OpData| if op.remove { format!("{} removed", op.key) } else { format!("{}={}", op.key, op.value) };
+    let entries = if request.validate_only { &[] } else { &request.entries[..] };
+    entries.iter().map(move |entry| {
+        let entity: Vec<_> = entry.entity.iter().map(part).collect();
+        // An entry with more of them is refused.
+        let ops: Vec<_> = entry.ops.iter().take(QuotaKey::ALL.len()).map(op).collect();
+        ("alter_quotas", format!("{}: {}", entity.join(" "), ops.join(", ")))
+    })
 }
 
 fn alteration(entry: &EntryData) -> QuotaAlteration {

@@ -2,6 +2,7 @@
 //! ApiVersions, so that nothing is advertised without a handler.
 
 pub mod acls;
+pub(super) mod actions;
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
 pub mod alter_client_quotas;

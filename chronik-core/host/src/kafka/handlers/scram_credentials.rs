@@ -9,6 +9,7 @@
 pub use chronik_proto_kafka::api::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
 pub use chronik_proto_kafka::api::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 
+use super::actions::{self, Actions, Asked};
 use crate::error_codes::{KafkaError, code_and_message};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::sasl::scram;
@@ -91,8 +92,11 @@ impl Handler for AlterUserScramCredentialsRequest {
                 |user| AlterUserScramCredentialsResult { user, error_code, error_message: error_message.clone() };
             AlterUserScramCredentialsResponse { results: names.into_iter().map(result).collect(), ..Default::default() }
         };
+        let asked = asked_changes(&deletions, &upsertions);
         if !call.allows(Operation::Alter, Resource::Cluster) {
-            return Reply::Now(to_all((ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0, None)));
+            let refused = (ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0, None);
+            actions::refused(&call, asked.iter().map(Change::asked), &refused);
+            return Reply::Now(to_all(refused));
         }
         let removed = |deletion: ScramCredentialDeletion| ScramAlteration {
             user: deletion.name.to_string(),
@@ -102,13 +106,14 @@ impl Handler for AlterUserScramCredentialsRequest {
         };
         let alterations = deletions.into_iter().map(removed).chain(upsertions.into_iter().map(set)).collect();
         Reply::exclusive(async move {
+            let audited = Actions::begin(&call, asked.iter().map(Change::asked));
             let (now, secret) = (call.broker.runtime.wall(), call.broker.runtime.cluster_secret());
             let decide = move |image: &_| controller::alter_scram_credentials(image, now, secret, alterations);
             let mut altered = call.broker.metadata.propose_infallible::<_, Infallible>(decide).await;
             if matches!(&altered, Ok(reply) if reply.iter().any(|(_, outcome)| outcome.is_ok())) {
                 altered = call.broker.applied_by_all(altered).await;
             }
-            match altered {
+            let response = match altered {
                 Ok(reply) => {
                     let result = |(user, outcome): (String, Result<(), AlterScramError>)| {
                         let (error_code, error_message) = code_and_message(&outcome);
@@ -120,9 +125,37 @@ impl Handler for AlterUserScramCredentialsRequest {
                     }
                 }
                 Err(why) => to_all(why.code_and_message()),
-            }
+            };
+            let by_user: BTreeMap<_, _> = response.results.iter().map(|result| (&result.user, result)).collect();
+            let results = asked.iter().map_while(|change| by_user.get(&change.user));
+            audited.end(results.map(|it| actions::result(it.error_code, it.error_message.as_ref())));
+            response
         })
     }
+}
+
+/// What the audit log may know of a deletion or an upsertion.
+struct Change {
+    action: &'static str,
+    user: Str,
+    mechanism: i8,
+}
+
+impl Change {
+    fn asked(&self) -> Asked {
+        let mechanism = ScramMechanism::by_number(self.mechanism).map_or("an unknown mechanism", ScramMechanism::name);
+        (self.action, format!("User:{} with {mechanism}", self.user))
+    }
+}
+
+fn asked_changes(deletions: &[ScramCredentialDeletion], upsertions: &[ScramCredentialUpsertion]) -> Vec<Change> {
+    let deletions =
+        deletions.iter().map(|it| Change { action: "delete_password", user: it.name.clone(), mechanism: it.mechanism });
+    let upsertions = upsertions.iter().map(|it| {
+        let action = if it.keep_old_ms > 0 { "rotate_password" } else { "set_password" };
+        Change { action, user: it.name.clone(), mechanism: it.mechanism }
+    });
+    deletions.chain(upsertions).collect()
 }
 
 /// The client has hashed the password. Only what verifies it is stored.

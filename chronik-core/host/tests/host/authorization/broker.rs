@@ -6,7 +6,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::{self, NewTopic};
 use chronik_core::security::acl::{Acl, AclFilter, Permission, RawAcl};
 use chronik_core::security::{Operation, Principal, Resource};
-use chronik_host::audit::{AuditEvent, AuditLog, Kind, Outcome};
+use chronik_host::audit::{Action, AuditEvent, AuditLog, Kind, Outcome};
 use chronik_host::engines::Engines;
 use chronik_host::identity::{AuthenticationMethod, Identity};
 use chronik_host::kafka::answer::{Answer, Dispatch};
@@ -38,9 +38,9 @@ use std::time::Duration;
 /// Allowed or denied, the operation, and its resource.
 pub type Rule<'a> = (bool, Operation, Resource<'a>);
 
-/// Keeps all events.
+/// Keeps all events, and apart from them all actions.
 #[derive(Default)]
-struct Recorder(Mutex<Vec<AuditEvent>>);
+struct Recorder(Mutex<Vec<AuditEvent>>, Mutex<Vec<(Outcome, Action)>>);
 
 impl AuditLog for Recorder {
     fn wants(&self, _: Kind, _: Outcome) -> bool {
@@ -49,6 +49,11 @@ impl AuditLog for Recorder {
 
     fn record(&self, event: AuditEvent) {
         self.0.lock().expect("no test panics here").push(event);
+    }
+
+    fn record_action(&self, event: AuditEvent, action: Action) {
+        self.1.lock().expect("no test panics here").push((event.outcome, action));
+        self.record(event);
     }
 }
 
@@ -193,6 +198,11 @@ impl TestBroker {
     /// The events in the audit log since the last call.
     pub fn take_events(&self) -> Vec<AuditEvent> {
         std::mem::take(&mut *self.audit.0.lock().expect("no test panics here"))
+    }
+
+    /// The actions in the audit log since the last call.
+    pub fn take_actions(&self) -> Vec<(Outcome, Action)> {
+        std::mem::take(&mut *self.audit.1.lock().expect("no test panics here"))
     }
 
     /// The answer to a user's request.

@@ -1,6 +1,7 @@
 //! Each API as clients with different rights see it. [`apis`] has a row for each right that an API needs. The rows must
 //! correspond to the table that the documentation shows ([`chronik_host::kafka::rights`]), and that to the handlers.
 
+mod actions;
 mod apis;
 pub mod broker;
 mod callers;

@@ -1,11 +1,14 @@
 //! `chronik acl list|add|remove`.
 
+#[doc(hidden)]
+pub mod plan;
+
 use super::ClientArgs;
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, counted};
 use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_core::security::acl::{
-    Acl, AclOperation, HostPattern, InvalidAcl, PatternType, Permission, RawAcl, WILDCARD,
+    Acl, AclOperation, HostPattern, PatternType, Permission, RawAcl, ResourcePattern, WILDCARD,
 };
 use chronik_core::security::{Operation, Resource, ResourceKind};
 use chronik_proto_kafka::ErrorCode;
@@ -13,6 +16,7 @@ use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
 use chronik_proto_kafka::api::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use chronik_proto_kafka::api::describe_acls::DescribeAclsResponse;
 use clap::{Args, Subcommand};
+use plan::{Addition, Shown};
 use serde_json::json;
 
 /// Kafka's numbers in filters.
@@ -121,6 +125,15 @@ impl Resources {
         named.chain(self.cluster.then_some((ResourceKind::Cluster, Resource::CLUSTER_NAME))).collect()
     }
 
+    fn patterns(&self) -> Vec<ResourcePattern> {
+        let pattern = |(kind, name): (ResourceKind, &str)| ResourcePattern {
+            kind,
+            pattern_type: self.pattern_type(kind),
+            name: name.into(),
+        };
+        self.each().into_iter().map(pattern).collect()
+    }
+
     /// Narrows a filter to each of the resources, if there are any.
     fn filters(&self, filter: DeleteAclsFilter, pattern: impl Fn(ResourceKind) -> i8) -> Vec<DeleteAclsFilter> {
         let narrowed = |(kind, name): (ResourceKind, &str)| DeleteAclsFilter {
@@ -139,7 +152,9 @@ impl Resources {
     }
 }
 
-fn principal(text: &str) -> Result<String, String> {
+/// Parses a principal. A name alone is that of a user.
+#[doc(hidden)]
+pub fn principal(text: &str) -> Result<String, String> {
     match text {
         "" | "User:" => Err("write a name, like alice".into()),
         _ if text.contains(':') => crate::values::check_length(text.as_bytes()).map(|()| text.to_owned()),
@@ -147,14 +162,16 @@ fn principal(text: &str) -> Result<String, String> {
     }
 }
 
-fn operation(text: &str) -> Result<AclOperation, String> {
+#[doc(hidden)]
+pub fn operation(text: &str) -> Result<AclOperation, String> {
     let name = text.to_ascii_uppercase().replace('-', "_");
     let all = || [AclOperation::All].into_iter().chain(Operation::ALL.map(AclOperation::One));
     let names = || all().map(|operation| words(operation.name())).collect::<Vec<_>>().join(", ");
     all().find(|operation| operation.name() == name).ok_or_else(|| format!("write one of {}", names()))
 }
 
-fn host(text: &str) -> Result<String, String> {
+#[doc(hidden)]
+pub fn host(text: &str) -> Result<String, String> {
     match HostPattern::parse(text) {
         Ok(HostPattern::Nothing) => Err("write an address: brokers do not look up names".into()),
         Ok(_) => Ok(text.to_owned()),
@@ -202,7 +219,8 @@ pub fn say_none(client: &mut Client, what: &str, advice: &str) -> Result<(), Fai
 }
 
 /// Kafka's names as this command writes them: `describe-configs`.
-fn words(name: &str) -> String {
+#[doc(hidden)]
+pub fn words(name: &str) -> String {
     name.to_ascii_lowercase().replace('_', "-")
 }
 
@@ -214,24 +232,10 @@ pub fn run(command: AclCommand) -> Result<(), Failure> {
             show(matching(&mut client.connect()?, &filters)?, &client)
         }
         AclCommand::Add { principal, operation, producer, consumer, resources, host, deny, client } => {
-            let permission = if deny { Permission::Deny } else { Permission::Allow };
-            let rights = rights(&resources, &operation, producer, consumer)?;
-            let mut acls = Vec::new();
-            for principal in &principal {
-                for (kind, name, operation) in &rights {
-                    let raw = RawAcl {
-                        resource_type: kind.number(),
-                        resource_name: name,
-                        pattern_type: resources.pattern_type(*kind).number(),
-                        principal,
-                        host: &host,
-                        operation: operation.number(),
-                        permission: permission.number(),
-                    };
-                    acls.push(Acl::new(raw).map_err(|why: InvalidAcl| Failure::usage(why.to_string()))?);
-                }
-            }
-            add(&acls, &client)
+            let patterns = resources.patterns();
+            let addition =
+                Addition { principals: principal, patterns, operations: operation, producer, consumer, host, deny };
+            add(&addition.plan()?, &client)
         }
         AclCommand::Remove { resources, principal, operation, host, deny, all, dry_run, client } => {
             let is_selective =
@@ -248,80 +252,6 @@ pub fn run(command: AclCommand) -> Result<(), Failure> {
             let filters = operations.map(|operation| DeleteAclsFilter { operation, ..filter.clone() });
             let filters = filters.flat_map(|it| resources.filters(it, |kind| resources.pattern_type(kind).number()));
             remove(filters.collect(), dry_run, &client)
-        }
-    }
-}
-
-type Right<'a> = (ResourceKind, &'a str, AclOperation);
-
-/// The operations on each resource.
-fn rights<'a>(
-    resources: &'a Resources,
-    operations: &[AclOperation],
-    producer: bool,
-    consumer: bool,
-) -> Result<Vec<Right<'a>>, Failure> {
-    let named = resources.each();
-    if named.is_empty() {
-        return Err(Failure::usage("name a resource: --topic, --group, --transactional-id or --cluster"));
-    }
-    let mut rights = Vec::new();
-    for (kind, name) in named {
-        let of_producers: &[Operation] = match kind {
-            ResourceKind::Topic if producer => &[Operation::Write, Operation::Describe, Operation::Create],
-            ResourceKind::TransactionalId if producer => &[Operation::Write, Operation::Describe],
-            _ => &[],
-        };
-        let of_consumers: &[Operation] = match kind {
-            ResourceKind::Topic if consumer => &[Operation::Read, Operation::Describe],
-            ResourceKind::Group if consumer => &[Operation::Read],
-            _ => &[],
-        };
-        let needed = of_producers.iter().chain(of_consumers).copied().map(AclOperation::One);
-        let before = rights.len();
-        rights.extend(operations.iter().copied().chain(needed).map(|operation| (kind, name, operation)));
-        if rights.len() == before {
-            let who = if producer { "producers" } else { "consumers" };
-            return Err(Failure::usage(format!("{who} need no right on a {}", words(kind.name()))));
-        }
-        let unusual = |operation: &AclOperation| match operation {
-            AclOperation::All => false,
-            AclOperation::One(operation) => !kind.operations().contains(operation),
-        };
-        if let Some(operation) = operations.iter().find(|operation| unusual(operation)) {
-            let known =
-                kind.operations().iter().map(|operation| words(operation.name())).collect::<Vec<_>>().join(", ");
-            let (operation, kind) = (words(operation.name()), words(kind.name()));
-            return Err(Failure::usage(format!("a {kind} has no operation {operation}: there are {known} and all")));
-        }
-    }
-    Ok(rights)
-}
-
-/// A rule as it is shown.
-#[derive(PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-struct Shown {
-    resource: String,
-    name: String,
-    pattern: String,
-    principal: String,
-    permission: String,
-    operation: String,
-    host: String,
-}
-
-impl Shown {
-    /// Later releases may have numbers that this one does not know.
-    fn new((kind, name, pattern): (i8, &str, i8), principal: &str, host: &str, operation: i8, permission: i8) -> Self {
-        let known = |name: Option<&str>, number: i8| name.map_or_else(|| format!("unknown ({number})"), words);
-        Self {
-            resource: known(ResourceKind::of_number(kind).map(ResourceKind::name), kind),
-            name: name.to_owned(),
-            pattern: known(PatternType::of_number(pattern).map(PatternType::name), pattern),
-            principal: principal.to_owned(),
-            permission: known(Permission::of_number(permission).map(Permission::name), permission),
-            operation: known(AclOperation::of_number(operation).map(AclOperation::name), operation),
-            host: host.to_owned(),
         }
     }
 }
@@ -402,7 +332,8 @@ fn creation(acl: &Acl) -> AclCreation {
 }
 
 /// Adds rules with one request. A rule that exists is no error.
-pub(crate) fn create(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
+#[doc(hidden)]
+pub fn create(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
     let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
     client.call(Role::Controller, &request, |answer| {
         acls.iter().zip(answer.results).try_for_each(|(acl, result)| {
@@ -412,7 +343,8 @@ pub(crate) fn create(client: &mut Client, acls: &[Acl]) -> Result<(), ClientErro
 }
 
 /// Removes exactly these rules with one request. A rule that does not exist is no error.
-pub(crate) fn delete(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
+#[doc(hidden)]
+pub fn delete(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
     let filter = |acl: AclCreation| DeleteAclsFilter {
         resource_type_filter: acl.resource_type,
         resource_name_filter: Some(acl.resource_name),
@@ -434,11 +366,7 @@ pub(crate) fn delete(client: &mut Client, acls: &[Acl]) -> Result<(), ClientErro
 
 fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
     create(&mut args.connect()?, acls)?;
-    let shown = acls.iter().map(creation).map(|acl| {
-        let resource = (acl.resource_type, &*acl.resource_name, acl.resource_pattern_type);
-        Shown::new(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type)
-    });
-    show(shown.collect(), args)
+    show(acls.iter().map(Shown::from).collect(), args)
 }
 
 fn remove(filters: Vec<DeleteAclsFilter>, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {

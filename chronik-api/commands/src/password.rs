@@ -44,13 +44,19 @@ pub fn new(file: Option<&Path>, user: &str) -> Result<String, Failure> {
         None => decode(text::read_file(io::stdin()), "standard input"),
     };
     let password = password.map_err(|BadSecurity(why)| Failure::failed(why))?.reveal().to_owned();
+    check(&password)?;
+    Ok(password)
+}
+
+/// Checks a new password.
+pub fn check(password: &str) -> Result<(), Failure> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Failure::failed(format!("the password is longer than {PASSWORD_BYTES_MAX} bytes")));
     }
     if password.is_empty() || password.contains('\0') {
         return Err(Failure::failed("the password is empty or contains a null character"));
     }
-    Ok(password)
+    Ok(())
 }
 
 fn ask_twice(user: &str) -> Result<Secret, BadSecurity> {

@@ -4,7 +4,7 @@ use super::ClientArgs;
 use super::announce::DryRun;
 use super::output::{self, Failure, Table};
 use super::values;
-use chronik_client::{Role, check};
+use chronik_client::{Client, ClientError, Role, check};
 use chronik_config::ByteSize;
 use chronik_core::metadata::client_quotas::{ADDRESS, CLIENT_ID, QuotaKey, USER};
 use chronik_proto_kafka::api::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
@@ -65,9 +65,11 @@ pub struct WhoArgs {
 }
 
 /// A part of an entity: its type and its name; `None` is the default.
-type Part = (&'static str, Option<String>);
+#[doc(hidden)]
+pub type Part = (&'static str, Option<String>);
 
-fn part(text: &str) -> Result<Part, String> {
+#[doc(hidden)]
+pub fn part(text: &str) -> Result<Part, String> {
     let (kind, name) = match text.split_once('=') {
         Some((kind, name)) => (kind, Some(name)),
         None => (text, None),
@@ -98,49 +100,71 @@ pub fn run(command: QuotaCommand) -> Result<(), Failure> {
                     "say what to limit: --produce, --fetch, --request, --mutations, or --connections for an address",
                 ));
             }
-            alter(&who.who, &given, None, &client)
+            alter(&Plan { who: who.who, values: given }, None, &client)
         }
-        QuotaCommand::Remove { who, dry_run, client } => {
-            let of_address = who.who.iter().any(|(kind, _)| *kind == ADDRESS);
-            let all = QuotaKey::ALL.into_iter().filter(|key| key.is_of_addresses() == of_address);
-            alter(&who.who, &all.map(|key| (key, None)).collect::<Vec<_>>(), Some(dry_run), &client)
+        QuotaCommand::Remove { who, dry_run, client } => alter(&Plan::removal(who.who), Some(dry_run), &client),
+    }
+}
+
+/// A change of the quotas of one entity, for the command and the console.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Plan {
+    pub who: Vec<Part>,
+    /// `None` removes a quota.
+    pub values: Vec<(QuotaKey, Option<f64>)>,
+}
+
+impl Plan {
+    /// Removes all quotas.
+    pub fn removal(who: Vec<Part>) -> Self {
+        let of_address = who.iter().any(|(kind, _)| *kind == ADDRESS);
+        let all = QuotaKey::ALL.into_iter().filter(|key| key.is_of_addresses() == of_address);
+        Self { who, values: all.map(|key| (key, None)).collect() }
+    }
+
+    fn parts(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        self.who.iter().map(|(kind, name)| (*kind, name.as_deref()))
+    }
+
+    /// The entity as the commands take it.
+    pub fn name(&self) -> String {
+        name(self.parts())
+    }
+
+    pub fn apply(&self, client: &mut Client, validate_only: bool) -> Result<(), ClientError> {
+        let entity =
+            self.parts().map(|(kind, name)| EntityData { entity_type: kind.into(), entity_name: name.map(Into::into) });
+        let op = |(key, value): &(QuotaKey, Option<f64>)| OpData {
+            key: key.name().into(),
+            value: value.unwrap_or_default(),
+            remove: value.is_none(),
+        };
+        let entry = EntryData { entity: entity.collect(), ops: self.values.iter().map(op).collect() };
+        let request = AlterClientQuotasRequest { entries: vec![entry], validate_only };
+        for entry in client.call(Role::Controller, &request, Ok)?.entries {
+            check(entry.error_code, entry.error_message.as_ref(), || {
+                format!("changing the quotas of {}", self.name())
+            })?;
         }
+        Ok(())
     }
 }
 
 /// `removal`: the option of a command that removes the quotas.
-fn alter(
-    who: &[Part],
-    values: &[(QuotaKey, Option<f64>)],
-    removal: Option<DryRun>,
-    args: &ClientArgs,
-) -> Result<(), Failure> {
-    let entity = who
-        .iter()
-        .map(|(kind, name)| EntityData { entity_type: (*kind).into(), entity_name: name.as_deref().map(Into::into) });
-    let op = |(key, value): &(QuotaKey, Option<f64>)| OpData {
-        key: key.name().into(),
-        value: value.unwrap_or_default(),
-        remove: value.is_none(),
-    };
-    let entry = EntryData { entity: entity.collect(), ops: values.iter().map(op).collect() };
+fn alter(plan: &Plan, removal: Option<DryRun>, args: &ClientArgs) -> Result<(), Failure> {
     let dry_run = removal.filter(|dry_run| dry_run.is_on);
-    let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: dry_run.is_some() };
-    let parts = || who.iter().map(|(kind, name)| (*kind, name.as_deref()));
-    let (mut client, name) = (args.connect()?, name(parts()));
+    let (mut client, name) = (args.connect()?, plan.name());
     if let Some(removal) = removal {
         removal.announce(&mut client, &format!("remove all quotas of {name}"))?;
     }
-    let answer = client.call(Role::Controller, &request, Ok)?;
-    for entry in &answer.entries {
-        check(entry.error_code, entry.error_message.as_ref(), || format!("changing the quotas of {name}"))?;
-    }
+    plan.apply(&mut client, dry_run.is_some())?;
     if let Some(dry_run) = dry_run {
-        return dry_run.print(args, to_json(parts(), [].into_iter()));
+        return dry_run.print(args, to_json(plan.parts(), [].into_iter()));
     }
     let done = if removal.is_some() { "removed" } else { "set" };
-    let values = values.iter().map(|(key, value)| (key.name(), *value));
-    args.say(to_json(parts(), values), &format!("quotas of {name} {done}"))
+    let values = plan.values.iter().map(|(key, value)| (key.name(), *value));
+    args.say(to_json(plan.parts(), values), &format!("quotas of {name} {done}"))
 }
 
 fn to_json<'a>(
@@ -156,30 +180,38 @@ pub(crate) fn name<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) 
     parts.map(part).collect::<Vec<_>>().join(" ")
 }
 
-fn list(args: &ClientArgs) -> Result<(), Failure> {
-    let mut client = args.connect()?;
+/// Each entity as the commands take it, with its quotas as `chronik quota list --json` shows them.
+#[doc(hidden)]
+pub fn listed(client: &mut Client) -> Result<Vec<(String, Value)>, ClientError> {
     let answer = client.ask(chronik_client::To::Any, &DescribeClientQuotasRequest::default())?;
     check(answer.error_code, answer.error_message.as_ref(), || "listing quotas".into())?;
-    let entries = answer.entries.unwrap_or_default();
+    let mut listed = Vec::new();
+    for entry in answer.entries.iter().flatten() {
+        let parts = entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref()));
+        let values: BTreeMap<&str, f64> = entry.values.iter().map(|value| (&*value.key, value.value)).collect();
+        listed.push((name(parts.clone()), to_json(parts, values.iter().map(|(key, value)| (*key, Some(*value))))));
+    }
+    Ok(listed)
+}
+
+fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let entries = listed(&mut args.connect()?)?;
     if entries.is_empty() && !args.json {
         output::note("There are no quotas. `chronik quota set user=NAME --produce 10MiB` makes one.");
         return Ok(());
     }
     let headings = ["WHO", "#PRODUCE/S", "#FETCH/S", "#REQUEST %", "#MUTATIONS/S", "#CONNECTIONS/S"];
-    let (mut table, mut json) = (Table::new(&headings), Vec::new());
-    for entry in &entries {
-        let parts = entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref()));
-        let values: BTreeMap<&str, f64> = entry.values.iter().map(|value| (&*value.key, value.value)).collect();
-        json.push(to_json(parts.clone(), values.iter().map(|(key, value)| (*key, Some(*value)))));
-        let shown = |key: QuotaKey| match (values.get(key.name()), key) {
+    let mut table = Table::new(&headings);
+    for (name, values) in &entries {
+        let shown = |key: QuotaKey| match (values[key.name()].as_f64(), key) {
             (None, _) => "-".to_owned(),
-            (Some(rate), QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate) => ByteSize(*rate as i64).to_string(),
+            (Some(rate), QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate) => ByteSize(rate as i64).to_string(),
             (Some(number), _) => number.to_string(),
         };
         let [produce, fetch, request, mutations, connections] = QuotaKey::ALL.map(shown);
-        table.row([&name(parts), &produce, &fetch, &request, &mutations, &connections]);
+        table.row([name, &produce, &fetch, &request, &mutations, &connections]);
     }
-    args.show(json.into(), &table)
+    args.show(entries.into_iter().map(|(_, json)| json).collect(), &table)
 }
 
 #[cfg(test)]

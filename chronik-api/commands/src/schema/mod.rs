@@ -2,9 +2,12 @@
 //!
 //! - [`show`]: `list|get`. [`register`]: `register|check`. [`change`]: `delete|configure`. [`copy`]: `import|export`.
 //! - [`registry`]: where requests go. [`address`], [`http`]: a registry at a URL. [`references`]: follows references.
+//! - `candidate`: checks and registers a schema, also for the console.
 //! - [`contexts`]: the context of a topic, for `produce` and `consume`. [`ids`]: the ids that a mirror leaves to its source.
 
 pub(crate) mod address;
+#[doc(hidden)]
+pub mod candidate;
 mod change;
 pub(crate) mod contexts;
 pub(crate) mod copy;

@@ -1,12 +1,12 @@
 //! `chronik schema register|check`, and the files that they read.
 
-use super::http::NO_ROUTE;
-use super::registry::{Registry, failure, found, is_gone};
+use super::candidate::{Candidate, Finding};
+use super::registry::{Registry, failure};
 use super::show::summary;
-use super::{RegistryArgs, references, subject, version};
+use super::{RegistryArgs, subject, version};
 use crate::output::{self, Failure};
-use chronik_client::schemas::decoder::{self, Format};
-use chronik_client::schemas::{Answer, Error, LATEST, Reference, Request, Schema, Source, Verdict, code};
+use chronik_client::schemas::decoder::Format;
+use chronik_client::schemas::{LATEST, Reference, Schema};
 use chronik_core::text;
 use chronik_schema::json::{self, Value};
 use clap::Args;
@@ -75,7 +75,7 @@ fn guess_format(file: &Path, text: &str) -> Option<Format> {
 
 impl FileArgs {
     /// The schema in the file. Its references may still be to the latest versions.
-    fn read(&self) -> Result<Schema, Failure> {
+    fn read(&self) -> Result<Candidate, Failure> {
         let (name, content) = match self.file == Path::new("-") {
             true => ("standard input".to_owned(), text::read_file(std::io::stdin())),
             false => (self.file.display().to_string(), File::open(&self.file).and_then(text::read_file)),
@@ -98,65 +98,33 @@ impl FileArgs {
             ))
         })?;
         let (schema_type, references) = (Some(format.name().to_owned()), self.reference.clone());
-        Ok(Schema { schema: text, schema_type, references, ..Schema::default() })
-    }
-
-    /// Replaces "latest" by numbers, which all registries accept.
-    fn pin_references(&self, registry: &mut Registry, schema: &mut Schema) -> Result<(), Failure> {
-        for reference in schema.references.iter_mut().filter(|it| it.version == LATEST) {
-            let subject = references::subject_of(reference, &self.subject);
-            let latest = registry.version(&subject, LATEST, false);
-            let failed = failure(format!("looking up the reference to subject {subject}"));
-            reference.version = latest.map_err(failed)?.version.unwrap_or(LATEST);
-        }
-        Ok(())
-    }
-
-    /// The version of the subject that has this schema.
-    fn find(&self, registry: &mut Registry, schema: &Schema) -> Result<Option<Schema>, Error> {
-        let (subject, schema, normalize) = (self.subject.clone(), schema.clone(), self.normalize);
-        found(registry.schema(&Request::Find { subject, schema, normalize, deleted: false, serialized: false }))
+        let schema = Schema { schema: text, schema_type, references, ..Schema::default() };
+        Ok(Candidate { subject: self.subject.clone(), schema, normalize: self.normalize })
     }
 }
 
 pub(super) fn register(args: &FileArgs) -> Result<(), Failure> {
-    let (mut schema, mut registry, subject) = (args.read()?, args.registry.open()?, &args.subject);
-    args.pin_references(&mut registry, &mut schema)?;
+    let (mut candidate, mut registry, subject) = (args.read()?, args.registry.open()?, &args.subject);
+    pin_references(&mut candidate, &mut registry)?;
     let failed = failure(format!("registering {} in subject {subject}", args.file.display()));
-    let before = found(registry.version(subject, LATEST, false)).map_err(&failed)?.and_then(|it| it.version);
-    let (normalize, serialized, force) = (args.normalize, false, false);
-    let request = Request::Register { subject: subject.clone(), schema: schema.clone(), normalize, serialized, force };
-    let mut stored = registry.schema(&request).map_err(&failed)?;
-    // Some registries answer only with the id.
-    if stored.version.is_none() {
-        stored = args.find(&mut registry, &schema).map_err(&failed)?.unwrap_or(stored);
-    }
-    let is_new = stored.version > before;
-    let stored = Schema { subject: Some(subject.clone()), schema_type: schema.schema_type, ..stored };
+    let (stored, is_new) = candidate.register(&mut registry).map_err(failed)?;
     let (version, id, mut object) = (output::or_dash(stored.version), output::or_dash(stored.id), summary(&stored));
     object["created"] = is_new.into();
     let what = if is_new { "registered" } else { "exists already" };
     args.registry.client.say(object, &format!("version {version} of subject {subject} {what}, id {id}"))
 }
 
-/// What a check has found.
-enum Finding {
-    /// A registration would return this version, without any check.
-    Registered(Option<i32>),
-    NewSubject,
-    Compatible,
-    Incompatible(Vec<String>),
-    Invalid(String),
+fn pin_references(candidate: &mut Candidate, registry: &mut Registry) -> Result<(), Failure> {
+    let failed = |(subject, why)| failure(format!("looking up the reference to subject {subject}"))(why);
+    candidate.pin_references(registry).map_err(failed)
 }
 
 pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     let FileArgs { subject, file, registry: place, .. } = &args.file;
-    let (mut schema, mut registry, file) = (args.file.read()?, place.open()?, file.display());
-    args.file.pin_references(&mut registry, &mut schema)?;
-    let finding = match judge(args, &mut registry, &schema) {
-        Err(why) if matches!(why.error_code, code::INVALID_SCHEMA | code::TOO_LARGE) => Finding::Invalid(why.message),
-        finding => finding.map_err(failure(format!("checking {file} for subject {subject}")))?,
-    };
+    let (mut candidate, mut registry, file) = (args.file.read()?, place.open()?, file.display());
+    pin_references(&mut candidate, &mut registry)?;
+    let finding = candidate.check(&mut registry, args.version);
+    let finding = finding.map_err(failure(format!("checking {file} for subject {subject}")))?;
     let version = if let Finding::Registered(version) = finding { version } else { None };
     let (result, line, reasons) = match finding {
         Finding::Registered(_) => ("registered", format!("is version {} of", output::or_dash(version)), None),
@@ -172,46 +140,6 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     });
     // A reader that has ended must not turn a no into a success.
     if is_accepted { said } else { Err(Failure::No) }
-}
-
-fn judge(args: &CheckArgs, registry: &mut Registry, schema: &Schema) -> Result<Finding, Error> {
-    let FileArgs { subject, normalize, .. } = &args.file;
-    if args.version.is_none() {
-        match registry.version(subject, LATEST, false) {
-            Err(why) if is_gone(&why) => {
-                return check_first(args, registry, schema);
-            }
-            latest => drop(latest?),
-        }
-        if let Some(stored) = args.file.find(registry, schema)? {
-            return Ok(Finding::Registered(stored.version));
-        }
-    }
-    let mut compare = |version| {
-        let (subject, schema) = (subject.clone(), schema.clone());
-        registry.ask(&Request::Check { subject, version, schema, normalize: *normalize, verbose: true })
-    };
-    let answer = match compare(args.version) {
-        // Some registries have only the route with a version, and apply the level there.
-        Err(why) if args.version.is_none() && matches!(why.error_code, NO_ROUTE | 405) => compare(Some(LATEST)),
-        answer => answer,
-    };
-    match answer? {
-        Answer::Verdict(Verdict { is_compatible: true, .. }) => Ok(Finding::Compatible),
-        Answer::Verdict(verdict) => Ok(Finding::Incompatible(verdict.messages.unwrap_or_default())),
-        _ => Err(Error::new(code::INTERNAL, "the registry's answer is no verdict")),
-    }
-}
-
-/// Registries differ in what they answer for a subject without versions, so the schema is parsed here.
-fn check_first(args: &CheckArgs, registry: &mut Registry, schema: &Schema) -> Result<Finding, Error> {
-    let mut load = |subject: &str, version| registry.version(subject, version, false);
-    let parsed = match references::all(schema, &args.file.subject, &mut load) {
-        Err(why) if why.status() != 404 => return Err(why),
-        texts => texts.map_err(|why| why.message).and_then(|texts| decoder::parse(schema, &texts)),
-    };
-    let checked = parsed.and_then(|parsed| parsed.check_new().map_err(|why| why.to_string()));
-    Ok(checked.map_or_else(Finding::Invalid, |()| Finding::NewSubject))
 }
 
 #[cfg(test)]

@@ -100,12 +100,12 @@ impl Registry {
 
     /// For a request that is answered with a schema.
     pub fn schema(&mut self, request: &Request) -> Result<Schema, Error> {
-        asked!(self, request, Schema)
+        schema_of(self, request)
     }
 
     /// With `deleted`, it may be soft-deleted.
     pub fn version(&mut self, subject: &str, version: i32, deleted: bool) -> Result<Schema, Error> {
-        self.schema(&Request::Version { subject: subject.into(), version, deleted, serialized: false })
+        version_of(self, subject, version, deleted)
     }
 
     /// The versions of a subject, each with whether it is soft-deleted.
@@ -197,6 +197,16 @@ impl Registry {
         let request = Request::Mode { subject: subject.into(), default_to_global: false };
         Ok(found(asked!(self, &request, Mode))?.map(|answer| answer.mode))
     }
+}
+
+/// Like [`Registry::schema`], for any source.
+pub(super) fn schema_of(source: &mut dyn Source, request: &Request) -> Result<Schema, Error> {
+    asked!(source, request, Schema)
+}
+
+/// Like [`Registry::version`], for any source.
+pub(super) fn version_of(source: &mut dyn Source, subject: &str, version: i32, deleted: bool) -> Result<Schema, Error> {
+    schema_of(source, &Request::Version { subject: subject.into(), version, deleted, serialized: false })
 }
 
 /// Moves the level to the field that requests have.

@@ -1,5 +1,8 @@
-//! `chronik user create|rotate|list|describe|delete`: the users that clients authenticate as with SCRAM or PLAIN.
+//! `chronik user create|rotate|list|describe|logout|delete`: the users that clients authenticate as with SCRAM or PLAIN.
 
+mod logout;
+#[doc(hidden)]
+pub mod plan;
 mod rotate;
 mod super_users;
 pub mod verifier;
@@ -11,13 +14,14 @@ use chronik_client::{Client, ClientError, Role, To, check, scram};
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
+    AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
 };
 use chronik_proto_kafka::api::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResult, UserName,
 };
 use chronik_proto_kafka::{ErrorCode, Secret};
 use clap::{Args, Subcommand};
+use plan::{Deletion, NewPassword};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -39,6 +43,8 @@ pub enum UserCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// End a user's sessions of the console, on all nodes. The user can log in again
+    Logout(logout::LogoutArgs),
     /// Delete users. Their open connections stay
     Delete {
         /// The users
@@ -84,6 +90,7 @@ pub fn run(command: UserCommand) -> Result<(), Failure> {
     match command {
         UserCommand::Create(args) => create(&args),
         UserCommand::Rotate(args) => rotate::run(&args),
+        UserCommand::Logout(args) => logout::run(&args),
         UserCommand::List { client } => list(&client),
         UserCommand::Describe { name, client } => describe(&name, &client),
         UserCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
@@ -139,18 +146,13 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     }
     // A missing broker is reported before somebody types a password.
     let mut client = args.client.connect()?;
-    // Whoever may create users may not be allowed to describe them.
-    let before = described(&mut client, Some(&args.name));
+    let plan = NewPassword::plan(&mut client, &args.name, &args.mechanisms, args.iterations);
     let password = password::new(args.new_password_file.as_deref(), &args.name)?;
-    let mut upsertions = Vec::new();
-    for mechanism in &args.mechanisms {
-        upsertions.push(upsertion(&args.name, &password, *mechanism, &new_salt()?, args.iterations));
-    }
-    alter(&mut client, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, "creating")?;
+    let done = plan.apply(&mut client, &password)?;
     if args.is_super {
         super_users::add(&mut client, &args.name)?;
     }
-    args.client.say(json!({ "user": args.name }), &what_was_done(&args.name, &args.mechanisms, before))
+    args.client.say(json!({ "user": args.name }), &done)
 }
 
 /// `before`: the user as it was before these mechanisms got the new password.
@@ -242,23 +244,12 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
 
 fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let mut deletions = Vec::new();
-    for name in names {
-        for user in described(&mut client, Some(name))? {
-            let deletion = |mechanism| ScramCredentialDeletion { name: name.as_str().into(), mechanism };
-            deletions.extend(user.credential_infos.iter().map(|info| deletion(info.mechanism)));
-        }
-    }
+    let deletion = Deletion::plan(&mut client, names)?;
     dry_run.announce(&mut client, &format!("delete {}: {}", counted(names.len(), "user"), names.join(", ")))?;
     if dry_run.is_on {
         return dry_run.print(args, json!({ "deleted": [], "users": names }));
     }
-    let request = AlterUserScramCredentialsRequest { deletions, ..Default::default() };
-    let deleted = alter(&mut client, &request, "deleting");
-    // An earlier attempt, whose answer was lost, may have deleted them.
-    if !deleted.as_ref().is_err_and(|why| why.code() == Some(ErrorCode::RESOURCE_NOT_FOUND)) {
-        deleted?;
-    }
+    deletion.apply(&mut client)?;
     if args.json {
         return output::json(json!({ "deleted": names }));
     }

@@ -6,7 +6,7 @@ use chronik_core::metadata::access::parse_super_users;
 use chronik_core::security::{Principal, SUPER_USERS};
 
 /// Adds a user, unless it is there already.
-pub(super) fn add(client: &mut Client, name: &str) -> Result<(), ClientError> {
+pub fn add(client: &mut Client, name: &str) -> Result<(), ClientError> {
     // Another node may not know the latest change.
     client.retry_at_confirmed_controller(|client, to| {
         let value = configs::value(client, to, Owner::AllBrokers, SUPER_USERS, &format!("asking for {SUPER_USERS}"))?;

@@ -1,0 +1,85 @@
+//! Changes of users, for the command and the console.
+
+pub use super::logout::log_out;
+pub use super::super_users::add as make_super_user;
+
+use super::{alter, described, new_salt, to_json, upsertion, what_was_done};
+use crate::password;
+use crate::plans::Refusal;
+use chronik_client::{Client, ClientError};
+use chronik_core::security::ScramMechanism;
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, ScramCredentialDeletion,
+};
+use chronik_proto_kafka::api::describe_user_scram_credentials::DescribeUserScramCredentialsResult;
+use serde_json::Value;
+
+/// Creates a user, or replaces its password.
+#[derive(Debug)]
+pub struct NewPassword<'a> {
+    name: &'a str,
+    mechanisms: &'a [ScramMechanism],
+    iterations: u32,
+    /// Whoever may create users may not be allowed to describe them.
+    before: Result<Vec<DescribeUserScramCredentialsResult>, ClientError>,
+}
+
+impl<'a> NewPassword<'a> {
+    pub fn plan(client: &mut Client, name: &'a str, mechanisms: &'a [ScramMechanism], iterations: u32) -> Self {
+        Self { name, mechanisms, iterations, before: described(client, Some(name)) }
+    }
+
+    /// Also returns whether the user exists. Fails if that is not known.
+    pub fn with_existence(self) -> Result<(Self, bool), ClientError> {
+        match self.before {
+            Ok(_) => Ok((self, true)),
+            Err(ref why) if why.code() == Some(ErrorCode::RESOURCE_NOT_FOUND) => Ok((self, false)),
+            Err(why) => Err(why),
+        }
+    }
+
+    /// Returns what was done.
+    pub fn apply(self, client: &mut Client, password: &str) -> Result<String, Refusal> {
+        password::check(password)?;
+        let mut upsertions = Vec::new();
+        for mechanism in self.mechanisms {
+            upsertions.push(upsertion(self.name, password, *mechanism, &new_salt()?, self.iterations));
+        }
+        alter(client, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, "creating")?;
+        Ok(what_was_done(self.name, self.mechanisms, self.before))
+    }
+}
+
+/// Deletes all passwords of users.
+#[derive(Debug)]
+pub struct Deletion(Vec<ScramCredentialDeletion>);
+
+impl Deletion {
+    pub fn plan(client: &mut Client, names: &[String]) -> Result<Self, ClientError> {
+        let mut deletions = Vec::new();
+        for name in names {
+            for user in described(client, Some(name))? {
+                let deletion = |mechanism| ScramCredentialDeletion { name: name.as_str().into(), mechanism };
+                deletions.extend(user.credential_infos.iter().map(|info| deletion(info.mechanism)));
+            }
+        }
+        Ok(Self(deletions))
+    }
+
+    pub fn apply(self, client: &mut Client) -> Result<(), ClientError> {
+        let request = AlterUserScramCredentialsRequest { deletions: self.0, ..Default::default() };
+        match alter(client, &request, "deleting") {
+            // An earlier attempt, whose answer was lost, may have deleted them.
+            Err(why) if why.code() == Some(ErrorCode::RESOURCE_NOT_FOUND) => Ok(()),
+            deleted => deleted,
+        }
+    }
+}
+
+/// The users as `chronik user list --json` shows them.
+pub fn listed(client: &mut Client) -> Result<Vec<Value>, ClientError> {
+    let mut users = described(client, None)?;
+    users.sort_by(|one, other| one.user.cmp(&other.user));
+    Ok(users.iter().map(to_json).collect())
+}

@@ -12,7 +12,7 @@ use super::refused::Refused;
 use super::verifier::Verifier;
 use crate::certificates::{InUse, Renewable};
 use crate::config::{ClientAuth, ServerTls, TlsVersion};
-use chronik_core::security::Principal;
+use chronik_core::security::{Principal, SSO_PREFIX};
 use chronik_host::identity::{AuthenticationMethod, Identity};
 use chronik_link::tls::TlsError;
 use chronik_link::tls::files::{Authorities, CertificateList, KeyPair};
@@ -118,6 +118,9 @@ impl ServerCredentials {
         let name = distinguished_name::of(certificate)
             .map_err(|_| Refused::InvalidCertificate("its certificate is not valid X.509: issue it again".into()))?;
         match self.0.source.settings.principal_mapping_rules.name_of(&name) {
+            Some(user) if user.starts_with(SSO_PREFIX) => Err(Refused::InvalidCertificate(format!(
+                "its user {user:?} begins with {SSO_PREFIX}, which is reserved for single sign-on: issue it with another name"
+            ))),
             Some(user) => Ok(Identity { principal: Principal::user(&user), method: AuthenticationMethod::Certificate }),
             None => Err(Refused::NoUser(name)),
         }

@@ -63,6 +63,7 @@ impl Access {
 pub struct Rights {
     access: Access,
     credentials: Credentials,
+    sessions: Arc<super::sessions::Sessions>,
 }
 
 impl Rights {
@@ -71,6 +72,7 @@ impl Rights {
         Arc::ptr_eq(&self.access.acls, &image.access.acls)
             && Arc::ptr_eq(&self.access.super_users, &image.access.super_users)
             && self.credentials.is_same_as(&image.credentials)
+            && Arc::ptr_eq(&self.sessions, &image.sessions)
     }
 }
 
@@ -113,7 +115,7 @@ impl Image {
     }
 
     pub fn rights(&self) -> Rights {
-        Rights { access: self.access.clone(), credentials: self.credentials.clone() }
+        Rights { access: self.access.clone(), credentials: self.credentials.clone(), sessions: self.sessions.clone() }
     }
 
     pub(super) fn apply_acl(&mut self, record: &AclRecord) -> Result<(), ApplyError> {

@@ -246,6 +246,8 @@ impl Image {
             Record::OldScramCredential(old) => self.apply_old_scram(old)?,
             Record::DelegationToken(token) => self.apply_token(token)?,
             Record::DelegationTokenRemoved(removed) => self.apply_token_removal(removed)?,
+            Record::Session(session) => self.apply_session(session)?,
+            Record::SessionRemoved(removed) => self.apply_session_removal(removed)?,
             Record::ClientQuota(quota) => self.apply_client_quota(quota, delta)?,
             Record::Acl(acl) => self.apply_acl(acl)?,
             Record::AclRemoved(acl) => self.apply_acl_removal(acl)?,

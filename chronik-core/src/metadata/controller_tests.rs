@@ -9,6 +9,7 @@ mod random;
 mod registry;
 mod remote;
 mod second_engines;
+mod sessions;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;

@@ -349,6 +349,7 @@ pub struct Image {
     pub(super) client_quotas: Arc<ClientQuotas>,
     pub(super) next_producer_id: i64,
     pub(super) credentials: Credentials,
+    pub(super) sessions: Arc<super::sessions::Sessions>,
     pub(super) access: Access,
     pub(super) defaults: Arc<ClusterDefaults>,
 }
@@ -378,6 +379,7 @@ impl Image {
             client_quotas: Arc::default(),
             next_producer_id: 0,
             credentials: Credentials::default(),
+            sessions: Arc::default(),
             access: Access::default(),
             defaults: Arc::new(defaults),
         }

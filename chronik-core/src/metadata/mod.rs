@@ -48,6 +48,8 @@ pub mod requests;
 pub mod rooms;
 pub mod schema_ids;
 pub mod second_engine;
+#[doc(hidden)]
+pub mod sessions;
 pub mod snapshot;
 pub mod starts;
 pub mod survivor;

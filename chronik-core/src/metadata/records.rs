@@ -22,6 +22,7 @@ use super::log_comparison::ComparisonRecord;
 pub use super::mirror::records::{MirrorRecord, SeenRecord, SourceEpochsRecord};
 pub use super::ownership::OwnershipRecord;
 pub use super::remote::RemoteRecord;
+use super::sessions::{SessionRecord, SessionRemovedRecord};
 pub use super::undo::UndoRecord;
 use prost::Message;
 
@@ -340,13 +341,20 @@ pub enum Record {
     SourceEpochs(SourceEpochsRecord),
     #[prost(message, tag = "28")]
     MirrorSeen(SeenRecord),
+    /// This and the next one wait for [`features::RELEASE_0_5`].
+    #[doc(hidden)]
+    #[prost(message, tag = "29")]
+    Session(SessionRecord),
+    #[doc(hidden)]
+    #[prost(message, tag = "30")]
+    SessionRemoved(SessionRemovedRecord),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Envelope {
     #[prost(
         oneof = "Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
     )]
     record: Option<Record>,
 }
@@ -431,7 +439,9 @@ impl Record {
             | Record::Ownership(_)
             | Record::Mirror(_)
             | Record::SourceEpochs(_)
-            | Record::MirrorSeen(_) => features::GROUPS_SINCE,
+            | Record::MirrorSeen(_)
+            | Record::Session(_)
+            | Record::SessionRemoved(_) => features::GROUPS_SINCE,
         }
     }
 

@@ -59,6 +59,7 @@ impl Image {
             records.push(Record::ProducerIds(ProducerIdsRecord { next: self.next_producer_id }));
         }
         records.extend(self.credentials.to_records());
+        records.extend(self.sessions.iter().map(|(id, session)| session.to_record(id)));
         records.extend(self.access.to_records());
         records
     }

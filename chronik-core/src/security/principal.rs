@@ -8,6 +8,9 @@ use std::sync::Arc;
 pub const USER: &str = "User";
 /// The configuration of all brokers that lists the principals who may do everything, separated by semicolons.
 pub const SUPER_USERS: &str = "super.users";
+/// The beginning of the names of users who log in to the console by single sign-on. No other login may have such a name, on any
+/// node: a node cannot know whether another one has single sign-on.
+pub const SSO_PREFIX: &str = "sso:";
 
 /// An identity, such as `User:alice`. Clones share the text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

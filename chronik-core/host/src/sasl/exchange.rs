@@ -16,7 +16,7 @@ use crate::identity::{AuthenticationMethod, Identity};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use chronik_core::metadata::OldCredential;
-use chronik_core::security::{Principal, ScramCredential, ScramMechanism};
+use chronik_core::security::{Principal, SSO_PREFIX, ScramCredential, ScramMechanism};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_proto_kafka::Uuid;
 use std::net::IpAddr;
@@ -106,6 +106,11 @@ pub enum AuthenticationError {
     #[doc(hidden)]
     #[error("{0}")]
     Kerberos(KerberosError),
+    #[doc(hidden)]
+    #[error(
+        "names that begin with {SSO_PREFIX} are reserved for the console's single sign-on: give the client another name"
+    )]
+    ReservedName,
 }
 
 impl AuthenticationError {
@@ -166,6 +171,23 @@ pub struct Peer<'a> {
 impl Exchange {
     /// Processes the client's next token.
     pub async fn next(
+        self,
+        authentication: &Authentication,
+        peer: &mut Peer<'_>,
+        token: &[u8],
+    ) -> Result<Step, AuthenticationError> {
+        let step = self.step(authentication, peer, token).await?;
+        // The owner of a delegation token has been chosen by somebody with the right to do so.
+        if let Step::Done(_, Authenticated { identity, .. }) = &step
+            && identity.principal.name.starts_with(SSO_PREFIX)
+            && identity.method != AuthenticationMethod::DelegationToken
+        {
+            return Err(AuthenticationError::ReservedName);
+        }
+        Ok(step)
+    }
+
+    async fn step(
         self,
         authentication: &Authentication,
         peer: &mut Peer<'_>,

@@ -40,6 +40,7 @@ mod reassign;
 mod registry_topic;
 mod removals;
 mod scram_credentials;
+mod sessions;
 mod shortened_logs;
 mod topic_restore;
 mod undo;
@@ -99,6 +100,10 @@ pub use registry_topic::create_registry_topic;
 pub use removals::{DueRemoval, complete_removals, due_removals};
 pub use scram_credentials::{
     AlterScramError, AlterScramReply, OLD_PASSWORD_MAX, ScramAlteration, alter_scram_credentials, remove_old_passwords,
+};
+#[doc(hidden)]
+pub use sessions::{
+    OpenSessionError, SESSIONS_MAX, SESSIONS_PER_USER_MAX, end_sessions, open_session, remove_expired_sessions,
 };
 pub use shortened_logs::ShortenedLog;
 pub(crate) use shortened_logs::note_shortened_logs;

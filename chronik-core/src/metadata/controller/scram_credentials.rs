@@ -7,10 +7,11 @@
 use super::Decision;
 use super::delegation_tokens::after;
 use super::level::{LevelTooLow, require_level};
+use super::sessions::end_sessions;
 use crate::metadata::credentials::{ClusterSecret, OldCredential, old_scram_record, scram_record, secret_record};
 use crate::metadata::image::Image;
 use crate::metadata::records::{OLD_PASSWORDS_SINCE, Record, ScramCredentialRemovedRecord};
-use crate::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
+use crate::security::{ITERATIONS_MAX, ITERATIONS_MIN, SSO_PREFIX, ScramCredential, ScramMechanism};
 use crate::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -66,12 +67,16 @@ pub enum AlterScramError {
     OtherSalt,
     #[error("The user already has an old password that is still valid. Wait until it ends, or set a single password")]
     HasOldPassword,
+    #[doc(hidden)]
+    #[error("Names that begin with {SSO_PREFIX} are reserved for single sign-on. Choose another name")]
+    ReservedName,
 }
 
 /// The result of each user, in the order of the names. The changes of a user take effect together or not at all.
 pub type AlterScramReply = Vec<(String, Result<(), AlterScramError>)>;
 
-/// Sets and removes credentials at the time `now`. `new_secret` becomes the cluster's secret if it has none yet.
+/// Sets and removes credentials at the time `now`. `new_secret` becomes the cluster's secret if it has none yet. Each change
+/// ends its user's sessions of the console.
 pub fn alter_scram_credentials(
     image: &Image,
     now: Timestamp,
@@ -92,7 +97,8 @@ pub fn alter_scram_credentials(
             (Err(_), _) => {}
         }
     }
-    let mut records = Vec::new();
+    let is_changed = |user: &str| matches!(users.get(user), Some(Ok(records)) if !records.is_empty());
+    let mut records = end_sessions(image, |_, session| is_changed(&session.user)).records;
     let outcome = |(user, outcome): (String, Result<Vec<Record>, _>)| (user, outcome.map(|new| records.extend(new)));
     let reply = users.into_iter().map(outcome).collect();
     if !records.is_empty() && image.credentials().secret().is_none() {
@@ -109,6 +115,7 @@ fn decide(image: &Image, now: Timestamp, alteration: ScramAlteration) -> Result<
     }
     let mechanism = mechanism.ok_or(AlterScramError::UnknownMechanism)?;
     match credential {
+        Some(_) if user.starts_with(SSO_PREFIX) => Err(AlterScramError::ReservedName),
         Some(credential) => {
             match credential.iterations {
                 few @ ..ITERATIONS_MIN => return Err(AlterScramError::TooFewIterations(few)),

@@ -11,18 +11,18 @@ const SECRET: ClusterSecret = ClusterSecret([5; 32]);
 const LIFETIMES: TokenLifetimes =
     TokenLifetimes { max: Duration::from_millis(1_000), renewal: Duration::from_millis(100) };
 
-fn set(user: &str, mechanism: ScramMechanism, iterations: u32) -> ScramAlteration {
+pub(super) fn set(user: &str, mechanism: ScramMechanism, iterations: u32) -> ScramAlteration {
     let key = vec![iterations as u8; mechanism.key_bytes()];
     let credential = ScramCredential { salt: vec![1], iterations, stored_key: key.clone(), server_key: key };
     ScramAlteration { user: user.into(), mechanism: Some(mechanism), credential: Some(credential), keep_old: None }
 }
 
-fn delete(user: &str, mechanism: ScramMechanism) -> ScramAlteration {
+pub(super) fn delete(user: &str, mechanism: ScramMechanism) -> ScramAlteration {
     ScramAlteration { user: user.into(), mechanism: Some(mechanism), credential: None, keep_old: None }
 }
 
 impl Cluster {
-    fn alter_users(&mut self, alterations: Vec<ScramAlteration>) -> AlterScramReply {
+    pub(super) fn alter_users(&mut self, alterations: Vec<ScramAlteration>) -> AlterScramReply {
         self.alter_users_at(0, alterations)
     }
 
@@ -30,7 +30,7 @@ impl Cluster {
         self.carry_out(alter_scram_credentials(&self.image, Timestamp(now), SECRET, alterations)).0
     }
 
-    fn restored(&self) -> Image {
+    pub(super) fn restored(&self) -> Image {
         let mut image = Image::empty(ClusterDefaults::default());
         for record in self.image.to_records() {
             let at = image.position().next;

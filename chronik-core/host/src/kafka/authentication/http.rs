@@ -24,7 +24,10 @@ use std::sync::{Arc, Mutex};
 use subtle::ConstantTimeEq;
 
 /// What logs and the audit log call a login.
-const API: &str = "HttpLogin";
+pub(super) const API: &str = "HttpLogin";
+
+/// A message of SASL, with its mechanism.
+type Message = (AuthenticationMethod, Exchange, Vec<u8>);
 
 /// The logins of one HTTP listener.
 pub struct HttpLogins {
@@ -88,44 +91,72 @@ impl HttpLogins {
         proof: &'a [u8],
     ) -> BoxFuture<'a, Result<Identity, AuthenticationError>> {
         Box::pin(async move {
-            let began = broker.runtime.monotonic();
-            let connection = ConnectionContext::new(self.listener.clone(), peer, 0);
-            let validator = broker.authentication.validator(&self.model);
-            let until = began + broker.authentication.newcomers.within();
-            let mut client = Peer { address: peer.ip(), validator, kerberos: None, user: String::new(), until };
             // If the credentials change during the check, the next request differs from these and is checked again.
             let before = broker.metadata.image();
-            let (method, checked) = match self.message(proof) {
-                Ok((method, exchange, message)) => {
-                    (method, exchange.next(&broker.authentication, &mut client, &message).await)
-                }
-                Err(why) => (AuthenticationMethod::None, Err(why)),
-            };
-            let why = match checked {
-                Ok(Step::Done(_, client)) => {
-                    record(broker, &connection, &client);
-                    let identity = client.identity.clone();
-                    let passwords = (method == AuthenticationMethod::Plain).then(|| {
-                        Passwords::of(before.credentials(), &identity.principal.name, broker.runtime.credential_time())
-                    });
-                    *lock(&last.0) = Some(Login { proof: proof.to_vec(), client, passwords });
-                    return Ok(identity);
-                }
-                Ok(Step::Failed(why, _)) | Err(why) => why,
-                // Both mechanisms have one step.
-                Ok(Step::Continue(..)) => AuthenticationError::NoMechanism,
-            };
-            let principal = if client.user.is_empty() { Principal::anonymous() } else { Principal::user(&client.user) };
-            failure::record(broker, &connection, &Identity { principal, method }, API, method.name(), &why);
-            if !proof.is_empty() {
-                attempt::delay_failure(&broker.runtime, began).await;
-            }
-            Err(why)
+            let client = self.check(broker, peer, self.message(proof), !proof.is_empty()).await?;
+            let identity = client.identity.clone();
+            let passwords = (identity.method == AuthenticationMethod::Plain).then(|| {
+                Passwords::of(before.credentials(), &identity.principal.name, broker.runtime.credential_time())
+            });
+            *lock(&last.0) = Some(Login { proof: proof.to_vec(), client, passwords });
+            Ok(identity)
         })
     }
 
+    /// Like [`Self::log_in`], for the fields of a form. Unlike with `Basic`, the name may contain a colon.
+    pub(super) async fn check_password(
+        &self,
+        broker: &Broker,
+        peer: SocketAddr,
+        user: &str,
+        password: &str,
+    ) -> Result<Authenticated, AuthenticationError> {
+        let message = if self.listener.config.sasl.has_passwords() {
+            Ok(plain(user, password))
+        } else {
+            Err(AuthenticationError::BadMessage("this listener takes no passwords".into()))
+        };
+        self.check(broker, peer, message, true).await
+    }
+
+    /// With `has_proof`, a refusal is delayed.
+    async fn check(
+        &self,
+        broker: &Broker,
+        peer: SocketAddr,
+        message: Result<Message, AuthenticationError>,
+        has_proof: bool,
+    ) -> Result<Authenticated, AuthenticationError> {
+        let began = broker.runtime.monotonic();
+        let connection = ConnectionContext::new(self.listener.clone(), peer, 0);
+        let validator = broker.authentication.validator(&self.model);
+        let until = began + broker.authentication.newcomers.within();
+        let mut client = Peer { address: peer.ip(), validator, kerberos: None, user: String::new(), until };
+        let (method, checked) = match message {
+            Ok((method, exchange, message)) => {
+                (method, exchange.next(&broker.authentication, &mut client, &message).await)
+            }
+            Err(why) => (AuthenticationMethod::None, Err(why)),
+        };
+        let why = match checked {
+            Ok(Step::Done(_, client)) => {
+                record(broker, &connection, &client);
+                return Ok(client);
+            }
+            Ok(Step::Failed(why, _)) | Err(why) => why,
+            // Both mechanisms have one step.
+            Ok(Step::Continue(..)) => AuthenticationError::NoMechanism,
+        };
+        let principal = if client.user.is_empty() { Principal::anonymous() } else { Principal::user(&client.user) };
+        failure::record(broker, &connection, &Identity { principal, method }, API, method.name(), &why);
+        if has_proof {
+            attempt::delay_failure(&broker.runtime, began).await;
+        }
+        Err(why)
+    }
+
     /// The message of SASL that has the same proof.
-    fn message(&self, proof: &[u8]) -> Result<(AuthenticationMethod, Exchange, Vec<u8>), AuthenticationError> {
+    fn message(&self, proof: &[u8]) -> Result<Message, AuthenticationError> {
         let sasl = &self.listener.config.sasl;
         let takes_tokens = sasl.has(SaslMechanism::OAuthBearer);
         let takes_passwords = sasl.has_passwords();
@@ -143,7 +174,7 @@ impl HttpLogins {
                 let why = "the header Authorization must have USER:PASSWORD in UTF-8 and base64 after Basic";
                 return Err(AuthenticationError::BadMessage(why.into()));
             };
-            return Ok((AuthenticationMethod::Plain, Exchange::Plain, format!("\0{user}\0{password}").into()));
+            return Ok(plain(user, password));
         }
         let ways = [
             takes_passwords.then_some("the name and the password of a user of the cluster (Basic)"),
@@ -154,7 +185,11 @@ impl HttpLogins {
     }
 }
 
-fn record(broker: &Broker, connection: &ConnectionContext, client: &Authenticated) {
+fn plain(user: &str, password: &str) -> Message {
+    (AuthenticationMethod::Plain, Exchange::Plain, format!("\0{user}\0{password}").into())
+}
+
+pub(super) fn record(broker: &Broker, connection: &ConnectionContext, client: &Authenticated) {
     broker.metrics.authentications.one();
     if broker.audit.wants(Kind::Other, Outcome::Allowed) {
         let reason = client.has_old_password.then(|| "with the old password, which is still valid".into());

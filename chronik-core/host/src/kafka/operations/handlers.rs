@@ -1,6 +1,6 @@
 //! The handlers of the host's operations. The larger ones are in [`move_report`] and [`undo`].
 
-use super::{Operations, Outcome, ask, disks, invalid, mirrors, moves, queues};
+use super::{Operations, Outcome, ask, disks, invalid, mirrors, moves, queues, sessions};
 use crate::cluster::balancing::LoadSource;
 use crate::cluster::load;
 use crate::error_codes::{KafkaError, with_message};
@@ -79,6 +79,9 @@ impl Default for Operations {
         all.serve(mirrors::end_restore);
         all.serve(queues::describe);
         all.serve(queues::pause);
+        all.serve(sessions::log_out);
+        all.serve(|call, request| async move { sessions::open(sessions::of_node(&call)?, request).await });
+        all.serve(|call, request| async move { sessions::end(sessions::of_node(&call)?, request).await });
         all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
         all
     }

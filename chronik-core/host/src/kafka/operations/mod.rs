@@ -14,6 +14,7 @@ mod mirrors;
 mod moves;
 mod promotions;
 mod queues;
+pub(super) mod sessions;
 
 use super::broker::Broker;
 use super::handler::{Call, Handler, Reply};

@@ -65,6 +65,7 @@ pub fn rows() -> Vec<Row> {
         needing(&[(Alter, Cluster)], DrainDisk { path: "/none".into(), drains: true }, invalid),
         needing(&[(Alter, Cluster)], ReplaceDisk { path: "/none".into(), gives_up: false, dry_run: false }, invalid),
         needing(&[(Alter, Cluster)], ForgetDisk { path: "/none".into(), gives_up: false, dry_run: false }, invalid),
+        needing(&[(Alter, Cluster)], LogOutUser { user: "alice".into() }, done),
         needing(&[], DescribeMirrors {}, done),
         needing(&[(Describe, Resource::Group("g"))], DescribeWaits { group: "g".into() }, done),
         needing(&[(AlterConfigs, Resource::Group("g"))], PauseGroup { group: "g".into(), pauses: false }, done),
@@ -119,6 +120,16 @@ async fn only_super_users_change_mirrors_and_the_audit_log_has_each_state() {
     let change = ChangeMirrors { changes: pack([described("tester").await[0].change_to(State::Switching)]) }.encode();
     assert_eq!(states(&change).await, ["following switching"]);
     assert_eq!(broker.ask("admin", 0, &change).await.error_code, ErrorCode::INVALID_UPDATE_VERSION.0);
+}
+
+#[tokio::test]
+async fn not_even_a_super_user_opens_a_session_for_another() {
+    let broker = TestBroker::start(false).await;
+    let (user, method) = ("alice".into(), "plain".into());
+    let open = OpenSession { id: [1; 32], user, method, expires_ms: i64::MAX, passwords: None };
+    for request in [open.encode(), EndSession { id: [1; 32], dry_run: false }.encode()] {
+        assert_eq!(broker.ask("admin", 0, &request).await.error_code, NO_CLUSTER.0, "{}", request.name);
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,217 @@
+//! The sessions of the console, on the node that a browser reaches. They are part of the metadata
+//! ([`chronik_core::metadata::sessions`]), and the controller opens and ends them.
+//!
+//! **The cookie** is `SECRET.POSITION`: 32 random bytes, and a position of the metadata that has the session. The position proves
+//! nothing. It only tells a node that lacks the session whether the session has ended, or the node is behind.
+//!
+//! **Without a controller**, a node accepts the sessions that it knows, as it does with passwords and ACLs. Logins and logouts fail.
+
+use super::failure;
+use super::http::{self, HttpLogins};
+use crate::audit::{AuditEvent, Kind, Outcome};
+use crate::cluster::forward;
+use crate::identity::{AuthenticationMethod, Identity};
+use crate::kafka::broker::Broker;
+use crate::kafka::context::{ConnectionContext, ListenerContext};
+use crate::kafka::operations::{self, sessions as at_controller};
+use crate::sasl::exchange::{Authenticated, AuthenticationError};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use chronik_client::operations::{EndSession, OpenSession, Operation};
+use chronik_core::ids::Offset;
+use chronik_core::metadata::Image;
+use chronik_core::metadata::controller::OpenSessionError;
+use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
+use chronik_core::metadata::sessions::SessionId;
+use chronik_core::security::{Principal, SSO_PREFIX};
+use chronik_core::time::Timestamp;
+use chronik_proto_kafka::ErrorCode;
+use ring::digest::{SHA256, digest};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A working day. Using a session does not extend it, since that would be a change of the metadata.
+const LIFETIME_MS: i64 = 8 * 3_600_000;
+/// How long a login or a logout may take. That is enough to elect a controller, or to fence a node that has failed.
+const CHANGE_WITHIN: Duration = Duration::from_secs(20);
+/// How long a request waits for metadata that is newer than this node's, and then for the controller's answer. The first wait also
+/// limits how often invented cookies reach the controller.
+const BEHIND_WAIT: Duration = Duration::from_secs(2);
+/// The pause before a request is sent to the next controller.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// A new session.
+pub struct Opened {
+    /// The value of the cookie.
+    pub cookie: String,
+    pub identity: Identity,
+    pub lifetime: Duration,
+}
+
+/// Why a session was not opened, found or ended. Only [`SessionError::Login`] says anything about the person.
+#[derive(Debug, thiserror::Error)]
+pub enum SessionError {
+    #[error("{}", .0.for_client())]
+    Login(AuthenticationError),
+    #[error("No session was opened: {}.", OpenSessionError::NotFinalized)]
+    NotFinalized,
+    #[error("No session was opened: {0}.")]
+    Refused(String),
+    #[error("Logins and logouts need the cluster's controller: {0}. Try again, or check `chronik cluster status`.")]
+    Unavailable(String),
+    #[error("This node has not yet received the metadata with your session. Try again, or use another node.")]
+    Behind,
+}
+
+/// Checks a password, and opens a session unless the password has been changed since.
+pub async fn log_in(
+    broker: &Arc<Broker>,
+    logins: &HttpLogins,
+    peer: SocketAddr,
+    user: &str,
+    password: &str,
+) -> Result<Opened, SessionError> {
+    // Before the check, so that any later change makes the controller refuse.
+    let passwords = at_controller::passwords_digest(broker.metadata.image().credentials(), user);
+    let client = logins.check_password(broker, peer, user, password).await.map_err(SessionError::Login)?;
+    open_until(broker, client.identity, client.expires, Some(passwords)).await
+}
+
+/// Opens a session for a person whom the provider of single sign-on calls `name`. The caller has checked that.
+pub async fn sign_on(
+    broker: &Broker,
+    listener: &Arc<ListenerContext>,
+    peer: SocketAddr,
+    name: &str,
+) -> Result<Opened, SessionError> {
+    let client = Authenticated { identity: signed_on(Some(name)), expires: None, has_old_password: false };
+    http::record(broker, &ConnectionContext::new(listener.clone(), peer, 0), &client);
+    open_until(broker, client.identity, None, None).await
+}
+
+/// Counts, logs and audits a single sign-on that has failed. `name` is only known from a valid token.
+pub fn refuse_sign_on(
+    broker: &Broker,
+    listener: &Arc<ListenerContext>,
+    peer: SocketAddr,
+    name: Option<&str>,
+    why: String,
+) {
+    let connection = ConnectionContext::new(listener.clone(), peer, 0);
+    failure::record(broker, &connection, &signed_on(name), http::API, "sso", &AuthenticationError::BadMessage(why));
+}
+
+fn signed_on(name: Option<&str>) -> Identity {
+    let principal = name.map_or_else(Principal::anonymous, |name| Principal::user(&format!("{SSO_PREFIX}{name}")));
+    Identity { principal, method: AuthenticationMethod::OAuthBearer }
+}
+
+/// `until` is the end of the proof, which the session must not outlast.
+async fn open_until(
+    broker: &Broker,
+    identity: Identity,
+    until: Option<Timestamp>,
+    passwords: Option<Vec<u8>>,
+) -> Result<Opened, SessionError> {
+    if broker.metadata.image().feature_level(RELEASE) < RELEASE_0_5 {
+        return Err(SessionError::NotFinalized);
+    }
+    let secret = BASE64_URL_SAFE_NO_PAD.encode([broker.runtime.identity(), broker.runtime.identity()].concat());
+    let now = broker.runtime.credential_time();
+    let lifetime_ms = until.map_or(LIFETIME_MS, |until| until.0.saturating_sub(now.0).clamp(0, LIFETIME_MS));
+    let request = OpenSession {
+        id: id_of(&secret),
+        user: identity.principal.name.to_string(),
+        method: identity.method.name().into(),
+        expires_ms: now.0.saturating_add(lifetime_ms),
+        passwords,
+    };
+    let position = ask(broker, &request, CHANGE_WITHIN, || at_controller::open(broker, request.clone())).await?;
+    let lifetime = Duration::from_millis(lifetime_ms.unsigned_abs());
+    Ok(Opened { cookie: format!("{secret}.{position}"), identity, lifetime })
+}
+
+/// The person with this cookie. `None` if the session has ended, or never existed.
+pub async fn find(broker: &Broker, cookie: &str) -> Result<Option<Identity>, SessionError> {
+    let Some((id, position)) = parse(cookie) else { return Ok(None) };
+    let knows = |image: &Arc<Image>| image.sessions().contains_key(&id) || image.position().next >= position;
+    if broker.cluster.is_some() && !knows(&broker.metadata.image()) {
+        let mut images = broker.metadata.subscribe();
+        let caught_up = async { images.wait_for(knows).await.is_ok() };
+        if !matches!(broker.runtime.timeout(BEHIND_WAIT, caught_up).await, Ok(true)) {
+            // The cookie may also be from before a restore, whose positions this cluster has not reached.
+            let request = EndSession { id, dry_run: true };
+            let exists = ask(broker, &request, BEHIND_WAIT, || at_controller::end(broker, request.clone())).await;
+            return if matches!(exists, Ok(false)) { Ok(None) } else { Err(SessionError::Behind) };
+        }
+    }
+    let image = broker.metadata.image();
+    let valid = image.sessions().get(&id).filter(|session| !session.is_expired(broker.runtime.credential_time()));
+    Ok(valid.and_then(|session| {
+        Some(Identity {
+            principal: Principal::user(&session.user),
+            method: AuthenticationMethod::of_name(&session.method)?,
+        })
+    }))
+}
+
+/// Ends the session with this cookie on all active nodes, if there is one.
+pub async fn end(
+    broker: &Arc<Broker>,
+    listener: &Arc<ListenerContext>,
+    peer: SocketAddr,
+    cookie: &str,
+) -> Result<(), SessionError> {
+    let (Some((id, _)), Some(identity)) = (parse(cookie), find(broker, cookie).await?) else { return Ok(()) };
+    let request = EndSession { id, dry_run: false };
+    ask(broker, &request, CHANGE_WITHIN, || at_controller::end(broker, request.clone())).await?;
+    if broker.audit.wants(Kind::Other, Outcome::Allowed) {
+        let connection = ConnectionContext::new(listener.clone(), peer, 0);
+        broker.audit.record(AuditEvent::authentication(&connection, &identity, "HttpLogout", Outcome::Allowed, None));
+    }
+    Ok(())
+}
+
+fn id_of(secret: &str) -> SessionId {
+    let mut id = SessionId::default();
+    id.copy_from_slice(digest(&SHA256, secret.as_bytes()).as_ref());
+    id
+}
+
+fn parse(cookie: &str) -> Option<(SessionId, Offset)> {
+    let (secret, position) = cookie.split_once('.')?;
+    Some((id_of(secret), Offset(position.parse().ok()?)))
+}
+
+/// Lets the controller serve a request. `here` serves it on a single broker.
+async fn ask<O: Operation, F: Future<Output = operations::Outcome<O::Report>>>(
+    broker: &Broker,
+    request: &O,
+    within: Duration,
+    here: impl Fn() -> F,
+) -> Result<O::Report, SessionError> {
+    let attempts = async {
+        loop {
+            let outcome = match &broker.cluster {
+                Some(cluster) if !broker.is_controller() => {
+                    let response = forward::call_controller(&cluster.controller_client, &request.encode(), 0).await;
+                    let response = response.map_err(|why| SessionError::Unavailable(why.to_string()))?;
+                    O::decode(&response, O::NAME).map_err(|_| (response.error_code, response.error_message))
+                }
+                _ => here().await,
+            };
+            let (code, why) = match outcome {
+                Ok(report) => return Ok(report),
+                Err((code, why)) => (ErrorCode(code), why.as_deref().unwrap_or("its answer cannot be read").to_owned()),
+            };
+            match code {
+                ErrorCode::NOT_CONTROLLER => broker.runtime.sleep(RETRY_PAUSE).await,
+                ErrorCode::POLICY_VIOLATION => return Err(SessionError::Refused(why)),
+                _ => return Err(SessionError::Unavailable(why)),
+            }
+        }
+    };
+    let late = || SessionError::Unavailable(format!("it has not answered within {} s", within.as_secs()));
+    broker.runtime.timeout(within, attempts).await.map_err(|_| late())?
+}

@@ -65,17 +65,24 @@ impl Get<'_> {
 
     #[doc(hidden)]
     pub async fn send_through(&self, proxy: &Proxy) -> Result<Bytes, HttpError> {
-        tokio::time::timeout(self.timeout, self.exchange(proxy)).await.unwrap_or(Err(HttpError::TimedOut(self.timeout)))
+        self.send_as(Request::builder(), Bytes::new(), proxy).await
     }
 
-    async fn exchange(&self, proxy: &Proxy) -> Result<Bytes, HttpError> {
+    /// With the method and the headers of `request`, and with a body.
+    #[doc(hidden)]
+    pub async fn send_as(&self, request: Builder, body: Bytes, proxy: &Proxy) -> Result<Bytes, HttpError> {
+        let exchange = self.exchange(request, body, proxy);
+        tokio::time::timeout(self.timeout, exchange).await.unwrap_or(Err(HttpError::TimedOut(self.timeout)))
+    }
+
+    async fn exchange(&self, request: Builder, body: Bytes, proxy: &Proxy) -> Result<Bytes, HttpError> {
         let uri: Uri = self.url.parse().map_err(|_| HttpError::Url)?;
-        let mut request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()));
+        let mut request = request.uri(uri.path_and_query().map_or("/", |path| path.as_str()));
         if let Some(token) = self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let mut connection = Connection::open(&uri, self.tls.clone(), proxy, self.timeout).await?;
-        connection.send(request, Bytes::new(), self.bytes_max).await
+        connection.send(request, body, self.bytes_max).await
     }
 }
 

@@ -18,7 +18,8 @@
 //! 8. `status`: what this node knows of the whole cluster.
 //! 9. [`page`]: a status page for browsers. `health`: whether the cluster is healthy, and whether a node can stop. `bundle`: a
 //!    node's part of a bug report.
-//! 10. [`admin`]: serves these over HTTP. `logging`: writes the log of the process.
+//! 10. [`admin`]: serves these over HTTP. `console`: serves the page to people who log in. `logging`: writes the log of
+//!     the process.
 //! 11. [`isolation`]: storage engines in processes of their own.
 //! 12. [`shadow`]: the stores of shadows.
 //! 13. [`server`]: start and shutdown of all parts.
@@ -32,6 +33,7 @@ mod bundle;
 pub mod certificates;
 pub mod cli;
 pub mod cluster;
+mod console;
 mod fault_options;
 pub mod faults;
 mod health;

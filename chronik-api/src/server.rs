@@ -126,6 +126,8 @@ struct Started {
     up: Up,
     /// The bound port of `http.listen`. [`Up`] is released, and cannot get a further field.
     http_port: Option<u16>,
+    /// The same for `console.listen`.
+    console_port: Option<u16>,
 }
 
 /// Starts the threads that serve requests.
@@ -139,7 +141,7 @@ pub fn threads(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 /// Runs a broker until `shutdown`. `announce` is called once, when clients are served. In its configuration,
-/// `http.listen` has the bound port.
+/// `http.listen` and `console.listen` have the bound ports.
 pub async fn run(
     config: Config,
     options: StartOptions,
@@ -155,9 +157,12 @@ pub async fn run(
         drop(stop);
     };
     let announcing = async {
-        if let Ok(Started { up, http_port }) = up.await {
+        if let Ok(Started { up, http_port, console_port }) = up.await {
             let mut config = config.clone();
             if let Some((listen, port)) = config.http.listen.as_mut().zip(http_port) {
+                listen.port = port;
+            }
+            if let Some((listen, port)) = config.console.listen.as_mut().zip(console_port) {
                 listen.port = port;
             }
             announce(&config, &up);

@@ -52,3 +52,20 @@ impl Remark {
         text.trim_start().to_owned()
     }
 }
+
+/// A group's name for a command in a message. Clients choose these names, so one that a shell would interpret is left out.
+pub(crate) fn group_in_command(name: &str) -> &str {
+    let is_plain = !name.starts_with('-') && name.chars().all(|c| c.is_alphanumeric() || "._-:@/+".contains(c));
+    if is_plain { name } else { "GROUP" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_in_a_message_has_no_name_that_a_shell_interprets() {
+        assert_eq!(group_in_command("billing-1.eu"), "billing-1.eu");
+        assert_eq!(["a; b", "$(a)", "--help", "a\nb"].map(group_in_command), ["GROUP"; 4]);
+    }
+}

@@ -5,7 +5,7 @@ use crate::health;
 use crate::http::router::{Request, Route, Service, Takes};
 use crate::http::{Answer, Error, Response, json, refuse, response, text};
 use crate::metrics::formats::Format;
-use crate::page::DATA;
+use crate::page::{DATA, Page, PageBody};
 use chronik_host::identity::Identity;
 use hyper::StatusCode;
 use hyper::header::ACCEPT;
@@ -157,19 +157,19 @@ async fn bundle(state: Arc<AdminState>, request: Request) -> Answer {
 }
 
 /// The page and its data, or else the list of routes.
-async fn page(state: Arc<AdminState>, Request { uri, headers, visitor, .. }: Request) -> Answer {
+async fn page(state: Arc<AdminState>, Request { uri, headers, visitor, .. }: Request) -> Answer<PageBody> {
     if let Some(page) = &state.page
         && let Some(response) = page.respond(&uri, &headers, &visitor).await
     {
-        return Ok(response);
+        return Ok(Page::for_sending(response));
     }
-    Ok(match uri.path() {
+    Ok(Page::for_sending(match uri.path() {
         "/" => text(StatusCode::OK, INDEX),
         _ => text(StatusCode::NOT_FOUND, format!("there is no such page\n\n{INDEX}")),
-    })
+    }))
 }
 
 async fn change(state: Arc<AdminState>, request: Request) -> Answer {
     let Some(page) = &state.page else { return refuse(StatusCode::NOT_FOUND, "there is no page") };
-    page.apply(&request.body).await
+    page.apply(crate::page::Asker::Admin(&request.visitor), &request.body).await
 }

@@ -209,3 +209,20 @@ async fn a_route_gets_the_identity_and_a_checked_body_and_may_stream() {
         assert!(response.status == status && response.to_string().contains(part), "{line}: {response}");
     }
 }
+
+/// The image listens on all addresses, so this test starts no broker.
+#[tokio::test]
+async fn the_image_for_development_has_no_console_and_no_route_for_changes() {
+    let text = include_str!("../../packaging/image/dev/chronik.toml");
+    let config = crate::config::load_text("image", text, &Default::default()).expect("valid").config;
+    let options = crate::cluster::StartOptions { faults: Some(Default::default()), ..Default::default() };
+    let takes_changes = |config: &crate::config::Config| {
+        let observed = crate::observed::Observed::new(config.node.id, None);
+        let (readiness, address) = (observed.readiness(), SocketAddr::from(([127, 0, 0, 1], 0)));
+        let page = Page::new(config, &options, observed, readiness, Arc::default(), address, address);
+        routes::all(page.allows_changes).iter().any(|route| route.callers == routes::Callers::Developers)
+    };
+    assert_eq!(config.console_listener(), None);
+    assert!(!takes_changes(&config));
+    assert!(takes_changes(&crate::config::Config::default()), "a broker for tests on loopback takes them");
+}

@@ -12,7 +12,8 @@ const FOR_LOGS_MIN: u64 = 64;
 pub fn besides_logs(config: &Config) -> u64 {
     let of_registry = config.registry.listen.as_ref().map_or(0, |_| config.registry.connections);
     let of_http = config.http.listen.as_ref().map_or(0, |_| config.http.connections);
-    u64::from(config.limits.connections) + u64::from(of_registry) + u64::from(of_http) + OTHERS
+    let of_console = config.console.listen.as_ref().map_or(0, |_| config.console.connections);
+    [config.limits.connections, of_registry, of_http, of_console].map(u64::from).iter().sum::<u64>() + OTHERS
 }
 
 /// The descriptors for logs: the rest, but at least half of all.

@@ -50,6 +50,9 @@ fn greeting(config: &Config, up: &Up) -> String {
         let login = if listener.sasl.is_on() { "  (with a login, as for Kafka)" } else { "" };
         line(name, format!("{scheme}://{bound}{login}"));
     }
+    if let Some((listen, origin)) = config.console.listen.as_ref().zip(config.console.origin()) {
+        line("console", format!("{origin}/  (for your browser, with a login; listens on {listen})"));
+    }
     match &config.storage.engine {
         Engine::Segment | Engine::Plugin | Engine::Named(_) => {
             let path = &config.node.data_dir;

@@ -147,6 +147,7 @@ impl Copies {
         config.kafka = Kafka { listen, advertise: Some(advertise), ..Kafka::default() };
         config.admin.enabled = false;
         config.http = Default::default();
+        config.console = Default::default();
         config.audit = Default::default();
         config.remote = Default::default();
         config.topics.create = Default::default();

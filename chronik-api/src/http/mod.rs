@@ -1,4 +1,4 @@
-//! HTTP/1 with limits, for the admin endpoint, its page, the schema registry, records, and the routes of a broker for tests.
+//! HTTP/1 with limits, for the admin endpoint, the console, the schema registry, records, and the routes of a broker for tests.
 //!
 //! [`server`] accepts connections. [`router`] finds the route of a request by its [`path`], admits the client and reads the
 //! [`body`]. [`origin`] refuses other web sites. [`listener`] and [`access`] are for the ports that take their TLS and logins

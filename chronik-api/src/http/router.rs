@@ -58,6 +58,8 @@ pub trait Service: Send + Sync + 'static {
     type Callers: Copy + Send + Sync;
 
     const TIMEOUTS: Timeouts = Timeouts::USUAL;
+    /// Whether status 401 lets browsers ask for a password.
+    const ASKS_FOR_BASIC: bool = true;
 
     /// Authorizes a request and returns the client's identity. The request has no body yet, and carries the identity of its
     /// connection.
@@ -220,7 +222,7 @@ impl<S: Service> Router<S> {
         };
         answer.await.unwrap_or_else(|error| {
             let mut refused = S::error(path, error);
-            if refused.status() == StatusCode::UNAUTHORIZED {
+            if S::ASKS_FOR_BASIC && refused.status() == StatusCode::UNAUTHORIZED {
                 // Browsers ask for a password only if the scheme is Basic.
                 refused.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"chronik\""));
             }

@@ -11,19 +11,19 @@ use tokio::sync::OnceCell;
 const ANSWERS_MAX: usize = 32;
 
 /// A response that is complete or in preparation.
-struct Entry {
+struct Entry<T> {
     key: String,
     since: Instant,
-    answer: Arc<OnceCell<Answer>>,
+    answer: Arc<OnceCell<T>>,
 }
 
 /// A cache of responses. Concurrent requests for the same key wait for one response.
-pub(super) struct ResponseCache {
+pub(super) struct ResponseCache<T = Answer> {
     max_age: Duration,
-    entries: Mutex<VecDeque<Entry>>,
+    entries: Mutex<VecDeque<Entry<T>>>,
 }
 
-impl ResponseCache {
+impl<T: Clone> ResponseCache<T> {
     pub fn new(max_age: Duration) -> Self {
         Self { max_age, entries: Mutex::default() }
     }
@@ -33,7 +33,7 @@ impl ResponseCache {
     }
 
     /// Returns the response for `key`. If there is none, `prepare` creates it.
-    pub async fn get(&self, key: &str, prepare: impl Future<Output = Answer>) -> Answer {
+    pub async fn get(&self, key: &str, prepare: impl Future<Output = T>) -> T {
         let answer = {
             let mut entries = lock(&self.entries);
             // Responses in preparation stay, however old they are.
@@ -62,7 +62,7 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_requests_share_one_response() {
-        let shared = ResponseCache::new(Duration::from_millis(50));
+        let shared: ResponseCache = ResponseCache::new(Duration::from_millis(50));
         let prepared = AtomicU32::new(0);
         let ask = |key: &'static str| {
             shared.get(key, async {

@@ -21,7 +21,13 @@ pub(super) fn qualified(image: &Image, topic: &Topic) -> Option<String> {
 }
 
 /// The registry, for a thread that may block.
-struct Blocking(Registry, Handle);
+pub(super) struct Blocking(Registry, Handle);
+
+impl Blocking {
+    pub fn new(registry: Registry) -> Self {
+        Self(registry, Handle::current())
+    }
+}
 
 impl Source for Blocking {
     fn ask(&mut self, request: &Request) -> Result<Answer, Error> {
@@ -45,8 +51,13 @@ impl Decoding {
     pub fn new(registry: Registry, topic: String) -> Self {
         // As for `chronik consume`. The browser gets the JSON as a text, and so rounds no number.
         let decoder = Decoder::new(Numbers::Plain).with_look_ups_max(LOOK_UPS_MAX);
-        let (source, deadline) = (Blocking(registry, Handle::current()), Instant::now() + DECODE_FOR);
+        let (source, deadline) = (Blocking::new(registry), Instant::now() + DECODE_FOR);
         Self { source, decoder, topic, deadline, hindrance: None }
+    }
+
+    /// The name of the Protobuf message in a part that was just decoded.
+    pub fn message(&self, record: &Record<'_>, part: Part) -> Option<&str> {
+        self.decoder.message(&self.topic, part, record)
     }
 
     /// `paths` are those of the search.

@@ -23,7 +23,7 @@ impl View {
         let topic = snapshot.image.topic(name).filter(|_| self.sight.shows_topic(name))?;
         let groups = snapshot.groups().filter_map(|(_, group)| self.reader(group, name));
         let mut shown = json!({ "history": self.throughput.of(name) });
-        shown["summary"] = self.topic_summary(topic);
+        shown["summary"] = self.topic_summary(topic, &self.recent.totals(topic));
         shown["partitions"] = self.partitions(topic).into();
         shown["groups"] = groups.take(GROUPS_MAX).collect();
         if self.sight.allows(Operation::DescribeConfigs, Resource::Topic(name)) {

@@ -7,7 +7,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 const HTML: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
 /// They are concatenated to one script, in this order.
-const SCRIPTS: [&str; 23] = [
+const SCRIPTS: &[&str] = &[
     include_str!("web/text.js"),
     include_str!("web/elements.js"),
     include_str!("web/parts.js"),
@@ -24,12 +24,19 @@ const SCRIPTS: [&str; 23] = [
     include_str!("web/changes.js"),
     include_str!("web/search.js"),
     include_str!("web/downloads.js"),
+    include_str!("web/writing.js"),
     include_str!("web/records.js"),
     include_str!("web/topics.js"),
     include_str!("web/groups.js"),
     include_str!("web/clients.js"),
     include_str!("web/schemas.js"),
+    include_str!("web/registering.js"),
+    include_str!("web/access.js"),
+    include_str!("web/acls.js"),
+    include_str!("web/users.js"),
+    include_str!("web/quotas.js"),
     include_str!("web/jump.js"),
+    include_str!("web/login.js"),
     include_str!("web/main.js"),
 ];
 
@@ -37,7 +44,8 @@ const SCRIPTS: [&str; 23] = [
 /// this response.
 pub(super) fn document() -> Response {
     let nonce: String = chronik_host::runtime::random::identity().iter().map(|byte| format!("{byte:02x}")).collect();
-    let text = HTML.replace("{style}", STYLE).replace("{script}", &SCRIPTS.concat()).replace("{nonce}", &nonce);
+    let html = HTML.replace("{release}", env!("CARGO_PKG_VERSION"));
+    let text = html.replace("{style}", STYLE).replace("{script}", &SCRIPTS.concat()).replace("{nonce}", &nonce);
     let mut response = protected(StatusCode::OK, "text/html; charset=utf-8", text);
     let policy = format!(
         "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src data:; connect-src 'self'; \

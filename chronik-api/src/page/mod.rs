@@ -1,34 +1,53 @@
 //! The web page at `/` of the admin endpoint, and its data below `/page/`.
 //!
-//! - [`overview`]: the JSON data of all views except the records, from the samples of `crate::status`. [`moves`]: its part on
-//!   drains, rebalances and other moves.
+//! - [`person`]: who asks. [`routes`]: the data of the console. [`sight`]: what a person may see of the samples.
+//! - [`view`]: makes answers from the samples of `crate::status`. [`overview`]: the lists. [`details`]: a topic or a group.
+//!   [`cluster`]: nodes and problems. [`moves`]: drains, rebalances and other moves. [`rows`]: what all lists share.
 //! - [`search`]: requests for records. [`records`]: reads them. [`shown`]: their JSON. [`download`]: uncut records.
+//!   [`query`]: the parameters of both. [`stored`]: reads records by their offsets. [`audited_reads`]: the events of persons.
+//! - [`limits`]: what one person may take of a node's threads and downloads.
 //! - [`throughput`]: the writes to each topic over time.
 //! - [`clients`]: the connections of all nodes.
-//! - [`changes`]: what the page can change on a broker for development.
+//! - [`changes`]: what the console, and the page of a broker for development, can change.
 //! - [`schemas`]: subjects and the validation of topics. [`decoding`]: keys and values that have a schema.
+//! - [`access`]: the lists of ACLs, users and quotas.
 //! - [`guard`]: access control. [`key`]: the key for records. [`cache`]: keeps responses.
 //! - [`document`]: the HTML document. Its HTML, CSS and JavaScript are in `web`.
 //!
-//! **The load does not grow with the number of open browsers.** Responses are cached for a second, and concurrent
-//! requests share one response. A snapshot costs about as much as a scrape of the metrics.
+//! **All browsers share the samples**, which are kept for a second. One costs about as much as a scrape of the metrics. The admin
+//! endpoint also shares its responses. Those of the console are filtered for each request.
 
+mod access;
+mod audited_reads;
 mod cache;
 mod changes;
 mod clients;
+mod cluster;
 mod decoding;
+mod details;
 mod document;
 mod download;
 pub mod guard;
 pub mod key;
+mod limits;
 mod moves;
 mod overview;
+mod person;
+mod query;
 mod racks;
 mod records;
+mod routes;
+mod rows;
 mod schemas;
 mod search;
 mod shown;
+mod sight;
+mod stored;
 mod throughput;
+mod view;
+
+pub(crate) use download::PageBody;
+pub(crate) use person::{Asker, Person};
 
 use crate::cluster::StartOptions;
 use crate::config::{Config, Listener};
@@ -37,7 +56,6 @@ use crate::observed::Observed;
 use crate::readiness::Readiness;
 use crate::status::{Assessment, CACHE_FOR, Sampler, cluster_snapshot};
 use cache::ResponseCache;
-use chronik_client::{To, groups};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
@@ -45,7 +63,6 @@ use chronik_host::audit::{AuditEvent, Kind, Outcome};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::context::{ConnectionContext, ListenerContext, RequestContext};
 use chronik_host::metrics::Metrics;
-use chronik_host::runtime::lock;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::api::fetch::FetchRequest;
@@ -55,18 +72,15 @@ use hyper::{HeaderMap, StatusCode, Uri};
 use key::PageKey;
 use schemas::Registry;
 use serde_json::{Value, json};
+use sight::Sight;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 use throughput::Throughput;
 use tokio::sync::Semaphore;
 
 /// The path of the data. It is an internal API: it may change with each version.
 pub(crate) const DATA: &str = "/page/";
-
-/// The timeout for the members of a group.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The page and its data.
 pub struct Page {
@@ -78,8 +92,14 @@ pub struct Page {
     /// The address of the first Kafka listener for connections from this machine.
     kafka: SocketAddr,
     cache: ResponseCache,
-    throughput: Throughput,
-    downloads: Arc<Semaphore>,
+    /// By the names of their groups.
+    members: ResponseCache<view::Described>,
+    throughput: Arc<Throughput>,
+    rows: rows::NewestRows,
+    filtering: Arc<Semaphore>,
+    downloads: download::Turns,
+    runs: audited_reads::Runs,
+    threads: changes::Threads,
 }
 
 impl Page {
@@ -93,20 +113,39 @@ impl Page {
         kafka: SocketAddr,
         admin: SocketAddr,
     ) -> Arc<Self> {
-        let status_command = format!("chronik cluster status --admin {}", from_here(admin));
+        Self::with_addresses(config, options, observed, readiness, metrics, kafka, Some(admin))
+    }
+
+    /// Without `admin`, only the console serves the page.
+    pub(crate) fn with_addresses(
+        config: &Config,
+        options: &StartOptions,
+        observed: Arc<Observed>,
+        readiness: Readiness,
+        metrics: Arc<Metrics>,
+        kafka: SocketAddr,
+        admin: Option<SocketAddr>,
+    ) -> Arc<Self> {
+        let option = admin.map(|admin| format!(" --admin {}", from_here(admin))).unwrap_or_default();
+        let status_command = format!("chronik cluster status{option}");
         Arc::new(Self {
-            throughput: Throughput::new(&observed),
-            downloads: Arc::new(Semaphore::new(download::DOWNLOADS_MAX)),
+            throughput: Arc::new(Throughput::new(&observed)),
+            rows: rows::NewestRows::default(),
+            filtering: Arc::new(Semaphore::new(view::FILTERING_MAX)),
+            downloads: download::Turns::default(),
+            runs: audited_reads::Runs::default(),
             sampler: Sampler::new((config, options), observed, readiness, metrics, status_command),
+            threads: changes::Threads::default(),
             guard: Guard::new(config),
             allows_changes: changes::are_allowed(config, options),
             endpoint: Arc::new(ListenerContext {
                 config: Listener { name: "admin".into(), ..Listener::default() },
-                advertised_host: admin.ip().to_string(),
-                advertised_port: admin.port(),
+                advertised_host: admin.map(|admin| admin.ip().to_string()).unwrap_or_default(),
+                advertised_port: admin.map_or(0, |admin| admin.port()),
             }),
             kafka: from_here(kafka),
             cache: ResponseCache::new(CACHE_FOR),
+            members: ResponseCache::new(CACHE_FOR),
         })
     }
 
@@ -137,7 +176,7 @@ impl Page {
         }
         let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
         let is_browser = accepted.any(|line| line.to_ascii_lowercase().contains("text/html"));
-        (uri.path() == "/" && is_browser).then(document::document)
+        (uri.path() == "/" && is_browser).then(Self::document)
     }
 
     async fn answer(&self, uri: &Uri, headers: &HeaderMap, visitor: &Visitor) -> Answer {
@@ -167,16 +206,15 @@ impl Page {
         let key = uri.path_and_query().map_or(what, |asked| asked.as_str());
         // What the registry answers depends on the visitor's rights.
         let (registry, own_key) = (Registry::new(broker, visitor), format!("{key} {:?}", visitor.identity));
-        let version = asked.get("version").map(String::as_str);
         match what {
-            "state" => self.cache.get(key, async { found(self.state(broker).await) }).await,
-            "topic" => self.cache.get(key, self.topic(broker, name)).await,
-            "group" => self.cache.get(key, self.group(broker, name)).await,
+            "state" => self.cache.get(key, self.state(Sight::of_admin(broker))).await,
+            "topic" => self.cache.get(key, self.topic(Sight::of_admin(broker), name)).await,
+            "group" => self.cache.get(key, self.group(Sight::of_admin(broker), name)).await,
             "clients" => self.cache.get(key, clients::list(broker, name)).await,
-            "records" => self.cache.get(&own_key, self.records(broker, &registry, name, query)).await,
-            "download" => self.download(broker, &registry, name, query).await,
+            "records" => self.cache.get(&own_key, self.records(broker, Asker::Admin(visitor), name, query)).await,
+            "download" => self.download(broker, Asker::Admin(visitor), name, query).await,
             "subjects" => self.cache.get(&own_key, registry.subjects()).await,
-            "subject" => self.cache.get(&own_key, registry.subject(name, version)).await,
+            "subject" => self.cache.get(&own_key, registry.subject(name, &asked)).await,
             _ => refuse(
                 StatusCode::NOT_FOUND,
                 "There is no such data. Reload the page: the broker may be another version.",
@@ -245,51 +283,16 @@ impl Page {
         }
     }
 
-    async fn topic(&self, broker: &Arc<Broker>, name: &str) -> Answer {
-        let Some(mut shown) = overview::topic(&self.sampler.samples(broker).await, &self.throughput, name) else {
-            return no_topic(name);
-        };
-        shown["validation"] =
-            json!(broker.metadata.image().topic(name).map(|topic| schemas::validation(broker, topic)));
-        found(shown)
+    /// The HTML document. It contains no data.
+    pub(crate) fn document() -> Response {
+        document::document()
     }
 
-    async fn group(&self, broker: &Arc<Broker>, name: &str) -> Answer {
-        let now = self.sampler.samples(broker).await.now;
-        let Some(lag) = now.cluster.lags().find(|lag| lag.group.name == name) else {
-            let missing = now.cluster.nodes.iter().filter(|(_, node)| node.data.is_err()).map(|(id, _)| id.to_string());
-            let missing: Vec<String> = missing.collect();
-            let why = match missing.is_empty() {
-                true => format!("There is no group {name}. It may have been deleted, or its offsets have expired."),
-                false => {
-                    format!(
-                        "No broker that answers has group {name}. These do not answer: node {}.",
-                        missing.join(", ")
-                    )
-                }
-            };
-            return refuse(StatusCode::NOT_FOUND, why);
-        };
-        let coordinator = lag.coordinator;
-        let address = self.address(broker, &now.cluster.image, coordinator).unwrap_or_default();
-        let asked = name.to_owned();
-        let describe = move |client: &mut chronik_client::Client| groups::describe(client, To::Any, &asked);
-        let described = self.sampler.brokers.ask(coordinator, &address, MEMBERS_TIMEOUT, describe).await;
-        let members = described.iter().flat_map(|described| &described.members);
-        let assigned = members.flat_map(|member| &member.partitions).map(|(topic, _)| topic.as_str()).collect();
-        let mut group = overview::group(&now.cluster, &lock(&self.sampler.history), &lag, assigned);
-        match described {
-            Ok(described) => {
-                let members = described.members.into_iter().map(|member| {
-                    let partitions = member.partitions.iter().map(|(topic, partition)| format!("{topic}-{partition}"));
-                    let partitions: Vec<String> = partitions.collect();
-                    json!({ "member": member.id, "client": member.client, "host": member.host, "partitions": partitions, "tasks": member.tasks })
-                });
-                group["members"] = members.collect::<Vec<_>>().into();
-            }
-            Err(why) => group["members_why"] = why.into(),
-        }
-        found(group)
+    /// Lets the next update of the page show a change.
+    pub(crate) fn forget_samples(&self) {
+        self.cache.clear();
+        self.members.clear();
+        self.sampler.expire();
     }
 
     /// The address of a broker for connections from this machine.
@@ -305,7 +308,12 @@ fn found(data: Value) -> Answer {
     http::json(StatusCode::OK, data)
 }
 
-fn no_topic(name: &str) -> Answer {
+fn no_group<T>(name: &str) -> Result<T, Error> {
+    let why = format!("There is no group {name}. It may have been deleted, or its offsets have expired.");
+    refuse(StatusCode::NOT_FOUND, why)
+}
+
+fn no_topic<T>(name: &str) -> Result<T, Error> {
     refuse(
         StatusCode::NOT_FOUND,
         format!("There is no topic {name}. It may have been deleted; the list of topics shows the others."),

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 /// The maximum number of records in a response.
 const SHOWN_MAX: usize = 50;
-/// The time after which reading from one broker stops.
+/// The time after which the reading for one request stops.
 pub(super) const READ_FOR: Duration = Duration::from_secs(3);
 /// The maximum number of bytes read from one broker: a few hundred thousand small records.
 const READ_BYTES_MAX: usize = 32 << 20;
@@ -82,6 +82,7 @@ pub(super) fn read(
     topic: &Topic,
     step: &Step,
     reading: &mut Reading,
+    read_for: Duration,
 ) -> Result<Vec<PartitionRecords>, ClientError> {
     let partitions = topic.partitions();
     let asked: Vec<&Led> = partitions.iter().collect();
@@ -92,7 +93,7 @@ pub(super) fn read(
     let ends = offsets(LATEST, Isolation::ReadUncommitted)?;
     let stables = offsets(LATEST, Isolation::ReadCommitted)?;
     let limits = step.until_ms.map(|at| offsets(at, Isolation::ReadUncommitted)).transpose()?.unwrap_or_default();
-    let (deadline, is_forwards) = (Instant::now() + READ_FOR, step.is_forwards);
+    let (deadline, is_forwards) = (Instant::now() + read_for, step.is_forwards);
     let mut all = Vec::new();
     for (place, led) in partitions.iter().enumerate() {
         let (partition, start, stable, end) = (led.id.partition, starts[place], stables[place], ends[place]);

@@ -2,18 +2,20 @@
 //!
 //! The registry checks the visitor's rights, as for any of its clients.
 
-use super::found;
 use super::guard::Visitor;
-use crate::http::{Answer, refuse};
+use super::{Person, found};
+use crate::http::{self, Answer, refuse};
 use chronik_client::schemas::{self, Deleted, Error, LATEST, Page, Request, Schema, code, parse_version, subject};
 use chronik_core::metadata::topic_config::{SCHEMA_CONTEXT, SchemaLevel, SchemaRule, SubjectStrategy, schema_context};
 use chronik_core::metadata::{ConfigResource, Image, Topic};
+use chronik_core::security::{Operation, Resource};
 use chronik_host::identity::{AuthenticationMethod, Identity};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::registry;
 use chronik_host::schemas::Caller;
 use hyper::StatusCode;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +31,7 @@ const DESCRIBED_SUBJECTS_MAX: usize = 200;
 pub(super) struct Registry {
     broker: Arc<Broker>,
     caller: Caller,
+    person: Option<Person>,
 }
 
 impl Registry {
@@ -37,14 +40,29 @@ impl Registry {
         let has_token = visitor.identity.method == AuthenticationMethod::Token;
         let identity = Arc::new(if has_token { Identity::node() } else { visitor.identity.clone() });
         let caller = Caller { identity, peer: visitor.peer, listener: "admin".into(), client_id: None };
-        Self { broker: broker.clone(), caller }
+        Self { broker: broker.clone(), caller, person: None }
+    }
+
+    pub fn of_person(broker: &Arc<Broker>, person: &Person) -> Self {
+        Self { broker: broker.clone(), caller: person.caller(), person: Some(person.clone()) }
+    }
+
+    pub fn of(broker: &Arc<Broker>, asker: super::Asker<'_>) -> Self {
+        match asker {
+            super::Asker::Admin(visitor) => Self::new(broker, visitor),
+            super::Asker::Person(person) => Self::of_person(broker, person),
+        }
     }
 
     pub async fn ask(&self, request: Request) -> Result<schemas::Answer, Error> {
-        let asked = tokio::time::timeout(TIMEOUT, registry::ask(&self.broker, self.caller.clone(), request)).await;
+        self.ask_within(request, TIMEOUT).await
+    }
+
+    pub async fn ask_within(&self, request: Request, timeout: Duration) -> Result<schemas::Answer, Error> {
+        let late = if request.is_write() { code::OUTCOME_UNKNOWN } else { code::UNAVAILABLE };
+        let asked = tokio::time::timeout(timeout, registry::ask(&self.broker, self.caller.clone(), request)).await;
         asked.unwrap_or_else(|_| {
-            let why = "The schema registry does not answer. The overview shows whether nodes are down.";
-            Err(Error::new(code::UNAVAILABLE, why))
+            Err(Error::new(late, "The schema registry does not answer. The overview shows whether nodes are down."))
         })
     }
 
@@ -78,11 +96,13 @@ impl Registry {
         found(json!({ "subjects": subjects, "has_more": names.len() > SUBJECTS_MAX }))
     }
 
-    /// A version of a subject and the version before it. Without `version`, the latest.
-    pub async fn subject(&self, name: &str, version: Option<&str>) -> Answer {
-        let wanted = match version.filter(|text| !text.is_empty()).map_or(Ok(LATEST), parse_version) {
-            Ok(version) => version,
-            Err(why) => return failure(Some(why)),
+    /// A version of a subject, by default the latest, and another one to compare it with, by default the one before it.
+    pub async fn subject(&self, name: &str, asked: &BTreeMap<String, String>) -> Answer {
+        self.require(Operation::Describe, name)?;
+        let number = |key| asked.get(key).filter(|text| !text.is_empty()).map(|text| parse_version(text)).transpose();
+        let (wanted, other) = match (number("version"), number("with")) {
+            (Ok(version), Ok(other)) => (version.unwrap_or(LATEST), other),
+            (Err(why), _) | (_, Err(why)) => return failure(Some(why)),
         };
         let list = |deleted| self.ask(Request::Versions { subject: name.to_owned(), deleted, page: Page::default() });
         let get = |version| {
@@ -105,8 +125,8 @@ impl Registry {
             Ok(schemas::Answer::Schema(shown)) => shown,
             other => return failure(other.err()),
         };
-        let previous = match all.iter().rfind(|version| **version < number) {
-            Some(previous) => match get(*previous).await {
+        let previous = match other.or_else(|| all.iter().copied().rfind(|version| *version < number)) {
+            Some(previous) => match get(previous).await {
                 Ok(schemas::Answer::Schema(previous)) => Some(version_json(&previous, name)),
                 other => return failure(other.err()),
             },
@@ -124,7 +144,28 @@ impl Registry {
             "deleted": deleted,
             "shown": version_json(&shown, name),
             "previous": previous,
+            "rights": self.rights(name),
         }))
+    }
+
+    /// Those of a person on the topic whose rules apply to the subject.
+    fn rights(&self, name: &str) -> Option<Value> {
+        Some(self.person.as_ref()?.rights(&self.broker, Resource::Topic(subject::topic(name))))
+    }
+
+    /// Refuses a person as the registry would, but without an audit event, since browsers poll.
+    pub fn require(&self, operation: Operation, name: &str) -> Result<(), http::Error> {
+        let topic = subject::topic(name);
+        match &self.person {
+            Some(person) if !person.allows(&self.broker, operation, Resource::Topic(topic)) => {
+                let user = &person.identity.principal;
+                let why = format!(
+                    "{user} lacks the right {operation:?} on the topic {topic}, whose rules apply to this subject."
+                );
+                refuse(StatusCode::FORBIDDEN, why)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The topic that a subject is named after, if it exists.
@@ -147,7 +188,7 @@ fn format(schema: &Schema) -> &str {
 fn version_json(schema: &Schema, of: &str) -> Value {
     let references = schema.references.iter().map(|reference| {
         let subject = subject::referenced(subject::split(of).0, &reference.subject);
-        json!({ "name": reference.name, "subject": subject, "version": reference.version })
+        json!({ "name": reference.name, "subject": subject, "written": reference.subject, "version": reference.version })
     });
     json!({
         "version": schema.version,

@@ -1,30 +1,33 @@
 //! A request for records: one step of a search, at all leaders.
 //!
 //! The browser keeps the state of a search, and asks until it is complete or cancelled. So the visitor's rights are checked for
-//! each step, and nothing continues after the browser has gone. Filters are compiled and records are read in the few threads of
-//! `Sampler::readers`, never in those of the runtime.
+//! each step, and nothing continues after the browser has gone. Filters are compiled and records are read in a few threads
+//! that may block. A person reads with their own rights, and a visitor of the admin endpoint with those of the node.
 
+use super::changes::{Use, Work};
 use super::decoding::{self, Decoding};
-use super::records::{self, Step};
+use super::records::{self, PartitionRecords, READ_FOR, Step};
 use super::schemas::Registry;
 use super::shown::Reading;
-use super::{Page, found, no_topic};
+use super::{Asker, Page, found, no_topic, query};
 use crate::http::{Answer, Error, refuse};
 use chronik_client::schemas::decoder::Part;
-use chronik_client::{Client, Topic};
+use chronik_client::{Client, ClientError, Topic};
 use chronik_commands::consume::filter::{self, Filter, Hint, Types};
-use chronik_commands::java_types::JavaType;
 use chronik_core::ids::NodeId;
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::Uuid;
 use futures_util::future::join_all;
 use hyper::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// The timeout for the records of one broker, including the time in its queue.
 pub(super) const RECORDS_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this time, a person's step begins no further leader. One that does not answer has taken five seconds.
+const LAST_TURN_AFTER: Duration = Duration::from_secs(7);
 /// The partitions of one step. The browser names the others in further steps.
 const PARTITIONS_MAX: usize = 64;
 /// Each condition may read the whole record.
@@ -33,7 +36,7 @@ const CONDITIONS_MAX: usize = 8;
 const CONDITION_BYTES_MAX: usize = 1_000;
 
 /// The parameters of a request.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Asked {
     partition: Option<i32>,
     step: Step,
@@ -46,15 +49,15 @@ struct Asked {
 impl Asked {
     fn parse(query: &str) -> Result<Self, String> {
         let mut asked = Self::default();
-        for (name, value) in form_urlencoded::parse(query.as_bytes()).filter(|(_, value)| !value.is_empty()) {
-            let wrong = |right: &str| format!("`{name}` is {value:?}, but must be {right}");
-            match &*name {
-                "partition" => asked.partition = Some(value.parse().map_err(|_| wrong("a number"))?),
+        asked.types = query::read(query, |parameter| {
+            let value = parameter.value;
+            match parameter.name {
+                "partition" => asked.partition = Some(parameter.parse("a number")?),
                 // Negative times have other meanings for brokers.
-                "until" => asked.step.until_ms = Some(value.parse::<i64>().map_err(|_| wrong("a number"))?.max(0)),
+                "until" => asked.step.until_ms = Some(parameter.parse::<i64>("a number")?.max(0)),
                 "before" | "from" => {
-                    asked.step.offsets = offsets(&value).ok_or_else(|| wrong("a list of PARTITION:OFFSET"))?;
-                    asked.step.is_forwards = name == "from";
+                    asked.step.offsets = offsets(value).ok_or_else(|| parameter.wrong("a list of PARTITION:OFFSET"))?;
+                    asked.step.is_forwards = parameter.name == "from";
                 }
                 "where" | "grep" | "text" if value.len() > CONDITION_BYTES_MAX => {
                     return Err(format!("a field has more than {CONDITION_BYTES_MAX} bytes. Use `chronik consume`"));
@@ -62,17 +65,13 @@ impl Asked {
                 "where" if asked.conditions.len() == CONDITIONS_MAX => {
                     return Err(format!("it has more than {CONDITIONS_MAX} conditions. Use `chronik consume`"));
                 }
-                "where" => asked.conditions.push(value.to_string()),
-                "grep" => asked.expression = Some(value.to_string()),
-                "text" => asked.text = value.to_string(),
-                "key_type" | "value_type" => {
-                    let part = if name == "key_type" { Part::Key } else { Part::Value };
-                    let named = JavaType::named(&value).ok_or_else(|| wrong("long, integer, double or uuid"))?;
-                    asked.types[part as usize] = Some(named);
-                }
+                "where" => asked.conditions.push(value.to_owned()),
+                "grep" => asked.expression = Some(value.to_owned()),
+                "text" => asked.text = value.to_owned(),
                 _ => {}
             }
-        }
+            Ok(())
+        })?;
         Ok(asked)
     }
 }
@@ -105,11 +104,57 @@ fn merge_hints(all: &mut Vec<Hint>, of_leader: Vec<Hint>) {
 }
 
 fn invalid(why: String) -> Error {
-    Error(StatusCode::BAD_REQUEST, format!("This search is not possible: {why}."))
+    query::impossible("search", why)
+}
+
+/// One step, for the threads that read.
+struct Search {
+    asked: Asked,
+    registry: Registry,
+    /// See [`decoding::qualified`].
+    qualified: Option<String>,
+}
+
+/// What the partitions of one leader have given.
+struct OfLeader {
+    reads: Vec<PartitionRecords>,
+    hindrance: Option<String>,
+    hints: Vec<Hint>,
+}
+
+/// The outer error says why the leader was not read, and the inner one why the filter is wrong.
+type Searched<E = String> = Result<Result<OfLeader, String>, E>;
+
+impl Search {
+    /// `topic` has the partitions of one leader.
+    fn read(&self, client: &mut Client, topic: &Topic, read_for: Duration) -> Searched<ClientError> {
+        let Asked { step, conditions, expression, text, types, .. } = &self.asked;
+        let filter = match Filter::new(conditions, expression.as_slice(), *types) {
+            Ok(filter) => filter.containing(text),
+            Err(why) => return Ok(Err(why)),
+        };
+        let decoding = self.qualified.clone().map(|topic| Decoding::new(self.registry.clone(), topic));
+        let mut reading = Reading::new(filter, decoding);
+        let reads = records::read(client, topic, step, &mut reading, read_for)?;
+        Ok(Ok(OfLeader { reads, hindrance: reading.hindrance(), hints: reading.filter.hints(type_field) }))
+    }
+
+    /// A person has few threads. So one thread reads all leaders, each for its share of the time.
+    fn read_in_turn(&self, client: &mut Client, leaders: &[(NodeId, Topic)]) -> Vec<Searched> {
+        let began = Instant::now();
+        let share = READ_FOR / leaders.len().max(1) as u32;
+        let read = |(leader, topic): &(NodeId, Topic)| {
+            if began.elapsed() >= LAST_TURN_AFTER {
+                return Err(format!("Node {leader} was not read: the nodes before it took too long."));
+            }
+            self.read(client, topic, share).map_err(|why| format!("Node {leader} was not read: {why}"))
+        };
+        leaders.iter().map(read).collect()
+    }
 }
 
 impl Page {
-    pub(super) async fn records(&self, broker: &Broker, registry: &Registry, name: &str, query: &str) -> Answer {
+    pub(super) async fn records(&self, broker: &Arc<Broker>, asker: Asker<'_>, name: &str, query: &str) -> Answer {
         let image = broker.metadata.image();
         let Some(topic) = image.topic(name) else { return no_topic(name) };
         let asked = Asked::parse(query).map_err(invalid)?;
@@ -130,43 +175,50 @@ impl Page {
         if chosen.len() > PARTITIONS_MAX {
             missing.push(format!("Only the first {PARTITIONS_MAX} of {} partitions are read.", chosen.len()));
         }
-        let decoded = decoding::qualified(&image, topic).map(|topic| (registry.clone(), topic));
-        let mut readings = Vec::new();
-        for (leader, leaders) in leaders {
-            let Some(address) = self.address(broker, &image, leader) else { continue };
-            let of_leader = Topic { name: name.to_owned(), id: Uuid(topic.id.0), leaders };
-            let (asked, decoded) = (asked.clone(), decoded.clone());
-            let read = move |client: &mut Client| {
-                let filter = match Filter::new(&asked.conditions, asked.expression.as_slice(), asked.types) {
-                    Ok(filter) => filter.containing(&asked.text),
-                    Err(why) => return Ok(Err(why)),
-                };
-                let decoding = decoded.map(|(registry, topic)| Decoding::new(registry, topic));
-                let mut reading = Reading::new(filter, decoding);
-                let read = records::read(client, &of_leader, &asked.step, &mut reading)?;
-                Ok(Ok((read, reading.hindrance(), reading.filter.hints(type_field))))
-            };
-            readings.push(async move {
-                let read = self.sampler.readers.ask(leader, &address, RECORDS_TIMEOUT, read).await;
-                read.map_err(|why| format!("Node {leader} at {address} was not read: {why}"))
-            });
-        }
+        let doubts: Value = asked.conditions.iter().filter_map(|condition| filter::doubt(condition)).collect();
+        let qualified = decoding::qualified(&image, topic);
+        let search = Search { asked, registry: Registry::of(broker, asker), qualified };
+        let of_leader = |(leader, leaders)| (leader, Topic { name: name.to_owned(), id: Uuid(topic.id.0), leaders });
+        let leaders = Vec::from_iter(leaders.into_iter().map(of_leader));
+        let searched = match asker {
+            Asker::Admin(_) => self.read_as_node(broker, search, leaders).await,
+            Asker::Person(_) => {
+                let read = move |work: &mut Work| Ok(search.read_in_turn(work.client()?, &leaders));
+                self.work(broker, asker, Use::Search, read).await?
+            }
+        };
         let mut reads = Vec::new();
         let mut hints = Vec::new();
-        for read in join_all(readings).await {
-            match read {
-                Ok(read) => {
-                    let (read, hindrance, of_leader) = read.map_err(invalid)?;
-                    reads.extend(read);
-                    missing.extend(hindrance);
-                    merge_hints(&mut hints, of_leader);
+        for of_leader in searched {
+            match of_leader {
+                Ok(of_leader) => {
+                    let of_leader = of_leader.map_err(invalid)?;
+                    reads.extend(of_leader.reads);
+                    missing.extend(of_leader.hindrance);
+                    merge_hints(&mut hints, of_leader.hints);
                 }
                 Err(why) => missing.push(why),
             }
         }
         let mut step = records::merge(reads, missing);
         step["hints"] = json!(hints);
-        step["doubts"] = asked.conditions.iter().filter_map(|condition| filter::doubt(condition)).collect();
+        step["doubts"] = doubts;
         found(step)
+    }
+
+    /// Reads all leaders at once, with the rights of this node.
+    async fn read_as_node(&self, broker: &Broker, search: Search, leaders: Vec<(NodeId, Topic)>) -> Vec<Searched> {
+        let (image, search) = (broker.metadata.image(), Arc::new(search));
+        let mut readings = Vec::new();
+        for (leader, topic) in leaders {
+            let Some(address) = self.address(broker, &image, leader) else { continue };
+            let search = search.clone();
+            readings.push(async move {
+                let read = move |client: &mut Client| search.read(client, &topic, READ_FOR);
+                let read = self.sampler.readers.ask(leader, &address, RECORDS_TIMEOUT, read).await;
+                read.map_err(|why| format!("Node {leader} at {address} was not read: {why}"))
+            });
+        }
+        join_all(readings).await
     }
 }

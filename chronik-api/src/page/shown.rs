@@ -95,7 +95,10 @@ impl Reading {
         };
         if let Decoded::Json { id, json, origin } = decoded {
             let (subject, version) = origin.version.as_ref().map(|it| (&it.subject, it.version)).unzip();
-            let schema = json!({ "id": id.to_string(), "subject": subject, "version": version });
+            let mut schema = json!({ "id": id.to_string(), "subject": subject, "version": version });
+            if let Some(message) = self.decoding.as_ref().and_then(|decoding| decoding.message(record, part)) {
+                schema["message"] = message.into();
+            }
             let text = &json[..json.floor_char_boundary(TEXT_BYTES_MAX)];
             *shown = json!({ "text": text, "bytes": json.len(), "schema": schema });
             return self

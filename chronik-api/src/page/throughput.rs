@@ -98,7 +98,12 @@ impl Throughput {
 
     /// The rates of a topic with their times, in milliseconds since 1970.
     pub fn of(&self, topic: &str) -> Vec<(i64, Option<f64>)> {
-        lock(&self.history).of(topic).into_iter().map(|(time, point)| (time, per_second(point))).collect()
+        self.sum(&[topic])
+    }
+
+    /// The rates of several topics together.
+    pub fn sum(&self, topics: &[&str]) -> Vec<(i64, Option<f64>)> {
+        lock(&self.history).sum(topics).into_iter().map(|(time, point)| (time, per_second(point))).collect()
     }
 
     /// The newest rate of a topic.
@@ -106,10 +111,13 @@ impl Throughput {
         per_second(lock(&self.history).last(topic))
     }
 
-    /// The rates of a topic, merged to at most `count` points. `None` if nothing was written.
-    pub fn downsampled(&self, topic: &str, count: usize) -> Option<Vec<Option<f64>>> {
-        let points = lock(&self.history).downsampled(topic, count);
-        points.iter().any(|point| *point > Some(0)).then(|| points.into_iter().map(per_second).collect())
+    pub fn was_written(&self, topic: &str) -> bool {
+        lock(&self.history).has_risen(topic)
+    }
+
+    /// The rates of a topic, merged to at most `count` points.
+    pub fn downsampled(&self, topic: &str, count: usize) -> Vec<Option<f64>> {
+        lock(&self.history).downsampled(topic, count).into_iter().map(per_second).collect()
     }
 }
 

@@ -3,14 +3,15 @@
 //! The admin endpoint caches its answers. Those for persons are made for each request, in one thread beside those that serve
 //! clients. So any number of browsers takes at most one processor.
 
+use super::rows::Rows;
 use super::sight::Sight;
 use super::throughput::Throughput;
 use super::{Page, found, no_group, no_topic};
-use crate::http::{Answer, Error, refuse};
+use crate::http::{self, Answer, Error, refuse};
 use crate::status::{Recent, Sampler};
 use chronik_client::{Client, To, groups};
 use hyper::StatusCode;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The answers for persons that are made at a time. Each connection of the console has at most one that waits.
@@ -27,6 +28,7 @@ pub(super) type Described = Result<Arc<groups::Group>, String>;
 pub(super) struct View {
     pub sight: Sight,
     pub recent: Recent,
+    pub rows: Arc<OnceLock<Rows>>,
     pub sampler: Arc<Sampler>,
     pub throughput: Arc<Throughput>,
 }
@@ -34,7 +36,7 @@ pub(super) struct View {
 impl Page {
     pub(super) async fn state(&self, sight: Sight) -> Answer {
         let may_change = sight.person.as_ref().map_or(self.allows_changes, |person| person.may_change);
-        self.make(self.view(sight).await, move |view| found(view.state(may_change))).await
+        self.make(self.view(sight).await, move |view| http::json(StatusCode::OK, view.state(may_change))).await
     }
 
     pub(super) async fn topic(&self, sight: Sight, name: &str) -> Answer {
@@ -61,7 +63,8 @@ impl Page {
 
     async fn view(&self, sight: Sight) -> View {
         let recent = self.sampler.samples(&sight.broker).await;
-        View { sight, recent, sampler: self.sampler.clone(), throughput: self.throughput.clone() }
+        let rows = self.rows.of(&recent.now);
+        View { sight, recent, rows, sampler: self.sampler.clone(), throughput: self.throughput.clone() }
     }
 
     async fn make(&self, view: View, answer: impl FnOnce(&View) -> Answer + Send + 'static) -> Answer {

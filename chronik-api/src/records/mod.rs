@@ -6,7 +6,7 @@
 //! [`write`] has the routes that store records, and [`read`] the others. `topic` finds the leaders of a topic.
 //! `refusal` has the errors, and `pieces` sends large answers.
 
-mod pieces;
+pub(crate) mod pieces;
 pub mod read;
 mod refusal;
 mod topic;

@@ -7,7 +7,7 @@ use crate::audit::Audit;
 use crate::cluster::StartOptions;
 use crate::config::Config;
 use crate::http::listener;
-use crate::{records, registry};
+use crate::{console, records, registry};
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
@@ -28,6 +28,8 @@ pub struct Bound {
     pub registry: Option<listener::Bound>,
     /// The same for the HTTP API for records.
     pub http: Option<listener::Bound>,
+    /// The same for the console.
+    pub console: Option<listener::Bound>,
     pub metrics: Arc<Metrics>,
     pub audit: Audit,
     pub monitoring: Monitoring,
@@ -61,14 +63,22 @@ pub async fn bind(config: &Config, options: StartOptions) -> Result<Bound, Serve
         let router = move |broker| records::router(broker, &own, ending);
         http = Some(listener::Bound::new(port, runtime.tasks().clone(), stopping.clone(), router));
     }
+    let mut console = None;
+    if let Some(own) = config.console_listener() {
+        console = Some((clients::bind_http(config, console::NAMES, &own, &config.console.tls, &listeners).await?, own));
+    }
     let metrics = Arc::new(Metrics::default());
     let audit = Audit::open_watched(&config.audit, config.node.id, clock, metrics.clone(), options.tasks.clone())?;
     let parts = (metrics.clone(), audit.log.clone());
-    let monitoring = Monitoring::start(config, &options, clock, &listeners, parts, stopping).await?;
+    let monitoring = Monitoring::start(config, &options, clock, &listeners, parts, stopping.clone()).await?;
+    let console = console.zip(monitoring.page.clone()).map(|((port, own), page)| {
+        let router = move |broker| console::router(broker, &own, page);
+        listener::Bound::new(port, runtime.tasks().clone(), stopping, router)
+    });
     let manager = options.manager.clone();
     let readiness = monitoring.readiness.clone();
     runtime.spawn_restarting("service manager", move || manager.clone().follow(readiness.clone()));
-    Ok(Bound { clock, runtime, memory, options, listeners, registry, http, metrics, audit, monitoring, stop })
+    Ok(Bound { clock, runtime, memory, options, listeners, registry, http, console, metrics, audit, monitoring, stop })
 }
 
 impl Bound {

@@ -9,6 +9,7 @@ use crate::bundle::Bundle;
 use crate::cluster::StartOptions;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::config::Config;
+use crate::kafka::listener::stopped;
 use crate::metrics::exposition::{Exposition, Names};
 use crate::observed::Observed;
 use crate::page::Page;
@@ -19,6 +20,7 @@ use chronik_host::audit::AuditLog;
 use chronik_host::kafka::handlers;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::clock::Clock;
+use chronik_host::runtime::tasks::Tasks;
 use chronik_proto_kafka::ErrorCode;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -38,7 +40,8 @@ pub struct Monitoring {
     /// That of the page, if there is one.
     pub(super) sampler: Arc<Sampler>,
     pub(super) bundle: Arc<Bundle>,
-    page: Option<Arc<Page>>,
+    /// `None` without the endpoint and without the console.
+    pub(super) page: Option<Arc<Page>>,
     task: Option<JoinHandle<()>>,
 }
 
@@ -74,8 +77,10 @@ impl Monitoring {
             let observed = observed.clone();
             move || observed.unchecked_logs().into_iter().chain(observed.obstacles()).collect()
         });
-        let page = listeners.first().zip(address).map(|(listener, admin)| {
-            Page::new(config, options, observed.clone(), readiness.clone(), metrics.clone(), listener.address, admin)
+        let has_page = address.is_some() || config.console.listen.is_some();
+        let page = listeners.first().filter(|_| has_page).map(|listener| {
+            let kafka = listener.address;
+            Page::with_addresses(config, options, observed.clone(), readiness.clone(), metrics.clone(), kafka, address)
         });
         let sampler = page.as_ref().map(|page| page.sampler.clone()).unwrap_or_else(|| {
             let command = "chronik cluster status".to_owned();
@@ -92,14 +97,16 @@ impl Monitoring {
                     let observed = observed.clone();
                     move || observed.status()
                 });
-            tokio::spawn(admin.keep_serving(Arc::new(state.with_page(page.clone())), options.tasks.clone(), stopping))
+            let state = Arc::new(state.with_page(page.clone()));
+            tokio::spawn(admin.keep_serving(state, options.tasks.clone(), stopping.clone()))
         });
+        let task = task.or_else(|| Some(tokio::spawn(record_history(page.clone()?, options.tasks.clone(), stopping))));
         Ok(Self { observed, readiness, credentials, quorum_monitor, address, sampler, bundle, page, task })
     }
 
     /// See [`Page::open_key`].
     pub fn open_page_key(&self, config: &Config) -> Option<String> {
-        self.page.as_ref()?.open_key(config)
+        self.address.and(self.page.as_ref())?.open_key(config)
     }
 
     /// Waits until the endpoint has stopped.
@@ -107,6 +114,14 @@ impl Monitoring {
         if let Some(task) = self.task {
             let _ = task.await;
         }
+    }
+}
+
+/// Records the charts of a console. If there is an admin endpoint, that does it.
+async fn record_history(page: Arc<Page>, tasks: Tasks, mut stopping: watch::Receiver<bool>) {
+    tokio::select! {
+        () = tasks.restarting("history of the lag", move || page.clone().record_lag()) => {}
+        () = stopped(&mut stopping) => {}
     }
 }
 

@@ -200,7 +200,8 @@ async fn open_engines(
 /// Reads all certificates again when they change, and repeats the probes.
 fn watch_certificates(config: &Config, bound: &Bound, probes: Vec<Probe>) {
     let of_listeners = bound.listeners.iter().map(|listener| &listener.credentials);
-    let of_listeners = of_listeners.chain(bound.registry.iter().chain(&bound.http).map(|http| &http.own_credentials));
+    let for_http = [&bound.registry, &bound.http, &bound.console].into_iter().flatten();
+    let of_listeners = of_listeners.chain(for_http.map(|listener| &listener.own_credentials));
     let for_clients = of_listeners.chain([&bound.monitoring.credentials]).flatten().map(ServerCredentials::renewable);
     let has_node_certificates = config.is_cluster() || config.cluster.tls.files().is_some();
     let for_nodes = has_node_certificates.then(|| bound.options.node_certificates.renewable());

@@ -138,6 +138,8 @@ pub async fn serve(
     serving.accepting.extend(bound.registry.take().map(|registry| registry.serve(broker.clone())));
     let http_port = bound.http.as_ref().map(|http| http.address.port());
     serving.accepting.extend(bound.http.take().map(|http| http.serve(broker.clone())));
+    let console_port = bound.console.as_ref().map(|console| console.address.port());
+    serving.accepting.extend(bound.console.take().map(|console| console.serve(broker.clone())));
     health::follow_start(broker, &monitoring.observed);
     serving.readiness.set_ready();
     bound.options.manager.ready();
@@ -158,7 +160,7 @@ pub async fn serve(
         ),
         Some(_) => {}
     }
-    let _ = ready.send(Started { up, http_port });
+    let _ = ready.send(Started { up, http_port, console_port });
     serving
 }
 

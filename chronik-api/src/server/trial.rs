@@ -3,6 +3,7 @@
 //! Each step uses the code of the start. Nothing changes on the disk: the storage engine keeps its changes in memory, and
 //! plug-ins are only loaded. So a configuration can be checked while a broker runs with the former one.
 
+mod authorities;
 mod disks;
 mod kerberos;
 
@@ -17,10 +18,11 @@ use crate::cluster::certificates::NodeCertificates;
 use crate::cluster::directory::{self, DirectoryError};
 use crate::config::reach::{self, Advertised};
 use crate::config::{Config, Engine, HostCertificate, ListenAddress, Listener, SaslMechanism, Transport};
+use crate::console::sso_provider::{self, ProviderError};
 use crate::http::listener::Names;
 use crate::tls::credentials::ServerCredentials;
 use crate::{admin, jwks};
-use crate::{records, registry};
+use crate::{console, records, registry};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_host::audit::NoAudit;
@@ -66,8 +68,14 @@ pub async fn run(config: &Config) -> Vec<Finding> {
     trial.listeners(config).await;
     trial.found.extend(kerberos::check(config).await);
     trial.admin_endpoint(config).await;
+    trial.found.extend(authorities::check(config));
     trial.http(registry::NAMES, config.registry_listener(), &config.registry.tls).await;
     trial.http(records::NAMES, config.http_listener(), &config.http.tls).await;
+    trial.http(console::NAMES, config.console_listener(), &config.console.tls).await;
+    if let Err(why) = sso_provider::check(&config.console.sso).await {
+        // A broker starts while its provider is away.
+        trial.add("console.sso", format!("does not work: {why}"), !matches!(why, ProviderError::Unavailable(_)));
+    }
     trial.nodes(config).await;
     trial.remote(config).await;
     if let Err(why) = Audit::check(&config.audit) {

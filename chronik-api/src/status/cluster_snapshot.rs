@@ -240,14 +240,17 @@ impl ClusterSnapshot {
         Some(self.log(LogId { topic: topic.id, partition }).map(|log| log.end))
     }
 
-    /// The lag of all groups whose coordinators answer.
-    pub fn lags(&self) -> impl Iterator<Item = Lag<'_>> {
+    /// All groups whose coordinators answer, each with its coordinator.
+    pub fn groups(&self) -> impl Iterator<Item = (NodeId, &Group)> {
         let answered = self.nodes.iter().filter_map(|(id, node)| Some((*id, node.data.as_ref().ok()?)));
-        let groups = answered.flat_map(|(id, data)| data.groups.iter().map(move |group| (id, group)));
-        groups.map(|(coordinator, group)| self.lag(coordinator, group))
+        answered.flat_map(|(id, data)| data.groups.iter().map(move |group| (id, group)))
     }
 
-    fn lag<'a>(&self, coordinator: NodeId, group: &'a Group) -> Lag<'a> {
+    pub fn lags(&self) -> impl Iterator<Item = Lag<'_>> {
+        self.groups().map(|(coordinator, group)| self.lag(coordinator, group))
+    }
+
+    pub fn lag<'a>(&self, coordinator: NodeId, group: &'a Group) -> Lag<'a> {
         let (mut records, mut unknown) = (0i64, 0);
         for ((topic, partition), progress) in &group.progress {
             match self.end(topic, *partition) {

@@ -108,6 +108,23 @@ impl History {
         self.times.iter().copied().zip(points).collect()
     }
 
+    /// The sums of the known values of several series, with their times. Empty if there is none of them.
+    pub fn sum(&self, names: &[&str]) -> Vec<(i64, Point)> {
+        let mut sums = Vec::new();
+        for points in names.iter().filter_map(|name| self.series.get(*name)) {
+            sums.resize(points.len(), None);
+            for (sum, point) in sums.iter_mut().zip(points) {
+                *sum = point.map(|value| value.saturating_add(sum.unwrap_or(0))).or(*sum);
+            }
+        }
+        self.times.iter().copied().zip(sums).collect()
+    }
+
+    /// Whether a series has a point above 0.
+    pub fn has_risen(&self, name: &str) -> bool {
+        self.series.get(name).is_some_and(|points| points.iter().any(|point| *point > Some(0)))
+    }
+
     /// The newest sample of a series.
     pub fn last(&self, name: &str) -> Point {
         self.newest.get(name).copied()
@@ -177,6 +194,8 @@ mod tests {
         history.add(2, [("a", None), ("b", Some(0))].into_iter());
         assert_eq!(history.of("a"), [(1, Some(3)), (2, None)]);
         assert_eq!(history.of("b"), [(1, None), (2, Some(0))]);
+        assert_eq!(history.sum(&["a", "b", "missing"]), [(1, Some(3)), (2, Some(0))]);
+        assert_eq!((history.sum(&["a", "a"]), history.sum(&[])), (vec![(1, Some(6)), (2, None)], vec![]));
         let names: Vec<String> = (0..SERIES_MAX + 5).map(|number| format!("group-{number}")).collect();
         history.add(3, names.iter().map(|name| (name.as_str(), Some(0))));
         history.add(4, names.iter().map(|name| (name.as_str(), Some(0))).chain([("slow", Some(9))]));

@@ -11,7 +11,7 @@ pub mod cluster_snapshot;
 pub mod drains;
 pub(crate) mod findings;
 pub mod history;
-mod operations;
+pub(crate) mod operations;
 pub mod problems;
 pub mod shares;
 pub(crate) mod uncommitted;
@@ -32,7 +32,7 @@ use drains::DrainStarts;
 use findings::Answers;
 use history::History;
 use serde_json::Value;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// How long samples and the responses of the page are cached. The page is updated every two seconds.
@@ -66,6 +66,8 @@ impl Assessment {
 pub struct Sample {
     pub cluster: ClusterSnapshot,
     pub stages: Stages,
+    /// Found for the first view that shows them.
+    pub problems: OnceLock<Vec<Problem>>,
 }
 
 /// The newest sample and one from some seconds before. Rates are computed from both.
@@ -202,7 +204,8 @@ impl Sampler {
             cluster.add_storage_moves(broker, &self.coordinators).await;
         }
         let transport = self.observed.links().map(|links| links.replication_transport(broker));
-        let sample = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages, transport) });
+        let stages = Stages::now(&self.metrics.ack_stages, transport);
+        let sample = Arc::new(Sample { cluster, stages, problems: OnceLock::new() });
         lock(&self.samples).of_lags = Some(sample.clone());
         sample
     }

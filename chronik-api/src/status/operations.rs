@@ -4,7 +4,7 @@
 
 use super::Sampler;
 use chronik_client::operations::{CheckLinks, ClusterStatus, DescribeFindings};
-use chronik_client::status::Status;
+use chronik_client::status::{Problem, Status};
 use chronik_core::security::acl::WILDCARD;
 use chronik_core::security::{Operation, Resource};
 use chronik_host::error_codes::with_message;
@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::sync::Arc;
 
 /// Stands for a name that the client may not describe. The entry stays, so that no cluster looks healthier than it is.
-const HIDDEN: &str = "(hidden)";
+pub(crate) const HIDDEN: &str = "(hidden)";
 
 impl Sampler {
     pub fn serve_operations(self: &Arc<Self>, broker: &Broker) {
@@ -77,10 +77,18 @@ fn as_shown(mut status: Status, call: &Call) -> Status {
         partition.get_mut("why").into_iter().for_each(|why| *why = Value::from(HIDDEN));
     }
     status.disks.iter_mut().flat_map(|disk| &mut disk.stuck).for_each(|why| *why = HIDDEN.into());
-    for problem in status.problems.iter_mut().flatten() {
-        problem.what = format!("The cluster has the problem {}.", problem.problem);
-        problem.todo = "Its details need the right Describe on all topics and groups, or --admin.".into();
-        problem.command = None;
-    }
+    status.problems.iter_mut().flatten().for_each(without_details);
     status
+}
+
+/// Leaves only the kind and the urgency of a problem.
+pub(crate) fn without_details(problem: &mut Problem) {
+    *problem = Problem {
+        what: format!("The cluster has the problem {}.", problem.problem),
+        todo: "Its details need the right Describe on all topics and groups, or --admin.".into(),
+        problem: std::mem::take(&mut problem.problem),
+        alert: problem.alert.take(),
+        urgent: problem.urgent,
+        ..Problem::default()
+    };
 }

@@ -5,6 +5,7 @@ use super::uncommitted;
 use chronik_core::metadata::Image;
 use chronik_host::metrics::ShareSample;
 use serde_json::{Value, json};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// The maximum number of groups in a response, by descending lag.
@@ -19,11 +20,16 @@ pub struct Shares<'a> {
 }
 
 impl<'a> Shares<'a> {
-    pub fn of(snapshot: &'a ClusterSnapshot) -> Self {
+    /// Only the values of the topics that are shown.
+    pub fn of(snapshot: &'a ClusterSnapshot, shows_topic: impl Fn(&str) -> bool) -> Self {
         let mut shares = Self { groups: BTreeMap::new(), missing: Vec::new(), image: &snapshot.image };
         for id in snapshot.nodes.keys() {
             match snapshot.data_of(*id).and_then(|data| data.shares.as_ref()) {
-                Some(samples) => samples.iter().for_each(|it| shares.groups.entry(&it.group).or_default().push(it)),
+                Some(samples) => {
+                    for sample in samples.iter().filter(|sample| shows_topic(&sample.topic)) {
+                        shares.groups.entry(&sample.group).or_default().push(sample);
+                    }
+                }
                 None => shares.missing.push(id.0),
             }
         }
@@ -63,11 +69,8 @@ impl<'a> Shares<'a> {
     }
 }
 
-/// All groups, by descending lag.
-pub fn by_lag(snapshot: &ClusterSnapshot) -> Vec<Lag<'_>> {
-    let mut lags: Vec<Lag<'_>> = snapshot.lags().collect();
-    lags.sort_by(|a, b| b.records.cmp(&a.records).then_with(|| a.group.name.cmp(&b.group.name)));
-    lags
+pub fn greatest_lag_first(one: &Lag<'_>, other: &Lag<'_>) -> Ordering {
+    other.records.cmp(&one.records).then_with(|| one.group.name.cmp(&other.group.name))
 }
 
 pub fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {
@@ -85,12 +88,14 @@ pub fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {
 
 /// The groups in `/cluster`.
 pub fn groups(snapshot: &ClusterSnapshot) -> Vec<Value> {
-    let shares = Shares::of(snapshot);
+    let shares = Shares::of(snapshot, |_| true);
     let summary = |lag: &Lag<'_>| {
         let mut summary = group_summary(lag, &shares);
         let partitions = uncommitted::find(snapshot, lag.group, uncommitted::topics_of(lag.group));
         uncommitted::add_to_summary(&mut summary, &partitions);
         summary
     };
-    by_lag(snapshot).iter().take(GROUPS_MAX).map(summary).collect()
+    let mut lags = Vec::from_iter(snapshot.lags());
+    lags.sort_by(greatest_lag_first);
+    lags.iter().take(GROUPS_MAX).map(summary).collect()
 }

@@ -315,6 +315,44 @@ async fn downloads_have_uncut_records_and_need_the_key() {
     broker.stop().await;
 }
 
+#[tokio::test]
+async fn downloads_that_nobody_reads_block_no_other_visitor_and_end() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let broker = start(with_admin).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    // In JSON, each of these bytes takes six. The buffers of the sockets have no room for the first two records.
+    for bytes in [340_000, 1_000_000, 1] {
+        let mut builder = Builder::new(Timestamp(now_ms()));
+        builder.push(&RecordOut { value: Some(&vec![1; bytes]), ..RecordOut::default() });
+        assert_eq!(client.produce("t", -1, sealed(builder.build())).await.error_code, 0);
+    }
+    let (admin, key) = (broker.admin.expect("it has one"), key(&broker));
+    // Reads only the status.
+    let begin = async |from: [u8; 4], offsets: &str| {
+        let socket = tokio::net::TcpSocket::new_v4()?;
+        socket.set_recv_buffer_size(4096)?;
+        socket.bind((from, 0).into())?;
+        let mut stream = socket.connect(admin).await?;
+        let request = format!("GET /page/download?name=t&offsets={offsets} HTTP/1.1\r\nhost: {admin}\r\n{key}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await?;
+        let mut status = *b"HTTP/1.1 ...";
+        stream.read_exact(&mut status).await?;
+        std::io::Result::Ok((status.ends_with(b"200"), stream))
+    };
+    let (idle, other) = ([127, 0, 0, 2], [127, 0, 0, 1]);
+    if std::net::TcpListener::bind((std::net::Ipv4Addr::from(idle), 0)).is_err() {
+        return println!("NOT RUN: this machine has only one address on loopback");
+    }
+    let unread = futures_util::future::try_join_all([(); 4].map(|()| begin(idle, "0,1"))).await.expect("answers");
+    assert_eq!(unread.iter().filter(|(is_begun, _)| *is_begun).count(), 1);
+    assert!(begin(other, "2").await.expect("an answer").0);
+    let is_served_again = async { while !begin(idle, "2").await.expect("an answer").0 {} };
+    tokio::time::timeout(TIMEOUT, is_served_again).await.expect("the unread download ends");
+    drop(unread);
+    broker.stop().await;
+}
+
 /// One field of all matches in partition 0 of `t`. The direction is `before` or `from`.
 async fn search(broker: &Running, filter: &str, direction: &str, field: &str) -> Vec<Value> {
     let (mut next, last) = if direction == "from" { (json!(0), "end") } else { (json!(i64::MAX), "start") };

@@ -40,12 +40,14 @@ struct Node {
     program: PathBuf,
     /// Further environment variables.
     variables: Vec<(String, String)>,
+    /// The verifier file for the first start.
+    first_user: Option<PathBuf>,
 }
 
 impl Node {
     fn new(settings: Vec<String>) -> Self {
         let (kafka, admin, planes) = (free_port(), free_port(), new_planes());
-        Self { kafka, admin, planes, process: None, settings, program: binary(), variables: Vec::new() }
+        Self { kafka, admin, planes, process: None, settings, program: binary(), variables: Vec::new(), first_user: None }
     }
 }
 
@@ -77,6 +79,12 @@ impl Cluster {
     /// As [`Cluster::start`], with separate settings for each node.
     pub fn start_with(count: usize, settings: impl Fn(usize) -> Vec<String>) -> Self {
         Self::start_cluster(count, settings, |_| Ok(Vec::new()), false).expect("no disk is mounted")
+    }
+
+    /// As [`Cluster::start_with`], with the first user in this verifier file.
+    pub fn start_with_first_user(count: usize, verifier: &Path, settings: impl Fn(usize) -> Vec<String>) -> Self {
+        let node = |id| Node { first_user: Some(verifier.to_owned()), ..Node::new(settings(id)) };
+        Self::start_nodes((1..=count).map(node).collect(), |_| Ok(Vec::new()), false).expect("no disk is mounted")
     }
 
     /// As [`Cluster::start`], with further environment variables. `settings` gets each node's port for clients.
@@ -322,6 +330,9 @@ impl Cluster {
         command.arg("serve").args(flags).arg("--config").arg(self.config_path(id));
         let node = &mut self.nodes[id - 1];
         command.envs(node.variables.iter().cloned());
+        if let Some(verifier) = node.first_user.take() {
+            command.arg("--first-user").arg(verifier);
+        }
         assert!(node.process.is_none(), "node {id} runs");
         node.process = Some(Process::spawn_with_log(&mut command, &log).expect("the node starts"));
         self.update_relay_process(id);

@@ -54,12 +54,24 @@ const MIRRORS: &[&str] =
 const OPERATIONS: &[&str] = &["cluster-admin", "procedures", "mistakes", "sequences", "random-sequences"];
 const PLATFORMS: &[&str] = &["macos", "portable"];
 const PLUGIN_KIT: &[&str] = &["plugin-mutants", "plugin-in-go", "sqlite-template", "sqlite-seeds"];
+const CONSOLE: &[&str] = &["console", "console-logins"];
 const RECORDS: &[&str] = &["clients", "http", "main-job", "transactions", "compaction", "cluster", "full-load"];
 const SCRAPED: &[&str] = &["monitoring", "mistakes", "changing-transports", "disks"];
 const SCHEMAS: &[&str] = &["schema-clients", "schema-oracles", "validation", "backup-accidents", "fuzzing"];
-const SECURITY: &[&str] = &["logins", "tls", "kerberos", "kerberos-sample", "fuzzing"];
-const STARTS: &[&str] = &["cluster", "procedures", "mistakes", "sequences", "tutorial", "upgrade", "dependent"];
-const STATUS: &[&str] = &["browser", "monitoring", "repairs", "problems", "impaired-nodes", "tutorial", "upgrade"];
+const SECURITY: &[&str] = &["logins", "console", "console-logins", "tls", "kerberos", "kerberos-sample", "fuzzing"];
+const STARTS: &[&str] =
+    &["cluster", "procedures", "mistakes", "sequences", "tutorial", "guide", "upgrade", "dependent"];
+const STATUS: &[&str] = &[
+    "browser",
+    "console",
+    "console-logins",
+    "monitoring",
+    "repairs",
+    "problems",
+    "impaired-nodes",
+    "tutorial",
+    "upgrade",
+];
 const STORED: &[&str] = &[
     "disks",
     "drives",
@@ -101,6 +113,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-api/src/cli/remote", &[TIERS, BACKUPS]),
     ("chronik-api/src/cli/remote.rs", &[TIERS, BACKUPS]),
     ("chronik-api/src/cluster", &[CLUSTERS, LINKS, OPERATIONS, STATUS, GRPC, QUIC, &["via-store", "large"]]),
+    ("chronik-api/src/console", &[CONSOLE]),
     ("chronik-api/src/faults", &[&["faults-on-demand", "browser"]]),
     ("chronik-api/src/health.rs", &[OPERATIONS, STATUS, &["chart"]]),
     ("chronik-api/src/http", &[STATUS, SCHEMAS, SECURITY, &["http"]]),
@@ -109,7 +122,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-api/src/kafka", &[CLIENTS, RECORDS, SECURITY, PLATFORMS, &["impaired-nodes", "faults-on-demand"]]),
     ("chronik-api/src/metrics", &[SCRAPED, &["clients"]]),
     ("chronik-api/src/observed.rs", &[SCRAPED, STATUS]),
-    ("chronik-api/src/page", &[&["browser"]]),
+    ("chronik-api/src/page", &[CONSOLE, &["browser", "console-scale"]]),
     ("chronik-api/src/records", &[&["http", "fuzzing", "repairs", "upgrade"]]),
     ("chronik-api/src/registry", &[SCHEMAS]),
     ("chronik-api/src/server", &[STARTS, ACCIDENTS, CLUSTERS, SECURITY, DISKS, IMAGES, PLATFORMS]),
@@ -136,7 +149,7 @@ pub const FOLDERS: &[(&str, &[&[&str]])] = &[
     ("chronik-core/host/src/kafka", &[SIMULATED, CLIENTS, RECORDS, GROUPS, SECURITY, OPERATIONS, LOG_KINDS, TIERS,
         &["share-groups", "faults-on-demand", "failover", "upgrade"]]),
     ("chronik-core/host/src/kafka/authentication", &[SECURITY]),
-    ("chronik-core/host/src/kafka/callers", &[&["http", "upgrade"]]),
+    ("chronik-core/host/src/kafka/callers", &[&["http", "console", "upgrade"]]),
     ("chronik-core/host/src/kafka/handlers", &[SIMULATED, CLIENTS, GROUPS, TRANSACTIONS, OPERATIONS,
         &["share-groups", "logins", "log-dirs-tools", "tiers", "upgrade"]]),
     ("chronik-core/host/src/kafka/handlers/chronik_backup.rs", &[BACKUPS]),

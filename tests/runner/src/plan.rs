@@ -47,6 +47,12 @@ const SQLITE: &str = "plugins/examples/sqlite";
 const KAFKA_SCRIPT: &str = "tests/bench/kafka";
 /// The packages also hold the manual. The part `pages` checks it, with the script that packages it.
 const PACKAGED: &[&str] = &["chronik-api/packaging", "chronik-api/docs", "LICENSE"];
+#[rustfmt::skip]
+const GUIDE: &[&str] = &[
+    "chronik-api/docs/applications.md", "chronik-api/docs/failures.md", "chronik-api/docs/install.md",
+    "chronik-api/docs/keeping-data.md", "chronik-api/docs/operations.md", "chronik-api/docs/watching.md",
+    "chronik-api/packaging/chronik.service",
+];
 const PORTABLE_BUILD: &str = "CARGO_TARGET_DIR=\"$TARGET_DIRECTORY/portable\" CARGO_INCREMENTAL=0 cargo test --locked --tests \
     --no-run --features chronik/portable --workspace --exclude chronik-bench --exclude chronik-e2e --exclude chronik-fuzz";
 const MIRROR_TOOLS: &[&str] = &["kafka", "java", "go", "python"];
@@ -131,6 +137,8 @@ pub const PARTS: &[Part] = &[
         "cargo check --locked -p chronik-released --examples --features copies") },
     Part { checks: &["chronik-bench", "chronik-e2e"], ..command("without-librdkafka", Full,
         "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings") },
+    Part { needs: &["site", "node", "browser"], reads: &["*.md", "tests/site", "chronik-api/packaging/manual", "chronik-api/packaging/site"],
+        ..command("site", Full, "tests/site") },
     Part { reads: &["tests/macos"], ..check("macos", Full, "tests/macos") },
     // The broker includes the source of the plug-in in C.
     Part { runs: &["chronik", "chronik-plugin-plain-c"], reads: &["tests/dependent", SQLITE], ..command("dependent", Full, "tests/dependent") },
@@ -253,6 +261,7 @@ pub const PARTS: &[Part] = &[
         "chronik problems::tasks::",
     ])),
     Part { reads: &["chronik-api/docs/tutorial.md"], ..part("tutorial", Ci, Tests(&["chronik tutorial::"])) },
+    Part { reads: GUIDE, ..part("guide", Full, Tests(&["chronik guide::"])) },
     part("store-accidents", Ci, Tests(&["chronik stores::"])),
 
     real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),
@@ -265,6 +274,9 @@ pub const PARTS: &[Part] = &[
     real("transactions", Ci, 1, Tests(e2e!["transactions::"])),
     Part { clients: WITH_PROMETHEUS, ..real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])) },
     Part { needs: &["http", "haproxy"], clients: &[], reads: &["chronik-api/docs/http.md"], ..real("http", Ci, 1, Tests(e2e!["http::"])) },
+    Part { clients: &[], ..real("console-logins", Ci, 2, Tests(e2e!["console::logins::", "console::changes::each_change_", "console::changes::what_destroys_",
+        "console::sessions::logouts_", "console::records::nothing_is_sent_",
+        "console::rights::each_", "console::views::two_users_", "console::views::polling_"])) },
     real("logins", Ci, 1, Tests(e2e!["clients_sasl::"])),
     Part { needs: &["kerberos"], clients: &["kcat"], ..real("kerberos-sample", Ci, 3, Tests(e2e!["kerberos::logins::commands_"])) },
     Part { needs: &["kerberos", "kafka"], clients: &["kcat", "go", "java"], reads: &[KAFKA_SCRIPT, "chronik-core/config/src/kerberos_rules/names.tsv"],
@@ -315,6 +327,7 @@ pub const PARTS: &[Part] = &[
     real("main-job", Full, 1, Tests(e2e!["main_job::"])),
     Part { needs: &["prometheus", "helm"], reads: &[CHART], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },
     Part { needs: &["node", "browser"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
+    Part { needs: &["node", "browser", "haproxy"], ..real("console", Full, 1, Tests(e2e!["console::"])) },
     Part { needs: &["helm", "manifests", "released_charts"], clients: &[], reads: &[CHART, "chronik-api/docs/configuration-keys.md"],
         ..real("rendered-chart", Full, 2, Tests(e2e!["chart::rendered::"])) },
     Part { needs: &["helm", "manifests", "namespaces", "kubernetes", "released_charts"], reads: &[CHART],
@@ -349,6 +362,7 @@ pub const PARTS: &[Part] = &[
     Part { load: Alone, needs: &["namespaces"], clients: &["prometheus"], ..real("transport-limits", Full, 1, Tests(e2e!["transport_limits::"])) },
     Part { load: Alone, ..real("disk-limits", Full, 1, Tests(e2e!["several_disks::limits::"])) },
     Part { load: Alone, needs: &["seaweedfs"], clients: &[], ..real("via-store-counters", Full, 1, Tests(e2e!["via_store::counters::"])) },
+    Part { load: Alone, needs: &["node", "browser"], clients: &[], ..real("console-scale", Full, 1, Tests(e2e!["console_scale::"])) },
     Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },
     // It takes all processor time. Beside other clusters, nodes would wait for a processor until they are fenced.
     Part { load: Alone, clients: &[], ..real("full-load", Full, 1, Tests(e2e!["full_load::"])) },

@@ -3,7 +3,7 @@
 use crate::configs::{Described, Owner};
 use crate::hints::explained;
 use crate::output::note;
-use crate::plans::Remark;
+use crate::plans::{Remark, group_in_command};
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, ClientError, To, groups};
 use chronik_config::Millis;
@@ -111,7 +111,7 @@ pub(crate) fn check_restored(client: &mut Client, topic: &str) -> Vec<Remark> {
                 remarks.push(Remark::Warning(format!(
                     "share group {group} does not get restored records before its start offsets, even if it never finished \
                      them. To deliver all records again, finished ones too, stop its workers and run \
-                     `chronik group reset-offsets {group} --topic {topic} --to-start`."
+                     `chronik group reset-offsets {} --topic {topic} --to-start`.", group_in_command(group)
                 )));
             }
             Ok(_) => {}
@@ -135,7 +135,8 @@ pub(crate) fn check_deleted(client: &mut Client, topic: &str) -> Vec<Remark> {
         let group: &str = &listed.group_id;
         if Owner::Group(group).describe(client, To::Any, &[LETTERS]).is_ok_and(|it| value(&it, LETTERS) == topic) {
             remarks.push(Remark::Note(format!(
-                "  Group {group} uses it. Name another with `chronik group configure {group} {LETTERS}=TOPIC`."
+                "  Group {group} uses it. Name another with `chronik group configure {} {LETTERS}=TOPIC`.",
+                group_in_command(group)
             )));
         }
     }

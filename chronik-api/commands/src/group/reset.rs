@@ -4,7 +4,7 @@ use super::offsets_file::{self, ByPartition};
 use crate::announce::DryRun;
 use crate::offsets::Found;
 use crate::output::{Failure, Table, counted, note};
-use crate::plans::{Refusal, Remark};
+use crate::plans::{Refusal, Remark, group_in_command};
 use crate::{ClientArgs, acl, rights, values};
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, ClientError, Topic, groups};
@@ -229,8 +229,9 @@ pub fn offsets_of_empty_group(client: &mut Client, group: &str, must_share: bool
         }
         Ok(found) if found.members.is_empty() => return Ok(Some(Offsets::of(found.kind))),
         Ok(found) => format!(
-            "group {group} has {} members: stop its consumers first. `chronik group describe {group}` shows them",
-            found.members.len()
+            "group {group} has {} members: stop its consumers first. `chronik group describe {}` shows them",
+            found.members.len(),
+            group_in_command(group)
         ),
         // Offsets may be set before a group has its first member.
         Err(why) if why.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => return Ok(None),

@@ -8,9 +8,8 @@ use crate::schema::address::{AddressArgs, REGISTRY};
 use crate::schema::registry::{Registry, failure};
 use crate::schema::{contexts, version};
 use chronik_client::schemas::decoder::{self, Format, Part, SchemaId};
-use chronik_client::schemas::{LATEST, code, encoder, subject};
+use chronik_client::schemas::{self, Answer, LATEST, Request, Source, code, encoder, subject};
 use chronik_core::batch::RecordOut;
-use chronik_schema::Schema;
 use clap::Args;
 use std::borrow::Cow;
 use std::path::Path;
@@ -60,12 +59,12 @@ impl SchemaArgs {
 
     /// The encoders of the key and of the value.
     pub fn encoders(&self, topic: &str, client: &ClientArgs) -> Result<[Option<Encoder>; 2], Failure> {
-        let [key_schema, value_schema] = self.schemas(topic, client)?.map(|it| it.map(Box::new).map(Encoder::Schema));
+        let [key_schema, value_schema] = self.schemas(topic, client)?;
         Ok([key_schema.or(self.key_type.map(Encoder::Type)), value_schema.or(self.value_type.map(Encoder::Type))])
     }
 
     /// Loads the schemas of the key and of the value.
-    fn schemas(&self, topic: &str, client: &ClientArgs) -> Result<[Option<SchemaEncoder>; 2], Failure> {
+    fn schemas(&self, topic: &str, client: &ClientArgs) -> Result<[Option<Encoder>; 2], Failure> {
         if self.schema.is_none() && self.key_schema.is_none() {
             if self.id_in_header {
                 return Err(Failure::usage("--id-in-header needs --schema or --key-schema"));
@@ -79,55 +78,94 @@ impl SchemaArgs {
             let remedy = "Name one in the subject, as in --schema :.NAME:SUBJECT.";
             context = contexts::of_topics(&mut registry, client, &[topic.to_owned()], remedy)?.concat();
         }
-        let mut load = |part: Part,
-                        subject: &Option<Option<String>>,
-                        version: Option<i32>,
-                        message: &Option<String>| {
-            let Some(subject) = subject.clone() else { return Ok(None) };
-            let subject = subject::referenced(&context, &subject.unwrap_or_else(|| part.subject(topic)));
-            let (name, id, schema) = self.load(&mut registry, &subject, version.unwrap_or(LATEST))?;
-            if message.is_some() && schema.format() != Format::Protobuf {
-                return Err(Failure::usage(format!("{name} is {}, and only Protobuf has messages", schema.format())));
-            }
-            let encoder = encoder::Encoder { part, name, id, schema, message: message.clone() };
-            Ok(Some(SchemaEncoder { encoder, is_in_header: self.id_in_header }))
-        };
+        let mut load =
+            |part: Part, subject: &Option<Option<String>>, version: Option<i32>, message: &Option<String>| {
+                let Some(subject) = subject.clone() else { return Ok(None) };
+                let choice =
+                    SchemaChoice { subject, version, message: message.clone(), id_in_header: self.id_in_header };
+                choice.load(&mut registry, &context, topic, part).map(Some).map_err(with_hint_for_files)
+            };
         Ok([
             load(Part::Key, &self.key_schema, self.key_schema_version, &self.key_message)?,
             load(Part::Value, &self.schema, self.schema_version, &self.message)?,
         ])
     }
+}
 
-    /// Returns the name of the version for errors, the id for records, and the schema.
-    fn load(
-        &self,
-        registry: &mut Registry,
-        subject: &str,
-        version: i32,
-    ) -> Result<(String, SchemaId, Schema), Failure> {
-        let failed = failure(format!("loading the schema of subject {subject}"));
-        let (_, file) = subject::split(subject);
-        let stored = registry.version(subject, version, false).map_err(|why| match why.error_code {
-            code::SUBJECT_NOT_FOUND if Path::new(file).is_file() => Failure::usage(format!(
-                "{file} is a file, and records need a subject: first run `chronik schema register SUBJECT {file}`"
-            )),
-            _ => failed(why),
-        })?;
-        let number = SchemaId::Number(stored.id.ok_or_else(|| Failure::failed("the registry's answer has no id"))?);
-        let (_, schema) = decoder::load(registry, subject, number).map_err(failed)?;
-        // Some registries have no guids.
-        let guid = stored.guid.filter(|_| self.id_in_header).and_then(|guid| guid.parse().ok());
-        let name = format!("version {} of {subject}", stored.version.unwrap_or(version));
-        Ok((name, guid.map_or(number, SchemaId::Guid), schema))
+/// Users may name a file instead of a subject. Only the command looks for it: the console must not look at the node's files.
+fn with_hint_for_files(unloaded: Unloaded) -> Failure {
+    if let Unloaded::Registry { subject, why } = &unloaded
+        && why.error_code == code::SUBJECT_NOT_FOUND
+        && let (_, file) = subject::split(subject)
+        && Path::new(file).is_file()
+    {
+        return Failure::usage(format!(
+            "{file} is a file, and records need a subject: first run `chronik schema register SUBJECT {file}`"
+        ));
+    }
+    unloaded.into()
+}
+
+/// The schema with which keys or values are encoded.
+#[derive(Debug, Default, serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SchemaChoice {
+    /// The default is that of the topic.
+    subject: Option<String>,
+    /// The default is the latest.
+    version: Option<i32>,
+    /// Of a Protobuf schema. The default is its first.
+    message: Option<String>,
+    id_in_header: bool,
+}
+
+/// Why a [`SchemaChoice`] has no encoder.
+pub enum Unloaded {
+    Registry { subject: String, why: schemas::Error },
+    Other(Failure),
+}
+
+impl From<Unloaded> for Failure {
+    fn from(unloaded: Unloaded) -> Self {
+        match unloaded {
+            Unloaded::Registry { subject, why } => failure(format!("loading the schema of subject {subject}"))(why),
+            Unloaded::Other(failure) => failure,
+        }
     }
 }
 
-pub(super) enum Encoder {
+impl SchemaChoice {
+    /// `context` is that of the topic's subjects.
+    pub fn load(&self, registry: &mut dyn Source, context: &str, topic: &str, part: Part) -> Result<Encoder, Unloaded> {
+        let subject = subject::referenced(context, &self.subject.clone().unwrap_or_else(|| part.subject(topic)));
+        let version = self.version.unwrap_or(LATEST);
+        let failed = |why| Unloaded::Registry { subject: subject.clone(), why };
+        let request = Request::Version { subject: subject.clone(), version, deleted: false, serialized: false };
+        let Answer::Schema(stored @ schemas::Schema { id: Some(number), .. }) =
+            registry.ask(&request).map_err(failed)?
+        else {
+            return Err(Unloaded::Other(Failure::failed("the registry's answer has no id")));
+        };
+        let (_, schema) = decoder::load(registry, &subject, SchemaId::Number(number)).map_err(failed)?;
+        let name = format!("version {} of {subject}", stored.version.unwrap_or(version));
+        if self.message.is_some() && schema.format() != Format::Protobuf {
+            let why = format!("{name} is {}, and only Protobuf has messages", schema.format());
+            return Err(Unloaded::Other(Failure::usage(why)));
+        }
+        // Some registries have no guids.
+        let guid = stored.guid.filter(|_| self.id_in_header).and_then(|guid| guid.parse().ok());
+        let id = guid.map_or(SchemaId::Number(number), SchemaId::Guid);
+        let encoder = encoder::Encoder { part, name, id, schema, message: self.message.clone() };
+        Ok(Encoder::Schema(Box::new(SchemaEncoder { encoder, is_in_header: self.id_in_header })))
+    }
+}
+
+pub enum Encoder {
     Schema(Box<SchemaEncoder>),
     Type(JavaType),
 }
 
-pub(super) struct SchemaEncoder {
+pub struct SchemaEncoder {
     encoder: encoder::Encoder,
     is_in_header: bool,
 }

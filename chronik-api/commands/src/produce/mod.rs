@@ -10,10 +10,12 @@
 //!
 //! - [`mod@json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema,
 //!   and text into the types of Java.
-//! - [`source`]: the input and its pauses. [`stop`]: signals.
+//! - [`source`]: the input and its pauses. [`stop`]: signals. `one`: single records, for the console.
 
 mod encode;
 mod json;
+#[doc(hidden)]
+pub mod one;
 mod source;
 mod stop;
 

@@ -122,6 +122,15 @@ impl Access {
         administer(&["user", "create", APP, "--new-password-file", &password])
     }
 
+    /// How to log in at the console.
+    pub fn console_instructions(&self) -> [String; 2] {
+        let (password, ca) = (self.password_file(ADMIN), self.dir.join("certs").join("ca.pem"));
+        [
+            format!("log in as {ADMIN}, with the password in {}", password.display()),
+            format!("browsers warn of its certificate, which is signed by {}", ca.display()),
+        ]
+    }
+
     /// How to connect, for people. `registry` and `http` are URLs of these listeners, if they are on.
     pub fn instructions(&self, registry: Option<&str>, http: Option<&str>) -> String {
         let (properties, librdkafka) = (self.properties(APP), self.librdkafka(APP));

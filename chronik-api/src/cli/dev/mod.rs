@@ -50,6 +50,9 @@ pub(super) struct DevArgs {
     /// Write and read records over HTTP on each node, on the port that is 5 above its Kafka port
     #[arg(long)]
     http: bool,
+    /// Run the console on each node, on the port that is 6 above its Kafka port. Users log in, and can make changes
+    #[arg(long, requires = "secure")]
+    console: bool,
     /// Data directory, which is kept. Without it, a temporary directory is used and deleted at the end
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
@@ -88,6 +91,12 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     if plan.args.faults {
         let routes: Vec<_> = bootstrap.split(',').map(|node| format!("http://{node}/faults")).collect();
         writeln!(out, "  faults      {}", routes.join("  "))?;
+    }
+    if let Some((url, access)) = plan.console_url().zip(nodes.access.as_ref()) {
+        writeln!(out, "  console     {url}/")?;
+        for line in access.console_instructions() {
+            writeln!(out, "              {line}")?;
+        }
     }
     writeln!(out, "  browser     {}", plan.page())?;
     let mut with_token = String::new();

@@ -33,6 +33,7 @@ struct Ports {
     admin: u16,
     registry: u16,
     http: u16,
+    console: u16,
 }
 
 /// The number of worker threads per node. The nodes share the machine's cores, and more threads cost more in context
@@ -87,6 +88,11 @@ impl Plan {
     /// The URLs for records over HTTP. Empty without `--http`.
     pub fn http_urls(&self) -> Vec<String> {
         self.ports.iter().filter(|_| self.args.http).map(|ports| self.url(ports.http)).collect()
+    }
+
+    /// The URL of the first node's console. `None` without `--console`.
+    pub fn console_url(&self) -> Option<String> {
+        self.ports.first().filter(|_| self.args.console).map(|ports| self.url(ports.console))
     }
 
     fn url(&self, port: u16) -> String {
@@ -152,6 +158,11 @@ impl Plan {
         if self.args.http {
             text += &format!("\n[http]\nlisten = \"{}\"\n", Self::address(ports.http));
         }
+        if self.args.console {
+            let (at, url) = (Self::address(ports.console), self.url(ports.console));
+            text += &format!("\n[console]\nlisten = \"{at}\"\nurl = \"{url}\"\nchanges = true\n");
+            text += &format!("\n[audit]\nfile = {}\n", quoted(self.dir.join(format!("audit-{node}.log"))));
+        }
         text + &format!(
             "\n[topics]\ndefault_replication_factor = {replicas}\nmin_insync_replicas = {}\n",
             replicas.div_ceil(2).max(1)
@@ -178,9 +189,17 @@ fn free_ports(nodes: u8) -> Result<u16, Failure> {
 }
 
 fn ports(first: u16, node: u16) -> Result<Ports, Failure> {
-    let kafka = first.checked_add(node * PORTS_APART).filter(|port| *port <= u16::MAX - 5);
+    let kafka = first.checked_add(node * PORTS_APART).filter(|port| *port <= u16::MAX - 6);
     let kafka = kafka.ok_or_else(|| Failure::usage("--port leaves no room for the other nodes' ports"))?;
-    Ok(Ports { kafka, raft: kafka + 1, replication: kafka + 2, admin: kafka + 3, registry: kafka + 4, http: kafka + 5 })
+    Ok(Ports {
+        kafka,
+        raft: kafka + 1,
+        replication: kafka + 2,
+        admin: kafka + 3,
+        registry: kafka + 4,
+        http: kafka + 5,
+        console: kafka + 6,
+    })
 }
 
 /// The running processes.

@@ -1,74 +1,222 @@
-// The dialogs that change topics and groups. Only a broker for development offers them.
+// Changes, and the dialogs that change topics and groups. The console and a broker for development offer them.
+
+/** @typedef {{ done: string, warnings?: string[], data?: any }} Done */
 
 /**
- * Sends a change, and returns the broker's sentence about it. It is never sent twice.
+ * Sends a change, with the name that the user has typed. It is never sent twice.
  * @param {object} what
  * @param {string} [then] The address of the view that follows.
+ * @returns {Promise<Done>}
  */
 async function change(what, then) {
-  const { data, error, isUnreachable } = await ask('change', what)
+  const typed = dialogBox.querySelector(/** @type {'input'} */ ('[name=typed_name]'))?.value
+  const { data, error, isUnreachable } = await ask('change', { ...what, typed_name: typed })
   if (isUnreachable) throw new Error('The broker has not answered, so the result is not known. Check it before you try again.')
   if (error) throw new Error(error)
-  if (then && then !== location.hash) location.hash = then
+  // Another view would close the dialog with the warnings.
+  if (then && then !== location.hash && !data.warnings) location.hash = then
   else update()
-  return data.done
+  return data
 }
 
-/** A button for a change, if the broker offers changes. @type {(content: Content, form: FormDialog, kind?: string) => Content} */
-const changeButton = (content, form, kind) => state.changes && button(content, () => openForm(form), { class: kind })
+/** What a change would do. @param {object} what */
+async function preview(what) {
+  const { data, error } = await ask('change', { ...what, preview: true })
+  if (error) throw new Error(error)
+  return data
+}
+
+/**
+ * A button for a change, if the broker offers changes.
+ * @param {Content} content
+ * @param {FormDialog | (() => FormDialog)} form
+ * @param {string} [kind]
+ * @param {string} [missing] Why it is disabled, such as a missing right.
+ */
+function changeButton(content, form, kind, missing) {
+  if (!state.changes) return false
+  if (!missing) return button(content, () => openForm(typeof form === 'function' ? form() : form), { class: kind })
+  return el('span', { class: 'unavailable' }, button(content, () => {}, { class: kind, disabled: true, title: missing }), explained('not available', missing))
+}
+
+/** The configurations of a new topic, each as NAME=VALUE. @param {Values} values */
+const newConfigs = ({ compact, retention, configs = '' }) =>
+  [compact && 'cleanup.policy=compact', retention && `retention.ms=${retention}`, ...configs.split('\n').map(line => line.trim())].filter(Boolean)
 
 /** @param {string} [kind] */
 const createTopic = kind => changeButton([icon('add'), 'New topic'], {
   title: 'New topic',
   action: 'Create the topic',
-  fields: () => [
+  fields: ({ compact }) => [
     field('Name', input('topic', { required: true, maxlength: 249 }), 'Letters, digits, dots, hyphens and underscores.'),
-    field('Partitions', input('partitions', { type: 'number', min: 1, max: 10000, value: 1, required: true }), 'So many consumers of a group can read at the same time.'),
-    checkField('Compacted', 'compact', 'Keeps the latest record of each key, instead of deleting records by their age.'),
-  ],
-  command: ({ topic, partitions, compact }) => commandLine('topic create', topic || 'NAME', { partitions, config: compact && 'cleanup.policy=compact' }),
-  run: ({ topic, partitions, compact }) => change({ change: 'create_topic', topic, partitions: Number(partitions), compact: !!compact }, addressOf('topic', topic)),
-}, kind)
-
-/** @type {(detail: any, kind?: string) => Content} */
-const writeRecord = ({ summary: { topic, internal }, partitions }, kind) => !internal && changeButton([icon('add'), 'Write a record'], {
-  title: ['Write a record to ', untrusted(topic)],
-  action: 'Write the record',
-  fields: () => [
-    field('Key', input('key', { placeholder: 'none' })),
-    field('Value', el('textarea', { name: 'value', class: 'data', rows: 6, spellcheck: 'false' })),
     el('div', { class: 'fields' },
-      typeField('Write the key as', 'keyType', 'text'),
-      typeField('Write the value as', 'valueType', 'text'),
-      partitionField('To partition', 'by key', partitions)),
+      field('Partitions', input('partitions', { type: 'number', min: 1, max: 10000, value: 1, required: true }), 'So many consumers of a group can read at once.'),
+      field('Replicas', input('replicas', { type: 'number', min: 1, max: 1000, placeholder: 'default' }), 'Copies of each partition, each on another node.'),
+      field('Keep records for', input('retention', { placeholder: compact ? 'no limit' : 'default', disabled: !!compact }), 'Like `12h` or `30d`. `-1` is no limit.')),
+    checkField('Compacted', 'compact', 'Keeps the latest record of each key, instead of deleting records by their age.'),
+    field('Further configuration', el('textarea', { name: 'configs', class: 'data', rows: 2, spellcheck: 'false', placeholder: 'max.message.bytes=4MiB' }), 'One setting in each line.'),
   ],
-  command: ({ key, value = '', partition, keyType, valueType }) => `printf %s ${shellWord(value)} | ${
-    commandLine('produce', topic, { input: 'whole', 'record-key': key, partition, 'key-type': key && keyType, 'value-type': valueType })}`,
-  run: ({ key, value, partition, keyType, valueType }) => change({
-    change: 'write_record', topic, key: key || null, value, partition: partition ? Number(partition) : null,
-    key_type: keyType || null, value_type: valueType || null,
-  }),
-}, kind)
+  command: values => commandLine('topic create', values.topic || 'NAME',
+    { partitions: values.partitions, 'replication-factor': values.replicas, config: newConfigs(values) }),
+  run: values => change({
+    change: 'create_topic', topic: values.topic, partitions: Number(values.partitions), replicas: Number(values.replicas) || null, configs: newConfigs(values),
+  }, addressOf('topic', values.topic)),
+}, kind, state.person?.creates_topics === false ? 'You lack the right Create on the cluster, and on any name of a topic.' : '')
 
-const deleteTopic = ({ summary: { topic, internal, partitions, bytes: size }, groups: readers }) => !internal && changeButton('Delete', {
-  title: ['Delete topic ', untrusted(topic)],
-  action: 'Delete the topic',
-  destroys: topic,
-  fields: () => el('p', { class: 'problem warn' }, `This deletes all its records: ${bytes(size)} in ${several(partitions, 'partition')}.`,
-    readers.length > 0 && ` It also deletes its offsets in ${several(readers.length, 'group')}.`),
-  command: () => commandLine('topic delete', topic),
-  run: () => change({ change: 'delete_topic', topic }, '#/topics'),
-})
+function addPartitions(detail) {
+  const { topic, internal, partitions } = detail.summary
+  return !internal && changeButton([icon('add'), 'Add partitions'], {
+    title: ['Add partitions to ', untrusted(topic)],
+    action: 'Add the partitions',
+    fields: () => [
+      field('Partitions afterwards', input('total', { type: 'number', min: partitions + 1, value: partitions + 1, required: true }), `The topic has ${number(partitions)} now.`),
+      warning('The number cannot be reduced later. Present records stay where they are, but new records with the same key may go to another partition.'),
+    ],
+    command: ({ total }) => commandLine('topic add-partitions', topic, { total }),
+    run: ({ total }) => change({ change: 'add_partitions', topic, total: Number(total) }),
+  }, undefined, missingRight('Alter', 'topic', detail))
+}
 
-const resetGroup = ({ group }) => changeButton('Reset offsets', {
-  title: ['Reset the offsets of ', untrusted(group)],
-  action: 'Reset the offsets',
-  // `detail` has the latest data of the group.
-  fields: ({ to }) => [
-    field('Continue at', select('to', [['start', 'the oldest records'], ['end', 'the end']]),
-      to === 'end' ? `The group skips the records that it has not read: ${detail ? lagOf(detail) : 'all'} now.` : 'The group reads all records of its topics again.'),
-    detail?.members?.length > 0 && el('p', { class: 'problem warn' }, `The group has ${several(detail.members.length, 'member')}. Stop its consumers first.`),
-  ],
-  command: ({ to = 'start' }) => commandLine('group reset-offsets', group, { [`to-${to}`]: true }),
-  run: ({ to }) => change({ change: 'reset_group', group, to }),
-}, 'main')
+/** The units of configurations, as the commands read them. @type {[RegExp, [number, string][]][]} */
+const CONFIG_UNITS = [
+  [/\.ms$/, [[86400000, 'd'], [3600000, 'h'], [60000, 'm'], [1000, 's']]],
+  [/\.bytes$/, [[2 ** 30, 'GiB'], [2 ** 20, 'MiB'], [2 ** 10, 'KiB']]],
+]
+const unitsOf = name => CONFIG_UNITS.find(([ending]) => ending.test(name))?.[1] ?? []
+
+/** A value in the largest unit that fits exactly. @param {{ name: string, value: string | null }} config */
+function editableValue({ name, value }) {
+  const amount = Number(value)
+  const unit = Number.isSafeInteger(amount) && amount > 0 && unitsOf(name).find(([size]) => amount % size === 0)
+  return unit ? `${amount / unit[0]}${unit[1]}` : value ?? ''
+}
+
+/**
+ * @param {any} detail
+ * @param {string} chosen The setting that is shown first.
+ * @returns {FormDialog}
+ */
+function configureForm({ summary: { topic }, configs: own, effective_configs: all }, chosen) {
+  // A preview brings the description of its setting.
+  const descriptions = new Map()
+  const settings = ({ name = chosen, value = '', reset = '' }) => (reset ? { set: [], reset: [name] } : { set: [`${name}=${value}`], reset: [] })
+  const request = values => ({ change: 'configure_topic', topic, ...settings(values) })
+  return {
+    title: ['Configure ', untrusted(topic)],
+    action: 'Change the setting',
+    plan: request,
+    destroys: (_, plan) => (plan?.destroys ? topic : undefined),
+    fields({ name = chosen, reset }, plan) {
+      const planned = plan?.changes[0]
+      if (planned) descriptions.set(name, planned.documentation)
+      const units = unitsOf(name).map(([, unit]) => `\`${unit}\``).join(', ')
+      return [
+        field('Setting', select('name', all.map(config => [config.name, config.name]), chosen), descriptions.get(name)),
+        el('div', { 'data-key': `value ${name}` }, field('Value',
+          input('value', { value: editableValue(all.find(config => config.name === name)), disabled: !!reset, autofocus: true }), units && `A number, with or without a unit: ${units}.`)),
+        Object.hasOwn(own, name) && el('div', { 'data-key': `reset ${name}` }, checkField('Use the default', 'reset', 'Removes the setting from this topic.')),
+        planned && planned.before !== planned.after && el('div', { 'data-key': 'effect' },
+          facts([['Now', configValue({ name, value: planned.before })], ['Afterwards', configValue({ name, value: planned.after })]])),
+      ]
+    },
+    command: values => commandLine('topic configure', [topic, ...settings(values).set], { reset: settings(values).reset }),
+    run: values => change(request(values)),
+  }
+}
+
+function deleteTopic(detail) {
+  const { topic, internal, bytes: size } = detail.summary
+  const readers = detail.groups.length
+  return !internal && changeButton('Delete', {
+    title: ['Delete topic ', untrusted(topic)],
+    action: 'Delete the topic',
+    destroys: topic,
+    plan: () => ({ change: 'delete_topic', topic }),
+    fields: (_, plan) => plan && [
+      warning(`This deletes all its records: ${plan.amount}${size ? `, ${bytes(size)}` : ''}.${readers ? ` It also deletes its offsets in ${several(readers, 'group')}.` : ''}`),
+      el('p', { class: 'note' }, withCode('The list of topics can restore it for at most `chronik.undo.ms`, which is 24 hours by default.')),
+    ],
+    command: () => commandLine('topic delete', topic),
+    run: (_, __, { id }) => change({ change: 'delete_topic', topic, id }, '#/topics'),
+  }, undefined, missingRight('Delete', 'topic', detail))
+}
+
+/** @param {any} kept An entry of the list of deleted topics. */
+function restoreTopic(kept) {
+  const { topic, id } = kept
+  const isTopic = kept.kept === 'topic'
+  return changeButton(['Restore', unseen(topic)], {
+    title: [isTopic ? 'Restore topic ' : 'Restore the records of ', untrusted(topic)],
+    action: isTopic ? 'Restore the topic' : 'Restore the records',
+    plan: () => ({ change: 'restore_topic', topic, id }),
+    destroys: (_, plan) => (plan?.replaces ? topic : undefined),
+    fields: () => el('p', null, isTopic
+      ? `It returns as it was at ${dateAndMinute(kept.since_ms)}, with its records, its configuration and the offsets of its groups.`
+      : `The retention returns to what it was before ${dateAndMinute(kept.since_ms)}, together with the records that the lower one has removed.`),
+    command: (_, plan) => commandLine('topic restore', topic, { id, replace: !!plan?.replaces }),
+    run: (_, __, { replaces }) => change({ change: 'restore_topic', topic, id, replaces }, addressOf('topic', topic)),
+  }, 'small', missingRight(isTopic ? 'Create' : 'AlterConfigs', 'topic', kept))
+}
+
+/** Where a group can continue. `value` is the label and the note of the field that it needs. */
+const RESET_TARGETS = {
+  start: { name: 'the oldest records', option: 'to-start' },
+  end: { name: 'the end', option: 'to-end' },
+  time: { name: 'a time', option: 'to-time', value: ['Time', 'How long ago, like `10m` or `2d`, or a date like `2026-05-01T08:00:00Z`.'] },
+  offset: { name: 'an offset', option: 'to-offset', value: ['Offset', 'The same in each partition.'] },
+  back: { name: 'some offsets back', option: 'back', value: ['Offsets to read again', 'In each partition.'] },
+  forward: { name: 'some offsets forward', option: 'forward', value: ['Offsets to skip', 'In each partition.'] },
+}
+
+function resetPreview({ partitions }) {
+  const sum = moved => partitions.reduce((all, at) => all + (at.before === null ? 0 : Math.max(0, moved(at))), 0)
+  const [again, skipped] = [sum(at => at.before - at.to), sum(at => at.to - at.before)]
+  const effects = [again > 0 && `reads ${several(again, 'offset')} again`, skipped > 0 && `skips ${several(skipped, 'offset')}`].filter(Boolean)
+  return el('div', { class: 'preview', 'data-key': 'preview' },
+    el('p', skipped ? { class: 'problem warn' } : null, `The group ${effects.join(', and ') || 'reads nothing again, and skips nothing'}.`),
+    table('New offsets', [
+      { name: 'Partition', cell: at => untrusted(`${at.topic}-${at.partition}`) },
+      { name: 'Now', number: true, cell: at => (at.before === null ? 'none' : number(at.before)) },
+      { name: 'New', number: true, cell: at => number(at.to) },
+      { name: 'New lag', number: true, cell: at => number(at.lag) },
+    ], partitions, { key: at => `${at.topic}-${at.partition}`, titled: true, short: true }))
+}
+
+/** @returns {FormDialog} */
+function resetForm({ group, partitions }) {
+  const all = [...new Set(partitions.filter(at => at.committed !== null).map(at => at.topic))]
+  // An empty list stands for all topics, and `null` for none.
+  function chosenTopics(values) {
+    const chosen = all.filter(topic => values[`topic ${topic}`])
+    if (all.length < 2 || chosen.length === all.length) return []
+    return chosen.length ? chosen : null
+  }
+  return {
+    title: ['Reset the offsets of ', untrusted(group)],
+    action: 'Reset the offsets',
+    plan({ to, value, ...values }) {
+      const topics = chosenTopics(values)
+      const isComplete = (value || !RESET_TARGETS[to].value) && topics
+      return isComplete ? { change: 'reset_group', group, topics, to, value } : null
+    },
+    fields({ to = 'start' }, plan) {
+      const [label, note] = RESET_TARGETS[to].value ?? []
+      return [
+        el('div', { class: 'fields' },
+          field('Continue at', select('to', Object.entries(RESET_TARGETS).map(([target, { name }]) => [target, name]))),
+          label && el('div', { 'data-key': to }, field(label, input('value', { required: true, inputmode: to !== 'time' && 'numeric' }), note))),
+        all.length > 1 && el('fieldset', { class: 'choices' }, el('legend', null, 'Topics'), all.map(topic =>
+          el('label', { class: 'check' }, el('input', { type: 'checkbox', name: `topic ${topic}`, checked: true }), untrusted(topic)))),
+        plan && resetPreview(plan),
+      ]
+    },
+    command({ to = 'start', value, ...values }) {
+      const target = RESET_TARGETS[to]
+      const topic = chosenTopics(values) ?? 'TOPIC'
+      return commandLine('group reset-offsets', group, { topic, [target.option]: !target.value || value?.trim() || to.toUpperCase() })
+    },
+    run: (_, __, { plan }) => change({ change: 'reset_group', group, plan }),
+  }
+}
+
+const resetGroup = detail => changeButton('Reset offsets', () => resetForm(detail), 'main', missingRight('Read', 'group', detail))

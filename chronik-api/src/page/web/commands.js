@@ -16,6 +16,32 @@ function shellWord(text) {
   return `$'${escaped.join('')}'`
 }
 
+/** The options with which a command logs in as the person of the console. @returns {string[]} */
+function loginOptions() {
+  const { tls, certificate, user, token } = state.person?.login ?? {}
+  return [
+    tls && '--tls',
+    certificate && '--cert "$CHRONIK_CERT" --key "$CHRONIK_KEY"',
+    user && optionWords('user', user),
+    token && !certificate && '--token-file "$CHRONIK_TOKEN_FILE"',
+  ].filter(Boolean)
+}
+
+/** What these options need. @returns {Content} */
+function loginNote() {
+  const { tls, certificate, user, token, needs_login: needsLogin } = state.person?.login ?? {}
+  const notes = [
+    user && 'It asks for your password.',
+    (certificate || token) && 'Set its variables to your files.',
+    needsLogin && !user && !token && 'This login is for the console only: add `--user NAME` with a user of the cluster.',
+    tls && 'Add `--ca FILE` if your system does not know the authority of the brokers.',
+  ].filter(Boolean)
+  return notes.length > 0 && el('p', { class: 'note' }, withCode(notes.join(' ')))
+}
+
+/** @type {(option: string, value: string | boolean) => string} */
+const optionWords = (option, value) => (typeof value === 'string' ? `--${option}${value[0] === '-' ? '=' : ' '}${shellWord(value)}` : `--${option}`)
+
 /**
  * A command for this cluster.
  * @param {string} words Such as `topic create`.
@@ -23,10 +49,12 @@ function shellWord(text) {
  * @param {Record<string, string | boolean | string[] | undefined>} [options] By their names without `--`. Empty ones are left out.
  */
 function commandLine(words, names, options = {}) {
+  // A shell would end the word there, and the command would act on another name.
+  if ([names, Object.values(options)].flat(2).some(word => String(word).includes('\0'))) return '# A shell cannot pass on the character U+0000.'
   const address = ownAddress()
   const all = Object.entries({ ...options, bootstrap: !DEFAULT_BOOTSTRAP.test(address) && address })
-  const written = all.flatMap(([option, values]) => [values].flat().filter(Boolean).map(value =>
-    (typeof value === 'string' ? `--${option}${value[0] === '-' ? '=' : ' '}${shellWord(value)}` : `--${option}`)))
+  const given = all.flatMap(([option, values]) => [values].flat().filter(Boolean).map(value => optionWords(option, value)))
+  const written = [...given, ...loginOptions()]
   // A name must not be taken for an option.
   const quoted = [names].flat().map(shellWord)
   const rest = [names].flat().some(name => name[0] === '-') ? [...written, '--', ...quoted] : [...quoted, ...written]

@@ -6,12 +6,17 @@
  * @typedef {object} FormDialog
  * @property {Content} title
  * @property {string} action The words on the main button.
- * @property {(values: Values) => Content} fields The values are empty at the first call.
- * @property {(values: Values) => string} command What does the same in a terminal.
+ * @property {(values: Values) => object | null} [plan] The request for a preview of these values, or `null` while they are
+ *   incomplete. The other functions get that preview as `plan` when it has arrived. The action waits for it, and stays
+ *   disabled if it has `is_refused`.
+ * @property {(values: Values, plan?: any) => Content} fields The values are empty at the first call.
+ * @property {(values: Values, plan?: any) => string} command What does the same in a terminal.
  * @property {string} [commandTitle] If the command does more than that.
- * @property {string} [destroys] The name of what the action destroys. The user must type it.
- * @property {(values: Values, signal: AbortSignal) => Promise<string>} run Returns what it has done. If it fails, the dialog
- *   stays open, and shows the message. The signal says that the dialog was closed.
+ * @property {string | ((values: Values, plan?: any) => string | undefined)} [destroys] The name of what the action destroys. The
+ *   user must type it.
+ * @property {boolean} [wide]
+ * @property {(values: Values, signal: AbortSignal, plan?: any) => Promise<string | Done>} run Returns what it has done. If it
+ *   fails, the dialog stays open, and shows the message. The signal says that the dialog was closed.
  */
 
 const dialogBox = /** @type {HTMLDialogElement} */ (document.getElementById('dialog'))
@@ -54,44 +59,118 @@ const select = (name, options, chosen) =>
 const checkField = (label, name, note) => el('div', { class: 'field' },
   el('label', { class: 'check' }, el('input', { name, type: 'checkbox' }), label), el('p', { class: 'note' }, withCode(note)))
 
+/** @param {string} text */
+const warning = text => el('p', { class: 'problem warn lines' }, el('bdi', null, withCode(sentence(text))))
+
+/** @type {(key: string, text: string, ...more: Content[]) => Element} */
+const failureNote = (key, text, ...more) =>
+  el('p', { class: 'problem bad lines', role: 'alert', 'data-key': key }, el('bdi', null, withCode(sentence(text))), more)
+
+// How long the values must rest before their preview is requested.
+const PREVIEW_DELAY_MS = 300
+
+/** Keeps the preview of a form's values. An answer for earlier values is dropped. @param {FormDialog} form */
+function previewsOf(form) {
+  let timer = 0
+  const previews = {
+    /** @type {{ key: string, plan?: any, error?: string } | null} */
+    latest: null,
+    /** @type {(values: Values, isRepeated?: boolean) => void} */
+    follow(values, isRepeated) {
+      const request = form.plan?.(values)
+      const key = JSON.stringify(request)
+      if (key === previews.latest?.key && !isRepeated) return
+      const delay = previews.latest && !isRepeated ? PREVIEW_DELAY_MS : 0
+      clearTimeout(timer)
+      /** @type {typeof previews.latest} */
+      const asked = request ? { key } : null
+      previews.latest = asked
+      if (!asked) return
+      timer = setTimeout(async () => {
+        await preview(request).then(plan => { asked.plan = plan }, error => { asked.error = error.message })
+        drawDialog()
+      }, delay)
+    },
+  }
+  return previews
+}
+
+/** Says what a change has done. Warnings stay until they are closed. @param {string | Done} result */
+function showResult(result) {
+  const { done, warnings } = typeof result === 'string' ? { done: result, warnings: null } : result
+  // Another dialog may have been opened meanwhile.
+  if (!warnings || dialog) return notify([done, ...warnings ?? []].join(' '))
+  openDialog(() => el('form', { method: 'dialog' },
+    el('h2', { id: 'dialog-title' }, el('bdi', null, visible(done))),
+    warnings.map(warning),
+    el('div', { class: 'row buttons' }, button('Close', closeDialog, { class: 'main' }))))
+}
+
 /** @param {FormDialog} form */
 function openForm(form) {
   /** @type {Values} */
   let values = {}
   let isBusy = false
   let failure = ''
-  const isConfirmed = () => form.destroys === undefined || values.typed_name === form.destroys
+  const previews = previewsOf(form)
+  const plan = () => previews.latest?.plan
+  const destroyed = () => (typeof form.destroys === 'function' ? form.destroys(values, plan()) : form.destroys)
+  const isReady = () => (!form.plan || !!plan() && !plan().is_refused) && (destroyed() === undefined || values.typed_name === destroyed())
+  const entered = () => /** @type {Values} */ (Object.fromEntries(new FormData(dialogBox.querySelector('form'))))
   const read = () => {
-    values = /** @type {Values} */ (Object.fromEntries(new FormData(dialogBox.querySelector('form'))))
+    values = entered()
+    previews.follow(values)
     drawDialog()
+    // A choice may have added or removed fields.
+    if (JSON.stringify(entered()) === JSON.stringify(values)) return
+    values = entered()
+    previews.follow(values)
+    drawDialog()
+  }
+  const checkAgain = () => {
+    previews.follow(values, true)
+    read()
   }
   const submit = async event => {
     event.preventDefault()
-    if (isBusy || !isConfirmed()) return
+    read()
+    if (isBusy || !isReady()) return
     const { signal } = dialog.closing
     isBusy = true
     failure = ''
-    read()
+    drawDialog()
     try {
-      notify(await form.run(values, signal))
+      const result = await form.run(values, signal, plan())
       if (!signal.aborted) closeDialog()
+      return showResult(result)
     } catch (error) {
       failure = error.message
-      if (signal.aborted) notify(failure)
     }
     isBusy = false
-    drawDialog()
+    if (signal.aborted) return notify(failure)
+    // The preview may be outdated.
+    checkAgain()
     dialogBox.querySelector('[role=alert]')?.scrollIntoView({ block: 'center' })
   }
-  openDialog(() => el('form', { onsubmit: submit, oninput: read },
-    el('h2', { id: 'dialog-title' }, form.title),
-    form.fields(values),
-    form.destroys !== undefined && field(['Type ', el('code', null, untrusted(form.destroys)), ' to confirm'], input('typed_name')),
-    el('div', { 'data-key': 'command' }, el('h3', null, form.commandTitle ?? 'The same in a terminal'), command(form.command(values))),
-    failure && el('p', { class: 'problem bad', role: 'alert', 'data-key': 'failure' }, el('bdi', null, withCode(sentence(failure)))),
-    el('div', { class: 'row buttons', 'data-key': 'buttons' },
-      button(isBusy ? 'Close' : 'Cancel', closeDialog),
-      el('button', { class: `main${form.destroys === undefined ? '' : ' destroys'}`, disabled: !isConfirmed() }, isBusy ? 'Working …' : form.action))))
+  const draw = () => {
+    const { error } = previews.latest ?? {}
+    const name = destroyed()
+    const line = form.command(values, plan())
+    return el('form', { onsubmit: submit, oninput: read, class: form.wide && 'broad' },
+      el('h2', { id: 'dialog-title' }, form.title),
+      form.fields(values, plan()),
+      previews.latest && !plan() && !error && el('p', { class: 'quiet', 'data-key': 'checking' }, 'Checking …'),
+      error && error !== failure && failureNote('refusal', error, ' ', button('Check again', checkAgain, { class: 'small' })),
+      plan()?.warnings?.length > 0 && el('div', { class: 'problems', role: 'status', 'data-key': 'warnings' }, plan().warnings.map(warning)),
+      name !== undefined && el('div', { 'data-key': 'typed' }, field(['Type ', el('code', null, untrusted(name)), ' to confirm'], input('typed_name'))),
+      line && el('div', { 'data-key': 'command' }, el('h3', null, form.commandTitle ?? 'The same in a terminal'), command(line), loginNote()),
+      failure && failureNote('failure', failure, error === failure && [' ', button('Check again', checkAgain, { class: 'small' })]),
+      el('div', { class: 'row buttons', 'data-key': 'buttons' },
+        button(isBusy ? 'Close' : 'Cancel', closeDialog),
+        el('button', { class: `main${name === undefined ? '' : ' destroys'}`, disabled: !isReady() }, isBusy ? 'Working …' : form.action)))
+  }
+  openDialog(draw)
   read()
-  dialogBox.querySelector(/** @type {'input'} */ ('input, select, textarea'))?.focus()
+  const first = dialogBox.querySelector('[autofocus]') ?? dialogBox.querySelector('input, select, textarea')
+  if (first instanceof HTMLElement) first.focus()
 }

@@ -18,12 +18,13 @@ const shownDecoding = () => ({ decode: 'true', key_type: search.asked.key_type ?
  */
 async function* uncutLines(topic, wanted, decoding, signal) {
   let left = [...wanted].sort((a, b) => a.partition - b.partition || a.offset - b.offset)
+  const run = newRun()
   while (left.length) {
     if (signal?.aborted) throw new Error('The download was cancelled.')
     const { partition } = left[0]
     const offsets = left.filter(at => at.partition === partition).map(at => at.offset).join()
     const read = async answer => ({ text: await answer.text(), done: Number(answer.headers.get('x-chronik-offsets')) })
-    const { data, error } = await ask(`download?${new URLSearchParams({ name: topic, partition: String(partition), offsets, ...decoding })}`, null, read)
+    const { data, error } = await ask(`download?${new URLSearchParams({ name: topic, partition: String(partition), offsets, run, ...decoding })}`, null, read)
     if (!data?.done) throw new Error(error ?? 'The response lacks the header x-chronik-offsets. A proxy may have removed it.')
     left = left.slice(data.done)
     yield /** @type {string} */ (data.text)
@@ -45,10 +46,9 @@ async function uncutPart(at, name) {
   const stored = JSON.parse(line)
   const text = fieldText(line, `${name}_decoded`) ?? stored[name]
   if (text === undefined) return { ...part, text, hex: stored[`${name}_hex`] }
-  const encoded = new TextEncoder().encode(text)
-  if (part.hex === undefined) return { ...part, text, bytes: encoded.length }
+  if (part.hex === undefined) return { ...part, text, bytes: new TextEncoder().encode(text).length }
   // The list shows text with control characters as bytes.
-  return { ...part, hex: Array.from(encoded, byte => byte.toString(16).padStart(2, '0')).join('') }
+  return { ...part, hex: hexOf(text) }
 }
 
 /** The command that prints all matches of the search. @param {Decoding} decoding */

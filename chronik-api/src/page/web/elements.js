@@ -6,6 +6,9 @@
 const HANDLERS = ['onclick', 'onsubmit', 'onchange', 'oninput', 'ontoggle', 'onkeydown', 'onpointermove', 'onpointerleave']
 // Control characters, and those that are invisible or change the direction of text. Joiners stay, since emoji need them.
 const HIDDEN_CHARACTERS = /([\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff])/
+const ALL_HIDDEN_CHARACTERS = new RegExp(HIDDEN_CHARACTERS, 'g')
+// Those of one text that are shown by their numbers. Each is an element, and very many would stop the browser.
+const NUMBERED_MAX = 500
 
 function add(node, children) {
   for (const child of children.flat(Infinity)) {
@@ -27,8 +30,14 @@ const el = (tag, attributes, ...children) => add(fill(document.createElement(tag
 const svg = (tag, attributes, ...children) =>
   add(fill(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes), children)
 
+/** Replaces the hidden characters after the first `most` by U+FFFD. All characters keep their places. @param {string} text */
+function withFewHidden(text, most = NUMBERED_MAX) {
+  let seen = 0
+  return text.replace(ALL_HIDDEN_CHARACTERS, hidden => (++seen > most ? '\ufffd' : hidden))
+}
+
 /** A text with its hidden characters shown by their numbers. @type {(text: string) => Content} */
-const visible = text => text.split(HIDDEN_CHARACTERS).map((part, place) =>
+const visible = text => withFewHidden(text).split(HIDDEN_CHARACTERS).map((part, place) =>
   (place % 2 ? el('span', { class: 'control' }, `U+${part.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')}`) : part || null))
 // Text that clients have chosen, such as names. <bdi> isolates its direction from the surrounding text.
 const untrusted = text => el('bdi', { title: text.length > 200 ? text.slice(0, 2000) : null }, visible(shortened(text)))
@@ -108,11 +117,16 @@ function show(node, ...children) {
 const sorting = {}
 let redraw = () => {}
 const SHORT_ROWS_MAX = 12
+// Each update draws all rows again, and a thousand would make typing slow.
+const LONG_ROWS_MAX = 100
+// The captions of the long tables whose rows are all shown.
+const expanded = new Set()
 
 // A table. A column has a name and `cell(row)`. Optional: `number` (aligned to the right), `wide` (hidden on phones),
 // `value(row)` (the column can be sorted), and `help` (explains the name). With `titled`, the caption repeats the heading above
 // the table, so it is only for screen readers. With `short`, a table with many rows scrolls, so that what follows it stays near.
-function table(caption, columns, rows, { key = null, none = 'None.', titled = false, short = false } = {}) {
+// With `long`, the rows after the first hundred are behind a button.
+function table(caption, columns, rows, { key = null, none = 'None.', titled = false, short = false, long = false } = {}) {
   if (!rows.length) return el('p', { class: 'quiet' }, withCode(none))
   const by = sorting[caption]
   const sorted = by && columns.find(column => column.name === by.name)
@@ -132,9 +146,16 @@ function table(caption, columns, rows, { key = null, none = 'None.', titled = fa
   const line = row => el('tr', { 'data-key': key?.(row) },
     columns.map((column, place) =>
       el(place ? 'td' : 'th', { class: kind(column), scope: place ? null : 'row' }, column.cell(row))))
+  const hasMore = long && rows.length > LONG_ROWS_MAX
+  const isCut = hasMore && !expanded.has(caption)
+  const toggle = () => {
+    if (!expanded.delete(caption)) expanded.add(caption)
+    redraw()
+  }
   const scrolls = short && rows.length > SHORT_ROWS_MAX
   return el('div', scrolls ? { class: 'scroll short', tabindex: 0, role: 'region', 'aria-label': caption } : { class: 'scroll' },
-    el('table', null, el('caption', titled ? { class: 'visually-hidden' } : null, caption), el('thead', null, el('tr', null, head)), el('tbody', null, rows.map(line))))
+    el('table', null, el('caption', titled ? { class: 'visually-hidden' } : null, caption), el('thead', null, el('tr', null, head)), el('tbody', null, (isCut ? rows.slice(0, LONG_ROWS_MAX) : rows).map(line))),
+    hasMore && el('p', { class: 'more' }, button(isCut ? `Show all ${number(rows.length)}` : `Show only the first ${LONG_ROWS_MAX}`, toggle)))
 }
 
 const facts = pairs =>

@@ -28,7 +28,7 @@ const groupsTable = (state, caption, groups, { isPlain = false, isShort = false 
   { name: 'State', wide: true, value: group => group.state, cell: groupState },
   { name: 'Lag', help: LAG_HELP, number: true, value: group => group.lag, cell: lagOf },
   ...(isPlain ? [] : [{ name: 'Over time', cell: group => spark(state, group) }]),
-], groups, { key: group => group.group, none: 'No group has committed an offset yet.', titled: true })
+], groups, { key: group => group.group, none: state.person ? 'No group that you may see has committed an offset.' : 'No group has committed an offset yet.', titled: true, long: true })
 
 const failing = ({ failing }) => failing.reduce((sum, { records }) => sum + records, 0)
 const givenUp = ({ records }) => records.rejected + records.exhausted
@@ -99,7 +99,7 @@ function groups(state) {
       filterForm('Filter by name', 'group', groupFilter, found.map(group => group.group), text => { groupFilter = text }),
       left > 0 && el('p', null, withCode(`${several(left, 'group')} with a smaller lag are not listed. Type a whole name and press Enter to open one; \`chronik group list\` shows all.`)),
       found.length ? groupsTable(state, 'Groups', found) : el('p', { class: 'quiet' }, 'No group has such a name.'),
-    ] : empty('There are no groups yet', 'Start a consumer with a `group.id`. Its group appears here, with its lag.',
+    ] : empty(missingRight('Describe', 'cluster') ? 'There is no group that you may see' : 'There are no groups yet', 'Start a consumer with a `group.id`. Its group appears here, with its lag.',
       command(commandLine('consume', state.topics.find(topic => !topic.internal)?.topic ?? 'orders', { group: 'readers', 'from-beginning': true })))),
     queues.length > 0 && panel('Queues', queuesTable(queues)),
   ]
@@ -123,7 +123,8 @@ function group(state, detail) {
       { name: 'Type', figure: detail.type },
       { name: 'Coordinator', figure: `node ${detail.coordinator}`, help: 'The node that manages the members and the offsets of the group.' },
     ]),
-    panel('Lag over time', lagChart(detail, state.now)),
+    detail.is_partial ? el('p', { class: 'quiet' }, 'The group also reads a topic on which you lack the right Describe. Its lag there is not counted, and there is no chart.')
+      : panel('Lag over time', lagChart(detail, state.now)),
     detail.share && queue(detail),
     panel('Partitions',
       detail.uncommitted > 0 && el('p', { class: 'problem warn' }, withCode(

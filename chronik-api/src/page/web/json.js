@@ -4,6 +4,10 @@
 const COLOURED_LENGTH_MAX = 200_000
 /** The characters that are shown of a text. Browsers are slow to lay out more. */
 const SHOWN_LENGTH_MAX = 1_000_000
+/** The time to lay out a paragraph grows with the square of its changes between scripts. A text with more is shown in blocks. */
+const SCRIPT_CHANGES_MAX = 5000
+/** A block ends with a line if it can, and never within a character. */
+const BLOCK = /[^]{1,2000}$|[^]{0,1999}\n|[^]{1,2000}/gu
 
 /** @typedef {[start: number, end: number][]} Marks */
 
@@ -37,6 +41,9 @@ function colouredLine(text, start, end, marks) {
   return nodes
 }
 
+/** Whether a text has more than `most` matches. @type {(most: number, pattern: RegExp, text: string) => boolean} */
+const hasMoreThan = (most, pattern, text) => (text.match(new RegExp(pattern, 'g'))?.length ?? 0) > most
+
 /** @param {Event} event */
 function toggleFold(event) {
   const pressed = /** @type {Element} */ (event.currentTarget)
@@ -44,8 +51,11 @@ function toggleFold(event) {
 }
 
 /** Each object and array is its bracket, a button, its content, and the closing bracket. @type {(text: string, marks?: Marks) => Content} */
-function foldable(text, marks) {
-  if (text.length > COLOURED_LENGTH_MAX) return marked([{ text: shortened(text, SHOWN_LENGTH_MAX), at: 0 }], marks)
+function foldable(whole, marks) {
+  const text = withFewHidden(shortened(whole, SHOWN_LENGTH_MAX))
+  if (text.length > COLOURED_LENGTH_MAX || hasMoreThan(SCRIPT_CHANGES_MAX, /[^\0-\xff]+/, text)) {
+    return Array.from(text.matchAll(BLOCK), ({ 0: block, index: at }) => el('span', { class: 'block' }, marked([{ text: block, at }], marks)))
+  }
   const pieces = indentedPieces(text)
   if (pieces.length === 1) return colouredLine(text, 0, text.length, marks)
   const open = [{ nodes: [], entries: 0, name: '' }]
@@ -71,7 +81,10 @@ function foldable(text, marks) {
 
 /** A text in a box. What is folded stays so until the text changes. @type {(text: string, marks?: Marks) => Element} */
 const textBox = (text, marks) =>
-  lazy(el('pre', { class: 'data', dir: looksLikeJson(text) ? 'ltr' : 'auto', tabindex: 0 }), [text, String(marks)], () => foldable(text, marks))
+  lazy(el('pre', { class: 'data', dir: looksLikeJson(text) ? 'ltr' : 'auto', tabindex: 0 }), [text, String(marks)], () => [
+    hasMoreThan(NUMBERED_MAX, HIDDEN_CHARACTERS, text) && el('span', { class: 'note' }, `After the first ${NUMBERED_MAX}, hidden characters are shown as \ufffd.\n`),
+    foldable(text, marks),
+  ])
 
 /** The text of a field of a JSON object, without parsing its numbers. @type {(json: string, name: string) => string | undefined} */
 function fieldText(json, name) {

@@ -5,15 +5,19 @@ const UPDATE_MS = 2000
 const HIDDEN_UPDATE_MS = 20000
 // The timeout of a request.
 const TIMEOUT_MS = 15000
+// Logins and logouts wait up to 20 s for a controller.
+const LOGIN_TIMEOUT_MS = 30000
 
 // A view with a `title` is in the navigation. The others belong to the one named by `of`. `detail` names its further data.
+// `needs` is a right on the cluster, without which the navigation omits it. Only the console has one that `isPersonal`.
 const VIEWS = {
   overview: { title: 'Overview', draw: overview },
   topics: { title: 'Topics', draw: topics },
   groups: { title: 'Groups', draw: groups },
   schemas: { title: 'Schemas', draw: subjects, detail: 'subjects' },
-  clients: { title: 'Clients', draw: clients, detail: 'clients' },
-  latency: { title: 'Latency', draw: latency },
+  clients: { title: 'Clients', draw: clients, detail: 'clients', needs: 'Describe' },
+  access: { title: 'Access', draw: access, isPersonal: true },
+  latency: { title: 'Latency', draw: latency, needs: 'Alter' },
   topic: { draw: topic, detail: 'topic', of: 'topics' },
   group: { draw: group, detail: 'group', of: 'groups' },
   subject: { draw: subject, detail: 'subject', of: 'schemas' },
@@ -21,6 +25,8 @@ const VIEWS = {
 
 /** @returns {{ view: any, title: string, href: string }[]} */
 const mainViews = () => Object.keys(VIEWS).filter(view => VIEWS[view].title)
+  .filter(view => !VIEWS[view].isPersonal || state?.person)
+  .filter(view => !VIEWS[view].needs || !missingRight(VIEWS[view].needs, 'cluster'))
   .map(view => ({ view, title: VIEWS[view].title, href: view === 'overview' ? '#/' : addressOf(view) }))
 
 // Where the browser keeps the key of the link that the broker prints. Without it, the broker shows no records.
@@ -63,9 +69,15 @@ let lastRefresh = 0
 async function ask(what, sent = null, read = answer => answer.json()) {
   try {
     const headers = key && (sent || /^(records|download|subject|clients)/.test(what)) ? { 'x-chronik-key': key } : {}
-    const post = sent && { method: 'POST', headers: { ...headers, 'content-type': 'application/json' }, body: JSON.stringify(sent) }
-    const answer = await fetch(`page/${what}`, { headers, ...post, signal: AbortSignal.timeout(TIMEOUT_MS) })
-    return answer.ok ? { data: await read(answer) } : { error: (await answer.json()).error }
+    const postHeaders = { ...headers, 'content-type': 'application/json', 'x-chronik-release': document.documentElement.dataset.release }
+    const post = sent && { method: 'POST', headers: postHeaders, body: JSON.stringify(sent) }
+    const signal = AbortSignal.timeout(['login', 'logout'].includes(what) ? LOGIN_TIMEOUT_MS : TIMEOUT_MS)
+    const answer = await fetch(`page/${what}`, { headers, ...post, signal })
+    if (answer.ok) return { data: await read(answer) }
+    // For the admin endpoint, the browser itself asks for the token.
+    const needsLogin = answer.status === 401 && !answer.headers.has('www-authenticate')
+    if (needsLogin && sent && !login) update()
+    return { error: (await answer.json()).error, needsLogin }
   } catch {
     return { error: 'The broker does not answer.', isUnreachable: true }
   }
@@ -95,6 +107,8 @@ function summary() {
   if (isUnreachable) return ['bad', `No answer since ${lastResponseAt ? timeOfDay(lastResponseAt) : 'the page was opened'}`]
   if (refusal) return ['bad', 'No access']
   if (!state) return ['none', 'Asking …']
+  // This person is not told of problems.
+  if (missingRight('Alter', 'cluster')) return []
   const found = state.problems.length
   if (!found) return ['good', 'No problems']
   return [state.problems.some(one => one.urgent) ? 'bad' : 'warn', several(found, 'problem')]
@@ -106,7 +120,8 @@ redraw = () => {
   const [kind, words] = summary()
   const title = VIEWS[view].title ?? name
   document.title = `${isUnreachable || state?.problems.length ? `(${words}) ` : ''}${title} – chronik`
-  show(document.getElementById('summary'), el('a', { href: '#/', class: `mark ${kind}` }, words))
+  show(document.getElementById('summary'), words && el('a', { href: '#/', class: `mark ${kind}` }, words))
+  show(document.getElementById('person'), personInHeader())
   show(document.getElementById('views'), mainViews().map(it =>
     el('a', { href: it.href, 'aria-current': it.view === (of ?? view) && (of ? 'true' : 'page') }, icon(it.view), it.title)))
   const lost = isUnreachable && el('div', { class: 'problem bad', role: 'alert' },
@@ -127,8 +142,8 @@ redraw = () => {
 }
 
 // The data of the view besides the state.
-async function askForDetail({ view, name, part }) {
-  const query = new URLSearchParams(view === 'subject' && part ? { name, version: part } : { name })
+async function askForDetail({ view, name, part, query: further }) {
+  const query = new URLSearchParams(view === 'subject' ? { name, version: part ?? '', with: new URLSearchParams(further).get('with') ?? '' } : { name })
   const [more, registry] = await Promise.all([ask(`${VIEWS[view].detail}?${query}`), view === 'topic' && part === 'schemas' && ask('subjects')])
   if (more.data && registry) more.data.registry = registry
   return more
@@ -142,8 +157,12 @@ async function refresh() {
   const early = needsDetail() && askForDetail(current)
   const news = await ask('state')
   if (thisRefresh !== lastRefresh) return
+  if (news.needsLogin) return void openLogin()
+  // Another person has logged in, here or in another tab.
+  if (state && news.data && state.person?.name !== news.data.person?.name) return location.reload()
   isUnreachable = !!news.isUnreachable
   if (news.data) {
+    closeLogin()
     state = { ...STATE_OF_EARLIER_RELEASES, ...news.data }
     lastResponseAt = Date.now()
   }
@@ -151,7 +170,7 @@ async function refresh() {
   if (needsDetail()) {
     const more = await (early || askForDetail(current))
     if (thisRefresh !== lastRefresh) return
-    if (!more.isUnreachable) {
+    if (!more.isUnreachable && !more.needsLogin) {
       detail = more.data ?? null
       detailError = more.error ?? null
       if (!detail) endVisit()

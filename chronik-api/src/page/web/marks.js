@@ -4,6 +4,8 @@
 const PREVIEW_LENGTH = 200
 const BEFORE_MATCH = 12
 const VISIBLE_LENGTH = 30
+// The hidden characters of a line that are shown by their numbers.
+const PREVIEW_NUMBERED_MAX = 10
 
 // Text nodes and <mark> elements for pieces of a text. `at` is the place of a piece in that text; added white space has none.
 function marked(pieces, marks = []) {
@@ -34,6 +36,7 @@ function excerpt({ text, marks = [] }, inView = VISIBLE_LENGTH) {
   // The second half of a character such as an emoji.
   if (/[\udc00-\udfff]/.test(text[start] ?? '')) start += 1
   const end = start + PREVIEW_LENGTH
+  const shown = text.slice(0, start) + withFewHidden(text.slice(start, end), PREVIEW_NUMBERED_MAX) + text.slice(end)
   return el('bdi', { title: start > 0 || end < text.length ? text.slice(0, 2000) : null },
-    start > 0 && '…', colouredLine(text, start, end, marks), end < text.length && '…')
+    start > 0 && '…', colouredLine(shown, start, end, marks), end < text.length && '…')
 }

@@ -19,7 +19,7 @@ const MOVES = {
   },
   rebalance: () => ['Rebalance', 'step', ''],
   growth: ({ about: { topic, topics } }) =>
-    [['More replicas for ', topics > 1 ? several(topics, 'topic') : link(topic, 'topic', topic)], 'replica', ''],
+    [['More replicas for ', topics > 1 ? several(topics, 'topic') : topicLink(topic, topic)], 'replica', ''],
   storage: ({ about: it, left }) => {
     const next = it.engine === it.to ? '--confirm` ends the move.' : `${it.to}\` lets the new engine serve it.`
     const note = it.failure ? untrusted(it.failure)
@@ -44,12 +44,12 @@ function procedures(state) {
 
 const copies = ({ copies: all, copies_count: count }) =>
   table(count > all.length ? `The ${all.length} largest of the ${number(count)} partitions that are being copied now` : 'Partitions that are being copied now', [
-    { name: 'Partition', cell: at => link(`${at.topic}-${at.partition}`, 'topic', at.topic) },
+    { name: 'Partition', cell: partitionLink },
     { name: 'Progress', cell: at => progress('Progress of the copy', at.bytes_left === null ? null : at.bytes - at.bytes_left, at.bytes) },
     { name: 'From', wide: true, cell: at => nodeList(at.from) },
     { name: 'To', cell: at => nodeList(at.to) },
     { name: 'To copy', number: true, wide: true, cell: at => bytes(at.bytes_left) },
-  ], all, { key: at => `${at.topic}-${at.partition}` })
+  ], all)
 
 function moves(state) {
   const { running, copies_count: count, hindrances } = state.moves

@@ -28,14 +28,15 @@ const problems = state =>
 
 function keyFigures(state) {
   const { internal, stored, writes } = state
+  const showsNodes = !missingRight('Alter', 'cluster')
   const serving = state.nodes.filter(node => node.state === 'serves').length
   const apart = amount => amount > 0 && `and ${number(amount)} internal`
   const lag = Math.max(0, ...state.groups.map(group => group.lag ?? 0))
   return tiles([
-    { name: 'Nodes', figure: serving < state.nodes.length ? `${serving} of ${state.nodes.length}` : number(serving), note: serving === 1 ? 'serves clients' : 'serve clients' },
+    showsNodes && { name: 'Nodes', figure: serving < state.nodes.length ? `${serving} of ${state.nodes.length}` : number(serving), note: serving === 1 ? 'serves clients' : 'serve clients' },
     { name: 'Topics', figure: number(ownTopicsCount(state)), note: apart(internal.topics) },
     { name: 'Partitions', figure: number(ownPartitionsCount(state)), note: apart(internal.partitions) },
-    { name: 'Stored', figure: SIZE.cell(stored), note: 'without copies', help: 'The size of one replica of each partition on the nodes, without internal topics.' },
+    showsBytes() && { name: 'Stored', figure: SIZE.cell(stored), note: 'without copies', help: 'The size of one replica of each partition on the nodes, without internal topics.' },
     { name: 'Records written', figure: perSecond(writes.records_per_second), note: writes.bytes_per_second !== null && byteRate(writes.bytes_per_second) },
     { name: 'Groups', figure: number(state.groups_count), note: state.groups_count > 0 && `greatest lag ${compact.format(lag)}` },
   ])
@@ -121,12 +122,17 @@ const upgrade = ({ upgrade: it }) => (it.unfinalized.length > 0 || releasesDiffe
     { name: 'Release', cell: release },
   ], it.nodes, { key: node => node.node, titled: true }))
 
+/** Stands for the name of a topic that the person may not describe. No topic can have it. */
+const HIDDEN_TOPIC = '(hidden)'
+const topicLink = (text, topic) => (topic === HIDDEN_TOPIC ? el('span', { class: 'quiet' }, 'a topic that you may not see') : link(text, 'topic', topic))
+const partitionLink = at => topicLink(`${at.topic}-${at.partition}`, at.topic)
+
 const behind = state => (state.not_in_sync_count > 0 || !state.in_sync_known) && el('section', null,
   el('h2', null, 'Partitions that are not in sync'),
   !state.in_sync_known ? el('p', null, 'Which replicas are in sync is not known without a controller.') : table(state.not_in_sync_count > state.not_in_sync.length
     ? `The first ${number(state.not_in_sync.length)} of ${number(state.not_in_sync_count)}; each topic shows its own`
     : several(state.not_in_sync_count, 'partition'), [
-    { name: 'Partition', cell: at => link(`${at.topic}-${at.partition}`, 'topic', at.topic) },
+    { name: 'Partition', cell: partitionLink },
     { name: 'Clients', cell: at => at.leader === null ? mark('bad', 'no leader') : at.writable ? mark('warn', 'served') : mark('bad', 'acks=all refused') },
     { name: 'Leader', number: true, wide: true, cell: at => at.leader ?? '–' },
     { name: 'Not in sync', cell: at => {
@@ -134,12 +140,40 @@ const behind = state => (state.not_in_sync_count > 0 || !state.in_sync_known) &&
       return out.length ? `node ${out.join(', ')}` : '–'
     } },
     { name: 'In sync', wide: true, cell: at => at.in_sync.join(', ') || '–' },
-  ], state.not_in_sync, { key: at => `${at.topic}-${at.partition}` }))
+  ], state.not_in_sync))
+
+const busiestTopics = state => state.topics.filter(topic => !topic.internal)
+  .sort((a, b) => (b.records_per_second ?? 0) - (a.records_per_second ?? 0) || b.bytes - a.bytes || b.records - a.records).slice(0, 5)
+
+const activity = (state, busiest) => [
+  panel('Throughput', writesChart(state, state.writes.history, state.writes.records_per_second)),
+  el('div', { class: 'two', 'data-key': 'lists' },
+    excerptPanel('Busiest topics', ['All topics', '#/topics'], topicsTable('Busiest topics', busiest, true)),
+    excerptPanel('Greatest lag', ['All groups', '#/groups'], groupsTable(state, 'Greatest lag', state.groups.slice(0, 5), { isShort: true }))),
+]
+
+/** What a person sees who may describe no topic that exists. */
+const noVisibleTopic = ({ person }) => (person.creates_topics
+  ? empty('You have no topics yet', 'You see the topics on which you have a right. You may create one.')
+  : empty('You have no right on any topic yet', 'Ask an administrator. With this command, they let you read the topic `orders`.',
+    command(`chronik acl add --principal ${shellWord(person.name)} --consumer --topic orders --group readers`)))
+
+/** The topics and groups of a person who is not told the state of the cluster. */
+function ownOverview(state) {
+  const busiest = busiestTopics(state)
+  return [
+    heading('Overview', !busiest.length && state.person.creates_topics && createTopic('main')),
+    el('p', { class: 'quiet' }, 'The topics and groups that ', untrusted(state.person.name), ' may see. Nodes and problems need the right Alter on the cluster.'),
+    state.topics_count + state.groups_count > 0 && keyFigures(state),
+    behind(state),
+    busiest.length ? activity(state, busiest) : el('section', { 'data-key': 'none' }, noVisibleTopic(state)),
+  ]
+}
 
 function overview(state) {
   if (state.starting) return [heading('Overview'), problems(state)]
-  const busiest = state.topics.filter(topic => !topic.internal)
-    .sort((a, b) => (b.records_per_second ?? 0) - (a.records_per_second ?? 0) || b.bytes - a.bytes).slice(0, 5)
+  if (missingRight('Alter', 'cluster')) return ownOverview(state)
+  const busiest = busiestTopics(state)
   const isNodeMissing = state.nodes.some(node => node.state !== 'serves')
   return [
     heading('Overview', !busiest.length && createTopic('main')),
@@ -149,12 +183,7 @@ function overview(state) {
     isNodeMissing && panel('Nodes', nodes(state)),
     behind(state),
     moves(state),
-    busiest.length ? [
-      panel('Throughput', writesChart(state, state.writes.history, state.writes.records_per_second)),
-      el('div', { class: 'two', 'data-key': 'lists' },
-        excerptPanel('Busiest topics', ['All topics', '#/topics'], topicsTable('Busiest topics', busiest, true)),
-        excerptPanel('Greatest lag', ['All groups', '#/groups'], groupsTable(state, 'Greatest lag', state.groups.slice(0, 5), { isShort: true }))),
-    ] : firstSteps(),
+    busiest.length ? activity(state, busiest) : firstSteps(),
     !isNodeMissing && panel('Nodes', nodes(state)),
     disks(state),
     mirrors(state),
@@ -232,6 +261,8 @@ function stagesTable(caption, stages) {
 }
 
 function latency(state) {
+  const missing = missingRight('Alter', 'cluster')
+  if (missing) return [heading('Latency'), lackingPanel(missing)]
   const when = state.acks.recent ? 'in the last seconds' : 'since the start of this node'
   const other = path => state.acks.stages.filter(stage => stage.path === path && (path === 'follower' || stage.acks === 'all'))
   const figuresOf = acks => {

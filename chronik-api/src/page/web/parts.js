@@ -7,6 +7,7 @@ const ICONS = {
   groups: 'M6 7.5a2.3 2.3 0 1 0 0-4.6 2.3 2.3 0 0 0 0 4.6zM1.8 13.3a4.2 3.6 0 0 1 8.4 0M10.7 3.1a2.3 2.3 0 0 1 0 4.2M12.2 10a3.6 3.6 0 0 1 2 3.3',
   clients: 'M2 3h12v8h-12zM5.5 13.5h5M8 11v2.5',
   schemas: 'M6 2.5c-3.5 0-.5 5.5-3.7 5.5 3.2 0 .2 5.5 3.7 5.5M10 2.5c3.5 0 .5 5.5 3.7 5.5-3.2 0-.2 5.5-3.7 5.5',
+  access: 'M3.5 7h9v6.5h-9zM5.5 7v-2a2.5 2.5 0 0 1 5 0v2M8 9.5v1.5',
   latency: 'M8 14a6 6 0 1 0 0-12 6 6 0 0 0 0 12zM8 4.8v3.2l2.2 1.4',
   search: 'M7 11.5a4.5 4.5 0 1 0 0-9 4.5 4.5 0 0 0 0 9zM10.4 10.4l3.1 3.1',
   filter: 'M2.5 4h11M4.5 8h7M6.5 12h3',
@@ -65,6 +66,20 @@ const tabs = (label, all) => el('nav', { class: 'tabs', 'aria-label': label, 'da
 
 /** What an empty view shows: what is missing, and what to do first. @type {(title: string, text: string, ...next: Content[]) => Element} */
 const empty = (title, text, ...next) => el('div', { class: 'empty' }, el('strong', null, title), el('p', null, withCode(text)), next)
+
+/**
+ * The sentence that names a right which the person lacks, or `''`. The admin endpoint tells no rights.
+ * @param {string} operation Such as `DescribeConfigs`.
+ * @param {'topic' | 'group' | 'cluster'} kind
+ * @param {{ rights?: string[] }} [holder] The data of the topic or group.
+ */
+function missingRight(operation, kind, holder = state?.person) {
+  if (!holder?.rights || holder.rights.includes(operation)) return ''
+  return `You lack the right ${operation} on ${kind === 'cluster' ? 'the' : 'this'} ${kind}.`
+}
+
+/** Stands in place of what a missing right hides. @param {string} sentence */
+const lackingPanel = sentence => el('section', { 'data-key': 'lacking' }, empty(sentence, 'An administrator gives it with `chronik acl add`.'))
 
 /** A field for searching, with its label as the placeholder. @type {(label: string, attributes: Attributes) => Element} */
 const findField = (label, attributes) => el('div', { class: 'find' }, icon('search'),

@@ -1,6 +1,6 @@
 // The records of a topic, and the form that searches them.
 
-const preview = part => {
+const partPreview = part => {
   if (part === null) return el('span', { class: 'quiet' }, 'null')
   if (part.may_be) return el('span', { class: 'quiet' }, `${part.may_be.text} as ${part.may_be.type}`)
   if (part.hex !== undefined) return el('span', { class: 'quiet' }, `${several(part.bytes, 'byte')}: ${part.hex.slice(0, 40)}`)
@@ -63,7 +63,7 @@ function recordPart(at, name, title) {
 const recordHeaders = ({ headers, headers_count: all }) => headers.length > 0 && [
   el('div', { class: 'row' }, el('h3', null, all > headers.length ? `The first ${headers.length} of ${all} headers` : 'Headers')),
   el('dl', { class: 'headers data' }, headers.map(([name, value]) =>
-    el('div', null, el('dt', null, preview(name)), el('dd', null, value?.text ? excerpt(value, PREVIEW_LENGTH) : preview(value))))),
+    el('div', null, el('dt', null, partPreview(name)), el('dd', null, value?.text ? excerpt(value, PREVIEW_LENGTH) : partPreview(value))))),
 ]
 
 const TRANSACTIONS = {
@@ -77,12 +77,19 @@ function recordLink(text, topic, partition, offset) {
   return el('a', { href: `#/topic/${encodeURIComponent(topic)}/${partition}-${offset}${types}` }, untrusted(text))
 }
 
-// Any producer can write these headers.
+// The record that a dead letter names, or null. Any producer can write these headers.
 function originalOf({ headers }) {
   const [topic, partition, offset] = ['topic', 'partition', 'offset']
     .map(name => headers.findLast(([header]) => header.text === `__dlq.errors.${name}`)?.[1]?.text ?? '')
-  return /^[\w.-]+$/.test(topic) && LINKED_RECORD.test(`${partition}-${offset}`) &&
-    el('p', null, 'A dead letter of ', recordLink(`${topic} ${partition}:${offset}`, topic, partition, offset))
+  return /^[\w.-]+$/.test(topic) && LINKED_RECORD.test(`${partition}-${offset}`) ? { topic, partition, offset } : null
+}
+
+function deadLetter(at) {
+  const named = originalOf(at)
+  if (!named) return false
+  const { topic, partition, offset } = named
+  return el('div', { class: 'row' },
+    el('span', null, 'A dead letter of ', recordLink(`${topic} ${partition}:${offset}`, topic, partition, offset)), returnButton(at, named))
 }
 
 function record(at, row) {
@@ -104,15 +111,15 @@ function record(at, row) {
     lazy(el('summary'), [at], () => [
       el('span', null, dateAndTime(at.timestamp)),
       el('span', { class: 'quiet', title: `partition ${at.partition}, offset ${at.offset}` }, key),
-      el('span', { class: 'data key' }, preview(at.key)),
-      el('span', { class: 'data' }, kind && [mark(kind, at.transaction), ' '], preview(at.value)),
+      el('span', { class: 'data key' }, partPreview(at.key)),
+      el('span', { class: 'data' }, kind && [mark(kind, at.transaction), ' '], partPreview(at.value)),
     ]),
     opened.has(key) && el('div', { class: 'record' },
-      originalOf(at),
+      deadLetter(at),
       kind && el('p', null, withCode(explanation)),
       el('div', { 'data-key': 'value' }, recordPart(at, 'value', 'Value')),
       el('div', { 'data-key': 'key' }, recordPart(at, 'key', 'Key'), recordHeaders(at)),
-      el('div', { class: 'row note' }, copyButton(' as JSON', () => uncutLine(at)),
+      el('div', { class: 'row note', 'data-key': 'buttons' }, sendingButtons(at), copyButton(' as JSON', () => uncutLine(at)),
         recordLink('Link to this record', name, at.partition, at.offset)))))
 }
 
@@ -185,6 +192,8 @@ function noRecords({ summary: { topic: name, internal } }) {
 }
 
 function records(detail) {
+  const missing = missingRight('Read', 'topic', detail)
+  if (missing) return lackingPanel(missing)
   if (!search) return el('p', { class: 'quiet' }, 'Reading …')
   const { found, isFiltered } = search
   const notes = new Set([...search.notes, ...search.failures.flat()])

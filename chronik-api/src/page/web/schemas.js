@@ -19,9 +19,9 @@ function subjectsTable(found) {
   ], found, { key: it => it.subject, none: 'No subject has such a name.', titled: true })
 }
 
-/** @type {(title: string, topic: string) => Element} */
-const noSchemas = (title, topic) => empty(title, 'Register a schema in Avro, Protobuf or JSON Schema. Records that name it are then shown as JSON.',
-  command(commandLine('schema register', [`${topic}-value`, 'FILE'])))
+/** @type {(title: string, topic: string, register?: Content) => Element} */
+const noSchemas = (title, topic, register) => empty(title, 'Register a schema in Avro, Protobuf or JSON Schema. Records that name it are then shown as JSON.',
+  state.changes ? register : command(commandLine('schema register', [`${topic}-value`, 'FILE'])))
 
 const registryIsOff = why => empty('The schema registry is off', why)
 
@@ -33,7 +33,7 @@ function subjects(state, detail) {
     subjectsTable(found),
   ]
   return [
-    heading('Schemas'),
+    heading('Schemas', !detail.off && registerSchema()),
     el('section', null, detail.off ? registryIsOff(detail.off) : detail.subjects.length ? list() : noSchemas('There are no schemas yet', 'TOPIC')),
   ]
 }
@@ -46,7 +46,8 @@ function topicSchemas(state, detail) {
   if (data?.off) content = registryIsOff(data.off)
   else if (own.length) content = subjectsTable(own)
   else if (data?.has_more) content = el('p', null, 'There are too many subjects for a list. Open ', link(`${name}-value`, 'subject', `${name}-value`), ' by its name.')
-  else if (data) content = noSchemas('No subject is named after this topic', name)
+  else if (data) content = noSchemas('No subject is named after this topic', name,
+    registerSchema(`${name}-value`, missingRight('Write', 'topic', detail), ''))
   return [el('section', { 'data-key': 'subjects' }, content), validation(state, detail)]
 }
 
@@ -120,21 +121,30 @@ const COMPATIBILITY_HELP = 'What a new version must allow. Backward: it reads th
 
 function subject(state, detail) {
   const { shown, previous, versions, deleted } = detail
-  const choose = event => {
-    location.hash = `#/subject/${encodeURIComponent(detail.subject)}/${event.target.value}`
-  }
   const asJson = (name, value) => value && panel(name, textBox(JSON.stringify(value)))
   const isDeleted = new Set(deleted)
+  /** @type {(label: string, offered: number[], chosen: number | undefined, address: (version: string) => string) => Element} */
+  const versionChoice = (label, offered, chosen, address) =>
+    el('select', { 'aria-label': label, onchange: event => { location.hash = address(event.target.value) }, 'data-key': `${label} ${chosen}` },
+      chosen === undefined && el('option', { value: '' }, label),
+      offered.map(version => el('option', { value: version, selected: version === chosen }, `Version ${version}${isDeleted.has(version) ? ' (deleted)' : ''}`)).reverse())
+  const others = versions.filter(version => version !== shown.version)
+  const missing = missingRight('Write', 'topic', detail).replace('this topic', 'the topic of this subject')
   return [
-    heading(titleOf('Subject', detail.subject), el('select', { 'aria-label': 'Version', onchange: choose, 'data-key': `version ${shown.version}` },
-      versions.map(version => el('option', { value: version, selected: version === shown.version }, `Version ${version}${isDeleted.has(version) ? ' (deleted)' : ''}`)).reverse())),
+    heading(titleOf('Subject', detail.subject),
+      versionChoice('Version', versions, shown.version, version => addressOf('subject', detail.subject, version)),
+      changeButton([icon('add'), 'New version'], () => registerSchemaForm(detail.subject, shown), 'main', missing)),
     tiles([
       { name: 'Format', figure: formatName(shown.format) },
       { name: 'Versions', figure: number(versions.length - deleted.length) },
       { name: 'Compatibility', figure: detail.compatibility?.toLowerCase().replace('_', ', ') ?? '–', help: COMPATIBILITY_HELP },
       detail.topic && { name: 'Topic', figure: link(detail.topic, 'topic', detail.topic) },
     ]),
-    previous && panel(`Changes from version ${previous.version} to ${shown.version}`, versionChanges(detail)),
+    others.length > 0 && el('section', { 'data-key': 'changes' },
+      el('div', { class: 'row' }, el('h2', null, previous ? `Changes from version ${previous.version} to ${shown.version}` : 'This is the first version'),
+        previous && el('span', { class: 'note', 'aria-hidden': 'true' }, 'Compare with'),
+        versionChoice('Compare with', others, previous?.version, version => `${addressOf('subject', detail.subject, shown.version)}?with=${version}`)),
+      previous && versionChanges(detail)),
     el('section', { 'data-key': 'text' },
       el('div', { class: 'row' }, el('h2', null, `Version ${shown.version}`), copyButton(unseen('the schema'), () => shown.text)),
       facts([['Id', String(shown.id)], ...(shown.guid ? [['Guid', untrusted(shown.guid)]] : [])]),

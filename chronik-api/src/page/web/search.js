@@ -21,6 +21,9 @@ const JAVA_TYPES = { long: 'Long', integer: 'Integer', double: 'Double', uuid: '
 let visit = null
 let search = null
 
+/** On the console, the requests of one search or download have the same `run`, and one event in the audit log. */
+const newRun = () => (state.person ? Math.random().toString(36).slice(2) : '')
+
 const recordKey = at => `${at.partition}:${at.offset}`
 const hasMore = (span, isForwards) => isForwards ? !span.isNew && span.high < span.end : span.isNew || span.low > span.start
 const hasOlder = () => search.spans.some(span => hasMore(span, false))
@@ -81,6 +84,7 @@ async function beginSearch(detail, asked, isQuiet = false) {
   const spans = chosen.map(({ partition, start, end }) => ({ partition, start: start ?? 0, end: end ?? 0, low: end ?? 0, high: end ?? 0, isNew: true }))
   const own = search = {
     asked, isFiltered, spans, notes,
+    id: isQuiet ? search.id : newRun(),
     // For each condition, why it cannot match.
     hints: [],
     found: isQuiet && spans.length ? search.found : [],
@@ -139,7 +143,7 @@ async function runSearch(run) {
     const first = asked.offset ? Number(asked.offset) + 1 : Number.MAX_SAFE_INTEGER
     const { data, error } = await ask(`records?${new URLSearchParams([
       ['name', visit.topic], ['text', asked.text ?? ''], ['grep', asked.grep ?? ''], ...(asked.where ?? []).map(text => ['where', text]),
-      ['key_type', asked.key_type], ['value_type', asked.value_type],
+      ['key_type', asked.key_type], ['value_type', asked.value_type], ['run', search.id],
       ['until', asked.until && step.some(span => span.isNew) ? new Date(asked.until).getTime() : ''],
       [isForwards ? 'from' : 'before', step.map(span => `${span.partition}:${isForwards ? span.high : span.isNew ? first : span.low}`).join()],
     ])}`)
@@ -205,6 +209,7 @@ function keepFound(added, most, keepsNewest) {
 
 // Called with each update of the topic. `linked` and `query` are the rest of the address.
 function followRecords(detail, linked, query) {
+  if (missingRight('Read', 'topic', detail)) return endVisit()
   if (!visit) {
     const [, partition, offset] = LINKED_RECORD.exec(linked ?? '') ?? []
     const first = { ...askedIn(query), ...(offset && { partition, offset }) }

@@ -98,6 +98,9 @@ function indentedPieces(text) {
 
 const indented = text => indentedPieces(text).map(piece => piece.text).join('')
 
+/** The bytes of a text in UTF-8, in hexadecimal. @param {string} text */
+const hexOf = text => Array.from(new TextEncoder().encode(text), byte => byte.toString(16).padStart(2, '0')).join('')
+
 // Formats bytes like `hexdump -C`.
 function dump(hex) {
   const lines = []

@@ -19,11 +19,15 @@ const OVER_TIME = { name: 'Over time', wide: true, cell: topic => topic.history 
 
 // With a remote tier, the size is shown in two columns.
 const REMOTE = { name: 'Remote', help: 'The size in the object store.', number: true, value: row => row.remote_bytes, cell: row => bytes(row.remote_bytes) }
-const sizes = (size, rows) => rows.some(row => row.remote_bytes !== null) ? [{ ...size, name: 'Local' }, { ...size, ...REMOTE }] : [size]
+const showsBytes = () => !missingRight('Describe', 'cluster')
+function sizes(size, rows) {
+  if (!showsBytes()) return []
+  return rows.some(row => row.remote_bytes !== null) ? [{ ...size, name: 'Local' }, { ...size, ...REMOTE }] : [size]
+}
 
 const topicsTable = (caption, topics, isShort) =>
-  table(caption, isShort ? [TOPIC, SIZE, WRITES, OVER_TIME] : [TOPIC, ...MORE, ...sizes(SIZE, topics), BYTES, WRITES, OVER_TIME], topics,
-    { key: topic => topic.topic, none: 'No topic has such a name.', titled: true })
+  table(caption, [TOPIC, ...(isShort ? sizes(SIZE, []) : [...MORE, ...sizes(SIZE, topics), ...sizes(BYTES, [])]), WRITES, OVER_TIME], topics,
+    { key: topic => topic.topic, none: 'No topic has such a name.', titled: true, long: true })
 
 const ownTopicsCount = state => state.topics_count - state.internal.topics
 
@@ -40,8 +44,9 @@ function deleted(state) {
       { name: 'Partitions', number: true, wide: true, cell: kept => number(kept.partitions) },
       { name: 'Since', wide: true, cell: kept => dateAndMinute(kept.since_ms) },
       { name: 'Kept until', cell: kept => dateAndMinute(kept.until_ms) },
-      { name: 'Restore it', wide: true, cell: kept => command(commandLine('topic restore', kept.topic, { id: !isNewest(kept) && kept.id })) },
-    ], found, { key: kept => kept.id }))
+      state.changes ? { name: 'Restore it', cell: restoreTopic }
+        : { name: 'Restore it', wide: true, cell: kept => command(commandLine('topic restore', kept.topic, { id: !isNewest(kept) && kept.id })) },
+    ], found, { key: kept => `${kept.kept} ${kept.id}` }))
 }
 
 function topics(state) {
@@ -54,7 +59,7 @@ function topics(state) {
       filterForm('Filter by name', 'topic', filter, found.map(topic => topic.topic), text => { filter = text }),
       left > 0 && el('p', null, withCode(`${several(left, 'topic')} are not listed. Type a whole name and press Enter to open one; \`chronik topic list\` shows all names.`)),
       topicsTable('Topics', found.filter(topic => !topic.internal)),
-    ] : empty('There are no topics yet', `Create the first one${state.changes ? ' with the button above, or' : ''} in a terminal.`,
+    ] : missingRight('Alter', 'cluster') ? noVisibleTopic(state) : empty('There are no topics yet', `Create the first one${state.changes ? ' with the button above, or' : ''} in a terminal.`,
       command(commandLine('topic create', 'orders', { partitions: '3' })))),
     deleted(state),
     internal.length > 0 && el('section', { 'data-key': 'internal' }, el('details', null,
@@ -91,20 +96,32 @@ function configValue({ name, value }) {
   return readable ? [readable, ' ', el('span', { class: 'note' }, value)] : untrusted(value || '–')
 }
 
-function configuration(state, { summary, effective_configs: configs }) {
+function configuration(state, detail) {
+  const missing = missingRight('AlterConfigs', 'topic', detail)
+  const isEditable = state.changes && !detail.summary.internal
+  const edit = { name: 'Change it', number: true, cell: at => changeButton(['Edit', unseen(at.name)], () => configureForm(detail, at.name), 'small') }
   const settings = (caption, areDefaults) => table(caption, [
     { name: 'Name', cell: at => untrusted(at.name) },
     { name: 'Value', cell: configValue },
-    ...(areDefaults ? [] : [{ name: 'Source', cell: at => at.source }]),
-  ], configs.filter(at => (at.source === 'default') === areDefaults), { key: at => at.name, none: 'All settings have their defaults.' })
+    ...(areDefaults ? [] : [{ name: 'Source', wide: isEditable, cell: at => at.source }]),
+    ...(isEditable && !missing ? [edit] : []),
+  ], detail.effective_configs.filter(at => (at.source === 'default') === areDefaults), { key: at => at.name, none: 'All settings have their defaults.' })
   return el('div', { class: 'view configs' },
-    panel('Changed', settings(`The values that apply on node ${state.node}`, false),
-      !summary.internal && el('p', { class: 'note' }, withCode('`chronik topic configure` changes a setting.'))),
+    el('section', { 'data-key': 'Changed' },
+      el('div', { class: 'row' }, el('h2', null, 'Changed'),
+        isEditable && changeButton('Change a setting', () => configureForm(detail, 'retention.ms'), undefined, missing)),
+      settings(`The values that apply on node ${state.node}`, false),
+      !state.changes && !detail.summary.internal && el('p', { class: 'note' }, withCode('`chronik topic configure` changes a setting.'))),
     panel('Defaults', settings('The other values that apply', true)))
 }
 
+function partitionsTab(_, detail) {
+  const adding = addPartitions(detail)
+  return el('section', null, adding && el('div', { class: 'row' }, el('h2', null, several(detail.partitions.length, 'partition')), adding), partitionsTable(detail))
+}
+
 const readersOf = (state, { summary, groups: readers }) => el('section', null, readers.length ? groupsTable(state, 'Lag in this topic', readers, { isPlain: true })
-  : empty('No group reads this topic', 'A group appears here when it has committed an offset.',
+  : empty(state.person ? 'No group that you may see reads this topic' : 'No group reads this topic', 'A group appears here when it has committed an offset.',
     command(commandLine('consume', summary.topic, { group: 'readers', 'from-beginning': true }))))
 
 /** The tabs of a topic, by their part of the address. */
@@ -112,9 +129,12 @@ const TOPIC_TABS = {
   records: { name: 'Records', draw: (_, detail) => records(detail) },
   throughput: { name: 'Throughput', draw: (state, { history = [], summary }) => el('section', null, summary.internal
     ? el('p', { class: 'quiet' }, 'Internal topics have no chart.') : writesChart(state, history, summary.records_per_second)) },
-  partitions: { name: 'Partitions', amount: detail => detail.partitions.length, draw: (_, detail) => el('section', null, partitionsTable(detail)) },
+  partitions: { name: 'Partitions', amount: detail => detail.partitions.length, draw: partitionsTab },
   groups: { name: 'Groups', amount: detail => detail.groups.length, draw: readersOf },
-  configuration: { name: 'Configuration', draw: configuration },
+  configuration: {
+    name: 'Configuration',
+    draw: (state, detail) => (detail.effective_configs ? configuration(state, detail) : lackingPanel(missingRight('DescribeConfigs', 'topic', detail))),
+  },
   schemas: { name: 'Schemas', draw: (state, detail) => topicSchemas(state, detail) },
 }
 

@@ -129,9 +129,8 @@ impl Decoder {
         record: &Record<'_>,
         paths: &[String],
     ) -> Decoded {
-        let Some(bytes) = (if part == Part::Key { record.key } else { record.value }) else { return Decoded::Plain };
-        let header = record.headers().filter(|header| header.key == part.header().as_bytes()).last();
-        let framed = match Framed::new(header.and_then(|header| header.value), bytes) {
+        let Some(framed) = framed(record, part) else { return Decoded::Plain };
+        let framed = match framed {
             Ok(framed) => framed,
             Err(why @ FramingError::Header) => {
                 return Decoded::Failed { id: None, why: why.to_string(), is_transient: false };
@@ -151,6 +150,14 @@ impl Decoder {
             Ok(Err((_, why))) => failed(why.message.clone(), false),
             Err(why) => failed(why.message.clone(), !is_about_the_schema(&why)),
         }
+    }
+
+    /// The full name of the Protobuf message in a key or value that was just decoded.
+    #[doc(hidden)]
+    pub fn message(&self, topic: &str, part: Part, record: &Record<'_>) -> Option<&str> {
+        let framed = framed(record, part)?.ok()?;
+        let (schema, origin) = self.cache.get(&(part.subject(topic), framed.id))?.found.as_ref().ok()?;
+        if origin.format == Format::Protobuf { schema.name(&framed.payload()) } else { None }
     }
 
     /// The error is not cached for the id.
@@ -193,6 +200,13 @@ impl Decoder {
         };
         Ok(Cached { found, bytes, last_use: 0 })
     }
+}
+
+/// `None` if the part is null.
+fn framed<'r>(record: &Record<'r>, part: Part) -> Option<Result<Framed<'r>, FramingError>> {
+    let bytes = if part == Part::Key { record.key } else { record.value }?;
+    let header = record.headers().filter(|header| header.key == part.header().as_bytes()).last();
+    Some(Framed::new(header.and_then(|header| header.value), bytes))
 }
 
 /// Loads the schema of a record, and finds a version with it. If the subject names no context, the registry selects one.

@@ -6,6 +6,8 @@ use crate::identity::Identity;
 use chronik_core::metadata::ConfigResource;
 use chronik_core::metadata::controller::ConfigChange;
 use chronik_core::security::{Operation, Resource};
+use chronik_proto_kafka::Request;
+use chronik_proto_kafka::api::list_offsets::ListOffsetsRequest;
 use std::borrow::Cow;
 
 impl AuditEvent {
@@ -70,6 +72,15 @@ impl AuditEvent {
     }
 }
 
+/// The console asks for offsets with each step of a search and each refresh. A search has one event of its own.
+fn kind_of(context: &RequestContext) -> Kind {
+    let is_of_console = || context.connection.callers_listener.as_deref() == Some("console");
+    if context.api_key == ListOffsetsRequest::KEY && is_of_console() {
+        return Kind::Records;
+    }
+    Kind::of_api(context.api_key)
+}
+
 /// Records the authorization of a request, if such events are wanted. Checks that only filter a list are not recorded,
 /// since they refuse nothing.
 pub fn authorized(
@@ -80,7 +91,7 @@ pub fn authorized(
     is_allowed: bool,
 ) {
     let outcome = Outcome::of(is_allowed);
-    if log.wants(Kind::of_api(context.api_key), outcome) {
+    if log.wants(kind_of(context), outcome) {
         log.record(AuditEvent::authorization(context, operation, resource, outcome));
     }
 }

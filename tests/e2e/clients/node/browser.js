@@ -5,14 +5,7 @@ const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
 const { once } = require('node:events')
 const net = require('node:net')
-const path = require('node:path')
-const { chromium } = require('playwright-core')
-const { scenario, url, bootstrap, TIMEOUT_MS, DESKTOP, PHONE, HOSTILE, chronik, open, see, goTo, openTab, picture, checkPage } = require('./browser_checks')
-
-const OPTIONS = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync', '--host-resolver-rules=MAP other.test 127.0.0.1']
-
-const found = (process.env.PATH ?? '').split(path.delimiter).map(folder => path.join(folder, 'chromium'))
-const executablePath = found.find(file => require('node:fs').existsSync(file))
+const { scenario, url, bootstrap, TIMEOUT_MS, DESKTOP, PHONE, HOSTILE, chronik, open, see, goTo, openTab, picture, checkPage, run } = require('./browser_checks')
 
 // Opens a connection to the broker, and sends ApiVersions with this client id.
 async function connect(clientId) {
@@ -406,7 +399,7 @@ const SCENARIOS = {
       await press('Create the topic')
       await dialog.getByRole('alert').getByText('already exists').waitFor()
       // The browser logs the status of a refusal.
-      const forgetRefusal = () => { page.wrong = page.wrong.filter(text => !text.includes('status of 409')) }
+      const forgetRefusal = () => { page.wrong = page.wrong.filter(text => !/status of 40[09]/.test(text)) }
       forgetRefusal()
       await check('refused')
       await page.getByLabel('Name', { exact: true }).fill(name)
@@ -446,13 +439,19 @@ const SCENARIOS = {
       await page.locator('.records li[data-key="1:5"]', { hasText: '-17 as Long' }).waitFor()
       assert.deepEqual(stored().at(-2), stored().at(-1))
       await check('topic')
+      await page.locator('.records li[data-key="1:2"] summary').click()
+      await press('Send again')
+      await runShown()
+      await press('Send the record')
+      await notice('offset 7 in partition 1')
+      assert.deepEqual(stored().slice(-2), [stored()[2], stored()[2]])
 
       // Only the topic's name confirms its deletion.
       await press('Delete')
       await page.getByLabel('to confirm').fill(name.toUpperCase())
       await page.keyboard.press('Enter')
       assert.ok(await page.getByRole('button', { name: 'Delete the topic' }).isDisabled())
-      assert.equal(stored().length, 6)
+      assert.equal(stored().length, 8)
       assert.equal(await dialog.locator('.command code').textContent(), `chronik topic delete ${name} --bootstrap ${bootstrap}`)
       await page.getByLabel('to confirm').fill(name)
       await press('Delete the topic')
@@ -578,15 +577,4 @@ const SCENARIOS = {
   },
 }
 
-;(async () => {
-  assert.ok(executablePath, 'chromium is not on the PATH')
-  const browser = await chromium.launch({ executablePath, args: OPTIONS, chromiumSandbox: process.getuid() !== 0 })
-  try {
-    await SCENARIOS[scenario](browser)
-  } finally {
-    await browser.close()
-  }
-})().catch(error => {
-  console.error(error)
-  process.exit(1)
-})
+run(SCENARIOS)

@@ -4,6 +4,7 @@ const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
 const path = require('node:path')
 const axe = require('axe-core')
+const { chromium } = require('playwright-core')
 
 const [scenario, url, bootstrap] = process.argv.slice(2)
 const TIMEOUT_MS = 15000
@@ -11,6 +12,11 @@ const DESKTOP = { viewport: { width: 1280, height: 900 } }
 const PHONE = { viewport: { width: 360, height: 740 }, isMobile: true, hasTouch: true }
 // Markup that would run a script if it were not escaped.
 const HOSTILE = '<img src=x onerror="window.ran=1">'
+
+const OPTIONS = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync', '--host-resolver-rules=MAP other.test 127.0.0.1']
+
+const found = (process.env.PATH ?? '').split(path.delimiter).map(folder => path.join(folder, 'chromium'))
+const executablePath = found.find(file => require('node:fs').existsSync(file))
 
 async function open(browser, options) {
   const context = await browser.newContext(options)
@@ -46,11 +52,26 @@ async function checkPage(page, where) {
   assert.deepEqual([ran, images], [undefined, 0], `${where}: markup of clients became part of the page`)
   // A phone widens its window to the content, so the window is compared, too.
   assert.ok(width <= screen && screen <= page.viewportSize().width, `${where}: ${width} pixels on a screen of ${screen}`)
-  assert.ok(await page.locator('dialog').evaluate(box => box.scrollWidth <= box.clientWidth), `${where}: the dialog is too wide`)
+  assert.ok(await page.locator('dialog').evaluateAll(boxes => boxes.every(box => box.scrollWidth <= box.clientWidth)), `${where}: the dialog is too wide`)
   if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(axe.source)
   const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'], preload: false }))
   const serious = violations.filter(({ impact }) => impact === 'serious' || impact === 'critical')
   assert.deepEqual(serious.flatMap(({ id, nodes }) => nodes.map(node => `${id}: ${node.html}: ${node.failureSummary}`)), [], where)
 }
 
-module.exports = { scenario, url, bootstrap, TIMEOUT_MS, DESKTOP, PHONE, HOSTILE, chronik, open, see, goTo, openTab, picture, checkPage }
+// Runs the scenario that the command line names.
+async function run(scenarios) {
+  let browser
+  try {
+    assert.ok(executablePath, 'chromium is not on the PATH')
+    browser = await chromium.launch({ executablePath, args: OPTIONS, chromiumSandbox: process.getuid() !== 0 })
+    await scenarios[scenario](browser)
+    await browser.close()
+  } catch (error) {
+    console.error(error)
+    await browser?.close()
+    process.exit(1)
+  }
+}
+
+module.exports = { scenario, url, bootstrap, TIMEOUT_MS, DESKTOP, PHONE, HOSTILE, chronik, open, see, goTo, openTab, picture, checkPage, run }

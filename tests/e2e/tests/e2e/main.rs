@@ -23,6 +23,8 @@ mod cluster_admin;
 mod cluster_groups;
 mod compaction;
 mod connect;
+mod console;
+mod console_scale;
 mod failover;
 mod full_disk;
 mod full_load;

@@ -3,6 +3,7 @@
 //! `tests/run upgrade` builds the earlier release and runs this test.
 
 mod commands;
+mod console;
 mod disks;
 mod engines;
 mod http;

@@ -1,0 +1,237 @@
+//! Single sign-on by OpenID Connect: the code flow with PKCE.
+//!
+//! **No node keeps anything between the two steps**, so they may reach different nodes. The browser has one secret in a cookie.
+//! It is PKCE's verifier, and the state and the nonce are hashes of it.
+//!
+//! **Both steps answer with a redirection**, also if they fail. The provider's site begins the navigation to the callback, so the
+//! browser sends no `SameSite=Strict` cookie with it, nor with the request for the document that follows. The document needs none,
+//! and its own requests have the session's cookie.
+
+use super::sso_provider::{Provider, ProviderError, encoded};
+use super::{Console, cookie};
+use crate::http::router::Request;
+use crate::http::{Answer, Error, protected};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use chronik_host::kafka::authentication::sessions::{self, Opened, SessionError};
+use chronik_host::sasl::bearer::token::{BadToken, TokenRules};
+use hyper::StatusCode;
+use hyper::header::{HeaderValue, LOCATION, SET_COOKIE};
+use ring::digest::{SHA256, digest};
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use subtle::ConstantTimeEq;
+
+pub(super) const START: &str = "/sso/start";
+pub(super) const CALLBACK: &str = "/sso/callback";
+
+/// The cookie of a login that has begun.
+const COOKIE: &str = "__Host-chronik-sso";
+/// How long a person may take at the provider.
+const LOGIN_SECONDS: u32 = 600;
+/// How much the clocks of the provider and of this node may differ.
+const CLOCK_SKEW: Duration = Duration::from_secs(60);
+
+/// Why nobody is logged in. The texts are for the log and the audit log.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("this browser has not begun this login, or did so more than {LOGIN_SECONDS} s ago")]
+    State,
+    #[error("the provider has refused the login ({0:.60})")]
+    Declined(String),
+    #[error(transparent)]
+    Provider(#[from] ProviderError),
+    #[error("the ID token is refused: {0}")]
+    Token(String),
+    /// With the person's name.
+    #[error("the ID token has none of console.sso.allowed_values in the claim of console.sso.required_claim")]
+    NotAllowed(String),
+    #[error(transparent)]
+    Session(#[from] SessionError),
+}
+
+impl Refusal {
+    /// The page has a sentence for each word. It shows no text from its address, since any link could set that.
+    fn word(&self) -> &'static str {
+        match self {
+            Self::State => "state",
+            Self::Declined(_) => "declined",
+            Self::Provider(_) => "provider",
+            Self::Token(_) => "token",
+            Self::NotAllowed(_) => "claim",
+            Self::Session(_) => "session",
+        }
+    }
+}
+
+/// `GET /sso/start`: sends the browser to the provider.
+pub(super) async fn begin(console: Arc<Console>, request: Request) -> Answer {
+    let provider = provider(&console)?;
+    let description = match provider.description().await {
+        Ok(description) => description,
+        Err(why) => return refused(&console, &request, &why.into()),
+    };
+    let runtime = &console.broker.runtime;
+    let secret = BASE64_URL_SAFE_NO_PAD.encode([runtime.identity(), runtime.identity()].concat());
+    let query = encoded(&[
+        ("response_type", "code"),
+        ("client_id", &provider.client_id),
+        ("redirect_uri", &own_url(&console, CALLBACK)),
+        ("scope", &provider.settings.scope.0.join(" ")),
+        ("state", &hash("state ", &secret)),
+        ("nonce", &hash("nonce ", &secret)),
+        ("code_challenge", &hash("", &secret)),
+        ("code_challenge_method", "S256"),
+    ]);
+    let endpoint = &description.authorization_endpoint;
+    let separator = if endpoint.contains('?') { '&' } else { '?' };
+    redirect(format!("{endpoint}{separator}{query}"), [set_secret(&secret, LOGIN_SECONDS)?])
+}
+
+/// `GET /sso/callback`: the provider sends the browser back with a code.
+pub(super) async fn finish(console: Arc<Console>, request: Request) -> Answer {
+    match sign_on(&console, provider(&console)?, &request).await {
+        Ok(session) => redirect(own_url(&console, "/"), [console.cookie.set(&session), set_secret("", 0)?]),
+        Err(why) => refused(&console, &request, &why),
+    }
+}
+
+async fn sign_on(console: &Console, provider: &Provider, request: &Request) -> Result<Opened, Refusal> {
+    let query = request.uri.query().unwrap_or_default().as_bytes();
+    let field = |name| form_urlencoded::parse(query).find(|(key, _)| key == name).map(|(_, value)| value);
+    let secret = cookie::named(&request.headers, COOKIE).filter(|secret| !secret.is_empty()).ok_or(Refusal::State)?;
+    let state = field("state").unwrap_or_default();
+    if !bool::from(state.as_bytes().ct_eq(hash("state ", secret).as_bytes())) {
+        return Err(Refusal::State);
+    }
+    let declined = || Refusal::Declined(field("error").unwrap_or_default().escape_debug().to_string());
+    let code = field("code").ok_or_else(declined)?;
+    let (token, keys) = provider.redeem(&code, secret, &own_url(console, CALLBACK)).await?;
+    let rules = TokenRules {
+        issuer: provider.issuer.clone(),
+        audience: vec![provider.client_id.clone()],
+        scopes: Vec::new(),
+        scope_claim: String::new(),
+        user_claim: provider.settings.user_claim.clone(),
+        clock_skew: CLOCK_SKEW,
+    };
+    let name = rules.check(&keys, console.broker.runtime.wall(), &token).map_err(bad_token)?.user;
+    let claims = token.split('.').nth(1).and_then(|claims| BASE64_URL_SAFE_NO_PAD.decode(claims).ok());
+    let claims = serde_json::from_slice(&claims.unwrap_or_default()).unwrap_or_default();
+    check_claims(provider, &claims, &hash("nonce ", secret), &name)?;
+    Ok(sessions::sign_on(&console.broker, &console.listener, request.visitor.peer, &name).await?)
+}
+
+/// The texts of [`BadToken`] name the keys of OAUTHBEARER.
+fn bad_token(why: BadToken) -> Refusal {
+    Refusal::Token(match why {
+        BadToken::Issuer => "it has another issuer than console.sso.issuer".into(),
+        BadToken::Audience => "it is not for console.sso.client_id".into(),
+        BadToken::NoUser => "it has no name in the claim of console.sso.user_claim".into(),
+        other => other.to_string(),
+    })
+}
+
+/// Checks what an ID token must have beyond other tokens.
+fn check_claims(provider: &Provider, claims: &Value, nonce: &str, name: &str) -> Result<(), Refusal> {
+    let settings = &provider.settings;
+    if claims["nonce"] != nonce {
+        return Err(Refusal::Token("its nonce is not that of this login".into()));
+    }
+    if claims.get("azp").is_some_and(|client| *client != provider.client_id) {
+        return Err(Refusal::Token("it was issued to another client than console.sso.client_id".into()));
+    }
+    // At many providers, people can enter any address.
+    if settings.user_claim == "email" && has_any(&claims["email_verified"], &["false".into()]) {
+        return Err(Refusal::Token("the provider has not verified its email address".into()));
+    }
+    let is_allowed = |claim: &String| has_any(&claims[claim], &settings.allowed_values.0);
+    if !settings.required_claim.as_ref().is_some_and(is_allowed) {
+        return Err(Refusal::NotAllowed(name.to_owned()));
+    }
+    Ok(())
+}
+
+/// Whether a claim is one of the values, or is a list with one of them.
+fn has_any(claim: &Value, values: &[String]) -> bool {
+    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().any(|one| match one {
+        Value::String(text) => values.contains(text),
+        Value::Bool(_) | Value::Number(_) => values.contains(&one.to_string()),
+        _ => false,
+    })
+}
+
+fn provider(console: &Console) -> Result<&Provider, Error> {
+    let off = || Error(StatusCode::NOT_FOUND, "This node has no single sign-on. It needs console.sso.issuer.".into());
+    console.sso.as_ref().ok_or_else(off)
+}
+
+/// Records a refusal, and sends the browser to the login form.
+fn refused(console: &Console, request: &Request, why: &Refusal) -> Answer {
+    let name = if let Refusal::NotAllowed(name) = why { Some(name.as_str()) } else { None };
+    sessions::refuse_sign_on(&console.broker, &console.listener, request.visitor.peer, name, why.to_string());
+    redirect(own_url(console, &format!("/?sso={}", why.word())), [])
+}
+
+fn own_url(console: &Console, path: &str) -> String {
+    console.broker.config.console.origin().unwrap_or_default() + path
+}
+
+fn hash(purpose: &str, secret: &str) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, format!("{purpose}{secret}").as_bytes()))
+}
+
+/// With `Lax`, the browser sends the cookie when it returns from the provider.
+fn set_secret(secret: &str, seconds: u32) -> Result<HeaderValue, Error> {
+    header(format!("{COOKIE}={secret}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Lax"))
+}
+
+fn header(text: String) -> Result<HeaderValue, Error> {
+    text.try_into().map_err(|_| Error(StatusCode::BAD_GATEWAY, "The provider's address is no valid URL.".into()))
+}
+
+fn redirect<const N: usize>(to: String, cookies: [HeaderValue; N]) -> Answer {
+    let mut response = protected(StatusCode::SEE_OTHER, "text/plain", String::new());
+    response.headers_mut().insert(LOCATION, header(to)?);
+    for cookie in cookies {
+        response.headers_mut().append(SET_COOKIE, cookie);
+    }
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ConsoleSso, Names};
+    use serde_json::json;
+
+    #[test]
+    fn the_required_claim_is_a_value_or_a_list_and_matches_exactly() {
+        let settings = ConsoleSso {
+            issuer: Some("https://login.example".into()),
+            client_id: Some("chronik".into()),
+            user_claim: "email".into(),
+            required_claim: Some("groups".into()),
+            allowed_values: Names(vec!["kafka".into(), "true".into()]),
+            ..Default::default()
+        };
+        let provider = Provider::new(&settings).expect("it is on");
+        for (claim, value, refusal) in [
+            ("groups", json!("kafka"), None),
+            ("groups", json!(true), None),
+            ("groups", json!(["kafkas", "Kafka", ["kafka"]]), Some("claim")),
+            ("groups", json!("no kafka"), Some("claim")),
+            ("groups", Value::Null, Some("claim")),
+            ("nonce", Value::Null, Some("token")),
+            ("azp", json!("chronik"), None),
+            ("azp", json!("other"), Some("token")),
+            ("email_verified", json!(true), None),
+            ("email_verified", json!(false), Some("token")),
+        ] {
+            let mut claims = json!({"nonce": "n", "groups": ["staff", "kafka"]});
+            claims[claim] = value;
+            assert_eq!(check_claims(&provider, &claims, "n", "ann").err().map(|why| why.word()), refusal, "{claims}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The lists of ACLs, users and quotas. Only the console has them, and it reads them as the person, like the commands.
+//!
+//! Each such request is in the audit log. So the browser does not poll these lists.
+
+use super::changes::{Use, Work};
+use super::{Asker, Page, Person, found};
+use crate::http::{Answer, Error};
+use chronik_commands::{acl, quota, user, values};
+use chronik_core::security::{Operation, Principal, Resource};
+use chronik_host::kafka::broker::Broker;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// The most entries of a list. The others are found by a name.
+const LISTED_MAX: usize = 2_000;
+
+impl Page {
+    /// With a name, the rules of that principal, and those that apply to resources with that name.
+    pub(super) async fn acls(&self, broker: &Arc<Broker>, person: &Person, name: &str) -> Answer {
+        person.require(broker, Operation::Describe, Resource::Cluster)?;
+        if !broker.authorizer.uses_acls() {
+            return found(json!({ "entries": [], "total": 0, "is_off": true }));
+        }
+        values::check_length(name.as_bytes()).map_err(|why| Error(StatusCode::BAD_REQUEST, why))?;
+        let name = Some(name.to_owned()).filter(|name| !name.is_empty());
+        let list = move |work: &mut Work| {
+            let mut rules = acl::plan::listed(work.client()?, name.as_deref())?;
+            // The sort is stable, so the rules for each resource stay together.
+            rules.sort_by(|one, other| one.principal.cmp(&other.principal));
+            Ok(cut(rules))
+        };
+        let mut listed = self.work(broker, Asker::Person(person), Use::Short, list).await?;
+        listed["allows_without_rules"] = broker.config.authorization.allow_everyone_if_no_acl_found.into();
+        found(listed)
+    }
+
+    /// The users whose names contain `text`.
+    pub(super) async fn users(&self, broker: &Arc<Broker>, person: &Person, text: &str) -> Answer {
+        person.require(broker, Operation::Describe, Resource::Cluster)?;
+        // They are a configuration of the brokers.
+        let sees_super_users = person.allows(broker, Operation::DescribeConfigs, Resource::Cluster);
+        let text = text.to_owned();
+        let list = move |work: &mut Work| {
+            let mut users = user::plan::listed(work.client()?)?;
+            users.retain(|user| user["user"].as_str().is_some_and(|name| name.contains(&text)));
+            for user in users.iter_mut().filter(|_| sees_super_users) {
+                let principal = Principal::user(user["user"].as_str().unwrap_or_default());
+                user["is_super"] = is_super_user(&work.broker, &principal).into();
+            }
+            Ok(cut(users))
+        };
+        found(self.work(broker, Asker::Person(person), Use::Short, list).await?)
+    }
+
+    /// The quotas of the entities that contain `text`.
+    pub(super) async fn quotas(&self, broker: &Arc<Broker>, person: &Person, text: &str) -> Answer {
+        person.require(broker, Operation::DescribeConfigs, Resource::Cluster)?;
+        let text = text.to_owned();
+        let list = move |work: &mut Work| {
+            let quotas = quota::listed(work.client()?)?.into_iter().filter(|(name, _)| name.contains(&text));
+            Ok(cut(quotas.map(|(_, quotas)| quotas).collect()))
+        };
+        found(self.work(broker, Asker::Person(person), Use::Short, list).await?)
+    }
+}
+
+fn cut<T: serde::Serialize>(all: Vec<T>) -> Value {
+    json!({ "entries": all[..all.len().min(LISTED_MAX)], "total": all.len() })
+}
+
+pub(super) fn is_super_user(broker: &Broker, principal: &Principal) -> bool {
+    broker.config.authorization.super_users.0.contains(principal)
+        || broker.metadata.image().access().super_users().contains(principal)
+}

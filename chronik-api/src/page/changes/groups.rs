@@ -1,0 +1,147 @@
+//! Resets the offsets of a group to those that a preview has shown.
+
+use super::{Change, Done, Error, Work};
+use chronik_client::offsets::Offsets;
+use chronik_client::{Client, check};
+use chronik_commands::group::reset::{self, Place, Position, Selection};
+use chronik_commands::output::counted;
+use chronik_commands::plans::Remark;
+use chronik_commands::values;
+use chronik_core::security::Resource;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The offsets of a preview. By topic: the partition, the offset that the group had, and the new one.
+type Planned = BTreeMap<String, Vec<(i32, Option<i64>, i64)>>;
+
+/// A preview needs `to`, and the change needs the `plan` of that preview.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ResetGroup {
+    group: String,
+    /// Without any, all topics of which the group has offsets.
+    #[serde(default)]
+    topics: Vec<String>,
+    to: Option<Target>,
+    /// A time, an offset, or a number of offsets. It is text, since browsers round large numbers.
+    #[serde(default)]
+    value: String,
+    /// [`Planned`] as JSON in a text, for the same reason.
+    plan: Option<String>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Target {
+    Start,
+    End,
+    Time,
+    Offset,
+    Back,
+    Forward,
+}
+
+impl ResetGroup {
+    fn position(&self) -> Result<Position, Error> {
+        let value = self.value.trim();
+        let number = |least: i64| {
+            let parsed = value.parse().ok().filter(|number| *number >= least);
+            parsed.ok_or_else(|| Error::Invalid(format!("{value} is no whole number from {least} on")))
+        };
+        Ok(match self.to.ok_or_else(|| Error::Invalid("Say where the group continues.".into()))? {
+            Target::Start => Position::At(Place::Earliest),
+            Target::End => Position::At(Place::Latest),
+            Target::Time => {
+                Position::At(Place::Time(values::time(value, chronik_client::now().0).map_err(Error::Invalid)?))
+            }
+            Target::Offset => Position::At(Place::At(number(0)?)),
+            Target::Back => Position::Shifted(-number(1)?),
+            Target::Forward => Position::Shifted(number(1)?),
+        })
+    }
+
+    fn planned(&self) -> Option<Planned> {
+        let planned: Planned = serde_json::from_str(self.plan.as_ref()?).ok()?;
+        let is_valid = !planned.is_empty() && planned.values().flatten().all(|(_, _, to)| *to >= 0);
+        is_valid.then_some(planned)
+    }
+
+    /// Which offsets the group has. It must exist, and have no members.
+    fn offsets(&self, client: &mut Client) -> Result<Offsets, Error> {
+        let missing = || Error::Failed(format!("There is no group {}. It may have been deleted.", self.group));
+        reset::offsets_of_empty_group(client, &self.group, false)?.ok_or_else(missing)
+    }
+}
+
+/// All topics must exist and be readable. Otherwise a broker would set only some of the offsets.
+fn check_topics(client: &mut Client, planned: &Planned) -> Result<(), Error> {
+    let names: Vec<&str> = planned.keys().map(String::as_str).collect();
+    for topic in client.metadata(Some(&names), false)?.topics {
+        check(topic.error_code, None, || format!("topic {}", topic.name.as_deref().unwrap_or_default()))?;
+    }
+    match reset::unreadable(client, names.into_iter())?.first() {
+        Some(topic) => Err(Error::Denied(format!(
+            "You lack the right Read on topic {topic}, so its offsets cannot be set. Choose only the other topics."
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl Change for ResetGroup {
+    fn resource(&self) -> (&'static str, String) {
+        Resource::Group(&self.group).type_and_name()
+    }
+
+    fn target(&self) -> String {
+        let mut offsets = Vec::new();
+        for (topic, partitions) in self.planned().unwrap_or_default() {
+            offsets.extend(partitions.iter().map(|(partition, _, to)| format!("{topic}-{partition} to {to}")));
+        }
+        format!("{}: {}", self.group, offsets.join(", "))
+    }
+
+    fn preview(&self, work: &mut Work) -> Result<Value, Error> {
+        let position = self.position()?;
+        let client = work.client()?;
+        let offsets = self.offsets(client)?;
+        let selection = Selection { group: &self.group, topics: &self.topics, partitions: &[] };
+        let resets = reset::plan(client, selection, offsets, position)?;
+        let mut planned = Planned::new();
+        let mut rows = Vec::new();
+        for at in &resets {
+            planned.entry(at.topic.clone()).or_default().push((at.partition, at.before, at.to));
+            let lag = at.end.saturating_sub(at.to);
+            rows.push(
+                json!({ "topic": at.topic, "partition": at.partition, "before": at.before, "to": at.to, "lag": lag }),
+            );
+        }
+        check_topics(client, &planned)?;
+        let warnings: Vec<String> = reset::missing_offsets(&resets).into_iter().map(Remark::into_text).collect();
+        Ok(json!({ "partitions": rows, "plan": json!(planned).to_string(), "warnings": warnings }))
+    }
+
+    fn apply(&self, work: &mut Work) -> Result<Done, Error> {
+        let group = &self.group;
+        let planned = self.planned().ok_or_else(|| Error::Invalid("A reset needs the plan of its preview.".into()))?;
+        let client = work.client()?;
+        let offsets = self.offsets(client)?;
+        check_topics(client, &planned)?;
+        let present = offsets.read(client, group)?;
+        let mut new = Vec::new();
+        for (topic, partitions) in &planned {
+            for &(partition, before, to) in partitions {
+                if present.get(&(topic.clone(), partition)).map(|progress| progress.offset) != before {
+                    return Err(Error::Failed(format!(
+                        "Nothing was changed: the offset of group {group} in partition {partition} of {topic} has changed since \
+                         the preview. Check the new preview, and try again."
+                    )));
+                }
+                new.push((topic.as_str(), partition, to));
+            }
+        }
+        let partitions = counted(new.len(), "partition");
+        offsets.set(client, group, new.into_iter())?;
+        Ok(Done::new(format!("The group continues at the new offsets in {partitions}.")))
+    }
+}

@@ -1,0 +1,269 @@
+//! Writes a record, sends a stored one again, and returns a dead letter.
+//!
+//! A stored record is named by its position, and read again as the same person. The browser may have seen only a part of it.
+
+use super::{Change, Done, Error, Work};
+use crate::page::decoding::Blocking;
+use crate::page::schemas::{Registry, context_of};
+use crate::page::stored::{self, Taker};
+use chronik_client::compression::records::StampedRecord;
+use chronik_client::schemas::decoder::Part;
+use chronik_client::{Client, Topic};
+use chronik_commands::java_types::JavaType;
+use chronik_commands::output::Failure;
+use chronik_commands::produce::one::{Content, Encoder, NotWritten, SchemaChoice, Unloaded};
+use chronik_core::security::{Operation, Resource};
+use chronik_proto_kafka::ErrorCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WriteRecord {
+    topic: String,
+    /// Without it, the key chooses one.
+    partition: Option<i32>,
+    /// A line of `chronik produce --input json`.
+    line: String,
+    key: Option<Encoding>,
+    value: Option<Encoding>,
+}
+
+/// How the text of a key or a value becomes its bytes.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Encoding {
+    Type(JavaType),
+    Schema(SchemaChoice),
+}
+
+impl Change for WriteRecord {
+    fn resource(&self) -> (&'static str, String) {
+        Resource::Topic(&self.topic).type_and_name()
+    }
+
+    fn audited_error(&self, error: &Error) -> String {
+        without_record(error)
+    }
+
+    fn apply(&self, work: &mut Work) -> Result<Done, Error> {
+        let encoders = [self.encoder(work, Part::Key, &self.key)?, self.encoder(work, Part::Value, &self.value)?];
+        let content = Content::of_line(self.line.as_bytes(), &encoders).map_err(invalid_record)?;
+        write(work.client()?, &content, &self.topic, self.partition)
+    }
+}
+
+impl WriteRecord {
+    fn encoder(&self, work: &Work, part: Part, encoding: &Option<Encoding>) -> Result<Option<Encoder>, Error> {
+        let choice = match encoding {
+            None => return Ok(None),
+            Some(Encoding::Type(of_type)) => return Ok(Some(Encoder::Type(*of_type))),
+            Some(Encoding::Schema(choice)) => choice,
+        };
+        let image = work.broker.metadata.image();
+        // An error names the context, which would tell of a topic that the person may not see.
+        let topic = Resource::Topic(&self.topic);
+        if work.person.as_ref().is_some_and(|person| !person.allows(&work.broker, Operation::Write, topic)) {
+            return Err(Error::Denied(format!("You lack the right Write on topic {}.", self.topic)));
+        }
+        let mut registry = Blocking::new(Registry::of(&work.broker, work.asker()));
+        match choice.load(&mut registry, context_of(&image, &self.topic), &self.topic, part) {
+            Ok(encoder) => Ok(Some(encoder)),
+            Err(Unloaded::Registry { why, .. }) if why.status() == 403 => Err(Error::Denied(why.message)),
+            Err(unloaded) => Err(Failure::from(unloaded).into()),
+        }
+    }
+}
+
+fn invalid_record(why: impl fmt::Display) -> Error {
+    Error::Invalid(format!("The record was not written: {why}"))
+}
+
+/// Messages about an invalid record may quote it.
+fn without_record(error: &Error) -> String {
+    if matches!(error, Error::Invalid(_)) { "the record is invalid".into() } else { error.to_string() }
+}
+
+fn write(client: &mut Client, content: &Content, topic: &str, partition: Option<i32>) -> Result<Done, Error> {
+    match content.write(client, topic, partition) {
+        Ok((partition, offset)) => {
+            Ok(Done::new(format!("The record has offset {offset} in partition {partition} of {topic}.")))
+        }
+        Err(NotWritten { why, is_certain: false }) => Err(Error::Unknown(why.to_string())),
+        Err(NotWritten { why, .. }) if why.code() == Some(ErrorCode::INVALID_RECORD) => Err(invalid_record(why)),
+        Err(NotWritten { why, .. }) => Err(why.into()),
+    }
+}
+
+/// A record that the browser has shown.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Position {
+    topic: String,
+    partition: i32,
+    offset: i64,
+    /// As JavaScript has it. A topic that was created again has other records at the same offsets.
+    timestamp: f64,
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}:{}", self.topic, self.partition, self.offset)
+    }
+}
+
+impl Position {
+    fn read(&self, client: &mut Client) -> Result<Content, Error> {
+        match find(client, &self.topic, self.partition, self.offset)? {
+            Some((content, timestamp_ms)) if timestamp_ms as f64 == self.timestamp => Ok(content),
+            _ => Err(Error::Failed(format!("Nothing was sent: the record {self} has been deleted."))),
+        }
+    }
+}
+
+/// A record with its timestamp.
+type Found = Option<(Content, i64)>;
+
+impl Taker for Found {
+    fn take(&mut self, read: &StampedRecord<'_>) -> Result<(), String> {
+        *self = Some((Content::of_stored(&read.record), read.timestamp_ms));
+        Ok(())
+    }
+}
+
+fn find(client: &mut Client, topic: &str, partition: i32, offset: i64) -> Result<Found, Error> {
+    let mut described = Topic::new(topic, &client.describe_topic(topic, false)?);
+    described.keep(&[partition]).map_err(Error::Failed)?;
+    let mut found = None;
+    for led in described.partitions() {
+        stored::read(client, &led, &mut BTreeSet::from([offset]), &mut found)?
+            .map_err(|why| Error::Failed(format!("Nothing was sent: {why}. The command can send it.")))?;
+    }
+    Ok(found)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SendRecord {
+    record: Position,
+    topic: String,
+    /// Without it, the key chooses one.
+    partition: Option<i32>,
+}
+
+impl Change for SendRecord {
+    fn resource(&self) -> (&'static str, String) {
+        Resource::Topic(&self.topic).type_and_name()
+    }
+
+    fn target(&self) -> String {
+        format!("{} to {}", self.record, self.topic)
+    }
+
+    fn audited_error(&self, error: &Error) -> String {
+        without_record(error)
+    }
+
+    fn apply(&self, work: &mut Work) -> Result<Done, Error> {
+        let client = work.client()?;
+        let content = self.record.read(client)?;
+        write(client, &content, &self.topic, self.partition)
+    }
+}
+
+/// Sends the record of a dead letter to the partition that the letter names.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReturnLetter {
+    letter: Position,
+    /// The target that the user has seen. Every writer of the letter's topic can name any topic in a letter.
+    topic: String,
+    /// As the preview has said.
+    is_original: Option<bool>,
+}
+
+/// What is sent for a letter.
+struct Returned {
+    content: Content,
+    partition: i32,
+    /// Why it is the copy in the letter, and not the original.
+    hindrance: Option<&'static str>,
+}
+
+impl ReturnLetter {
+    fn plan(&self, client: &mut Client) -> Result<Returned, Error> {
+        let letter = self.letter.read(client)?;
+        let place = (named::<String>(&letter, "topic"), named(&letter, "partition"), named(&letter, "offset"));
+        let (Some(topic), Some(partition), Some(offset)) = place else {
+            return Err(Error::Failed(format!("{} is no dead letter: its headers name no record.", self.letter)));
+        };
+        if topic != self.topic {
+            return Err(Error::Failed(format!("Nothing was sent: the letter does not name topic {}.", self.topic)));
+        }
+        // Without the topic, the copy cannot be returned either.
+        client.describe_topic(&topic, false)?;
+        let hindrance = match find(client, &topic, partition, offset) {
+            Ok(Some((content, _))) if is_letter_of(&letter, &content) => {
+                return Ok(Returned { content, partition, hindrance: None });
+            }
+            Ok(Some(_)) => "Another record is at the offset of the original",
+            Ok(None) => "The original record has been deleted",
+            Err(Error::Denied(_)) => "You lack the right Read for the original record",
+            Err(other) => return Err(other),
+        };
+        // A letter with only a key may be that of a record that was too large.
+        if letter.value.is_none() {
+            return Err(Error::Failed(format!(
+                "This letter cannot be returned. {hindrance}, and the letter has no copy of its value. Letters have copies if \
+                 their group has errors.deadletterqueue.copy.record.enable=true."
+            )));
+        }
+        Ok(Returned { content: letter, partition, hindrance: Some(hindrance) })
+    }
+}
+
+/// The value of one of a letter's own headers.
+fn named<T: FromStr>(letter: &Content, name: &str) -> Option<T> {
+    let name = format!("__dlq.errors.{name}");
+    let (_, value) = letter.headers.iter().rfind(|(other, _)| other == name.as_bytes())?;
+    str::from_utf8(value.as_deref()?).ok()?.parse().ok()
+}
+
+/// Whether a record has what the letter has copied. A topic that was created again has other records at the same offsets.
+fn is_letter_of(letter: &Content, record: &Content) -> bool {
+    (letter.key.is_none() || letter.key == record.key) && (letter.value.is_none() || letter.value == record.value)
+}
+
+impl Change for ReturnLetter {
+    fn resource(&self) -> (&'static str, String) {
+        Resource::Topic(&self.topic).type_and_name()
+    }
+
+    fn target(&self) -> String {
+        let sent = if self.is_original == Some(true) { "the original" } else { "the copy" };
+        format!("{sent} of {} to {}", self.letter, self.topic)
+    }
+
+    fn audited_error(&self, error: &Error) -> String {
+        without_record(error)
+    }
+
+    fn preview(&self, work: &mut Work) -> Result<Value, Error> {
+        let Returned { hindrance, .. } = self.plan(work.client()?)?;
+        let warning = hindrance.map(|why| format!("{why}. The copy lacks the original's headers."));
+        Ok(json!({ "is_original": hindrance.is_none(), "warnings": warning.as_slice() }))
+    }
+
+    fn apply(&self, work: &mut Work) -> Result<Done, Error> {
+        let client = work.client()?;
+        let Returned { content, partition, hindrance } = self.plan(client)?;
+        if self.is_original != Some(hindrance.is_none()) {
+            let why = "Nothing was sent: the record to send is not that of the preview. Open the dialog again.";
+            return Err(Error::Failed(why.into()));
+        }
+        write(client, &content, &self.topic, Some(partition))
+    }
+}

@@ -1,0 +1,141 @@
+//! Single sign-on, in Chromium with npm's `oidc-provider`.
+
+use super::{ADMIN, PASSWORD, Site, WAIT, WITH_CERTIFICATES};
+use chronik_e2e::broker::{Broker, binary, free_port};
+use chronik_e2e::client::{is_missing, run};
+use chronik_kit::http::Request;
+use serde_json::json;
+use std::fs;
+use std::net::TcpListener;
+
+/// Runs a command, whose words contain no spaces. Returns whether it succeeded, and all that it printed.
+fn chronik(line: &str, input: &str) -> (bool, String) {
+    let words = [binary().display().to_string()].into_iter().chain(line.split_whitespace().map(str::to_owned));
+    let output = run(&Vec::from_iter(words), input.as_bytes());
+    (output.ok, output.stdout + &output.stderr)
+}
+
+/// A console on 127.0.0.1 whose provider is on localhost, which is another site. The provider is not running yet.
+fn with_provider(further: &[&str]) -> Site {
+    let issuer = format!("https://localhost:{}", free_port());
+    let usual = [
+        &format!("console.sso.issuer={issuer}"),
+        "console.sso.client_id=chronik",
+        "console.sso.ca_file={home}/ca.pem",
+        "console.sso.required_claim=groups",
+        "console.sso.allowed_values=kafka,operators",
+    ];
+    let site = Site::start(&[&usual, further].concat());
+    fs::write(site.home().join("issuer"), issuer).expect("written");
+    fs::write(site.home().join("secret"), "s3cret ~:=+/\n").expect("written");
+    site
+}
+
+const WITH_SECRET: &str = "console.sso.client_secret_file={home}/secret";
+
+#[test]
+#[ignore = "run by tests/run"]
+fn people_sign_on_and_have_the_rights_of_their_own_names() {
+    if is_missing("browser") {
+        return;
+    }
+    with_provider(&[WITH_SECRET]).browse("browser_sso.js", "daily");
+    with_provider(&[WITH_SECRET]).browse("browser_sso.js", "secretInForm");
+    with_provider(&["console.sso.user_claim=email"]).browse("browser_sso.js", "publicClient");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn wrong_answers_of_the_provider_open_no_session() {
+    if is_missing("browser") {
+        return;
+    }
+    let site = with_provider(&[WITH_SECRET]);
+    site.browse("browser_sso.js", "refusals");
+    for (principal, reason) in [
+        ("User:sso:guest", "console.sso.allowed_values"),
+        ("User:ANONYMOUS", "has not begun this login"),
+        ("User:ANONYMOUS", "access_denied"),
+        ("User:ANONYMOUS", "invalid_grant"),
+        ("User:ANONYMOUS", "nonce"),
+        ("User:ANONYMOUS", "not for console.sso.client_id"),
+        ("User:ANONYMOUS", "another issuer"),
+        ("User:ANONYMOUS", "has expired"),
+        ("User:ANONYMOUS", "signature is wrong"),
+        ("User:ANONYMOUS", "has more than 262144 bytes"),
+    ] {
+        WAIT.until(&format!("the audit log has: {reason}"), || {
+            site.audit().iter().any(|event| {
+                event["principal"] == principal && event["reason"].as_str().is_some_and(|it| it.contains(reason))
+            })
+        });
+    }
+}
+
+#[test]
+fn passwords_work_while_the_provider_is_away_but_not_for_its_names() {
+    let site = with_provider(&[]);
+    let begun = site.visitor().send(Request::get("/sso/start")).expect("it answers");
+    assert!(begun.status == 303 && begun.head.contains(&format!("location: {}/?sso=provider", site.url(1))), "{begun}");
+    assert_eq!(site.log_in(ADMIN).data("state")["person"]["name"], json!("User:admin"));
+    let created = site.command(ADMIN, &["user", "create", "sso:ann", "--new-password-file", "-"], "correct horse");
+    assert!(!created.ok && created.stderr.contains("reserved for single sign-on"), "{}", created.stderr);
+}
+
+#[test]
+fn no_certificate_has_a_name_of_the_provider() {
+    let site = Site::start(&[&WITH_CERTIFICATES[..], &["console.certificate_logins=true"]].concat());
+    let state_for = |name: &str| {
+        let mut visitor = site.visitor();
+        visitor.certificate = Some(site.authority.issue(site.home(), name, &[]));
+        visitor.send(Request::get("/page/state")).map(|answer| answer.status).ok()
+    };
+    assert_eq!((state_for("ann"), state_for("sso:ann")), (Some(200), None));
+}
+
+#[test]
+fn a_user_of_an_earlier_release_cannot_use_a_name_of_the_provider() {
+    let home = tempfile::tempdir().expect("a directory");
+    let verifier = home.path().join("user.json");
+    let create = |name| {
+        chronik(&format!("user create {name} --verifier {} --new-password-file -", verifier.display()), PASSWORD)
+    };
+    let (is_done, said) = create("sso:ann");
+    assert!(!is_done && said.contains("reserved for single sign-on"), "{said}");
+    assert!(create("ann").0);
+    let renamed = fs::read_to_string(&verifier).expect("it exists").replace("\"ann\"", "\"sso:ann\"");
+    fs::write(&verifier, renamed).expect("written");
+    let broker = Broker::with_first_user(&["kafka.sasl.mechanisms=SCRAM-SHA-512"], &verifier);
+    let password = home.path().join("password");
+    fs::write(&password, PASSWORD).expect("written");
+    let list = format!("topic list -b {} --user sso:ann --password-file {}", broker.bootstrap(), password.display());
+    let (is_done, said) = chronik(&list, "");
+    assert!(!is_done && said.contains("reserved for the console's single sign-on"), "{said}");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn the_check_of_a_configuration_fails_for_a_missing_secret_but_not_for_a_silent_provider() {
+    let home = tempfile::tempdir().expect("a directory");
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let settings = [
+        &format!("node.data_dir={}", home.path().display()),
+        &format!("kafka.listen=127.0.0.1:{}", free_port()),
+        &format!("console.listen=127.0.0.1:{}", free_port()),
+        &format!("console.sso.issuer=http://{}", silent.local_addr().expect("it is bound")),
+        &format!("console.sso.client_secret_file={}/secret", home.path().display()),
+        "admin.enabled=false",
+        "authorization.enabled=true",
+        "authorization.super_users=User:sso:ann",
+        "console.url=https://console.test",
+        "console.sso.client_id=chronik",
+        "console.sso.required_claim=groups",
+        "console.sso.allowed_values=kafka",
+    ];
+    let check = || chronik(&format!("config check --set {}", settings.join(" --set ")), "");
+    let (is_valid, said) = check();
+    assert!(!is_valid && said.contains("console.sso.client_secret_file cannot be used"), "{said}");
+    fs::write(home.path().join("secret"), "s").expect("written");
+    let (is_valid, said) = check();
+    assert!(is_valid && said.contains("has not answered within 10s"), "{said}");
+}

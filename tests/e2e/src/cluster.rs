@@ -47,7 +47,16 @@ struct Node {
 impl Node {
     fn new(settings: Vec<String>) -> Self {
         let (kafka, admin, planes) = (free_port(), free_port(), new_planes());
-        Self { kafka, admin, planes, process: None, settings, program: binary(), variables: Vec::new(), first_user: None }
+        Self {
+            kafka,
+            admin,
+            planes,
+            process: None,
+            settings,
+            program: binary(),
+            variables: Vec::new(),
+            first_user: None,
+        }
     }
 }
 

@@ -197,6 +197,7 @@ impl Cover {
             // A rebuild has given these records up. A plug-in cannot keep remains, so its log would block the move back.
             (Damaged, Filler(_)) if self.copy.is_readable && self.copy.place.disk().is_none() && is_lossless => true,
             (Damaged, Filler(_)) if !compacts => return false,
+            // A damaged part cannot be compared. Intact records cover it only if no unclean election has happened since.
             (Damaged, Filler(_) | Records(_) | Marker(_)) if !is_lossless => return false,
             (Damaged, Filler(_) | Records(_) | Marker(_)) => true,
             (Records(own), Records(other)) | (Marker(own), Marker(other)) => own == other,

@@ -18,6 +18,22 @@
 //! - `watch`: reports changes of replicas to waiting requests and fetch sessions.
 //! - [`compaction`]: compacts logs in the background.
 //! - [`maintenance`]: periodic retention, segment rolling, checkpoints and expiry of producers.
+//!
+//! Produce and fetch requests of different partitions run in parallel. They share only these exclusive locks:
+//!
+//! | Lock | Taken |
+//! |---|---|
+//! | the queue of syncs | when a log joins a sync |
+//! | a lane | to queue a message for another node |
+//! | a pool of read buffers | for a read from a file. There is one pool for four read threads and 8 MiB of tail cache, and at most eight. Each keeps up to 8 MiB |
+//! | the pool of receive buffers | twice for a request of at least 64 KiB, or a frame above 128 KiB from another node |
+//! | a sixteenth of a list of replicas | at the first change of a replica after a periodic check |
+//! | a quota | for each request of the clients that share it |
+//! | a memory budget | only when it is exhausted |
+//! | the open files | to open or close a segment |
+//! | the queue of a thread pool | for a read that waits for the device, and for a batch that is checked or compressed on another thread |
+//! | the counters of a share group and topic | for each delivery and acknowledgement |
+//! | the timers and the task queue of the runtime (Tokio) | when a request begins or ends a wait, and after a sync |
 
 pub mod ack_latency;
 pub mod compaction;

@@ -212,7 +212,7 @@ const recordInBrief = at => el('dl', { class: 'headers brief data' },
   [['Time', dateAndTime(at.timestamp)], ['Key', partPreview(at.key)], ['Value', partPreview(at.value)], ['Headers', number(at.headers_count)]]
     .map(([name, content]) => el('div', null, el('dt', null, name), el('dd', null, content))))
 
-const readAgain = (topic, at) => el('p', { class: 'problem warn' }, 'Every group that reads ', untrusted(topic), ' gets this record as a new one.',
+const readAgain = (topic, at) => el('p', { class: 'problem warn' }, 'Every group that reads ', el('b', null, untrusted(topic)), ' gets this record as a new one.',
   at?.value === null && ' In a compacted topic, its null value deletes the records of its key.',
   at?.transaction && ` Its transaction is ${at.transaction}, but the new record belongs to none.`)
 

@@ -155,7 +155,7 @@ const activity = (state, busiest) => [
 /** What a person sees who may describe no topic that exists. */
 const noVisibleTopic = ({ person }) => (person.creates_topics
   ? empty('You have no topics yet', 'You see the topics on which you have a right. You may create one.')
-  : empty('You have no right on any topic yet', 'Ask an administrator. With this command, they let you read the topic `orders`.',
+  : empty('There is no topic that you may see', 'Ask an administrator. With this command, they let you read the topic `orders`.',
     command(`chronik acl add --principal ${shellWord(person.name)} --consumer --topic orders --group readers`)))
 
 /** The topics and groups of a person who is not told the state of the cluster. */

@@ -42,7 +42,7 @@ async function rights(browser) {
 
   // The shown command gives a first right, which applies without a new login.
   const page = await logIn(browser, 'newcomer')
-  await see(page, 'You have no right on any topic yet')
+  await see(page, 'There is no topic that you may see')
   await checkPage(page, 'no rights')
   await picture(page, 'none')
   inShell('chronik topic create orders')

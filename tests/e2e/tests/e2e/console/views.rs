@@ -85,6 +85,16 @@ fn two_users_who_poll_together_never_get_each_others_names() {
         }
     });
 
+    for address in
+        ["topic?name=?-orders", "group?name=?-billing", "records?name=?-orders", "download?offsets=0&name=?-orders"]
+    {
+        let ask = |team: &str| {
+            let answer = anna.get(&address.replace("=?", &format!("={team}")));
+            (answer.status, answer.body.replace(team, "?"))
+        };
+        assert_eq!(ask("boris"), ask("anna-missing"), "a forbidden name, and an allowed one that does not exist");
+    }
+
     let state = anna.data("state");
     assert_eq!(
         (names(&state["topics"], "topic"), names(&state["deleted"], "topic")),
@@ -173,6 +183,33 @@ fn a_removed_acl_applies_on_every_node_and_problems_name_no_hidden_topic() {
     assert_eq!(state["not_in_sync"][0]["topic"], "(hidden)");
     assert!(names(&state["problems"], "what").iter().all(|what| what.starts_with("The cluster has the problem")));
     assert_ne!(state["problems"], json!([]));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn charts_and_queues_count_only_visible_topics() {
+    let site = Site::start(&[]);
+    add_teams(&site, &[("anna", 2), ("boris", 5)]);
+    admin(&site, "group reset-offsets anna-queue --share --topic anna-orders --topic boris-orders --to-start");
+    admin(&site, "consume anna-orders boris-orders --share-group anna-queue --max-messages 7");
+    let [all, anna] = [ADMIN, "anna"].map(|user| site.log_in(user));
+    let accepted = |visitor: &Visitor| {
+        let state = visitor.data("state");
+        let queue = state["groups"].as_array()?.iter().find(|it| it["group"] == "anna-queue")?;
+        queue["share"]["records"]["accepted"].as_i64()
+    };
+    WAIT.until("all records are accepted", || accepted(&all) == Some(7));
+    assert_eq!(accepted(&anna), Some(2));
+    assert_eq!(anna.data("group?name=anna-queue")["share"]["records"]["accepted"], 2);
+
+    let last_rate = |state: &Value| state["writes"]["history"].as_array()?.last()?[1].as_f64();
+    let writes_are_hidden = || {
+        assert!(site.command(ADMIN, &["produce", "boris-orders"], "more").ok);
+        let (whole, part) = (all.data("state"), anna.data("state"));
+        let is_written = last_rate(&whole) > Some(0.0) && whole["writes"]["records_per_second"].as_f64() > Some(0.0);
+        is_written && last_rate(&part) == Some(0.0) && part["writes"]["records_per_second"] == 0.0
+    };
+    WAIT.pause_ms(500).until("only the super user sees the writes to the other topic", writes_are_hidden);
 }
 
 #[test]

@@ -66,17 +66,23 @@ pub fn apply(client: &mut Client, name: &str, new: &NewTopic) -> Result<bool, Cl
     }
 }
 
-/// Waits until all partitions have leaders, so that scripts can use the topic immediately.
-pub fn wait_for_leaders(client: &mut Client, name: &str) -> Result<Topic, ClientError> {
-    client.retry(|client| client.topic(name, false))
+/// Waits until all partitions have leaders, so that scripts can use the topic immediately. `None` if the user may not describe
+/// the topic: the right to create it does not include that.
+pub fn wait_for_leaders(client: &mut Client, name: &str) -> Result<Option<Topic>, ClientError> {
+    match client.retry(|client| client.topic(name, false)) {
+        Err(why) if why.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(None),
+        described => described.map(Some),
+    }
 }
 
 /// Returns the result as JSON and as a line.
 fn create(client: &mut Client, name: &str, new: &NewTopic) -> Result<(Value, String), ClientError> {
     let existed = apply(client, name, new)?;
     let described = wait_for_leaders(client, name)?;
-    let partitions = described.leaders.len();
+    let id = described.as_ref().map(|topic| topic.id.to_string());
+    let partitions = described.map(|topic| topic.leaders.len());
     let what = if existed { "exists already" } else { "created" };
-    let json = json!({ "topic": name, "id": described.id.to_string(), "partitions": partitions, "created": !existed });
-    Ok((json, format!("topic {name} {what}, partitions: {partitions}")))
+    let details = partitions.map_or("; this user may not describe it".into(), |count| format!(", partitions: {count}"));
+    let json = json!({ "topic": name, "id": id, "partitions": partitions, "created": !existed });
+    Ok((json, format!("topic {name} {what}{details}")))
 }

@@ -179,7 +179,7 @@ function resetPreview({ partitions }) {
       { name: 'Now', number: true, cell: at => (at.before === null ? 'none' : number(at.before)) },
       { name: 'New', number: true, cell: at => number(at.to) },
       { name: 'New lag', number: true, cell: at => number(at.lag) },
-    ], partitions, { key: at => `${at.topic}-${at.partition}`, titled: true, short: true }))
+    ], partitions, { key: at => `${at.topic}-${at.partition}`, titled: true, short: true, long: true }))
 }
 
 /** @returns {FormDialog} */

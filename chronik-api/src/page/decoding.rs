@@ -1,6 +1,6 @@
 //! Decodes keys and values for the page. It runs in the thread that reads the records.
 
-use super::schemas::{Registry, context_of};
+use super::schemas::{Registry, TIMEOUT, context_of};
 use chronik_client::schemas::decoder::{Decoded, Decoder, Numbers, Part};
 use chronik_client::schemas::{Answer, Error, Request, Source, subject};
 use chronik_core::batch::Record;
@@ -21,17 +21,27 @@ pub(super) fn qualified(image: &Image, topic: &Topic) -> Option<String> {
 }
 
 /// The registry, for a thread that may block.
-pub(super) struct Blocking(Registry, Handle);
+pub(super) struct Blocking {
+    registry: Registry,
+    runtime: Handle,
+    /// For all requests together. Without it, each has the usual time-out.
+    deadline: Option<Instant>,
+}
 
 impl Blocking {
     pub fn new(registry: Registry) -> Self {
-        Self(registry, Handle::current())
+        Self { registry, runtime: Handle::current(), deadline: None }
+    }
+
+    pub fn within(registry: Registry, timeout: Duration) -> Self {
+        Self { deadline: Some(Instant::now() + timeout), ..Self::new(registry) }
     }
 }
 
 impl Source for Blocking {
     fn ask(&mut self, request: &Request) -> Result<Answer, Error> {
-        self.1.block_on(self.0.ask(request.clone()))
+        let timeout = self.deadline.map_or(TIMEOUT, |deadline| deadline.saturating_duration_since(Instant::now()));
+        self.runtime.block_on(self.registry.ask_within(request.clone(), timeout))
     }
 }
 

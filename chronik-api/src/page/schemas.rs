@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout of one request to the registry. A view needs several, and browsers wait for 15 s.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of subjects in a response. The page can open others by name.
 const SUBJECTS_MAX: usize = 1_000;
 /// With more subjects the list has only their names, since the registry sends the texts of the versions, too.

@@ -1,16 +1,16 @@
 //! Registers a schema, as `chronik schema register` does. Its preview is `chronik schema check`.
 
 use super::{Change, Done, Error, Work};
-use crate::page::Asker;
+use crate::page::decoding::Blocking;
 use crate::page::schemas::Registry;
 use chronik_client::schemas::decoder::Format;
-use chronik_client::schemas::{self, Answer, Reference, Request, Schema, Source, code, subject};
+use chronik_client::schemas::{self, Reference, Schema, code, subject};
 use chronik_commands::output::or_dash;
 use chronik_commands::schema::candidate::{Candidate, Finding};
 use chronik_core::security::Operation;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The time for all requests of a change. The first schema of a cluster waits for a new topic, and browsers wait for 15 s.
 const TIMEOUT: Duration = Duration::from_secs(11);
@@ -28,28 +28,11 @@ pub(super) struct RegisterSchema {
     normalize: bool,
 }
 
-/// The registry, asked with the caller's identity and address.
-struct Asking<'a> {
-    work: &'a Work,
-    registry: Registry,
-    deadline: Instant,
-}
-
-impl Source for Asking<'_> {
-    fn ask(&mut self, request: &Request) -> Result<Answer, schemas::Error> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        self.work.block_on(self.registry.ask_within(request.clone(), left))
-    }
-}
-
 impl RegisterSchema {
     /// `operation` is the right that it needs.
-    fn plan<'a>(&self, work: &'a Work, operation: Operation) -> Result<(Candidate, Asking<'a>), Error> {
+    fn plan(&self, work: &Work, operation: Operation) -> Result<(Candidate, Blocking), Error> {
         let name = subject::checked(&self.subject).map_err(|why| Error::Invalid(why.message))?;
-        let registry = match work.asker() {
-            Asker::Admin(visitor) => Registry::new(&work.broker, visitor),
-            Asker::Person(person) => Registry::of_person(&work.broker, person),
-        };
+        let registry = Registry::of(&work.broker, work.asker());
         registry.require(operation, &name)?;
         let unknown =
             || Error::Invalid(format!("There is no format {:.40}. Choose avro, protobuf or json.", self.format));
@@ -65,7 +48,7 @@ impl RegisterSchema {
             ..Schema::default()
         };
         let mut candidate = Candidate { subject: name, schema, normalize: self.normalize };
-        let mut asking = Asking { work, registry, deadline: Instant::now() + TIMEOUT };
+        let mut asking = Blocking::within(registry, TIMEOUT);
         candidate.pin_references(&mut asking).map_err(|(subject, why)| {
             refusal(schemas::Error::new(
                 why.error_code,

@@ -111,10 +111,6 @@ impl Work {
         Ok(node_stream::client_of_caller(person.requests(&self.broker), self.runtime.clone(), TIMEOUT)?)
     }
 
-    pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
-        self.runtime.block_on(future)
-    }
-
     pub fn asker(&self) -> Asker<'_> {
         self.person.as_ref().map_or(Asker::Admin(&self.visitor), Asker::Person)
     }

@@ -275,7 +275,7 @@ pub const PARTS: &[Part] = &[
     Part { clients: WITH_PROMETHEUS, ..real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])) },
     Part { needs: &["http", "haproxy"], clients: &[], reads: &["chronik-api/docs/http.md"], ..real("http", Ci, 1, Tests(e2e!["http::"])) },
     Part { clients: &[], ..real("console-logins", Ci, 2, Tests(e2e!["console::logins::", "console::changes::each_change_", "console::changes::what_destroys_",
-        "console::sessions::logouts_", "console::records::nothing_is_sent_",
+        "console::sessions::logouts_", "console::records::nothing_is_sent_", "console::access::exactly_", "console::access::a_password_",
         "console::rights::each_", "console::views::two_users_", "console::views::polling_"])) },
     real("logins", Ci, 1, Tests(e2e!["clients_sasl::"])),
     Part { needs: &["kerberos"], clients: &["kcat"], ..real("kerberos-sample", Ci, 3, Tests(e2e!["kerberos::logins::commands_"])) },

@@ -85,7 +85,8 @@ async fn requests_for_delegation_tokens_are_in_the_audit_log() {
     .await;
     set_password(&broker, "bob", "secret").await;
     let (mut alice, mut bob) = (logged_in(&broker, "alice").await, logged_in(&broker, "bob").await);
-    let mut expected = audited(&log, 4).await;
+    // For each user: the right to set its password, the two mechanisms, and its login.
+    let mut expected = audited(&log, 8).await;
     let token = alice.ask(CreateDelegationTokenRequest { max_lifetime_ms: 60_000, ..Default::default() }).await;
     let hmac = token.hmac.clone();
     alice.ask(RenewDelegationTokenRequest { hmac: hmac.clone(), renew_period_ms: 1_000 }).await;

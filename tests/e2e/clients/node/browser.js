@@ -121,7 +121,7 @@ const SCENARIOS = {
       await check('reference')
       await page.goBack()
       await page.getByRole('heading', { name: 'Version 2', exact: true }).waitFor()
-      await page.getByRole('combobox').selectOption('1')
+      await page.getByRole('combobox', { name: 'Version' }).selectOption('1')
       await page.getByRole('heading', { name: 'Version 1', exact: true }).waitFor()
       assert.equal(await page.locator('.changes').count(), 0)
       await page.getByRole('link', { name: 'orders', exact: true }).click()

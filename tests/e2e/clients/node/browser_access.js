@@ -71,6 +71,50 @@ function addExamples() {
   for (const fields of [[], [COUPON], [COUPON, CHANNEL]]) chronik('schema register orders-value -', order(...fields))
 }
 
+// Checks each view and dialog.
+async function lookAtAll(browser, options) {
+  addExamples()
+  const page = await logIn(browser, 'admin', options, '#/access')
+  const look = async name => {
+    await checkPage(page, name)
+    await picture(page, name)
+  }
+  // Opens a dialog with the keyboard, and looks at it when it shows a text.
+  const dialog = async (name, within, opener, values, text) => {
+    await within.getByRole('button', { name: opener, exact: true }).first().press('Enter')
+    await enter(page, values)
+    await inBox(page, text)
+    await box(page).getByText('Checking …').waitFor({ state: 'detached' })
+    await look(name)
+    await page.keyboard.press('Escape')
+  }
+  await see(page, 'fraud-detection')
+  await look('acls')
+  await dialog('add-usual', page, 'Add rules', { user: 'warehouse', topic: 'orders', group: 'warehouse' }, '3 rules')
+  await dialog('add-single', page, 'Add rules', { user: '*', purpose: 'deny', name: 'customers', 'may delete': true }, 'apply to all users')
+  await dialog('remove', row(page, 'create'), 'Remove', {}, 'Operations')
+  await openTab(page, 'Users')
+  await see(page, 'super user')
+  await look('users')
+  await dialog('new-user', page, 'New user', { user: 'shipping', password: PASSWORD, repeated: PASSWORD }, 'Super user')
+  await dialog('password', row(page, 'billing'), 'Set password', {}, 'New password')
+  await dialog('sessions', page, 'End sessions', { user: 'sso:maria' }, 'logged out')
+  await dialog('delete-user', row(page, 'billing'), 'Delete', { typed_name: 'billing' }, 'keeps 3 rules')
+  await openTab(page, 'Quotas')
+  await see(page, 'nightly-export')
+  await look('quotas')
+  await dialog('new-quota', page, 'New quota', { user: 'billing', consumer_byte_rate: '25' }, 'Produce')
+  await dialog('edit-quota', row(page, 'checkout'), 'Edit', {}, 'Produce')
+  await dialog('remove-quota', row(page, 'checkout'), 'Remove', {}, 'Afterwards')
+  await goTo(page, 'Schemas')
+  await dialog('register', page, 'Register a schema', { subject: 'payments-value', format: 'PROTOBUF', text: 'syntax = "proto3";\n\nmessage Payment {\n  int64 order = 1;\n  int64 cents = 2;\n}' }, 'first version')
+  await page.getByRole('link', { name: 'orders-value' }).click()
+  await page.getByLabel('Compare with').selectOption('1')
+  await see(page, 'from version 1 to 3')
+  await look('compare')
+  await dialog('incompatible', page, 'New version', { text: JSON.stringify(JSON.parse(order({ name: 'total', type: 'long' })), null, 2) }, 'not compatible')
+}
+
 run({
   async acls(browser) {
     chronik('topic create orders')
@@ -261,50 +305,7 @@ run({
     await ann.locator('button:disabled[title^="You lack the right Write"]').waitFor()
   },
 
-  async looks(browser) {
-    addExamples()
-    const screens = { light: DESKTOP, dark: { ...DESKTOP, colorScheme: 'dark' }, phone: PHONE }
-    for (const [screen, options] of Object.entries(screens)) {
-      const page = await logIn(browser, 'admin', options, '#/access')
-      const look = async name => {
-        await checkPage(page, `${name}, ${screen}`)
-        await picture(page, `${name}-${screen}`)
-      }
-      // Opens a dialog with the keyboard, and looks at it when it shows a text.
-      const dialog = async (name, within, opener, values, text) => {
-        await within.getByRole('button', { name: opener, exact: true }).first().press('Enter')
-        await enter(page, values)
-        await inBox(page, text)
-        await box(page).getByText('Checking …').waitFor({ state: 'detached' })
-        await look(name)
-        await page.keyboard.press('Escape')
-      }
-      await see(page, 'fraud-detection')
-      await look('acls')
-      await dialog('add-usual', page, 'Add rules', { user: 'warehouse', topic: 'orders', group: 'warehouse' }, '3 rules')
-      await dialog('add-single', page, 'Add rules', { user: '*', purpose: 'deny', name: 'customers', 'may delete': true }, 'apply to all users')
-      await dialog('remove', row(page, 'create'), 'Remove', {}, 'Operations')
-      await openTab(page, 'Users')
-      await see(page, 'super user')
-      await look('users')
-      await dialog('new-user', page, 'New user', { user: 'shipping', password: PASSWORD, repeated: PASSWORD }, 'Super user')
-      await dialog('password', row(page, 'billing'), 'Set password', {}, 'New password')
-      await dialog('sessions', page, 'End sessions', { user: 'sso:maria' }, 'logged out')
-      await dialog('delete-user', row(page, 'billing'), 'Delete', { typed_name: 'billing' }, 'keeps 3 rules')
-      await openTab(page, 'Quotas')
-      await see(page, 'nightly-export')
-      await look('quotas')
-      await dialog('new-quota', page, 'New quota', { user: 'billing', consumer_byte_rate: '25' }, 'Produce')
-      await dialog('edit-quota', row(page, 'checkout'), 'Edit', {}, 'Produce')
-      await dialog('remove-quota', row(page, 'checkout'), 'Remove', {}, 'Afterwards')
-      await goTo(page, 'Schemas')
-      await dialog('register', page, 'Register a schema', { subject: 'payments-value', format: 'PROTOBUF', text: 'syntax = "proto3";\n\nmessage Payment {\n  int64 order = 1;\n  int64 cents = 2;\n}' }, 'first version')
-      await page.getByRole('link', { name: 'orders-value' }).click()
-      await page.getByLabel('Compare with').selectOption('1')
-      await see(page, 'from version 1 to 3')
-      await look('compare')
-      await dialog('incompatible', page, 'New version', { text: JSON.stringify(JSON.parse(order({ name: 'total', type: 'long' })), null, 2) }, 'not compatible')
-      await page.context().close()
-    }
-  },
+  light: browser => lookAtAll(browser, DESKTOP),
+  dark: browser => lookAtAll(browser, { ...DESKTOP, colorScheme: 'dark' }),
+  phone: browser => lookAtAll(browser, PHONE),
 })

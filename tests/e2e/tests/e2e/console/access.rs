@@ -182,5 +182,7 @@ fn schemas_are_registered_and_compared_in_the_browser() {
 #[test]
 #[ignore = "run by tests/run"]
 fn each_view_and_dialog_of_access_is_usable_on_every_screen() {
-    browse("looks");
+    for screen in ["light", "dark", "phone"] {
+        browse(screen);
+    }
 }

@@ -1,7 +1,7 @@
 //! A client that sends no change twice. The second request could fail because the first has succeeded, or overwrite what somebody
 //! else has changed between the two.
 
-use crate::operations::{Operation, Undo};
+use crate::operations::{LogOutUser, Operation, Undo};
 use crate::{Client, ClientError, To};
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::*;
@@ -41,7 +41,7 @@ impl Changes {
 
     /// Operations share one API, so their names tell the changes from the reports.
     pub fn sends_once(self, operation: &str) -> bool {
-        self.are_sent_once && operation == Undo::NAME
+        self.are_sent_once && [Undo::NAME, LogOutUser::NAME].contains(&operation)
     }
 }
 
@@ -70,5 +70,20 @@ impl Client {
         let pending = self.send(to, request, 0, wait)?;
         self.changes.sent += 1;
         self.receive(pending)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operations::ListKept;
+
+    #[test]
+    fn operations_that_change_something_are_sent_once() {
+        let changes = Changes { are_sent_once: true, sent: 0 };
+        assert_eq!(
+            [Undo::NAME, LogOutUser::NAME, ListKept::NAME].map(|it| changes.sends_once(it)),
+            [true, true, false]
+        );
     }
 }

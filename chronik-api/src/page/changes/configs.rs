@@ -14,6 +14,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+const UNDO_MS: &str = "chronik.undo.ms";
+
 /// Parses texts like `retention.ms=7d`, as the commands do.
 pub(super) fn parse(texts: &[String]) -> Result<Vec<(String, String)>, Error> {
     let invalid =
@@ -126,19 +128,25 @@ impl Effective {
         self.text("cleanup.policy").split(',').any(|item| item.trim().eq_ignore_ascii_case(policy))
     }
 
-    /// A limit that only this cleanup policy enforces. `u64::MAX` if there is none, which negative values mean.
+    fn with_unit(&self, name: &str) -> String {
+        values::with_unit(name, self.text(name)).unwrap_or_else(|| self.text(name).to_owned())
+    }
+
+    /// `u64::MAX` for a negative value, which means that there is no limit.
+    fn number(&self, name: &str) -> u64 {
+        self.text(name).parse().unwrap_or(u64::MAX)
+    }
+
+    /// A limit that only this cleanup policy enforces.
     fn limit(&self, policy: &str, name: &str) -> u64 {
-        self.text(name).parse().ok().filter(|_| self.has_policy(policy)).unwrap_or(u64::MAX)
+        if self.has_policy(policy) { self.number(name) } else { u64::MAX }
     }
 }
 
 /// The ways in which a change of the configuration deletes records, each as a warning.
 fn losses(before: &Effective, after: &Effective) -> Vec<String> {
-    let lowered = |policy, name| {
-        let value = after.text(name);
-        let is_lower = after.limit(policy, name) < before.limit(policy, name);
-        is_lower.then(|| values::with_unit(name, value).unwrap_or_else(|| value.to_owned()))
-    };
+    let lowered =
+        |policy, name| (after.limit(policy, name) < before.limit(policy, name)).then(|| after.with_unit(name));
     let mut losses = Vec::new();
     if let Some(age) = lowered("delete", "retention.ms") {
         losses.push(format!("This deletes the records that are older than {age}."));
@@ -158,6 +166,12 @@ fn losses(before: &Effective, after: &Effective) -> Vec<String> {
                 "This deletes the marks of deleted keys after {age}. Slower consumers miss these deletions."
             ));
         }
+    }
+    if after.number(UNDO_MS) < before.number(UNDO_MS) {
+        losses.push(format!(
+            "What a lower retention has removed is then erased after {}, also what could be restored now.",
+            after.with_unit(UNDO_MS)
+        ));
     }
     if before.is_true("remote.storage.enable") && !after.is_true("remote.storage.enable") {
         losses.push("This deletes the records that are only in the object store.".into());
@@ -193,6 +207,8 @@ mod tests {
             ("cleanup.policy=compact retention.ms=-1", "retention.ms=-1", None),
             ("cleanup.policy=compact", "cleanup.policy=compact delete.retention.ms=1h", Some("marks")),
             ("cleanup.policy=compact min.compaction.lag.ms=1d", "cleanup.policy=compact", Some("earlier records")),
+            ("", "chronik.undo.ms=1h", Some("erased after 1h")),
+            ("chronik.undo.ms=0", "", None),
             ("remote.storage.enable=true", "", Some("object store")),
             ("", "unclean.leader.election.enable=TRUE", Some("not in sync")),
         ] {

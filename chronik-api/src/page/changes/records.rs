@@ -189,9 +189,14 @@ pub(super) struct ReturnLetter {
 struct Returned {
     content: Content,
     partition: i32,
-    /// Why it is the copy in the letter, and not the original.
-    hindrance: Option<&'static str>,
+    /// Otherwise it is the copy in the letter.
+    is_original: bool,
+    warnings: Vec<String>,
 }
+
+const NOT_COMPARED: &str =
+    "The letter has no copy of the value to compare. If its topic was created again, this may be another record.";
+const NULL_VALUE: &str = "Its value is null. In a compacted topic, that deletes the records of its key.";
 
 impl ReturnLetter {
     fn plan(&self, client: &mut Client) -> Result<Returned, Error> {
@@ -206,10 +211,16 @@ impl ReturnLetter {
         // Without the topic, the copy cannot be returned either.
         client.describe_topic(&topic, false)?;
         let hindrance = match find(client, &topic, partition, offset) {
-            Ok(Some((content, _))) if is_letter_of(&letter, &content) => {
-                return Ok(Returned { content, partition, hindrance: None });
+            Ok(Some((content, _))) if !is_letter_of(&letter, &content) => "Another record is at the original's offset",
+            // A letter without a time has -1.
+            Ok(Some((_, time))) if letter.value.is_none() && (0.0..time as f64).contains(&self.letter.timestamp) => {
+                "The record at the original's offset is later than the letter"
             }
-            Ok(Some(_)) => "Another record is at the offset of the original",
+            Ok(Some((content, _))) => {
+                let warnings = [(letter.value.is_none(), NOT_COMPARED), (content.value.is_none(), NULL_VALUE)];
+                let warnings = warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
+                return Ok(Returned { content, partition, is_original: true, warnings: warnings.collect() });
+            }
             Ok(None) => "The original record has been deleted",
             Err(Error::Denied(_)) => "You lack the right Read for the original record",
             Err(other) => return Err(other),
@@ -221,7 +232,8 @@ impl ReturnLetter {
                  their group has errors.deadletterqueue.copy.record.enable=true."
             )));
         }
-        Ok(Returned { content: letter, partition, hindrance: Some(hindrance) })
+        let warnings = vec![format!("{hindrance}. The copy lacks the original's headers.")];
+        Ok(Returned { content: letter, partition, is_original: false, warnings })
     }
 }
 
@@ -252,15 +264,14 @@ impl Change for ReturnLetter {
     }
 
     fn preview(&self, work: &mut Work) -> Result<Value, Error> {
-        let Returned { hindrance, .. } = self.plan(work.client()?)?;
-        let warning = hindrance.map(|why| format!("{why}. The copy lacks the original's headers."));
-        Ok(json!({ "is_original": hindrance.is_none(), "warnings": warning.as_slice() }))
+        let Returned { is_original, warnings, .. } = self.plan(work.client()?)?;
+        Ok(json!({ "is_original": is_original, "warnings": warnings }))
     }
 
     fn apply(&self, work: &mut Work) -> Result<Done, Error> {
         let client = work.client()?;
-        let Returned { content, partition, hindrance } = self.plan(client)?;
-        if self.is_original != Some(hindrance.is_none()) {
+        let Returned { content, partition, is_original, .. } = self.plan(client)?;
+        if self.is_original != Some(is_original) {
             let why = "Nothing was sent: the record to send is not that of the preview. Open the dialog again.";
             return Err(Error::Failed(why.into()));
         }

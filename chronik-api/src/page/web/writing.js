@@ -213,8 +213,8 @@ const recordInBrief = at => el('dl', { class: 'headers brief data' },
     .map(([name, content]) => el('div', null, el('dt', null, name), el('dd', null, content))))
 
 const readAgain = (topic, at) => el('p', { class: 'problem warn' }, 'Every group that reads ', el('b', null, untrusted(topic)), ' gets this record as a new one.',
-  at?.value === null && ' In a compacted topic, its null value deletes the records of its key.',
-  at?.transaction && ` Its transaction is ${at.transaction}, but the new record belongs to none.`)
+  at.value === null && ' In a compacted topic, its null value deletes the records of its key.',
+  at.transaction && ` Its transaction is ${at.transaction}, but the new record belongs to none.`)
 
 /** @returns {FormDialog} */
 const sendForm = at => ({
@@ -236,10 +236,12 @@ const sendForm = at => ({
 function returnForm(at, named) {
   const request = { change: 'return_letter', letter: positionOf(at), topic: named.topic }
   let original = null
+  let whyUnseen = ''
   let loading = null
   const load = async () => {
-    const { data } = await ask(`records?${new URLSearchParams({ name: named.topic, before: `${named.partition}:${Number(named.offset) + 1}` })}`)
+    const { data, error } = await ask(`records?${new URLSearchParams({ name: named.topic, before: `${named.partition}:${Number(named.offset) + 1}` })}`)
     original = data?.records.find(found => found.offset === Number(named.offset))
+    whyUnseen = original ? '' : error ?? data.missing[0] ?? 'It has been deleted.'
     drawDialog()
   }
   return {
@@ -255,8 +257,9 @@ function returnForm(at, named) {
           el('p', { class: 'note' }, 'Check this target. It is from the letter’s headers, which anyone who may write to ', untrusted(at.topic), ' can forge.')),
         plan && el('div', { 'data-key': 'sent' },
           el('h3', null, plan.is_original ? `The original record ${named.partition}:${named.offset}, with its own headers` : 'The copy in the letter, with the letter’s headers'),
-          sent && recordInBrief(sent)),
-        plan && readAgain(named.topic, sent),
+          sent ? recordInBrief(sent) : whyUnseen && warning(`The record cannot be shown. ${whyUnseen}`)),
+        // The preview warns of a null value.
+        plan && readAgain(named.topic, { transaction: sent?.transaction }),
       ]
     },
     command: (_, plan) => (plan ? sendCommand(plan.is_original ? { ...named, offset: Number(named.offset) } : at, named.topic, named.partition) : ''),

@@ -7,6 +7,7 @@ use rdkafka::message::{Header, Headers, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Message, Offset, TopicPartitionList};
 use serde_json::{Value, json};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Markup that would run a script if it were not escaped, and words that a shell would run.
 const HOSTILE: &str = "<img src=x onerror=\"window.ran=1\">'$(exit 1)' `exit 1` \\n!";
@@ -279,4 +280,31 @@ fn nothing_is_sent_but_what_the_person_has_seen() {
     assert_eq!(events.len(), refused.len() + 1);
     assert_eq!(events[refused.len()]["target"], "the copy of letters 0:0 to jobs");
     assert!(!json!(site.audit()).to_string().contains("a-secret"));
+}
+
+#[test]
+fn a_letter_without_a_copy_returns_no_later_record_and_warns() {
+    let site = Site::start(&[]);
+    admin(&site, "topic create jobs letters");
+    let produce = |topic, lines: &[Value]| {
+        let lines: String = lines.iter().map(|line| format!("{line}\n")).collect();
+        assert!(site.command(ADMIN, &["produce", topic, "--input", "json"], &lines).ok);
+    };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
+    let job = |value: Option<&str>, time: i64| json!({ "key": "key", "value": value, "timestamp_ms": time });
+    produce("jobs", &[job(Some("earlier"), now - 1), job(None, now), job(Some("later"), now + 1)]);
+    let letter = |offset| {
+        let place = [("topic", "jobs"), ("partition", "0"), ("offset", offset)];
+        let headers = place.map(|(name, text)| json!({ "key": format!("__dlq.errors.{name}"), "value": text }));
+        json!({ "value": null, "headers": headers, "timestamp_ms": now })
+    };
+    produce("letters", &["0", "1", "2"].map(letter));
+    let root = site.log_in(ADMIN);
+    let [earlier, null, later] = [0, 1, 2].map(|offset| {
+        let letter = position(&root, "letters", offset);
+        root.post("change", &json!({ "change": "return_letter", "preview": true, "letter": letter, "topic": "jobs" }))
+    });
+    assert!(earlier.body.contains("may be another record") && !earlier.body.contains("is null"), "{earlier}");
+    assert!(null.status == 200 && null.body.contains("deletes the records of its key"), "{null}");
+    assert!(later.status == 409 && later.body.contains("later than the letter"), "{later}");
 }

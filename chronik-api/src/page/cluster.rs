@@ -5,11 +5,12 @@ use super::{moves, racks};
 use crate::cluster::moves::Moves;
 use crate::cluster::status::{numbers, peer};
 use crate::status::cluster_snapshot::{BrokerData, Node, address};
-use crate::status::operations::{HIDDEN, without_details};
+use crate::status::operations::Texts;
 use crate::status::problems::not_asked;
 use chronik_client::status::MirrorStatus;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Quorum;
+use chronik_core::security::{Operation, Resource};
 use chronik_host::runtime::lock;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -53,15 +54,10 @@ impl View {
         let mut disks = snapshot.answers.disks();
         let mut moves = Moves::of(broker, image, quorum);
         let mut mirrors = MirrorStatus::all(image, broker.runtime.wall());
-        let mut shows_texts = sight.shows_all_names(snapshot);
-        mirrors.retain(|mirror| sight.shows_topic(&mirror.topic));
-        for groups in mirrors.iter_mut().map(|mirror| &mut mirror.groups_on_both_sides) {
-            shows_texts &= groups.iter().all(|group| sight.shows_group(group));
-            groups.retain(|group| sight.shows_group(group));
-        }
-        if !shows_texts {
-            problems.iter_mut().for_each(without_details);
-            disks.iter_mut().flat_map(|disk| &mut disk.stuck).for_each(|why| *why = HIDDEN.into());
+        let groups = snapshot.groups().map(|(_, group)| group.name.as_str());
+        let shows = |resource: Resource<'_>| sight.allows(Operation::Describe, resource);
+        let texts = Texts { problems: &mut problems, disks: &mut disks, mirrors: &mut mirrors };
+        if !texts.limit(image, groups, shows) {
             moves.hindrances.truncate(1);
             moves.hindrances.fill("A move waits. The reason needs the right Describe on all topics and groups.".into());
         }
@@ -99,10 +95,9 @@ impl View {
         }
     }
 
-    /// Why the data of a node is missing. A person does not get the error, which may name anything.
+    /// Why the data of a node is missing.
     pub(super) fn why_silent<'a>(&self, node: &'a Node) -> Option<&'a str> {
-        let why = node.data.as_ref().err()?;
-        Some(if self.sight.person.is_some() { "it does not answer" } else { why })
+        node.data.as_ref().err().map(|why| self.sight.failure(why, "it does not answer"))
     }
 
     /// `quorum` is `None` for a single broker.

@@ -103,9 +103,9 @@ impl View {
         let (coordinator, whole) = snapshot.groups().find(|(_, group)| group.name == name)?;
         let seen = self.sight.group(coordinator, whole)?;
         let group = &*seen.group;
-        let members = described.iter().flat_map(|described| &described.members);
+        let members = described.iter().flat_map(|members| &members.all);
         let assigned = members.flat_map(|member| &member.partitions).map(|(topic, _)| topic.as_str());
-        let (assigned, hidden): (BTreeSet<&str>, _) = assigned.partition(|topic| self.sight.shows_topic(topic));
+        let assigned = BTreeSet::from_iter(assigned.filter(|topic| self.sight.shows_topic(topic)));
         let without_offset = uncommitted::find(snapshot, group, &uncommitted::topics_of(group) | &assigned);
         let partitions = group.progress.iter().filter_map(|((topic, partition), progress)| {
             let end = snapshot.end(topic, *partition)?;
@@ -124,18 +124,19 @@ impl View {
         shown["partitions"] = rows.into();
         shown["sample_seconds"] = SAMPLE_EVERY.as_secs().into();
         if seen.is_whole() {
-            shown["history"] = json!(lock(&self.sampler.history).of(name));
+            let history = lock(&self.sampler.history);
+            let is_shown = self.sight.shows_topics(&history.parts(name));
+            shown["history"] = json!(if is_shown { history.of(name) } else { Vec::new() });
         } else {
             shown["history"] = json!([]);
             shown["is_partial"] = true.into();
         }
         match described {
-            // Only classic groups are described to a client that may not describe all their topics.
-            Ok(described) if described.kind != "classic" && !hidden.is_empty() => {
-                shown["members_why"] = "they read a topic on which you lack the right Describe.".into();
+            Ok(members) if self.sight.shows_topics(&members.needed_topics) => {
+                shown["members"] = members.all.iter().map(|it| member(it, &assigned)).collect();
             }
-            Ok(described) => shown["members"] = described.members.iter().map(|it| member(it, &assigned)).collect(),
-            Err(why) => shown["members_why"] = why.as_str().into(),
+            Ok(_) => shown["members_why"] = "they use a topic on which you lack the right Describe.".into(),
+            Err(why) => shown["members_why"] = self.sight.failure(why, "the coordinator has not told them.").into(),
         }
         self.sight.add_rights(&mut shown, Resource::Group(name));
         Some(shown)

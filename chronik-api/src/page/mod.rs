@@ -3,6 +3,7 @@
 //! - [`person`]: who asks. [`routes`]: the data of the console. [`sight`]: what a person may see of the samples.
 //! - [`view`]: makes answers from the samples of `crate::status`. [`overview`]: the lists. [`details`]: a topic or a group.
 //!   [`cluster`]: nodes and problems. [`moves`]: drains, rebalances and other moves. [`rows`]: what all lists share.
+//!   [`members`]: those of a group. [`turns`]: the order in which persons get their views.
 //! - [`search`]: requests for records. [`records`]: reads them. [`shown`]: their JSON. [`download`]: uncut records.
 //!   [`query`]: the parameters of both. [`stored`]: reads records by their offsets. [`audited_reads`]: the events of persons.
 //! - [`limits`]: what one person may take of a node's threads and downloads.
@@ -29,7 +30,8 @@ mod document;
 mod download;
 pub mod guard;
 pub mod key;
-mod limits;
+pub(crate) mod limits;
+mod members;
 mod moves;
 mod overview;
 mod person;
@@ -44,6 +46,7 @@ mod shown;
 mod sight;
 mod stored;
 mod throughput;
+mod turns;
 mod view;
 
 pub(crate) use download::PageBody;
@@ -77,7 +80,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use throughput::Throughput;
-use tokio::sync::Semaphore;
 
 /// The path of the data. It is an internal API: it may change with each version.
 pub(crate) const DATA: &str = "/page/";
@@ -96,10 +98,11 @@ pub struct Page {
     members: ResponseCache<view::Described>,
     throughput: Arc<Throughput>,
     rows: rows::NewestRows,
-    filtering: Arc<Semaphore>,
+    turns: turns::Turns,
     downloads: download::Turns,
     runs: audited_reads::Runs,
     threads: changes::Threads,
+    submissions: changes::Submissions,
 }
 
 impl Page {
@@ -131,11 +134,12 @@ impl Page {
         Arc::new(Self {
             throughput: Arc::new(Throughput::new(&observed)),
             rows: rows::NewestRows::default(),
-            filtering: Arc::new(Semaphore::new(view::FILTERING_MAX)),
+            turns: turns::Turns::default(),
             downloads: download::Turns::default(),
             runs: audited_reads::Runs::default(),
             sampler: Sampler::new((config, options), observed, readiness, metrics, status_command),
             threads: changes::Threads::default(),
+            submissions: changes::Submissions::default(),
             guard: Guard::new(config),
             allows_changes: changes::are_allowed(config, options),
             endpoint: Arc::new(ListenerContext {

@@ -1,10 +1,11 @@
 //! The JSON data that all views share: the lists of topics and groups, and their sums.
 
-use super::rows::{Rows, TopicRow};
+use super::rows::{GroupRow, Rows, TopicRow};
 use super::throughput::{self, ALL_TOPICS};
 use super::view::View;
 use crate::status::Recent;
 use crate::status::cluster_snapshot::{ClusterSnapshot, Lag, Log};
+use crate::status::history::Point;
 use crate::status::shares::{GROUPS_MAX, Shares, greatest_lag_first, group_summary};
 use crate::status::uncommitted;
 use chronik_core::ids::LogId;
@@ -208,7 +209,7 @@ impl View {
         for (seen, row) in &seen {
             let (group, coordinator) = (&*seen.group, seen.coordinator);
             if seen.is_whole() {
-                lags.push((Lag { group, coordinator, records: row.lag, unknown: row.unknown }, Some(&row.text)));
+                lags.push((Lag { group, coordinator, records: row.lag, unknown: row.unknown }, Some(*row)));
             } else {
                 lags.push((snapshot.lag(coordinator, group), None));
             }
@@ -219,11 +220,11 @@ impl View {
         state["history_since"] = lock(&self.sampler.history).since().into();
         let shares = self.shares();
         let summaries = lags.iter().enumerate().map(|(place, (lag, whole))| {
-            let has_chart = place < DRAWN_MAX && whole.is_some();
-            let row = || self.group_row(lag, &shares, has_chart);
+            let chart = whole.filter(|_| place < DRAWN_MAX).and_then(|row| self.chart(row, &lag.group.name));
+            let row = || self.group_row(lag, &shares, chart.unwrap_or_default());
             // The values of a share group may come from topics in which it has no offsets yet.
             match whole.filter(|_| !lag.group.is_share()) {
-                Some(text) => Cow::Borrowed(text.get(has_chart, row)),
+                Some(shared) => Cow::Borrowed(shared.text.get(chart.is_some(), row)),
                 None => Cow::Owned(row().to_string()),
             }
         });
@@ -231,12 +232,20 @@ impl View {
         Vec::from_iter(summaries.chain(names.map(|row| row.to_string().into())).take(GROUPS_MAX)).join(",")
     }
 
-    fn group_row(&self, lag: &Lag<'_>, shares: &Shares<'_>, has_chart: bool) -> Value {
+    /// The small chart of a group, unless it counts a topic that is not shown.
+    fn chart<'a>(&self, row: &'a GroupRow, group: &str) -> Option<&'a [Point]> {
+        let (points, topics) = row.chart.get_or_init(|| {
+            let history = lock(&self.sampler.history);
+            (history.downsampled(group, DRAWN_POINTS), history.parts(group))
+        });
+        self.sight.shows_topics(topics).then_some(points)
+    }
+
+    fn group_row(&self, lag: &Lag<'_>, shares: &Shares<'_>, chart: &[Point]) -> Value {
         let mut shown = group_summary(lag, shares);
         let partitions = uncommitted::find(&self.recent.now.cluster, lag.group, uncommitted::topics_of(lag.group));
         uncommitted::add_to_summary(&mut shown, &partitions);
-        let points = has_chart.then(|| lock(&self.sampler.history).downsampled(&lag.group.name, DRAWN_POINTS));
-        shown["history"] = points.unwrap_or_default().into();
+        shown["history"] = json!(chart);
         shown
     }
 

@@ -52,6 +52,13 @@ impl Page {
         let Some(broker) = self.sampler.observed.broker() else {
             return refuse(StatusCode::SERVICE_UNAVAILABLE, "The broker is not ready yet. Try again in a moment.");
         };
+        // The other routes have their own limits, or wait for no shared thread.
+        let _turn = match route {
+            Route::State | Route::Topic | Route::Group | Route::Clients => {
+                Some(self.turns.of_person(&person.identity.principal).await?)
+            }
+            _ => None,
+        };
         let sight = || Sight::of_person(broker, person);
         let registry = Registry::of_person(broker, person);
         match route {

@@ -3,10 +3,12 @@
 //! Those of one sample are computed once. An answer only chooses among them, so it costs little more than its checks of rights.
 
 use super::overview::Totals;
+use crate::status::history::Point;
 use crate::status::{Recent, Sample};
 use chronik_core::metadata::Topic;
 use chronik_host::runtime::lock;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 pub(super) struct Rows {
@@ -28,6 +30,8 @@ pub(super) struct GroupRow {
     pub lag: i64,
     pub unknown: usize,
     pub text: Text,
+    /// Its small chart, with the topics that this counts. The group may have left one of them since.
+    pub chart: OnceLock<(Vec<Point>, Arc<BTreeSet<String>>)>,
 }
 
 /// A row as JSON, without its chart and with it. Each is written when it is first needed.
@@ -50,8 +54,12 @@ impl Rows {
         };
         let mut topics = Vec::from_iter(snapshot.image.topics().map(row));
         topics.sort_by(|a, b| (a.topic.internal, &a.topic.name).cmp(&(b.topic.internal, &b.topic.name)));
-        let groups =
-            snapshot.lags().map(|lag| GroupRow { lag: lag.records, unknown: lag.unknown, text: Text::default() });
+        let groups = snapshot.lags().map(|lag| GroupRow {
+            lag: lag.records,
+            unknown: lag.unknown,
+            text: Text::default(),
+            chart: OnceLock::new(),
+        });
         Self { topics, groups: groups.collect() }
     }
 }

@@ -11,16 +11,16 @@
 //! Answers are built from the parts that pass here, before lists are cut and sums are made.
 
 use super::Person;
-use crate::status::cluster_snapshot::{ClusterSnapshot, Group};
+use crate::status::cluster_snapshot::Group;
 use crate::status::operations::HIDDEN;
 use chronik_core::ids::NodeId;
-use chronik_core::security::acl::WILDCARD;
 use chronik_core::security::{Operation, Resource, ResourceKind};
 use chronik_host::identity::AuthenticationMethod;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::context::RequestContext;
 use serde_json::{Value, json};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) struct Sight {
@@ -75,14 +75,13 @@ impl Sight {
         self.allows(Operation::Alter, Resource::Cluster)
     }
 
-    /// Whether texts are shown that may contain the name of any topic or group.
-    pub fn shows_all_names(&self, snapshot: &ClusterSnapshot) -> bool {
-        let image = &snapshot.image;
-        self.limited.is_none()
-            || self.shows_topic(WILDCARD)
-                && self.shows_group(WILDCARD)
-                && image.topics().chain(image.kept_topics()).all(|topic| self.shows_topic(&topic.name))
-                && snapshot.groups().all(|(_, group)| self.shows_group(&group.name))
+    pub fn shows_topics(&self, names: &BTreeSet<String>) -> bool {
+        names.iter().all(|name| self.shows_topic(name))
+    }
+
+    /// The `error` of one of this node's own requests may name anything, so a person gets the `general` text.
+    pub fn failure<'a>(&self, error: &'a str, general: &'a str) -> &'a str {
+        if self.person.is_some() { general } else { error }
     }
 
     /// For entries of the status, which stay although their topic is not shown.

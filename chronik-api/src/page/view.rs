@@ -1,28 +1,25 @@
 //! Makes the answers that come from samples: the state, a topic, and a group.
 //!
 //! The admin endpoint caches its answers. Those for persons are made for each request, in one thread beside those that serve
-//! clients. So any number of browsers takes at most one processor.
+//! clients.
 
+use super::members::Members;
 use super::rows::Rows;
 use super::sight::Sight;
 use super::throughput::Throughput;
 use super::{Page, found, no_group, no_topic};
-use crate::http::{self, Answer, Error, refuse};
+use crate::http::{self, Answer, refuse};
 use crate::status::{Recent, Sampler};
-use chronik_client::{Client, To, groups};
+use chronik_client::Client;
 use hyper::StatusCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The answers for persons that are made at a time. Each connection of the console has at most one that waits.
-pub(super) const FILTERING_MAX: usize = 1;
-/// How long a request waits for its turn. With the time for a sample, it is below the timeout of the browser.
-const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the members of a group.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A group with its members, as its coordinator has told this node, or why it has not.
-pub(super) type Described = Result<Arc<groups::Group>, String>;
+/// The members of a group, or why its coordinator has not told them.
+pub(super) type Described = Result<Arc<Members>, String>;
 
 /// What one answer is made from.
 pub(super) struct View {
@@ -53,7 +50,7 @@ impl Page {
         };
         let address = self.address(&view.sight.broker, &sample.cluster.image, coordinator).unwrap_or_default();
         let asked = name.to_owned();
-        let describe = move |client: &mut Client| groups::describe(client, To::Any, &asked).map(Arc::new);
+        let describe = move |client: &mut Client| Members::ask(client, &asked).map(Arc::new);
         let asking = self.sampler.brokers.ask(coordinator, &address, MEMBERS_TIMEOUT, describe);
         let described = self.members.get(name, asking).await;
         let name = name.to_owned();
@@ -71,16 +68,14 @@ impl Page {
         if view.sight.person.is_none() {
             return answer(&view);
         }
-        let unavailable = |why: &str| Error(StatusCode::SERVICE_UNAVAILABLE, format!("{why} Try again in a moment."));
-        let Ok(Ok(turn)) = tokio::time::timeout(TURN_TIMEOUT, self.filtering.clone().acquire_owned()).await else {
-            return Err(unavailable("This node is busy with the views of other visitors."));
-        };
+        let turn = self.turns.of_thread().await?;
         // The thread continues if the browser has gone, and keeps its turn until it ends.
         let making = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             answer(&view)
         });
-        making.await.map_err(|_| unavailable("This node has not completed the view."))?
+        let why = "This node has not completed the view. Try again in a moment.";
+        making.await.unwrap_or_else(|_| refuse(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 }
 

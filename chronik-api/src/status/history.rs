@@ -4,7 +4,8 @@
 //! so no peak is lost. Each new point then covers twice as many samples.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between samples.
@@ -28,6 +29,8 @@ pub struct History {
     series: BTreeMap<String, VecDeque<Point>>,
     /// The last sample of each series. The last point can cover earlier ones, too.
     newest: BTreeMap<String, i64>,
+    /// What the values of a series are sums of, if it was told: the topics of a group.
+    parts: BTreeMap<String, Arc<BTreeSet<String>>>,
     samples_per_point: u32,
     /// The number of samples in the last point.
     samples_in_last: u32,
@@ -39,6 +42,7 @@ impl Default for History {
             times: VecDeque::new(),
             series: BTreeMap::new(),
             newest: BTreeMap::new(),
+            parts: BTreeMap::new(),
             samples_per_point: 1,
             samples_in_last: 0,
         }
@@ -69,8 +73,25 @@ impl History {
         self.admit(new);
         // Remove series without any known value. Their group or topic was deleted.
         self.series.retain(|_, points| points.iter().any(Option::is_some));
+        self.parts.retain(|name, _| self.series.contains_key(name));
         let kept = values.into_iter().filter(|(name, _)| self.series.contains_key(*name));
         self.newest = kept.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
+    }
+
+    /// Tells what the next value of a series is a sum of. If an earlier part is missing, the series begins again. So its points
+    /// count nothing but its [`History::parts`]. Without any part, there is no value and nothing changes.
+    pub fn set_parts(&mut self, name: &str, parts: &BTreeSet<&str>) {
+        if parts.is_empty() {
+            return;
+        }
+        if !self.parts(name).iter().all(|earlier| parts.contains(earlier.as_str())) {
+            self.series.remove(name);
+        }
+        self.parts.insert(name.to_owned(), Arc::new(parts.iter().map(|part| (*part).to_owned()).collect()));
+    }
+
+    pub fn parts(&self, name: &str) -> Arc<BTreeSet<String>> {
+        self.parts.get(name).cloned().unwrap_or_default()
     }
 
     /// Begins further series. At the limit, each replaces one with a lower value.
@@ -175,6 +196,21 @@ mod tests {
         }
         assert!(history.times.len() <= POINTS_MAX);
         assert_eq!(history.series.keys().collect::<Vec<_>>(), ["b"], "a deleted group is removed");
+    }
+
+    #[test]
+    fn a_series_begins_again_when_it_loses_a_part() {
+        let mut history = History::default();
+        let mut add = |time, parts: &[&str], value| {
+            history.set_parts("group", &parts.iter().copied().collect());
+            history.add(time, [("group", value)].into_iter());
+            (Vec::from_iter(history.of("group").into_iter().map(|(_, point)| point)), history.parts("group").len())
+        };
+        add(1, &["a"], Some(2));
+        assert_eq!(add(2, &["a", "b"], Some(7)), (vec![Some(2), Some(7)], 2));
+        assert_eq!(add(3, &[], None), (vec![Some(2), Some(7), None], 2));
+        assert_eq!(add(4, &["a"], Some(2)), (vec![None, None, None, Some(2)], 1));
+        assert_eq!(add(5, &["b"], None), (vec![], 0), "parts end with their series");
     }
 
     #[test]

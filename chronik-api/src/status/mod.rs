@@ -148,7 +148,11 @@ impl Sampler {
             let sample = self.sample_of_lags(broker).await;
             let known = |lag: &Lag<'_>| lag.total().filter(|_| lag.unknown == 0);
             let lags = sample.cluster.lags().map(|lag| (lag.group.name.as_str(), known(&lag)));
-            lock(&self.history).add(broker.runtime.wall().0, lags);
+            let mut history = lock(&self.history);
+            for (_, group) in sample.cluster.groups() {
+                history.set_parts(&group.name, &uncommitted::topics_of(group));
+            }
+            history.add(broker.runtime.wall().0, lags);
         }
     }
 

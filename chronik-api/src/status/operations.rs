@@ -3,8 +3,10 @@
 //! They need Alter on the cluster. That right can create any ACL, so it is as strong as the token of the admin endpoint.
 
 use super::Sampler;
+use chronik_client::operations::disks::Disk;
 use chronik_client::operations::{CheckLinks, ClusterStatus, DescribeFindings};
-use chronik_client::status::{Problem, Status};
+use chronik_client::status::{MirrorStatus, Problem, Status};
+use chronik_core::metadata::Image;
 use chronik_core::security::acl::WILDCARD;
 use chronik_core::security::{Operation, Resource};
 use chronik_host::error_codes::with_message;
@@ -47,25 +49,50 @@ impl Sampler {
     }
 }
 
-/// Removes the groups and the names of topics that the client may not describe. The texts of problems may contain any of them.
+/// The parts of the status that may name any topic or group. The command and the console show them alike.
+pub(crate) struct Texts<'a> {
+    pub problems: &'a mut [Problem],
+    pub disks: &'a mut [Disk],
+    pub mirrors: &'a mut Vec<MirrorStatus>,
+}
+
+impl Texts<'_> {
+    /// Removes what a client may not see. Returns whether it may describe all topics, deleted ones too, and all groups.
+    pub fn limit<'a>(
+        self,
+        image: &Image,
+        mut groups: impl Iterator<Item = &'a str>,
+        shows: impl Fn(Resource<'_>) -> bool,
+    ) -> bool {
+        let mut shows_all = shows(Resource::Topic(WILDCARD))
+            && shows(Resource::Group(WILDCARD))
+            && image.topics().chain(image.kept_topics()).all(|topic| shows(Resource::Topic(&topic.name)))
+            && groups.all(|group| shows(Resource::Group(group)));
+        self.mirrors.retain(|it| shows(Resource::Topic(&it.topic)));
+        for groups in self.mirrors.iter_mut().map(|it| &mut it.groups_on_both_sides) {
+            shows_all &= groups.iter().all(|group| shows(Resource::Group(group)));
+            groups.retain(|group| shows(Resource::Group(group)));
+        }
+        if !shows_all {
+            self.disks.iter_mut().flat_map(|disk| &mut disk.stuck).for_each(|why| *why = HIDDEN.into());
+            self.problems.iter_mut().for_each(without_details);
+        }
+        shows_all
+    }
+}
+
+/// Removes the groups and the names of topics that the client may not describe.
 fn as_shown(mut status: Status, call: &Call) -> Status {
-    let shows_topic = |name: &str| call.shows(Operation::Describe, Resource::Topic(name));
-    let shows_group = |name: &str| call.shows(Operation::Describe, Resource::Group(name));
-    let mut shows_all = shows_topic(WILDCARD)
-        && shows_group(WILDCARD)
-        && call.broker.metadata.image().topics().all(|topic| shows_topic(&topic.name));
-    if let Some(groups) = &mut status.groups {
-        let all = groups.len();
-        groups.retain(|group| group["group"].as_str().is_some_and(shows_group));
-        shows_all &= groups.len() == all;
-    }
-    status.mirrors.retain(|it| shows_topic(&it.topic));
-    for groups in status.mirrors.iter_mut().map(|it| &mut it.groups_on_both_sides) {
-        shows_all &= groups.iter().all(|group| shows_group(group));
-        groups.retain(|group| shows_group(group));
-    }
-    if shows_all {
+    let shows = |resource: Resource<'_>| call.shows(Operation::Describe, resource);
+    let shows_topic = |name: &str| shows(Resource::Topic(name));
+    let problems = status.problems.as_deref_mut().unwrap_or_default();
+    let groups = status.groups.iter().flatten().filter_map(|group| group["group"].as_str());
+    let texts = Texts { problems, disks: &mut status.disks, mirrors: &mut status.mirrors };
+    if texts.limit(&call.broker.metadata.image(), groups, shows) {
         return status;
+    }
+    if let Some(groups) = &mut status.groups {
+        groups.retain(|group| group["group"].as_str().is_some_and(|name| shows(Resource::Group(name))));
     }
     let cluster = &mut status.cluster;
     cluster.not_in_sync.iter_mut().filter(|it| !shows_topic(&it.topic)).for_each(|it| it.topic = HIDDEN.into());
@@ -76,13 +103,11 @@ fn as_shown(mut status: Status, call: &Call) -> Status {
         // The reason may name a file of the topic.
         partition.get_mut("why").into_iter().for_each(|why| *why = Value::from(HIDDEN));
     }
-    status.disks.iter_mut().flat_map(|disk| &mut disk.stuck).for_each(|why| *why = HIDDEN.into());
-    status.problems.iter_mut().flatten().for_each(without_details);
     status
 }
 
 /// Leaves only the kind and the urgency of a problem.
-pub(crate) fn without_details(problem: &mut Problem) {
+fn without_details(problem: &mut Problem) {
     *problem = Problem {
         what: format!("The cluster has the problem {}.", problem.problem),
         todo: "Its details need the right Describe on all topics and groups, or --admin.".into(),

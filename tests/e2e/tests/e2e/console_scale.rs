@@ -3,10 +3,9 @@
 //! Each visitor has an own user and sees most names, so no two answers are equal. Times are printed and not checked.
 //! `CHRONIK_CONSOLE_TOPICS` scales the topics and groups, from 120 on. `CHRONIK_CONSOLE_SECONDS` is the length of each measurement.
 
-use crate::console::{ADMIN, PASSWORD, Site, Visitor, WAIT};
+use crate::console::{ADMIN, Site, Visitor, WAIT};
 use chronik_client::offsets::Offsets;
-use chronik_client::security::{Login, Secret, Security};
-use chronik_client::{Client, Role, To};
+use chronik_client::{Role, To};
 use chronik_e2e::client::{TIMEOUT, is_missing};
 use chronik_e2e::workload::number;
 use rdkafka::producer::{BaseRecord, DeliveryResult, ProducerContext, ThreadedProducer};
@@ -23,10 +22,7 @@ const DENIED: usize = 15;
 const UPDATE: Duration = Duration::from_secs(2);
 
 fn fill(site: &Site, count: usize) {
-    let password = Secret::new(PASSWORD);
-    let login = Login::Password { user: ADMIN.into(), password, mechanism: None, is_delegation_token: false };
-    let security = Security { login: Some(login), ..Security::default() };
-    let mut client = Client::connect_with(&site.bootstrap(), TIMEOUT, security).expect("connected");
+    let mut client = site.client(ADMIN);
     for number in 0..count {
         let topic = format!("topic-{number:04}");
         client.create_topic(Role::Fixed(To::Any), &topic, (PARTITIONS, 1), Vec::new()).expect("created");

@@ -1,5 +1,7 @@
 //! A broker or a cluster with a console, and its visitors.
 
+use chronik_client::Client;
+use chronik_client::security::{Login, Secret, Security};
 use chronik_e2e::broker::{Broker, binary, free_port};
 use chronik_e2e::client::{Output, TIMEOUT, cache, run, sources};
 use chronik_e2e::cluster::Cluster;
@@ -164,6 +166,13 @@ impl Site {
             "--new-password-file",
             &self.home().join("password").display().to_string(),
         ]);
+    }
+
+    pub fn client(&self, user: &str) -> Client {
+        let password = Secret::new(PASSWORD);
+        let login = Login::Password { user: user.into(), password, mechanism: None, is_delegation_token: false };
+        let security = Security { login: Some(login), ..Security::default() };
+        Client::connect_with(&self.bootstrap(), TIMEOUT, security).expect("connected")
     }
 
     pub fn kafka(&self, user: &str) -> ClientConfig {

@@ -1,8 +1,12 @@
 //! What persons see of the samples that all share.
 
 use super::{ADMIN, Site, Visitor, WAIT};
+use chronik_client::{Role, check};
 use chronik_e2e::client::is_missing;
 use chronik_kit::http::Request;
+use chronik_proto_kafka::api::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, Subtopology, TopicInfo, Topology,
+};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -127,6 +131,42 @@ fn two_users_who_poll_together_never_get_each_others_names() {
 }
 
 #[test]
+fn members_need_the_right_on_topics_that_are_not_assigned_too() {
+    let site = Site::start(&[]);
+    add_teams(&site, &[("anna", 1)]);
+    let mut client = site.client(ADMIN);
+    for (group, changelog) in [("anna-open", "anna-changelog"), ("anna-closed", "secret-changelog")] {
+        let part = Subtopology {
+            subtopology_id: "0".into(),
+            source_topics: vec!["anna-orders".into()],
+            state_changelog_topics: vec![TopicInfo { name: changelog.into(), ..Default::default() }],
+            ..Default::default()
+        };
+        let request = StreamsGroupHeartbeatRequest {
+            group_id: group.into(),
+            member_id: "the-member".into(),
+            process_id: Some("the-process".into()),
+            rebalance_timeout_ms: 60_000,
+            topology: Some(Topology { epoch: 0, subtopologies: vec![part] }),
+            active_tasks: Some(Vec::new()),
+            standby_tasks: Some(Vec::new()),
+            warmup_tasks: Some(Vec::new()),
+            ..Default::default()
+        };
+        let joined = client
+            .call(Role::Group(group), &request, |it| check(it.error_code, it.error_message.as_ref(), String::new));
+        joined.expect("the member has joined");
+    }
+    let anna = site.log_in("anna");
+    for (group, is_shown) in [("anna-open", true), ("anna-closed", false)] {
+        let address = format!("group?name={group}");
+        WAIT.until("the samples have the group", || anna.get(&address).status == 200);
+        let by_command = site.command("anna", &["group", "describe", group], "").stdout.contains("the-member");
+        assert_eq!((anna.get(&address).body.contains("the-member"), by_command), (is_shown, is_shown), "{group}");
+    }
+}
+
+#[test]
 fn polling_leaves_no_audit_event_and_the_admin_endpoint_tells_no_rights() {
     let site = Site::start(&[]);
     add_teams(&site, &[("anna", 1), ("boris", 1)]);
@@ -201,6 +241,20 @@ fn charts_and_queues_count_only_visible_topics() {
     WAIT.until("all records are accepted", || accepted(&all) == Some(7));
     assert_eq!(accepted(&anna), Some(2));
     assert_eq!(anna.data("group?name=anna-queue")["share"]["records"]["accepted"], 2);
+
+    admin(&site, "group reset-offsets anna-billing --topic boris-orders --to-start");
+    let lags = |visitor: &Visitor| {
+        let group = visitor.data("group?name=anna-billing");
+        Vec::from_iter(group["history"].as_array().expect("a list").iter().filter_map(|point| point[1].as_i64()))
+    };
+    WAIT.pause_ms(200).until("the chart counts both topics", || lags(&all).contains(&7));
+    admin(&site, "group delete-offsets anna-billing --topic boris-orders");
+    WAIT.pause_ms(200).until("the chart begins again", || {
+        let (state, own) = (anna.data("state"), lags(&anna));
+        let row = state["groups"].as_array().expect("a list").iter().find(|it| it["group"] == "anna-billing");
+        assert!(!own.contains(&7) && !row.expect("it is listed")["history"].to_string().contains('7'), "{state}");
+        own == [2]
+    });
 
     let last_rate = |state: &Value| state["writes"]["history"].as_array()?.last()?[1].as_f64();
     let writes_are_hidden = || {

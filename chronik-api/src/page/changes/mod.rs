@@ -4,6 +4,7 @@
 //! console that client is the person. A request names values only, never a command line, a file or an address.
 //!
 //! - [`work`]: the threads and the client. [`error`]: why a change fails. [`login`]: how the shown commands log in.
+//! - [`submissions`]: refuses a change that arrives twice.
 //! - [`topics`], [`configs`], [`groups`], [`records`], [`schemas`], [`acls`], [`users`], [`quotas`]: the kinds of changes.
 //!
 //! **Invariant:** a change is sent at most once, and has one event in the audit log, also if its browser has gone.
@@ -16,11 +17,13 @@ pub(super) mod login;
 mod quotas;
 mod records;
 mod schemas;
+mod submissions;
 mod topics;
 mod users;
 mod work;
 
 pub(super) use error::Error;
+pub(super) use submissions::Submissions;
 pub(super) use work::{Threads, Use, Work};
 
 use super::guard::Visitor;
@@ -143,6 +146,7 @@ struct Envelope {
     #[serde(default)]
     preview: bool,
     typed_name: Option<String>,
+    submission: Option<submissions::SubmissionId>,
     #[serde(flatten)]
     values: Map<String, Value>,
 }
@@ -193,6 +197,9 @@ impl Page {
         if request.preview {
             let plan = self.work(broker, asker, Use::Short, move |work| change.preview(work)).await?;
             return http::json(StatusCode::OK, plan);
+        }
+        if let Some(id) = request.submission {
+            self.submissions.check_first(id)?;
         }
         let context = self.context_of(asker, ROUTE);
         let job = move |work: &mut Work| {

@@ -3,16 +3,22 @@
 /** @typedef {{ done: string, warnings?: string[], data?: any }} Done */
 
 /**
- * Sends a change, with the name that the user has typed. It is never sent twice.
+ * Sends a change once, with the name that the user has typed.
  * @param {object} what
  * @param {string} [then] The address of the view that follows.
  * @returns {Promise<Done>}
  */
 async function change(what, then) {
   const typed = dialogBox.querySelector(/** @type {'input'} */ ('[name=typed_name]'))?.value
-  const { data, error, isUnreachable } = await ask('change', { ...what, typed_name: typed })
-  if (isUnreachable) throw new Error('The broker has not answered, so the result is not known. Check it before you try again.')
-  if (error) throw new Error(error)
+  // The browser itself may repeat a request. The node recognizes it by these numbers.
+  const submission = [...crypto.getRandomValues(new Uint32Array(4))]
+  const { data, error, status } = await ask('change', { ...what, typed_name: typed, submission })
+  if (!data?.done) {
+    // Only a refusal of the broker is certain. A gateway may answer in its place, in any form.
+    const isCertain = typeof error === 'string' && status !== undefined && status !== 502 && status !== 504
+    const unknown = 'The broker has not answered, so the result is not known. Check it before you try again.'
+    throw new Error(isCertain || String(error).includes('result is not known') ? error : unknown)
+  }
   // Another view would close the dialog with the warnings.
   if (then && then !== location.hash && !data.warnings) location.hash = then
   else update()
@@ -22,7 +28,7 @@ async function change(what, then) {
 /** What a change would do. @param {object} what */
 async function preview(what) {
   const { data, error } = await ask('change', { ...what, preview: true })
-  if (error) throw new Error(error)
+  if (!data) throw new Error(typeof error === 'string' ? error : 'The broker does not answer.')
   return data
 }
 

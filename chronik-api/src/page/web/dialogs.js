@@ -128,6 +128,9 @@ function openForm(form) {
     drawDialog()
   }
   const checkAgain = () => {
+    // The new preview may be about something else with the same name.
+    const typed = dialogBox.querySelector(/** @type {'input'} */ ('[name=typed_name]'))
+    if (typed) typed.value = ''
     previews.follow(values, true)
     read()
   }

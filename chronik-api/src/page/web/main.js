@@ -77,7 +77,7 @@ async function ask(what, sent = null, read = answer => answer.json()) {
     // For the admin endpoint, the browser itself asks for the token.
     const needsLogin = answer.status === 401 && !answer.headers.has('www-authenticate')
     if (needsLogin && sent && !login) update()
-    return { error: (await answer.json()).error, needsLogin }
+    return { error: (await answer.json()).error, needsLogin, status: answer.status }
   } catch {
     return { error: 'The broker does not answer.', isUnreachable: true }
   }

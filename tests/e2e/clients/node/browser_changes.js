@@ -192,16 +192,38 @@ run({
       assert.deepEqual(await committed(), [5, 5, 5, 5])
       await check('changed')
 
-      // A request without an answer is not sent again.
-      let sent = 0
-      await page.route('**/page/change', route => (route.request().postDataJSON().preview ? route.continue() : (sent++, route.abort())))
-      await press('Reset the offsets')
-      await dialog.getByRole('alert').getByText('the result is not known').waitFor()
-      await dialog.getByText('reads 20 offsets again').waitFor()
-      assert.equal(sent, 1)
+      // Without an answer of the broker, the result is not known, and the request is not sent again.
+      const gateway = (status, json) => route => route.fulfill({ status, json })
+      const answers = [route => route.abort(), gateway(502, { message: 'no' }), gateway(504, { error: 'late' }), gateway(500, { error: {} }), gateway(200, {})]
+      const submissions = []
+      await page.route('**/page/change', route => {
+        const { preview, submission } = route.request().postDataJSON()
+        return preview ? route.continue() : answers[submissions.push(submission.join()) - 1](route)
+      })
+      for (const _ of answers) {
+        await Promise.all([page.waitForResponse(answer => answer.request().postData()?.includes('preview')), press('Reset the offsets')])
+        await dialog.getByRole('alert').getByText('the result is not known').waitFor()
+      }
+      assert.deepEqual([submissions.length, new Set(submissions).size], [answers.length, answers.length])
       await page.context().close()
     }
   }),
+
+  async recreated(browser) {
+    chronik('topic create orders')
+    const page = await logIn(browser, 'admin', DESKTOP, '#/topic/orders')
+    const { dialog, press } = toolsOf(page, 'light')
+    await press('Delete')
+    await dialog.getByText('1 partition and').waitFor()
+    await dialog.getByLabel('to confirm').fill('orders')
+    chronik('topic delete orders')
+    chronik('topic create orders --partitions 2')
+    await page.keyboard.press('Enter')
+    await dialog.getByRole('alert').getByText('created again').waitFor()
+    await dialog.getByText('2 partitions and').waitFor()
+    assert.equal(await dialog.getByLabel('to confirm').inputValue(), '')
+    assert.ok(await dialog.getByRole('button', { name: 'Delete the topic' }).isDisabled())
+  },
 
   async rights(browser) {
     chronik(['user', 'create', 'ann', '--new-password-file', process.env.CHRONIK_PASSWORD_FILE])

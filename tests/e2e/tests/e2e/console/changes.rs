@@ -31,7 +31,9 @@ fn each_change_has_one_event_under_the_name_of_its_person() {
     site.admin(&["acl", "add", "--principal", "ann", "--operation", "all", "--topic", "orders"]);
     let ann = site.log_in("ann");
     let create = |topic| json!({ "change": "create_topic", "topic": topic });
-    ann.change(&create("orders"));
+    let submitted = with(create("orders"), "submission", json!([1, 2, 3, 4]));
+    ann.change(&submitted);
+    is_refused(&ann, &submitted, 504, "has arrived before");
     is_refused(&ann, &create("orders"), 409, "already exists");
     is_refused(&ann, &create("other"), 403, "TOPIC_AUTHORIZATION_FAILED");
     let configure = json!({ "change": "configure_topic", "topic": "orders", "set": ["segment.ms=1d"] });
@@ -190,6 +192,12 @@ fn topics_are_created_configured_deleted_and_restored_in_the_browser() {
 #[ignore = "run by tests/run"]
 fn offsets_are_reset_after_a_preview_in_the_browser() {
     browse("offsets", &[]);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_typed_name_does_not_confirm_the_deletion_of_a_later_topic() {
+    browse("recreated", &[]);
 }
 
 #[test]

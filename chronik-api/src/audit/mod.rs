@@ -195,7 +195,7 @@ impl Queue {
     fn send(&self, mut event: AuditEvent, action: Option<Action>) {
         let is_own = self.without_nodes && event.method == AuthenticationMethod::Node;
         // What a person does on the console is always recorded. Reading these events causes no further ones.
-        let is_personal = action.is_some() && event.listener == "console";
+        let is_personal = action.is_some() && event.listener == chronik_host::audit::CONSOLE_LISTENER;
         if is_own || !is_personal && event.outcome == Outcome::Allowed && self.except_users.contains(&event.principal) {
             return;
         }

@@ -17,6 +17,7 @@ use crate::http::listener::Names;
 use crate::http::router::{Request, Route, Router, Service, Takes};
 use crate::http::{Answer, Error, Response, refuse};
 use crate::page::{DATA, Page, PageBody, Person};
+use chronik_host::audit::CONSOLE_LISTENER;
 use chronik_host::identity::Identity;
 use chronik_host::kafka::authentication::http::HttpLogins;
 use chronik_host::kafka::broker::Broker;
@@ -27,7 +28,7 @@ use hyper::{HeaderMap, Method, StatusCode};
 use origin::Origin;
 use std::sync::Arc;
 
-pub(crate) const NAMES: Names = Names { section: "console", title: "the console", task: "console" };
+pub(crate) const NAMES: Names = Names { section: CONSOLE_LISTENER, title: "the console", task: "console" };
 
 /// The header in which the document names its release.
 const RELEASE_HEADER: &str = "x-chronik-release";

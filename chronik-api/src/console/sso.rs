@@ -19,6 +19,7 @@ use hyper::StatusCode;
 use hyper::header::{HeaderValue, LOCATION, SET_COOKIE};
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
@@ -36,8 +37,6 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// Why nobody is logged in. The texts are for the log and the audit log.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
-    #[error("this browser has not begun this login, or did so more than {LOGIN_SECONDS} s ago")]
-    State,
     #[error("the provider has refused the login ({0:.60})")]
     Declined(String),
     #[error(transparent)]
@@ -52,10 +51,9 @@ enum Refusal {
 }
 
 impl Refusal {
-    /// The page has a sentence for each word. It shows no text from its address, since any link could set that.
+    /// For [`to_login_form`].
     fn word(&self) -> &'static str {
         match self {
-            Self::State => "state",
             Self::Declined(_) => "declined",
             Self::Provider(_) => "provider",
             Self::Token(_) => "token",
@@ -66,11 +64,14 @@ impl Refusal {
 }
 
 /// `GET /sso/start`: sends the browser to the provider.
-pub(super) async fn begin(console: Arc<Console>, request: Request) -> Answer {
+pub(super) async fn begin(console: Arc<Console>, _: Request) -> Answer {
     let provider = provider(&console)?;
-    let description = match provider.description().await {
-        Ok(description) => description,
-        Err(why) => return refused(&console, &request, &why.into()),
+    let endpoint = match provider.login_url().await {
+        Ok(endpoint) => endpoint,
+        Err(why) => {
+            tracing::warn!(%why, "single sign-on cannot begin");
+            return to_login_form(&console, "provider");
+        }
     };
     let runtime = &console.broker.runtime;
     let secret = BASE64_URL_SAFE_NO_PAD.encode([runtime.identity(), runtime.identity()].concat());
@@ -84,29 +85,46 @@ pub(super) async fn begin(console: Arc<Console>, request: Request) -> Answer {
         ("code_challenge", &hash("", &secret)),
         ("code_challenge_method", "S256"),
     ]);
-    let endpoint = &description.authorization_endpoint;
     let separator = if endpoint.contains('?') { '&' } else { '?' };
     redirect(format!("{endpoint}{separator}{query}"), [set_secret(&secret, LOGIN_SECONDS)?])
 }
 
 /// `GET /sso/callback`: the provider sends the browser back with a code.
 pub(super) async fn finish(console: Arc<Console>, request: Request) -> Answer {
-    match sign_on(&console, provider(&console)?, &request).await {
+    let (provider, peer) = (provider(&console)?, request.visitor.peer);
+    // The refusals before the turn have no limit, so they cause no audit event.
+    let Some(secret) = secret_of_state(&request) else {
+        console.broker.metrics.authentication_failures.one();
+        return to_login_form(&console, "state");
+    };
+    let Some(_turn) = provider.turn(peer.ip()).await else {
+        tracing::warn!(client = %peer.ip(), "a single sign-on has waited too long for others: check the provider");
+        return to_login_form(&console, "provider");
+    };
+    match sign_on(&console, provider, &request, secret).await {
         Ok(session) => redirect(own_url(&console, "/"), [console.cookie.set(&session), set_secret("", 0)?]),
-        Err(why) => refused(&console, &request, &why),
+        Err(why) => {
+            let name = if let Refusal::NotAllowed(name) = &why { Some(name.as_str()) } else { None };
+            sessions::refuse_sign_on(&console.broker, &console.listener, peer, name, why.to_string());
+            to_login_form(&console, why.word())
+        }
     }
 }
 
-async fn sign_on(console: &Console, provider: &Provider, request: &Request) -> Result<Opened, Refusal> {
-    let query = request.uri.query().unwrap_or_default().as_bytes();
-    let field = |name| form_urlencoded::parse(query).find(|(key, _)| key == name).map(|(_, value)| value);
-    let secret = cookie::named(&request.headers, COOKIE).filter(|secret| !secret.is_empty()).ok_or(Refusal::State)?;
-    let state = field("state").unwrap_or_default();
-    if !bool::from(state.as_bytes().ct_eq(hash("state ", secret).as_bytes())) {
-        return Err(Refusal::State);
-    }
-    let declined = || Refusal::Declined(field("error").unwrap_or_default().escape_debug().to_string());
-    let code = field("code").ok_or_else(declined)?;
+fn field<'a>(request: &'a Request, name: &str) -> Option<Cow<'a, str>> {
+    let mut fields = form_urlencoded::parse(request.uri.query()?.as_bytes());
+    fields.find(|(key, _)| key == name).map(|(_, value)| value)
+}
+
+/// The browser's secret, if this browser has begun the login that the state names.
+fn secret_of_state(request: &Request) -> Option<&str> {
+    let secret = cookie::named(&request.headers, COOKIE).filter(|secret| !secret.is_empty())?;
+    bool::from(field(request, "state")?.as_bytes().ct_eq(hash("state ", secret).as_bytes())).then_some(secret)
+}
+
+async fn sign_on(console: &Console, provider: &Provider, request: &Request, secret: &str) -> Result<Opened, Refusal> {
+    let declined = || Refusal::Declined(field(request, "error").unwrap_or_default().escape_debug().to_string());
+    let code = field(request, "code").ok_or_else(declined)?;
     let (token, keys) = provider.redeem(&code, secret, &own_url(console, CALLBACK)).await?;
     let rules = TokenRules {
         issuer: provider.issuer.clone(),
@@ -143,8 +161,9 @@ fn check_claims(provider: &Provider, claims: &Value, nonce: &str, name: &str) ->
         return Err(Refusal::Token("it was issued to another client than console.sso.client_id".into()));
     }
     // At many providers, people can enter any address.
-    if settings.user_claim == "email" && has_any(&claims["email_verified"], &["false".into()]) {
-        return Err(Refusal::Token("the provider has not verified its email address".into()));
+    if settings.user_claim == "email" && !has_any(&claims["email_verified"], &["true".into()]) {
+        let why = "email_verified is not true. Verify the address, or choose another console.sso.user_claim";
+        return Err(Refusal::Token(why.into()));
     }
     let is_allowed = |claim: &String| has_any(&claims[claim], &settings.allowed_values.0);
     if !settings.required_claim.as_ref().is_some_and(is_allowed) {
@@ -167,11 +186,9 @@ fn provider(console: &Console) -> Result<&Provider, Error> {
     console.sso.as_ref().ok_or_else(off)
 }
 
-/// Records a refusal, and sends the browser to the login form.
-fn refused(console: &Console, request: &Request, why: &Refusal) -> Answer {
-    let name = if let Refusal::NotAllowed(name) = why { Some(name.as_str()) } else { None };
-    sessions::refuse_sign_on(&console.broker, &console.listener, request.visitor.peer, name, why.to_string());
-    redirect(own_url(console, &format!("/?sso={}", why.word())), [])
+/// The page has a sentence for each word. It shows no text from its address, since any link could set that.
+fn to_login_form(console: &Console, word: &str) -> Answer {
+    redirect(own_url(console, &format!("/?sso={word}")), [])
 }
 
 fn own_url(console: &Console, path: &str) -> String {
@@ -226,10 +243,10 @@ mod tests {
             ("nonce", Value::Null, Some("token")),
             ("azp", json!("chronik"), None),
             ("azp", json!("other"), Some("token")),
-            ("email_verified", json!(true), None),
+            ("email_verified", Value::Null, Some("token")),
             ("email_verified", json!(false), Some("token")),
         ] {
-            let mut claims = json!({"nonce": "n", "groups": ["staff", "kafka"]});
+            let mut claims = json!({"nonce": "n", "email_verified": true, "groups": ["staff", "kafka"]});
             claims[claim] = value;
             assert_eq!(check_claims(&provider, &claims, "n", "ann").err().map(|why| why.word()), refusal, "{claims}");
         }

@@ -1,9 +1,10 @@
 //! Requests to the provider of single sign-on: its description, the exchange of a code for an ID token, and its keys.
 //!
-//! Nothing is asked before somebody logs in, so a node starts and serves sessions while the provider is away. The keys, the
-//! authority and the secret are read for each login, so that changes need no restart. No token is kept.
+//! Nothing is asked before somebody logs in, so a node starts and serves sessions while the provider is away. The keys and
+//! the secret are read for each login, and the authority with each description, so that changes need no restart. No token is kept.
 
 use crate::config::ConsoleSso;
+use crate::page::limits::LimitForEach;
 use crate::tls::client;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,15 +13,17 @@ use chronik_commands::http::{Get, HttpError};
 use chronik_core::causes::with_causes;
 use chronik_core::text;
 use chronik_host::sasl::bearer::keys::KeySet;
+use chronik_host::sasl::failures;
 use chronik_http::Proxy;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::http::request::Builder;
 use hyper::{Method, Uri};
 use rustls::ClientConfig;
 use serde::Deserialize;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 /// The largest answer. Providers send a few kilobytes.
@@ -29,6 +32,11 @@ const BYTES_MAX: usize = 256 << 10;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Logins that ask the provider at the same time. Everybody can begin one.
 const LOGINS_MAX: usize = 16;
+/// The same for one address.
+const LOGINS_OF_ADDRESS_MAX: usize = 2;
+/// Each login holds its turn this long before anything else. That limits an address to ten requests to the provider, and ten audit
+/// events, in a second. A client could skip a pause after its failure by closing the connection.
+const LOGIN_PAUSE: Duration = Duration::from_millis(200);
 /// How long the provider's description is used.
 const DESCRIPTION_KEPT: Duration = Duration::from_secs(300);
 /// How long after a failure it is not asked for again.
@@ -47,16 +55,16 @@ pub(crate) enum ProviderError {
 
 /// What the provider says about itself (OpenID Connect Discovery 1.0).
 #[derive(Deserialize)]
-pub(super) struct Description {
+struct Description {
     issuer: String,
-    pub authorization_endpoint: String,
+    authorization_endpoint: String,
     token_endpoint: String,
     jwks_uri: String,
     #[serde(default)]
     token_endpoint_auth_methods_supported: Vec<String>,
 }
 
-type Described = Result<Arc<Description>, ProviderError>;
+type Described = Result<Arc<(Description, Access)>, ProviderError>;
 
 pub(super) struct Provider {
     pub issuer: String,
@@ -65,19 +73,20 @@ pub(super) struct Provider {
     /// With the time until which it is used. The lock is held while the provider is asked, so that visitors share the request.
     described: Mutex<Option<(Instant, Described)>>,
     logins: Semaphore,
+    logins_of_address: LimitForEach<IpAddr>,
 }
 
-/// What requests need from the configuration and its files.
+/// How the provider is reached.
 struct Access {
     /// `None` if the provider is on loopback, and has no TLS.
     tls: Option<Arc<ClientConfig>>,
     proxy: Proxy,
-    secret: Option<String>,
 }
 
 /// Reads the files and the provider's description once, to check the configuration.
 pub(crate) async fn check(settings: &ConsoleSso) -> Result<(), ProviderError> {
     let Some(provider) = Provider::new(settings) else { return Ok(()) };
+    provider.secret().await?;
     provider.description().await.map(drop)
 }
 
@@ -90,10 +99,26 @@ impl Provider {
             settings: settings.clone(),
             described: Mutex::default(),
             logins: Semaphore::new(LOGINS_MAX),
+            logins_of_address: LimitForEach::new(LOGINS_OF_ADDRESS_MAX),
         })
     }
 
-    pub async fn description(&self) -> Described {
+    /// Waits until a login from this address may continue. `None` if that takes too long.
+    pub async fn turn(&self, address: IpAddr) -> Option<(OwnedSemaphorePermit, SemaphorePermit<'_>)> {
+        let waiting = async {
+            let of_address = self.logins_of_address.of(&failures::network(address)).acquire_owned().await.ok()?;
+            tokio::time::sleep(LOGIN_PAUSE).await;
+            Some((of_address, self.logins.acquire().await.ok()?))
+        };
+        timeout(TIMEOUT, waiting).await.ok()?
+    }
+
+    /// Where people log in.
+    pub async fn login_url(&self) -> Result<String, ProviderError> {
+        Ok(self.description().await?.0.authorization_endpoint.clone())
+    }
+
+    async fn description(&self) -> Described {
         let mut described = self.described.lock().await;
         if let Some((_, known)) = described.as_ref().filter(|(until, _)| Instant::now() < *until) {
             return known.clone();
@@ -106,22 +131,23 @@ impl Provider {
 
     async fn describe(&self) -> Described {
         let url = format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/'));
-        let document = self.access().await?.get(&url).await?;
-        Description::parse(&self.issuer, &document).map(Arc::new).map_err(|why| {
+        let has_tls = self.issuer.starts_with("https://");
+        let access = self.read_files(move |settings| Access::read(settings, has_tls)).await?;
+        let document = access.get(&url).await?;
+        Description::parse(&self.issuer, &document).map(|description| Arc::new((description, access))).map_err(|why| {
             ProviderError::Configuration(format!("{url} cannot be used: {why}. Check console.sso.issuer"))
         })
     }
 
-    /// Exchanges a code for an ID token. Returns that unchecked, with the provider's present keys.
+    /// Exchanges a code for an ID token. Returns that unchecked, with the provider's present keys. The caller has a
+    /// [`Self::turn`].
     pub async fn redeem(&self, code: &str, verifier: &str, callback: &str) -> Result<(String, KeySet), ProviderError> {
         #[derive(Deserialize)]
         struct Tokens {
             id_token: String,
         }
-        let busy = || ProviderError::Unavailable(format!("{LOGINS_MAX} other logins wait for the provider"));
-        let _turn = timeout(TIMEOUT, self.logins.acquire()).await.map_err(|_| busy())?;
-        let description = self.description().await?;
-        let access = self.access().await?;
+        let (description, access) = &*self.description().await?;
+        let secret = self.secret().await?;
         let mut request = Builder::new().method(Method::POST).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let mut form = vec![
             ("grant_type", "authorization_code"),
@@ -129,7 +155,7 @@ impl Provider {
             ("code_verifier", verifier),
             ("redirect_uri", callback),
         ];
-        match &access.secret {
+        match &secret {
             Some(secret) if description.takes_basic() => {
                 let login = BASE64_STANDARD.encode(encoded(&[(&self.client_id, secret)]).replace('=', ":"));
                 request = request.header(AUTHORIZATION, format!("Basic {login}"));
@@ -152,10 +178,23 @@ impl Provider {
         Ok((id_token, keys))
     }
 
-    async fn access(&self) -> Result<Access, ProviderError> {
+    async fn secret(&self) -> Result<Option<String>, ProviderError> {
+        self.read_files(|settings| {
+            let Some(path) = &settings.client_secret_file else { return Ok(None) };
+            let content = std::fs::File::open(path).and_then(text::read_file);
+            let content =
+                content.map_err(|why| unusable("client_secret_file", format!("{}: {why}", path.display())))?;
+            Ok(Some(String::from_utf8_lossy(text::without_mark(&content)).trim().to_owned()))
+        })
+        .await
+    }
+
+    async fn read_files<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&ConsoleSso) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, ProviderError> {
         let settings = self.settings.clone();
-        let has_tls = self.issuer.starts_with("https://");
-        match timeout(TIMEOUT, tokio::task::spawn_blocking(move || Access::read(&settings, has_tls))).await {
+        match timeout(TIMEOUT, tokio::task::spawn_blocking(move || read(&settings))).await {
             Ok(Ok(read)) => read.map_err(ProviderError::Configuration),
             _ => Err(ProviderError::Unavailable(format!("the files of console.sso were not read within {TIMEOUT:?}"))),
         }
@@ -189,18 +228,10 @@ impl Description {
 
 impl Access {
     fn read(settings: &ConsoleSso, has_tls: bool) -> Result<Self, String> {
-        let unusable = |key, why: String| format!("console.sso.{key} cannot be used: {why}");
         let tls = has_tls.then(|| client::config_without_warnings(settings.ca_file.as_deref(), None));
-        let secret = settings.client_secret_file.as_ref().map(|path| {
-            let content = std::fs::File::open(path).and_then(text::read_file);
-            let content =
-                content.map_err(|why| unusable("client_secret_file", format!("{}: {why}", path.display())))?;
-            Ok::<_, String>(String::from_utf8_lossy(text::without_mark(&content)).trim().to_owned())
-        });
         Ok(Self {
             tls: tls.transpose().map_err(|why| unusable("ca_file", with_causes(&why)))?,
             proxy: Proxy::new(settings.proxy.as_deref()).map_err(|why| unusable("proxy", why))?,
-            secret: secret.transpose()?,
         })
     }
 
@@ -212,6 +243,10 @@ impl Access {
         let to = Get { url, tls: self.tls.clone(), token: None, timeout: TIMEOUT, bytes_max: BYTES_MAX };
         to.send_as(request, body, &self.proxy).await
     }
+}
+
+fn unusable(key: &str, why: String) -> String {
+    format!("console.sso.{key} cannot be used: {why}")
 }
 
 fn failed(url: &str, why: &(impl std::error::Error + 'static)) -> ProviderError {

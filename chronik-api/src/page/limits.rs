@@ -4,7 +4,7 @@ use chronik_host::runtime::lock;
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::Semaphore;
 
-pub(super) struct LimitForEach<Who> {
+pub(crate) struct LimitForEach<Who> {
     permits: usize,
     /// Those who have a permit or wait for one. It is locked only to find an entry.
     entries: Mutex<Vec<(Who, Weak<Semaphore>)>>,

@@ -9,6 +9,10 @@ use chronik_core::security::{Operation, Principal};
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
+/// The listener in the events of the console.
+#[doc(hidden)]
+pub const CONSOLE_LISTENER: &str = "console";
+
 /// Stores events.
 pub trait AuditLog: Send + Sync {
     /// Whether events of this kind are stored. Callers ask before they create an event, so that an audit log that is off

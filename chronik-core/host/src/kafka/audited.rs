@@ -1,7 +1,7 @@
 //! The audit events of requests.
 
 use super::context::{ConnectionContext, RequestContext};
-use crate::audit::{AuditEvent, AuditLog, Kind, Outcome};
+use crate::audit::{AuditEvent, AuditLog, CONSOLE_LISTENER, Kind, Outcome};
 use crate::identity::Identity;
 use chronik_core::metadata::ConfigResource;
 use chronik_core::metadata::controller::ConfigChange;
@@ -74,7 +74,7 @@ impl AuditEvent {
 
 /// The console asks for offsets with each step of a search and each refresh. A search has one event of its own.
 fn kind_of(context: &RequestContext) -> Kind {
-    let is_of_console = || context.connection.callers_listener.as_deref() == Some("console");
+    let is_of_console = || context.connection.callers_listener.as_deref() == Some(CONSOLE_LISTENER);
     if context.api_key == ListOffsetsRequest::KEY && is_of_console() {
         return Kind::Records;
     }

@@ -40,6 +40,9 @@ use user_connections::UserConnections;
 /// The maximum number of remembered passwords. If there are more, all are forgotten and hashed again.
 const VERIFIED_MAX: usize = 10_000;
 
+/// Questions to the controller about unknown sessions, at the same time. Anybody can invent a cookie that causes one.
+const SESSION_QUESTIONS_MAX: usize = 4;
+
 /// The keyed hash of a password.
 type Digest = [u8; 32];
 
@@ -67,6 +70,7 @@ pub struct Authentication {
     kerberos: OnceLock<BTreeMap<String, Kerberos>>,
     /// Limits wrong passwords.
     pub turns: Turns,
+    pub(crate) session_questions: Semaphore,
     /// Digests of verified passwords. Further logins with them need no slow hash.
     verified: Mutex<BTreeSet<Digest>>,
     /// By the name of the listener.
@@ -111,6 +115,7 @@ impl Authentication {
             kerberos: OnceLock::new(),
             // The others leave room for clients that need not wait.
             turns: Turns::new(runtime.clone(), (count_max / 2).max(1)),
+            session_questions: Semaphore::new(SESSION_QUESTIONS_MAX),
             verified: Mutex::default(),
             validators,
             keys_wanted: Mutex::new(keys_wanted),

@@ -8,7 +8,8 @@ const path = require('node:path')
 const { pathToFileURL } = require('node:url')
 const { url, DESKTOP, PHONE, chronik, visit, see, picture, checkPage, forgetRefusals, run } = require('./browser_console')
 
-const read = name => fs.readFileSync(path.join(path.dirname(process.env.CHRONIK_PASSWORD_FILE), name), 'utf8')
+const file = name => path.join(path.dirname(process.env.CHRONIK_PASSWORD_FILE), name)
+const read = name => fs.readFileSync(file(name), 'utf8')
 const issuer = read('issuer')
 const newKey = () => crypto.generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey
 const key = newKey()
@@ -32,9 +33,9 @@ async function startProvider(method) {
     pkce: { required: () => true },
     jwks: { keys: [key.export({ format: 'jwk' })] },
     cookies: { keys: ['test'] },
-    claims: { openid: ['sub'], email: ['email'], profile: ['groups'] },
+    claims: { openid: ['sub'], email: ['email', 'email_verified'], profile: ['groups'] },
     conformIdTokenClaims: false,
-    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, email: `${sub}@example.org`, groups: GROUPS[sub] }) }),
+    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, email: `${sub}@example.org`, email_verified: true, groups: GROUPS[sub] }) }),
     // The provider's own pages load fonts from the internet.
     features: { devInteractions: { enabled: false } },
     renderError: (context, error) => { context.body = error },
@@ -125,7 +126,10 @@ async function daily(browser) {
 
 async function secretInForm(browser) {
   await startProvider('client_secret_post')
-  await seeName(await signOn(browser, 'ann'), 'sso:ann')
+  const page = await signOn(browser, 'ann')
+  await seeName(page, 'sso:ann')
+  const { name, value } = await sessionOf(page)
+  fs.writeFileSync(file('cookie'), `${name}=${value}`)
 }
 
 async function publicClient(browser) {

@@ -4,6 +4,9 @@
 //! **The cookie** is `SECRET.POSITION`: 32 random bytes, and a position of the metadata that has the session. The position proves
 //! nothing. It only tells a node that lacks the session whether the session has ended, or the node is behind.
 //!
+//! **After single sign-on**, the cookie ends in `.sso`, and the session's id also depends on the keys that have admitted the person.
+//! So a node with other values of them, or without single sign-on, does not find the session.
+//!
 //! **Without a controller**, a node accepts the sessions that it knows, as it does with passwords and ACLs. Logins and logouts fail.
 
 use super::failure;
@@ -35,11 +38,13 @@ use std::time::Duration;
 const LIFETIME_MS: i64 = 8 * 3_600_000;
 /// How long a login or a logout may take. That is enough to elect a controller, or to fence a node that has failed.
 const CHANGE_WITHIN: Duration = Duration::from_secs(20);
-/// How long a request waits for metadata that is newer than this node's, and then for the controller's answer. The first wait also
-/// limits how often invented cookies reach the controller.
+/// How long a request waits for metadata that is newer than this node's, and then for the controller's answer.
 const BEHIND_WAIT: Duration = Duration::from_secs(2);
 /// The pause before a request is sent to the next controller.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The end of a cookie after single sign-on.
+const SSO_SUFFIX: &str = ".sso";
 
 /// A new session.
 pub struct Opened {
@@ -120,8 +125,9 @@ async fn open_until(
     let secret = BASE64_URL_SAFE_NO_PAD.encode([broker.runtime.identity(), broker.runtime.identity()].concat());
     let now = broker.runtime.credential_time();
     let lifetime_ms = until.map_or(LIFETIME_MS, |until| until.0.saturating_sub(now.0).clamp(0, LIFETIME_MS));
+    let is_sso = identity.principal.name.starts_with(SSO_PREFIX);
     let request = OpenSession {
-        id: id_of(&secret),
+        id: id_of(broker, &secret, is_sso),
         user: identity.principal.name.to_string(),
         method: identity.method.name().into(),
         expires_ms: now.0.saturating_add(lifetime_ms),
@@ -129,18 +135,20 @@ async fn open_until(
     };
     let position = ask(broker, &request, CHANGE_WITHIN, || at_controller::open(broker, request.clone())).await?;
     let lifetime = Duration::from_millis(lifetime_ms.unsigned_abs());
-    Ok(Opened { cookie: format!("{secret}.{position}"), identity, lifetime })
+    let suffix = if is_sso { SSO_SUFFIX } else { "" };
+    Ok(Opened { cookie: format!("{secret}.{position}{suffix}"), identity, lifetime })
 }
 
 /// The person with this cookie. `None` if the session has ended, or never existed.
 pub async fn find(broker: &Broker, cookie: &str) -> Result<Option<Identity>, SessionError> {
-    let Some((id, position)) = parse(cookie) else { return Ok(None) };
+    let Some((id, position)) = parse(broker, cookie) else { return Ok(None) };
     let knows = |image: &Arc<Image>| image.sessions().contains_key(&id) || image.position().next >= position;
     if broker.cluster.is_some() && !knows(&broker.metadata.image()) {
         let mut images = broker.metadata.subscribe();
         let caught_up = async { images.wait_for(knows).await.is_ok() };
         if !matches!(broker.runtime.timeout(BEHIND_WAIT, caught_up).await, Ok(true)) {
             // The cookie may also be from before a restore, whose positions this cluster has not reached.
+            let _turn = broker.authentication.session_questions.try_acquire().or(Err(SessionError::Behind))?;
             let request = EndSession { id, dry_run: true };
             let exists = ask(broker, &request, BEHIND_WAIT, || at_controller::end(broker, request.clone())).await;
             return if matches!(exists, Ok(false)) { Ok(None) } else { Err(SessionError::Behind) };
@@ -163,7 +171,7 @@ pub async fn end(
     peer: SocketAddr,
     cookie: &str,
 ) -> Result<(), SessionError> {
-    let (Some((id, _)), Some(identity)) = (parse(cookie), find(broker, cookie).await?) else { return Ok(()) };
+    let (Some((id, _)), Some(identity)) = (parse(broker, cookie), find(broker, cookie).await?) else { return Ok(()) };
     let request = EndSession { id, dry_run: false };
     ask(broker, &request, CHANGE_WITHIN, || at_controller::end(broker, request.clone())).await?;
     if broker.audit.wants(Kind::Other, Outcome::Allowed) {
@@ -173,15 +181,19 @@ pub async fn end(
     Ok(())
 }
 
-fn id_of(secret: &str) -> SessionId {
+fn id_of(broker: &Broker, secret: &str, is_sso: bool) -> SessionId {
+    let sso = &broker.config.console.sso;
+    let admission = (&sso.issuer, &sso.client_id, &sso.user_claim, &sso.required_claim, &sso.allowed_values.0);
+    let hashed = serde_json::json!([secret, is_sso.then_some(admission)]).to_string();
     let mut id = SessionId::default();
-    id.copy_from_slice(digest(&SHA256, secret.as_bytes()).as_ref());
+    id.copy_from_slice(digest(&SHA256, hashed.as_bytes()).as_ref());
     id
 }
 
-fn parse(cookie: &str) -> Option<(SessionId, Offset)> {
-    let (secret, position) = cookie.split_once('.')?;
-    Some((id_of(secret), Offset(position.parse().ok()?)))
+fn parse(broker: &Broker, cookie: &str) -> Option<(SessionId, Offset)> {
+    let of_sso = cookie.strip_suffix(SSO_SUFFIX);
+    let (secret, position) = of_sso.unwrap_or(cookie).split_once('.')?;
+    Some((id_of(broker, secret, of_sso.is_some()), Offset(position.parse().ok()?)))
 }
 
 /// Lets the controller serve a request. `here` serves it on a single broker.

@@ -8,7 +8,7 @@ use crate::kafka::handlers::actions::{self, Actions};
 use crate::metadata::ProposeError;
 use chronik_client::operations::{EndSession, LogOutUser, OpenSession};
 use chronik_core::metadata::controller::{self, Decision, OpenSessionError};
-use chronik_core::metadata::sessions::Session;
+use chronik_core::metadata::sessions::{Session, SessionId};
 use chronik_core::metadata::{Credentials, Image};
 use chronik_core::security::ScramMechanism;
 use chronik_core::time::Timestamp;
@@ -60,13 +60,23 @@ pub(in crate::kafka) async fn open(broker: &Broker, request: OpenSession) -> Out
 
 /// Returns whether the session existed.
 pub(in crate::kafka) async fn end(broker: &Broker, EndSession { id, dry_run }: EndSession) -> Outcome<bool> {
-    let decide = move |image: &Image| controller::end_sessions(image, |other, _| *other == id);
     let ended = if dry_run {
-        propose(broker, move |image| decide(image).without_records()).await
+        may_exist(broker, &id)
     } else {
-        broker.applied_by_all(propose(broker, decide).await).await
+        let ended = propose(broker, move |image| controller::end_sessions(image, |other, _| *other == id)).await;
+        broker.applied_by_all(ended).await.map(|count| count > 0)
     };
-    ended.map(|count| count > 0).map_err(|why| why.code_and_message())
+    ended.map_err(|why| why.code_and_message())
+}
+
+/// Anybody can cause this question, so it makes no proposal. A session may be in committed entries that the image still lacks.
+fn may_exist(broker: &Broker, id: &SessionId) -> Result<bool, ProposeError<Infallible>> {
+    if !broker.is_controller() {
+        return Err(ProposeError::NotController { leader: None });
+    }
+    let committed = broker.cluster.as_ref().map_or(0, |cluster| cluster.status.borrow().committed);
+    let image = broker.metadata.image();
+    Ok(image.sessions().contains_key(id) || image.position().next.0.unsigned_abs() <= committed)
 }
 
 pub(super) async fn log_out(call: Call, LogOutUser { user }: LogOutUser) -> Outcome<usize> {

@@ -109,7 +109,8 @@ fn sessions_outlast_killed_nodes_and_a_missing_controller() {
     site.nodes().restart(1);
     site.nodes().wait("it has returned", |nodes| nodes.is_ready(1));
     assert_eq!([&admin, &later, &ended].map(statuses), [[200; 3], [200; 3], [401; 3]]);
-    assert_eq!(statuses(&from_the_future(&admin)), [401; 3], "the controller does not know it");
+    let invented = from_the_future(&admin);
+    WAIT.until("the controller does not know an invented cookie", || statuses(&invented) == [401; 3]);
 
     site.nodes().kill(2);
     site.nodes().kill(3);

@@ -2,11 +2,14 @@
 
 use super::{ADMIN, PASSWORD, Site, WAIT, WITH_CERTIFICATES};
 use chronik_e2e::broker::{Broker, binary, free_port};
-use chronik_e2e::client::{is_missing, run};
+use chronik_e2e::client::{TIMEOUT, is_missing, run};
 use chronik_kit::http::Request;
 use serde_json::json;
-use std::fs;
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, thread};
 
 /// Runs a command, whose words contain no spaces. Returns whether it succeeded, and all that it printed.
 fn chronik(line: &str, input: &str) -> (bool, String) {
@@ -17,7 +20,10 @@ fn chronik(line: &str, input: &str) -> (bool, String) {
 
 /// A console on 127.0.0.1 whose provider is on localhost, which is another site. The provider is not running yet.
 fn with_provider(further: &[&str]) -> Site {
-    let issuer = format!("https://localhost:{}", free_port());
+    site_for(format!("https://localhost:{}", free_port()), Site::start, further)
+}
+
+fn site_for(issuer: String, start: fn(&[&str]) -> Site, further: &[&str]) -> Site {
     let usual = [
         &format!("console.sso.issuer={issuer}"),
         "console.sso.client_id=chronik",
@@ -25,7 +31,7 @@ fn with_provider(further: &[&str]) -> Site {
         "console.sso.required_claim=groups",
         "console.sso.allowed_values=kafka,operators",
     ];
-    let site = Site::start(&[&usual, further].concat());
+    let site = start(&[&usual, further].concat());
     fs::write(site.home().join("issuer"), issuer).expect("written");
     fs::write(site.home().join("secret"), "s3cret ~:=+/\n").expect("written");
     site
@@ -40,7 +46,6 @@ fn people_sign_on_and_have_the_rights_of_their_own_names() {
         return;
     }
     with_provider(&[WITH_SECRET]).browse("browser_sso.js", "daily");
-    with_provider(&[WITH_SECRET]).browse("browser_sso.js", "secretInForm");
     with_provider(&["console.sso.user_claim=email"]).browse("browser_sso.js", "publicClient");
 }
 
@@ -54,7 +59,6 @@ fn wrong_answers_of_the_provider_open_no_session() {
     site.browse("browser_sso.js", "refusals");
     for (principal, reason) in [
         ("User:sso:guest", "console.sso.allowed_values"),
-        ("User:ANONYMOUS", "has not begun this login"),
         ("User:ANONYMOUS", "access_denied"),
         ("User:ANONYMOUS", "invalid_grant"),
         ("User:ANONYMOUS", "nonce"),
@@ -138,4 +142,62 @@ fn the_check_of_a_configuration_fails_for_a_missing_secret_but_not_for_a_silent_
     fs::write(home.path().join("secret"), "s").expect("written");
     let (is_valid, said) = check();
     assert!(is_valid && said.contains("has not answered within 10s"), "{said}");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_session_holds_on_all_nodes_until_they_admit_other_people() {
+    if is_missing("browser") {
+        return;
+    }
+    let mut site = site_for(format!("https://localhost:{}", free_port()), Site::cluster, &[WITH_SECRET]);
+    site.browse("browser_sso.js", "secretInForm");
+    let (admin, mut ann) = (site.log_in(ADMIN), site.visitor());
+    ann.cookie = fs::read_to_string(site.home().join("cookie")).expect("the browser has written it");
+    assert_eq!(ann.at(2).get("state").status, 200);
+    site.nodes().terminate(2);
+    site.nodes().set(2, "console.sso.allowed_values=operators");
+    site.nodes().restart(2);
+    site.nodes().wait("it has returned", |nodes| nodes.is_ready(2));
+    assert_eq!([ann.at(2), ann.at(3), admin.at(2)].map(|visitor| visitor.get("state").status), [401, 200, 200]);
+    ann.cookie = ann.cookie.strip_suffix(".sso").expect("it is marked").into();
+    assert_eq!(ann.at(2).get("state").status, 401);
+}
+
+#[test]
+fn one_address_has_two_requests_at_the_provider_and_a_wrong_state_causes_no_event() {
+    let provider = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let issuer = format!("http://{}", provider.local_addr().expect("it is bound"));
+    let own = format!("{issuer}/own");
+    let description = json!({"issuer": issuer, "authorization_endpoint": own, "token_endpoint": own, "jwks_uri": own});
+    // It describes itself, and hands the connections of three further requests to the test.
+    let (sender, requests) = mpsc::channel();
+    thread::spawn(move || {
+        let mut first = provider.accept().expect("the node asks").0;
+        BufReader::new(&first).lines().map_while(Result::ok).find(String::is_empty);
+        write!(first, "HTTP/1.1 200 OK\r\n\r\n{description}").expect("the node waits");
+        drop(first);
+        provider.incoming().take(3).try_for_each(|connection| sender.send(connection))
+    });
+    let site = site_for(issuer, Site::start, &[]);
+    let mut visitor = site.visitor();
+    let begun = visitor.send(Request::get("/sso/start")).expect("it answers").head;
+    let after = |start| begun.split(start).nth(1).and_then(|rest| rest.split(['&', ';']).next()).expect(start);
+    let callback = format!("/sso/callback?code=invented&state={}", after("&state="));
+    let refused = visitor.send(Request::get(&callback)).expect("it answers");
+    assert!(refused.head.contains("/?sso=state"), "{refused}");
+
+    visitor.cookie = after("set-cookie: ").into();
+    thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| visitor.send(Request::get(&callback)).expect("it answers"));
+        }
+        let waiting = [(); 2].map(|()| requests.recv_timeout(TIMEOUT).expect("a request"));
+        assert!(requests.recv_timeout(Duration::from_secs(1)).is_err(), "the third one waits for its turn");
+        drop(waiting);
+        drop(requests.recv_timeout(TIMEOUT).expect("the third request"));
+    });
+    site.log_in(ADMIN);
+    WAIT.until("the login is audited", || site.audit().iter().any(|event| event["principal"] == "User:admin"));
+    assert_eq!(site.audit().iter().filter(|event| event["outcome"] == "denied").count(), 3);
 }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 const TOPIC: &str = "topic create {topic} --config retention.ms=987654321";
 const RECORD: &str = "produce {topic} <<< a-secret";
-const LETTER: &str = "produce {topic} -H __dlq.errors.topic={topic} -H __dlq.errors.partition=0 -H __dlq.errors.offset=0 <<< a-secret";
+const LETTER: &str =
+    "produce {topic} -H __dlq.errors.topic={topic} -H __dlq.errors.partition=0 -H __dlq.errors.offset=0 <<< a-secret";
 const SEND_AGAIN: &str = "consume {topic} --until-offset 1 --json | produce {topic} --input json --timestamp now";
 const GROUP: &str = "group reset-offsets {group} --topic {topic} --to-start";
 const DELETED: &str = "topic delete {topic}";

@@ -62,6 +62,9 @@ pub async fn bind(config: &Config) -> Result<Vec<BoundListener>, ServeError> {
         let advertised = reach::advertised(&config, address);
         listeners.push(BoundListener { config, address, advertised, credentials, socket });
     }
+    for credentials in listeners.iter().flat_map(|listener| &listener.credentials) {
+        credentials.reserve_sso_names(config);
+    }
     Ok(listeners)
 }
 
@@ -99,6 +102,9 @@ pub async fn bind_http(
     let model = listeners.iter().find(|listener| listener.config.name == own.name);
     let shared_credentials = model.and_then(|model| model.credentials.clone());
     let own_credentials = own_credentials(names, own, tls)?;
+    if let Some(credentials) = &own_credentials {
+        credentials.reserve_sso_names(config);
+    }
     let (address, socket) = listen(format!("{} ({}.listen)", names.title, names.section), &own.listen).await?;
     let connections_max = own.connections as usize;
     Ok(Port {

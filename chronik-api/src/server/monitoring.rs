@@ -58,6 +58,9 @@ impl Monitoring {
         let section = "admin.tls".to_owned();
         let credentials =
             admin::credentials(&config.admin).map_err(|source| ServeError::ClientCertificates { section, source })?;
+        if let Some(credentials) = &credentials {
+            credentials.reserve_sso_names(config);
+        }
         if config.admin.enabled && !config.admin.listen.is_loopback() && !access.is_restricted() {
             tracing::warn!(
                 "everyone who can connect to {} sees topics, groups and metrics: set admin.token_file, or listen on loopback",

@@ -11,7 +11,7 @@ use super::host_names::Hosts;
 use super::refused::Refused;
 use super::verifier::Verifier;
 use crate::certificates::{InUse, Renewable};
-use crate::config::{ClientAuth, ServerTls, TlsVersion};
+use crate::config::{ClientAuth, Config, ServerTls, TlsVersion};
 use chronik_core::security::{Principal, SSO_PREFIX};
 use chronik_host::identity::{AuthenticationMethod, Identity};
 use chronik_link::tls::TlsError;
@@ -24,6 +24,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, SupportedProtocolVersion};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -36,6 +37,8 @@ struct Shared {
     /// What log lines call its connections.
     connections: String,
     present: RwLock<Arc<Loaded>>,
+    /// Set before the first connection.
+    reserves_sso_names: AtomicBool,
 }
 
 /// What the certificates are read from.
@@ -84,7 +87,13 @@ impl ServerCredentials {
         let pairs: Vec<_> = [pair("cert".into(), cert, &settings.key)].into_iter().chain(further).collect();
         let source = Source { settings: settings.clone(), section: section.into(), listener: listener.into(), pairs };
         let present = RwLock::new(Arc::new(Loaded::read(&source)?));
-        Ok(Some(Self(Arc::new(Shared { source, connections: format!("to listener {listener}"), present }))))
+        let connections = format!("to listener {listener}");
+        Ok(Some(Self(Arc::new(Shared { source, connections, present, reserves_sso_names: AtomicBool::new(false) }))))
+    }
+
+    /// If the node has single sign-on, refuses the certificates whose user would be one of the provider's people.
+    pub(crate) fn reserve_sso_names(&self, config: &Config) {
+        self.0.reserves_sso_names.store(config.console.sso.is_on(), Ordering::Relaxed);
     }
 
     fn present(&self) -> Arc<Loaded> {
@@ -117,10 +126,13 @@ impl ServerCredentials {
         let Some(certificate) = certificates.and_then(<[_]>::first) else { return Ok(Identity::anonymous()) };
         let name = distinguished_name::of(certificate)
             .map_err(|_| Refused::InvalidCertificate("its certificate is not valid X.509: issue it again".into()))?;
+        let reserves_sso_names = self.0.reserves_sso_names.load(Ordering::Relaxed);
         match self.0.source.settings.principal_mapping_rules.name_of(&name) {
-            Some(user) if user.starts_with(SSO_PREFIX) => Err(Refused::InvalidCertificate(format!(
-                "its user {user:?} begins with {SSO_PREFIX}, which is reserved for single sign-on: issue it with another name"
-            ))),
+            Some(user) if reserves_sso_names && user.starts_with(SSO_PREFIX) => {
+                Err(Refused::InvalidCertificate(format!(
+                    "its user {user:?} begins with {SSO_PREFIX}, which is reserved for single sign-on: issue it with another name"
+                )))
+            }
             Some(user) => Ok(Identity { principal: Principal::user(&user), method: AuthenticationMethod::Certificate }),
             None => Err(Refused::NoUser(name)),
         }

@@ -234,7 +234,6 @@ impl KafkaError for AlterScramError {
             AlterScramError::UnknownMechanism => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
             AlterScramError::NotFound | AlterScramError::NothingToKeep => ErrorCode::RESOURCE_NOT_FOUND,
             AlterScramError::NoName
-            | AlterScramError::ReservedName
             | AlterScramError::TooFewIterations(_)
             | AlterScramError::TooManyIterations(_)
             | AlterScramError::BadSalt

@@ -4,8 +4,8 @@
 use crate::output::Failure;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use chronik_core::metadata::controller::{AlterScramError, FirstUser};
-use chronik_core::security::{ITERATIONS_MAX, ITERATIONS_MIN, SSO_PREFIX, ScramCredential, ScramMechanism};
+use chronik_core::metadata::controller::FirstUser;
+use chronik_core::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use chronik_core::text;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, OpenOptions};
@@ -36,9 +36,6 @@ struct Stored {
 
 /// Writes a file that only its owner can read. An existing file is kept, since a cluster may need it.
 pub(super) fn write(path: &Path, user: &FirstUser) -> Result<(), Failure> {
-    if user.name.starts_with(SSO_PREFIX) {
-        return Err(Failure::usage(AlterScramError::ReservedName.to_string()));
-    }
     let stored = |(mechanism, credential): &(ScramMechanism, ScramCredential)| Stored {
         mechanism: mechanism.name().into(),
         salt: BASE64_STANDARD.encode(&credential.salt),

@@ -179,6 +179,7 @@ impl Exchange {
         let step = self.step(authentication, peer, token).await?;
         // The owner of a delegation token has been chosen by somebody with the right to do so.
         if let Step::Done(_, Authenticated { identity, .. }) = &step
+            && authentication.reserves_sso_names
             && identity.principal.name.starts_with(SSO_PREFIX)
             && identity.method != AuthenticationMethod::DelegationToken
         {

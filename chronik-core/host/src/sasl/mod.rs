@@ -60,6 +60,8 @@ pub struct Authentication {
     pub newcomers: Arc<Newcomers>,
     pub user_connections: Arc<UserConnections>,
     accepts_delegation_tokens: bool,
+    /// The node has single sign-on, so no other login may have one of its names.
+    reserves_sso_names: bool,
     /// Random, generated at the first use.
     own_secret: OnceLock<ClusterSecret>,
     /// Bounds the threads that hash passwords, so that attempts to log in leave processors for requests.
@@ -109,6 +111,7 @@ impl Authentication {
             newcomers: Newcomers::new(runtime.clone(), count_max, within),
             user_connections: UserConnections::new(limits.connections_per_user as usize),
             accepts_delegation_tokens: config.delegation_tokens.enabled,
+            reserves_sso_names: config.console.sso.is_on(),
             own_secret: OnceLock::new(),
             hashing: Arc::new(Semaphore::new((processors / 2).max(1))),
             ticket_checks: Arc::new(Semaphore::new((processors / 2).max(2))),

@@ -11,7 +11,7 @@ use super::sessions::end_sessions;
 use crate::metadata::credentials::{ClusterSecret, OldCredential, old_scram_record, scram_record, secret_record};
 use crate::metadata::image::Image;
 use crate::metadata::records::{OLD_PASSWORDS_SINCE, Record, ScramCredentialRemovedRecord};
-use crate::security::{ITERATIONS_MAX, ITERATIONS_MIN, SSO_PREFIX, ScramCredential, ScramMechanism};
+use crate::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use crate::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,9 +67,6 @@ pub enum AlterScramError {
     OtherSalt,
     #[error("The user already has an old password that is still valid. Wait until it ends, or set a single password")]
     HasOldPassword,
-    #[doc(hidden)]
-    #[error("Names that begin with {SSO_PREFIX} are reserved for single sign-on. Choose another name")]
-    ReservedName,
 }
 
 /// The result of each user, in the order of the names. The changes of a user take effect together or not at all.
@@ -115,7 +112,6 @@ fn decide(image: &Image, now: Timestamp, alteration: ScramAlteration) -> Result<
     }
     let mechanism = mechanism.ok_or(AlterScramError::UnknownMechanism)?;
     match credential {
-        Some(_) if user.starts_with(SSO_PREFIX) => Err(AlterScramError::ReservedName),
         Some(credential) => {
             match credential.iterations {
                 few @ ..ITERATIONS_MIN => return Err(AlterScramError::TooFewIterations(few)),

@@ -81,12 +81,6 @@ fn each_change_of_a_password_ends_the_sessions_of_its_user() {
 }
 
 #[test]
-fn names_of_single_sign_on_get_no_password() {
-    let reply = Cluster::of(&[1]).alter_users(vec![set("sso:alice", Sha256, 4_096)]);
-    assert_eq!(reply, [("sso:alice".into(), Err(AlterScramError::ReservedName))]);
-}
-
-#[test]
 fn sessions_are_in_snapshots_and_in_no_backup() {
     let mut cluster = Cluster::of(&[1]);
     let (backup, remote_backup) = (cluster.image.to_backup(), cluster.image.to_remote_backup());

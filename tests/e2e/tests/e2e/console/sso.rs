@@ -1,7 +1,7 @@
 //! Single sign-on, in Chromium with npm's `oidc-provider`.
 
-use super::{ADMIN, PASSWORD, Site, WAIT, WITH_CERTIFICATES};
-use chronik_e2e::broker::{Broker, binary, free_port};
+use super::{ADMIN, Site, WAIT, WITH_CERTIFICATES};
+use chronik_e2e::broker::{binary, free_port};
 use chronik_e2e::client::{TIMEOUT, is_missing, run};
 use chronik_kit::http::Request;
 use serde_json::json;
@@ -82,39 +82,36 @@ fn passwords_work_while_the_provider_is_away_but_not_for_its_names() {
     let begun = site.visitor().send(Request::get("/sso/start")).expect("it answers");
     assert!(begun.status == 303 && begun.head.contains(&format!("location: {}/?sso=provider", site.url(1))), "{begun}");
     assert_eq!(site.log_in(ADMIN).data("state")["person"]["name"], json!("User:admin"));
-    let created = site.command(ADMIN, &["user", "create", "sso:ann", "--new-password-file", "-"], "correct horse");
-    assert!(!created.ok && created.stderr.contains("reserved for single sign-on"), "{}", created.stderr);
+    site.add_user("sso:ann");
+    let listed = site.command("sso:ann", &["topic", "list"], "");
+    assert!(!listed.ok && listed.stderr.contains("reserved for the console's single sign-on"), "{}", listed.stderr);
+}
+
+const CERTIFICATE_LOGINS: &str = "console.certificate_logins=true";
+
+/// The status of a request with a certificate for this name. `None` if the connection is refused.
+fn status_with_certificate(site: &Site, name: &str) -> Option<u16> {
+    let mut visitor = site.visitor();
+    visitor.certificate = Some(site.authority.issue(site.home(), name, &[]));
+    visitor.send(Request::get("/page/state")).map(|answer| answer.status).ok()
 }
 
 #[test]
 fn no_certificate_has_a_name_of_the_provider() {
-    let site = Site::start(&[&WITH_CERTIFICATES[..], &["console.certificate_logins=true"]].concat());
-    let state_for = |name: &str| {
-        let mut visitor = site.visitor();
-        visitor.certificate = Some(site.authority.issue(site.home(), name, &[]));
-        visitor.send(Request::get("/page/state")).map(|answer| answer.status).ok()
-    };
-    assert_eq!((state_for("ann"), state_for("sso:ann")), (Some(200), None));
+    let site = with_provider(&[&WITH_CERTIFICATES[..], &[CERTIFICATE_LOGINS]].concat());
+    assert_eq!(status_with_certificate(&site, "ann"), Some(200));
+    assert_eq!(status_with_certificate(&site, "sso:ann"), None);
 }
 
 #[test]
-fn a_user_of_an_earlier_release_cannot_use_a_name_of_the_provider() {
-    let home = tempfile::tempdir().expect("a directory");
-    let verifier = home.path().join("user.json");
-    let create = |name| {
-        chronik(&format!("user create {name} --verifier {} --new-password-file -", verifier.display()), PASSWORD)
-    };
-    let (is_done, said) = create("sso:ann");
-    assert!(!is_done && said.contains("reserved for single sign-on"), "{said}");
-    assert!(create("ann").0);
-    let renamed = fs::read_to_string(&verifier).expect("it exists").replace("\"ann\"", "\"sso:ann\"");
-    fs::write(&verifier, renamed).expect("written");
-    let broker = Broker::with_first_user(&["kafka.sasl.mechanisms=SCRAM-SHA-512"], &verifier);
-    let password = home.path().join("password");
-    fs::write(&password, PASSWORD).expect("written");
-    let list = format!("topic list -b {} --user sso:ann --password-file {}", broker.bootstrap(), password.display());
-    let (is_done, said) = chronik(&list, "");
-    assert!(!is_done && said.contains("reserved for the console's single sign-on"), "{said}");
+fn without_single_sign_on_its_names_are_ordinary() {
+    let site = Site::start(&[&WITH_CERTIFICATES[..], &[CERTIFICATE_LOGINS]].concat());
+    assert_eq!(status_with_certificate(&site, "sso:ann"), Some(200));
+
+    let site = Site::start(&[]);
+    site.add_user("sso:ann");
+    let listed = site.command("sso:ann", &["topic", "list"], "");
+    assert!(listed.ok, "{}", listed.stderr);
 }
 
 #[test]

@@ -40,7 +40,11 @@ pub fn explained(error: &ClientError) -> String {
         }
         ClientError::Mechanism { .. } => ": choose one with --mechanism",
         ClientError::Tls { why, .. } => match why {
-            TlsFault::Closed => ": then leave out --tls, --ca and --cert",
+            TlsFault::Closed => {
+                ": then leave out --tls, --ca and --cert.\n  \
+                 A node without a majority also closes connections: ask it with `chronik cluster status --admin HOST:PORT`."
+            }
+            TlsFault::TimedOut => ".\n  A node that waits for its cluster does not answer either. Its log says so.",
             TlsFault::NotUsed => ": leave out --tls, --ca and --cert, or connect to another listener",
             TlsFault::UnknownAuthority => ": name the authority's certificate with --ca FILE",
             TlsFault::NeedsCertificate => ": add --cert FILE and --key FILE",

@@ -1,9 +1,10 @@
 //! Core of chronik: the state machines of the broker, and the traits through which they do input and output.
 //!
 //! **This crate has no side effects.** It uses no runtime, socket, file, clock or random source; its `Cargo.toml` and
-//! `tests/core/no_side_effects.rs` enforce this. State machines are functions of `(now, input)` and return or queue effects as data. A driver outside
-//! this crate (the broker or the simulator) carries the effects out through the traits, and reports the results as new
-//! inputs. Nothing here blocks, locks or spawns, and all maps are ordered. So the same inputs produce the same effects
+//! `tests/core/no_side_effects.rs` enforce this. State machines are functions of `(now, input)` and return or queue effects as data.
+//! [`driver`] and the outbox of [`remote`] carry some effects out, through traits that their caller supplies. The crate
+//! `chronik-host` carries out the others, and reports all results as new inputs, in the broker and in the simulator.
+//! Nothing here blocks, locks or spawns, and all maps are ordered. So the same inputs produce the same effects
 //! on every machine.
 //!
 //! **Nothing depends on durability before durability is reported.** Acknowledgements and high watermarks that need

@@ -3,7 +3,7 @@
 //! The allocator returns large blocks to the system, and each page of a new block then costs a page fault. So a buffer comes back
 //! to its [`Pool`] when its last slice is dropped. The pool affects only addresses: a buffer is empty when it is taken.
 //!
-//! A pool keeps nothing until its owner calls [`Pool::review`]. The owner repeats that call, which frees the buffers that nobody
+//! A pool keeps nothing until its owner calls [`Pool::review`]. The owner repeats that call, which frees the buffers that no reader
 //! has needed since the last one.
 
 use bytes::{BufMut, Bytes};
@@ -217,7 +217,7 @@ mod tests {
     fn free_buffers_have_a_total() {
         static POOL: Pool = Pool::new();
         drop(buffer_of(&POOL, MIB));
-        assert_eq!(POOL.free().bytes, 0, "nobody would free it");
+        assert_eq!(POOL.free().bytes, 0, "the pool has no owner that frees buffers");
         for (limit, kept) in [(usize::MAX, FREE_BYTES_MAX), (3 * MIB, 3 * MIB)] {
             POOL.review(limit);
             drop(Vec::from_iter((0..40).map(|_| buffer_of(&POOL, MIB))));

@@ -38,7 +38,7 @@ pub struct Close(pub String);
 
 /// Lets an exclusive request report that it has taken effect, so that later requests need not wait for its response.
 ///
-/// It wakes nobody: the report comes from the request's future, and the connection looks for it after each poll.
+/// It wakes no task: the report comes from the request's future, and the connection looks for it after each poll.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Effect(Arc<AtomicBool>);

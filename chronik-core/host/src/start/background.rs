@@ -28,7 +28,7 @@ const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const LOSSES_EVERY: Duration = Duration::from_millis(500);
 /// The pause after spare logs were offered. Their elections wait only for `cluster.log_comparison_timeout_ms`.
 const PROMOTE_AFTER: Duration = Duration::from_millis(100);
-/// A receive buffer is freed when nobody has needed it for between one and two of these intervals.
+/// A receive buffer is freed when it was unused for between one and two of these intervals.
 const REVIEW_BUFFERS_EVERY: Duration = Duration::from_secs(2);
 /// Free receive buffers take at most this fraction of `limits.memory_bytes`, whose default follows the container's memory.
 const MEMORY_PER_FREE_BUFFERS: usize = 8;

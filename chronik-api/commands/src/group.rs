@@ -4,6 +4,8 @@
 pub(crate) mod delete_offsets;
 mod export;
 mod lags;
+#[doc(hidden)]
+pub mod letters;
 pub(crate) mod losses;
 mod offsets_file;
 #[doc(hidden)]

@@ -155,6 +155,11 @@ async fn commands_warn_of_jobs_that_a_queue_loses() {
     assert_has(&group(&broker, "describe w").2, "is not enabled");
     topic("configure dlq.w errors.deadletterqueue.group.enable=true");
     assert_eq!(group(&broker, "describe w").2, "");
+    topic("create w-dlq");
+    let said = group(&broker, "configure w errors.deadletterqueue.topic.name=w-dlq").2;
+    assert_has(&said, "w-dlq of group w does not begin with `dlq.`");
+    assert_has(&said, "w-dlq of group w is not enabled");
+    printed(&broker, "configure w errors.deadletterqueue.topic.name=dlq.w");
     assert_has(&topic("delete __share_group_state --dry-run"), "the progress of all share groups");
     assert_has(&topic("delete __consumer_offsets --dry-run"), "cannot be restored");
     assert_has(&topic("delete dlq.w --dry-run"), "Group w uses it");

@@ -1,5 +1,6 @@
 //! Warnings about records that a share group will not get. None of them makes a command fail.
 
+use super::letters::{self, LETTERS, TAKES_LETTERS};
 use crate::configs::{Described, Owner};
 use crate::hints::explained;
 use crate::output::note;
@@ -7,17 +8,14 @@ use crate::plans::{Remark, group_in_command};
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, ClientError, To, groups};
 use chronik_config::Millis;
-use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeSet;
 
 const DELAY: &str = "chronik.delivery.delay.ms";
 const BACKOFF: &str = "chronik.retry.backoff.ms";
 const BACKOFF_MAX: &str = "chronik.retry.backoff.max.ms";
 const DELIVERIES: &str = "share.delivery.count.limit";
-const LETTERS: &str = "errors.deadletterqueue.topic.name";
-const TAKES_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
-fn value<'a>(configs: &'a [Described], name: &str) -> &'a str {
+pub(super) fn value<'a>(configs: &'a [Described], name: &str) -> &'a str {
     configs.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref()).unwrap_or_default().trim()
 }
 
@@ -34,17 +32,9 @@ pub(crate) fn check_settings(client: &mut Client, to: To, group: &str) {
     if topic.is_empty() {
         return;
     }
-    let trouble = match Owner::Topic(topic).describe(client, to, &[TAKES_LETTERS]) {
-        Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => format!(
-            "does not exist. Unless the brokers are set to create it, letters are lost until \
-             `chronik topic create {topic} --config {TAKES_LETTERS}=true`"
-        ),
-        Ok(configs) if value(&configs, TAKES_LETTERS).eq_ignore_ascii_case("false") => {
-            format!("is not enabled. Letters are lost until `chronik topic configure {topic} {TAKES_LETTERS}=true`")
-        }
-        _ => return,
-    };
-    note(&format!("chronik: warning: the dead-letter topic {topic} of group {group} {trouble}."));
+    for hindrance in letters::hindrances(client, to, topic) {
+        note(&format!("chronik: warning: the dead-letter topic {topic} of group {group} {}.", hindrance.text(topic)));
+    }
 }
 
 /// The waits between all deliveries of a record, without jitter.

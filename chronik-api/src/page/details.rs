@@ -8,8 +8,10 @@ use crate::status::history::SAMPLE_EVERY;
 use crate::status::shares::{GROUPS_MAX, group_summary};
 use crate::status::uncommitted;
 use chronik_client::groups::GroupMember;
+use chronik_commands::group::letters::{Hindrance, LETTERS};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::describe_config::{topic_entries, with_real_sources};
+use chronik_core::metadata::features::{DEAD_LETTERS_SINCE, SHARE_VERSION};
 use chronik_core::metadata::{ConfigResource, Topic};
 use chronik_core::security::{Operation, Resource};
 use chronik_host::runtime::lock;
@@ -138,8 +140,42 @@ impl View {
             Ok(_) => shown["members_why"] = "they use a topic on which you lack the right Describe.".into(),
             Err(why) => shown["members_why"] = self.sight.failure(why, "the coordinator has not told them.").into(),
         }
+        if group.is_share() && self.sight.allows(Operation::DescribeConfigs, Resource::Group(name)) {
+            shown["dead_letters"] = self.dead_letters(name);
+        }
         self.sight.add_rights(&mut shown, Resource::Group(name));
         Some(shown)
+    }
+
+    /// The dead-letter topic of a share group, and why it gets no letters.
+    fn dead_letters(&self, group: &str) -> Value {
+        let image = &self.recent.now.cluster.image;
+        let own = image.overrides(&ConfigResource::Group(group.to_owned()));
+        let Some(name) = own.get(LETTERS).map(|name| name.trim()).filter(|name| !name.is_empty()) else {
+            return json!({ "topic": null, "hindrances": [] });
+        };
+        let settings = &self.sight.broker.config.groups.share;
+        let mut found = Vec::new();
+        if image.feature_level(SHARE_VERSION) < DEAD_LETTERS_SINCE {
+            found.push(Hindrance::FeatureLevel);
+        }
+        if !name.starts_with(&settings.dead_letter_prefix) {
+            found.push(Hindrance::Prefix(&settings.dead_letter_prefix));
+        }
+        if self.sight.allows(Operation::DescribeConfigs, Resource::Topic(name)) {
+            let topic = image.topic(name);
+            if topic.is_none() && !settings.create_dead_letter_topics {
+                found.push(Hindrance::Missing);
+            }
+            if topic.is_some_and(|topic| !topic.config.takes_dead_letters) {
+                found.push(Hindrance::NotEnabled);
+            }
+            if topic.and_then(|topic| topic.mirror_state()).is_some_and(|state| !state.accepts_writes()) {
+                found.push(Hindrance::Mirrored);
+            }
+        }
+        let sentences = found.iter().map(|it| format!("The dead-letter topic {name} {}.", it.text(name)));
+        json!({ "topic": name, "hindrances": Vec::from_iter(sentences) })
     }
 }
 

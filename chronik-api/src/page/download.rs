@@ -167,7 +167,7 @@ impl Taker for Download<'_> {
 impl Page {
     pub(super) async fn download(&self, broker: &Arc<Broker>, asker: Asker<'_>, name: &str, query: &str) -> Answer {
         let image = broker.metadata.image();
-        let Some(topic) = image.topic(name) else { return no_topic(name) };
+        let Some(topic) = image.topic(name) else { return no_topic(name, matches!(asker, Asker::Person(_))) };
         let Asked { partition, mut offsets, decodes, types } =
             Asked::parse(query).map_err(|why| query::impossible("download", why))?;
         let Some(facts) = topic.partition(partition) else {

@@ -312,16 +312,22 @@ fn found(data: Value) -> Answer {
     http::json(StatusCode::OK, data)
 }
 
-fn no_group<T>(name: &str) -> Result<T, Error> {
-    let why = format!("There is no group {name}. It may have been deleted, or its offsets have expired.");
+fn no_group<T>(name: &str, is_for_person: bool) -> Result<T, Error> {
+    let hidden = or_hidden(is_for_person);
+    let why = format!("There is no group {name}{hidden}. It may have been deleted, or its offsets have expired.");
     refuse(StatusCode::NOT_FOUND, why)
 }
 
-fn no_topic<T>(name: &str) -> Result<T, Error> {
-    refuse(
-        StatusCode::NOT_FOUND,
-        format!("There is no topic {name}. It may have been deleted; the list of topics shows the others."),
-    )
+fn no_topic<T>(name: &str, is_for_person: bool) -> Result<T, Error> {
+    let hidden = or_hidden(is_for_person);
+    let why =
+        format!("There is no topic {name}{hidden}. It may have been deleted; the list of topics shows the others.");
+    refuse(StatusCode::NOT_FOUND, why)
+}
+
+/// A person gets the same answer for a name that is missing and for one that is forbidden.
+fn or_hidden(is_for_person: bool) -> &'static str {
+    if is_for_person { ", or none that you may see" } else { "" }
 }
 
 /// Replaces the unspecified address of a bound socket by loopback.

@@ -65,8 +65,8 @@ impl Person {
     pub fn require(&self, broker: &Broker, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
         let is_visible = self.allows(broker, Operation::Describe, resource);
         let place = match resource {
-            Resource::Topic(name) if !is_visible => return no_topic(name),
-            Resource::Group(name) if !is_visible => return no_group(name),
+            Resource::Topic(name) if !is_visible => return no_topic(name, true),
+            Resource::Group(name) if !is_visible => return no_group(name, true),
             _ if self.allows(broker, operation, resource) => return Ok(()),
             Resource::Cluster => "the cluster".to_owned(),
             _ => format!("this {}", resource.kind().name().to_lowercase()),

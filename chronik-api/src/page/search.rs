@@ -156,7 +156,7 @@ impl Search {
 impl Page {
     pub(super) async fn records(&self, broker: &Arc<Broker>, asker: Asker<'_>, name: &str, query: &str) -> Answer {
         let image = broker.metadata.image();
-        let Some(topic) = image.topic(name) else { return no_topic(name) };
+        let Some(topic) = image.topic(name) else { return no_topic(name, matches!(asker, Asker::Person(_))) };
         let asked = Asked::parse(query).map_err(invalid)?;
         let chosen = Vec::from_iter((0..).zip(&topic.partitions).filter(|(partition, _)| {
             asked.partition.is_none_or(|only| only == *partition)

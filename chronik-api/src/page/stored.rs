@@ -15,6 +15,9 @@ const HEADER_BYTES: usize = 768;
 
 /// What is done with the records.
 pub(super) trait Taker {
+    /// Is called before the records of a batch are taken.
+    fn begin(&mut self, _: &Batch) {}
+
     /// The error is a message for users.
     fn take(&mut self, read: &StampedRecord<'_>) -> Result<(), String>;
 
@@ -75,6 +78,7 @@ fn read_batch(batch: &Batch, left: &mut BTreeSet<i64>, taker: &mut impl Taker) -
     let next = batch.header.next_offset().0;
     if left.first().is_some_and(|first| *first < next) && !batch.header.attributes.is_control() {
         let body = inflate_batch(batch, INFLATED_BYTES_MAX)?;
+        taker.begin(batch);
         for read in stamped_records(&batch.header, &body) {
             let read = read?;
             if !left.contains(&read.offset) {

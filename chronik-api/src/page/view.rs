@@ -38,7 +38,9 @@ impl Page {
 
     pub(super) async fn topic(&self, sight: Sight, name: &str) -> Answer {
         let name = name.to_owned();
-        self.make(self.view(sight).await, move |view| view.topic(&name).map_or_else(|| no_topic(&name), found)).await
+        let is_for_person = sight.person.is_some();
+        let answer = move |view: &View| view.topic(&name).map_or_else(|| no_topic(&name, is_for_person), found);
+        self.make(self.view(sight).await, answer).await
     }
 
     pub(super) async fn group(&self, sight: Sight, name: &str) -> Answer {
@@ -84,7 +86,7 @@ impl View {
         let silent = self.recent.now.cluster.nodes.iter().filter(|(_, node)| node.data.is_err());
         let silent = Vec::from_iter(silent.map(|(id, _)| id.to_string()));
         if silent.is_empty() {
-            return no_group(name);
+            return no_group(name, self.sight.person.is_some());
         }
         let why = format!("No broker that answers has group {name}. These do not answer: node {}.", silent.join(", "));
         refuse(StatusCode::NOT_FOUND, why)

@@ -12,6 +12,7 @@ use chronik_client::{Client, Topic};
 use chronik_commands::java_types::JavaType;
 use chronik_commands::output::Failure;
 use chronik_commands::produce::one::{Content, Encoder, NotWritten, SchemaChoice, Unloaded};
+use chronik_core::batch::Batch;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use serde::Deserialize;
@@ -90,7 +91,8 @@ fn without_record(error: &Error) -> String {
 fn write(client: &mut Client, content: &Content, topic: &str, partition: Option<i32>) -> Result<Done, Error> {
     match content.write(client, topic, partition) {
         Ok((partition, offset)) => {
-            Ok(Done::new(format!("The record has offset {offset} in partition {partition} of {topic}.")))
+            let done = Done::new(format!("The record has offset {offset} in partition {partition} of {topic}."));
+            Ok(done.with_data(json!({ "partition": partition, "offset": offset })))
         }
         Err(NotWritten { why, is_certain: false }) => Err(Error::Unknown(why.to_string())),
         Err(NotWritten { why, .. }) if why.code() == Some(ErrorCode::INVALID_RECORD) => Err(invalid_record(why)),
@@ -118,31 +120,46 @@ impl fmt::Display for Position {
 impl Position {
     fn read(&self, client: &mut Client) -> Result<Content, Error> {
         match find(client, &self.topic, self.partition, self.offset)? {
-            Some((content, timestamp_ms)) if timestamp_ms as f64 == self.timestamp => Ok(content),
+            Some(found) if found.timestamp_ms as f64 == self.timestamp => Ok(found.content),
             _ => Err(Error::Failed(format!("Nothing was sent: the record {self} has been deleted."))),
         }
     }
 }
 
-/// A record with its timestamp.
-type Found = Option<(Content, i64)>;
+struct Found {
+    content: Content,
+    timestamp_ms: i64,
+    /// Otherwise the producer has chosen the timestamp, and it proves nothing.
+    is_append_time: bool,
+}
 
-impl Taker for Found {
+#[derive(Default)]
+struct Finder {
+    is_append_time: bool,
+    found: Option<Found>,
+}
+
+impl Taker for Finder {
+    fn begin(&mut self, batch: &Batch) {
+        self.is_append_time = batch.header.attributes.is_log_append_time();
+    }
+
     fn take(&mut self, read: &StampedRecord<'_>) -> Result<(), String> {
-        *self = Some((Content::of_stored(&read.record), read.timestamp_ms));
+        let content = Content::of_stored(&read.record);
+        self.found = Some(Found { content, timestamp_ms: read.timestamp_ms, is_append_time: self.is_append_time });
         Ok(())
     }
 }
 
-fn find(client: &mut Client, topic: &str, partition: i32, offset: i64) -> Result<Found, Error> {
+fn find(client: &mut Client, topic: &str, partition: i32, offset: i64) -> Result<Option<Found>, Error> {
     let mut described = Topic::new(topic, &client.describe_topic(topic, false)?);
     described.keep(&[partition]).map_err(Error::Failed)?;
-    let mut found = None;
+    let mut finder = Finder::default();
     for led in described.partitions() {
-        stored::read(client, &led, &mut BTreeSet::from([offset]), &mut found)?
+        stored::read(client, &led, &mut BTreeSet::from([offset]), &mut finder)?
             .map_err(|why| Error::Failed(format!("Nothing was sent: {why}. The command can send it.")))?;
     }
-    Ok(found)
+    Ok(finder.found)
 }
 
 #[derive(Deserialize)]
@@ -196,6 +213,8 @@ struct Returned {
 
 const NOT_COMPARED: &str =
     "The letter has no copy of the value to compare. If its topic was created again, this may be another record.";
+const LATER: &str = "The record's timestamp is later than the letter. Either its producer's clock was ahead, or it is another \
+                     record. Look at the record before you return it.";
 const NULL_VALUE: &str = "Its value is null. In a compacted topic, that deletes the records of its key.";
 
 impl ReturnLetter {
@@ -210,16 +229,27 @@ impl ReturnLetter {
         }
         // Without the topic, the copy cannot be returned either.
         client.describe_topic(&topic, false)?;
+        // A letter without a time has -1.
+        let is_later =
+            |found: &Found| letter.value.is_none() && (0.0..found.timestamp_ms as f64).contains(&self.letter.timestamp);
         let hindrance = match find(client, &topic, partition, offset) {
-            Ok(Some((content, _))) if !is_letter_of(&letter, &content) => "Another record is at the original's offset",
-            // A letter without a time has -1.
-            Ok(Some((_, time))) if letter.value.is_none() && (0.0..time as f64).contains(&self.letter.timestamp) => {
+            Ok(Some(found)) if !is_letter_of(&letter, &found.content) => "Another record is at the original's offset",
+            Ok(Some(found)) if found.is_append_time && is_later(&found) => {
                 "The record at the original's offset is later than the letter"
             }
-            Ok(Some((content, _))) => {
-                let warnings = [(letter.value.is_none(), NOT_COMPARED), (content.value.is_none(), NULL_VALUE)];
+            Ok(Some(found)) => {
+                let warnings = [
+                    (is_later(&found), LATER),
+                    (letter.value.is_none(), NOT_COMPARED),
+                    (found.content.value.is_none(), NULL_VALUE),
+                ];
                 let warnings = warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
-                return Ok(Returned { content, partition, is_original: true, warnings: warnings.collect() });
+                return Ok(Returned {
+                    content: found.content,
+                    partition,
+                    is_original: true,
+                    warnings: warnings.collect(),
+                });
             }
             Ok(None) => "The original record has been deleted",
             Err(Error::Denied(_)) => "You lack the right Read for the original record",
@@ -275,6 +305,7 @@ impl Change for ReturnLetter {
             let why = "Nothing was sent: the record to send is not that of the preview. Open the dialog again.";
             return Err(Error::Failed(why.into()));
         }
-        write(client, &content, &self.topic, Some(partition))
+        let written = write(client, &content, &self.topic, Some(partition))?;
+        Ok(Done { done: format!("{} The letter stays in {}.", written.done, self.letter.topic), ..written })
     }
 }

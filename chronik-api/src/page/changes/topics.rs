@@ -6,8 +6,8 @@ use chronik_commands::announce::amount_of_topic;
 use chronik_commands::plans::Remark;
 use chronik_commands::topic::create::{self, NewTopic};
 use chronik_commands::topic::{change, delete, undo};
-use chronik_core::metadata::undo::Restore;
-use chronik_core::security::Resource;
+use chronik_core::metadata::undo::{Restore, UNDO};
+use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::delete_topics::DeleteTopicState;
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use serde::Deserialize;
@@ -27,6 +27,18 @@ fn same_topic(client: &mut Client, name: &str, seen: &str) -> Result<Uuid, Error
         )));
     }
     Ok(id)
+}
+
+/// For how long a topic can be restored after its deletion. `None` if the person may not read its configuration.
+fn undo_ms(work: &Work, name: &str) -> Option<i64> {
+    let resource = Resource::Topic(name);
+    if work.person.as_ref().is_some_and(|person| !person.allows(&work.broker, Operation::DescribeConfigs, resource)) {
+        return None;
+    }
+    let image = work.broker.metadata.image();
+    let topic = image.topic(name)?;
+    let is_kept = image.feature_level(UNDO) > 0 && !topic.internal && !topic.is_being_restored();
+    Some(if is_kept { topic.config.undo_ms } else { 0 })
 }
 
 /// Without a number, the broker's default applies.
@@ -107,6 +119,7 @@ impl Change for DeleteTopic {
     }
 
     fn preview(&self, work: &mut Work) -> Result<Value, Error> {
+        let is_audit_log = work.broker.config.audit.topic.as_ref() == Some(&self.topic);
         let (client, name) = (work.client()?, &self.topic);
         let id = client.describe_topic(name, false)?.topic_id;
         let amount = amount_of_topic(client, name)?;
@@ -117,7 +130,10 @@ impl Change for DeleteTopic {
         }
         let mut warnings: Vec<String> = plan.remarks.into_iter().map(Remark::into_text).collect();
         warnings.extend(delete::remaining_locks(client, name));
-        Ok(json!({ "id": id.to_string(), "amount": amount, "warnings": warnings }))
+        if is_audit_log {
+            warnings.push("This topic is the audit log (audit.topic). Its events of who did what are deleted.".into());
+        }
+        Ok(json!({ "id": id.to_string(), "amount": amount, "undo_ms": undo_ms(work, name), "warnings": warnings }))
     }
 
     fn apply(&self, work: &mut Work) -> Result<Done, Error> {

@@ -23,6 +23,13 @@ const accessName = () => new URLSearchParams(current.query).get('name') ?? ''
 /** @type {(tab: string, name?: string) => string} */
 const accessAddress = (tab, name) => `${addressOf('access', tab)}${name ? `?${new URLSearchParams({ name })}` : ''}`
 
+/** The first tab that the person may read, or `''`. */
+function firstAccessAddress() {
+  if (!state?.person) return ''
+  if (!missingRight(ACLS_TAB.reads, 'cluster')) return addressOf('access')
+  return missingRight(QUOTAS_TAB.reads, 'cluster') ? '' : accessAddress('quotas')
+}
+
 async function loadAccessList() {
   if (current.view !== 'access') return
   if (accessList.place !== current) accessFilter = ''

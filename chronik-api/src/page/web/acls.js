@@ -22,7 +22,11 @@ function ruleRows(rules) {
 }
 
 /** @param {string} principal */
-const principalName = principal => (principal === 'User:*' ? 'All users' : untrusted(principal.replace(/^User:/, '')))
+function principalName(principal) {
+  if (principal === 'User:*') return 'All users'
+  if (principal.startsWith('User:')) return untrusted(principal.replace(/^User:/, ''))
+  return [untrusted(principal), ' ', mark('warn', 'not a user')]
+}
 
 function ruleResource({ resource, name, pattern }) {
   const title = ACL_RESOURCES[resource]?.title ?? resource
@@ -87,7 +91,7 @@ const addRulesForm = user => ({
       operationBoxes([...ACL_RESOURCES[resource].operations, 'all'].map(it => operationBox(`may ${it}`, it))),
     ]
     const usual = () => keyed('usual',
-      keyed('topic', field('Topic', input('topic', { required: true, placeholder: '* for all' }))),
+      keyed('topic', field('Topic', input('topic', { required: true, autofocus: !!user, placeholder: '* for all' }))),
       consumer && keyed('group', field('Group', input('group', { placeholder: 'none' }))),
       producer && keyed('id', field('Transactional id', input('transactional_id', { placeholder: 'none' }))))
     return [
@@ -98,6 +102,8 @@ const addRulesForm = user => ({
       producer || consumer ? usual() : single(),
       (producer || consumer || resource !== 'cluster') &&
         keyed('prefixed', checkField('The names are prefixes', 'prefixed', 'The rules apply to all names that begin with them, also to later ones.')),
+      plan && consumer && !values.group && el('div', { class: 'problems', role: 'status', 'data-key': 'no group' },
+        warning('These rules name no group, so a consumer with a `group.id` is refused. Enter its group, unless another rule allows it.')),
       plan && el('div', { 'data-key': 'rules' }, el('h3', null, several(plan.rules.length, 'rule')),
         el('ul', { class: 'rules' }, ruleRows(plan.rules).map(row => el('li', null, el('span', null, ruleResource(row.common)), el('div', null, ruleOperations(row)))))),
     ]

@@ -1,6 +1,6 @@
 // Changes, and the dialogs that change topics and groups. The console and a broker for development offer them.
 
-/** @typedef {{ done: string, warnings?: string[], data?: any }} Done */
+/** @typedef {{ done: string, warnings?: string[], data?: any, next?: { why: string, form: FormDialog } }} Done */
 
 /**
  * Sends a change once, with the name that the user has typed.
@@ -45,9 +45,12 @@ function changeButton(content, form, kind, missing) {
   return el('span', { class: 'unavailable' }, button(content, () => {}, { class: kind, disabled: true, title: missing }), explained('not available', missing))
 }
 
+/** A setting as commands read it. @param {string} line NAME=VALUE */
+const withShortSpan = line => line.replace(/^([^=]*\.ms=)(.*)$/, (_, name, value) => name + shortSpan(value))
+
 /** The configurations of a new topic, each as NAME=VALUE. @param {Values} values */
 const newConfigs = ({ compact, retention, configs = '' }) =>
-  [compact && 'cleanup.policy=compact', retention && `retention.ms=${retention}`, ...configs.split('\n').map(line => line.trim())].filter(Boolean)
+  [compact && 'cleanup.policy=compact', retention && `retention.ms=${retention}`, ...configs.split('\n').map(line => line.trim())].filter(Boolean).map(withShortSpan)
 
 /** @param {string} [kind] */
 const createTopic = kind => changeButton([icon('add'), 'New topic'], {
@@ -58,7 +61,7 @@ const createTopic = kind => changeButton([icon('add'), 'New topic'], {
     el('div', { class: 'fields' },
       field('Partitions', input('partitions', { type: 'number', min: 1, max: 10000, value: 1, required: true }), 'So many consumers of a group can read at once.'),
       field('Replicas', input('replicas', { type: 'number', min: 1, max: 1000, placeholder: 'default' }), 'Copies of each partition, each on another node.'),
-      field('Keep records for', input('retention', { placeholder: compact ? 'no limit' : 'default', disabled: !!compact }), 'Like `12h` or `30d`. `-1` is no limit.')),
+      field('Keep records for', input('retention', { placeholder: compact ? 'no limit' : 'default', disabled: !!compact }), 'Like `12h` or `3 days`. `-1` is no limit.')),
     checkField('Compacted', 'compact', 'Keeps the latest record of each key, instead of deleting records by their age.'),
     field('Further configuration', el('textarea', { name: 'configs', class: 'data', rows: 2, spellcheck: 'false', placeholder: 'max.message.bytes=4MiB' }), 'One setting in each line.'),
   ],
@@ -105,7 +108,7 @@ function editableValue({ name, value }) {
 function configureForm({ summary: { topic }, configs: own, effective_configs: all }, chosen) {
   // A preview brings the description of its setting.
   const descriptions = new Map()
-  const settings = ({ name = chosen, value = '', reset = '' }) => (reset ? { set: [], reset: [name] } : { set: [`${name}=${value}`], reset: [] })
+  const settings = ({ name = chosen, value = '', reset = '' }) => (reset ? { set: [], reset: [name] } : { set: [withShortSpan(`${name}=${value}`)], reset: [] })
   const request = values => ({ change: 'configure_topic', topic, ...settings(values) })
   return {
     title: ['Configure ', untrusted(topic)],
@@ -130,6 +133,13 @@ function configureForm({ summary: { topic }, configs: own, effective_configs: al
   }
 }
 
+/** @param {number | null} [ms] It is missing if the person may not read the topic's configuration. */
+function undoNote(ms) {
+  if (ms === 0) return warning('This topic cannot be restored.')
+  const time = ms ? spanInWords(ms) : '24 hours unless it has another setting'
+  return el('p', null, `You can restore it from the list of topics for ${time}, or for less if a disk needs the room.`)
+}
+
 function deleteTopic(detail) {
   const { topic, internal, bytes: size } = detail.summary
   const readers = detail.groups.length
@@ -140,7 +150,7 @@ function deleteTopic(detail) {
     plan: () => ({ change: 'delete_topic', topic }),
     fields: (_, plan) => plan && [
       warning(`This deletes all its records: ${plan.amount}${size ? `, ${bytes(size)}` : ''}.${readers ? ` It also deletes its offsets in ${several(readers, 'group')}.` : ''}`),
-      el('p', { class: 'note' }, withCode('The list of topics can restore it for at most `chronik.undo.ms`, which is 24 hours by default.')),
+      undoNote(plan.undo_ms),
     ],
     command: () => commandLine('topic delete', topic),
     run: (_, __, { id }) => change({ change: 'delete_topic', topic, id }, '#/topics'),
@@ -168,24 +178,32 @@ function restoreTopic(kept) {
 const RESET_TARGETS = {
   start: { name: 'the oldest records', option: 'to-start' },
   end: { name: 'the end', option: 'to-end' },
-  time: { name: 'a time', option: 'to-time', value: ['Time', 'How long ago, like `10m` or `2d`, or a date like `2026-05-01T08:00:00Z`.'] },
+  time: { name: 'a time', option: 'to-time', value: ['Time', 'How long ago, like `10m` or `2 days`, or a date like `2026-05-01T08:00:00Z`.'] },
   offset: { name: 'an offset', option: 'to-offset', value: ['Offset', 'The same in each partition.'] },
   back: { name: 'some offsets back', option: 'back', value: ['Offsets to read again', 'In each partition.'] },
   forward: { name: 'some offsets forward', option: 'forward', value: ['Offsets to skip', 'In each partition.'] },
 }
 
+/** The unread offsets that a partition of a preview passes. It is negative for those that are read again. */
+const skippedBy = at => (at.before === null ? 0 : at.to - at.before)
+
+/** The value of a reset, as the command reads it. @type {(to: string, value?: string) => string | undefined} */
+const resetValue = (to, value) => (to === 'time' && value ? shortSpan(value.trim().replace(/ ago$/i, '')) : value?.trim())
+
 function resetPreview({ partitions }) {
-  const sum = moved => partitions.reduce((all, at) => all + (at.before === null ? 0 : Math.max(0, moved(at))), 0)
-  const [again, skipped] = [sum(at => at.before - at.to), sum(at => at.to - at.before)]
+  const sum = moved => partitions.reduce((all, at) => all + Math.max(0, moved(at)), 0)
+  const [again, skipped] = [sum(at => -skippedBy(at)), sum(skippedBy)]
+  // Those that skip come first, since a long table scrolls.
+  const rows = [...partitions.filter(at => skippedBy(at) > 0), ...partitions.filter(at => skippedBy(at) <= 0)]
   const effects = [again > 0 && `reads ${several(again, 'offset')} again`, skipped > 0 && `skips ${several(skipped, 'offset')}`].filter(Boolean)
   return el('div', { class: 'preview', 'data-key': 'preview' },
     el('p', skipped ? { class: 'problem warn' } : null, `The group ${effects.join(', and ') || 'reads nothing again, and skips nothing'}.`),
     table('New offsets', [
-      { name: 'Partition', cell: at => untrusted(`${at.topic}-${at.partition}`) },
+      { name: 'Partition', cell: at => [untrusted(`${at.topic}-${at.partition}`), skippedBy(at) > 0 && [' ', mark('warn', `skips ${number(skippedBy(at))}`)]] },
       { name: 'Now', number: true, cell: at => (at.before === null ? 'none' : number(at.before)) },
       { name: 'New', number: true, cell: at => number(at.to) },
       { name: 'New lag', number: true, cell: at => number(at.lag) },
-    ], partitions, { key: at => `${at.topic}-${at.partition}`, titled: true, short: true, long: true }))
+    ], rows, { key: at => `${at.topic}-${at.partition}`, titled: true, short: true, long: true }))
 }
 
 /** @returns {FormDialog} */
@@ -199,11 +217,11 @@ function resetForm({ group, partitions }) {
   }
   return {
     title: ['Reset the offsets of ', untrusted(group)],
-    action: 'Reset the offsets',
+    action: plan => (plan?.partitions.some(at => skippedBy(at) > 0) ? 'Reset and skip records' : 'Reset the offsets'),
     plan({ to, value, ...values }) {
       const topics = chosenTopics(values)
       const isComplete = (value || !RESET_TARGETS[to].value) && topics
-      return isComplete ? { change: 'reset_group', group, topics, to, value } : null
+      return isComplete ? { change: 'reset_group', group, topics, to, value: resetValue(to, value) } : null
     },
     fields({ to = 'start' }, plan) {
       const [label, note] = RESET_TARGETS[to].value ?? []
@@ -219,7 +237,7 @@ function resetForm({ group, partitions }) {
     command({ to = 'start', value, ...values }) {
       const target = RESET_TARGETS[to]
       const topic = chosenTopics(values) ?? 'TOPIC'
-      return commandLine('group reset-offsets', group, { topic, [target.option]: !target.value || value?.trim() || to.toUpperCase() })
+      return commandLine('group reset-offsets', group, { topic, [target.option]: !target.value || resetValue(to, value) || to.toUpperCase() })
     },
     run: (_, __, { plan }) => change({ change: 'reset_group', group, plan }),
   }

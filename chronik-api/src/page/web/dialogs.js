@@ -5,7 +5,7 @@
 /**
  * @typedef {object} FormDialog
  * @property {Content} title
- * @property {string} action The words on the main button.
+ * @property {string | ((plan?: any) => string)} action The words on the main button.
  * @property {(values: Values) => object | null} [plan] The request for a preview of these values, or `null` while they are
  *   incomplete. The other functions get that preview as `plan` when it has arrived. The action waits for it, and stays
  *   disabled if it has `is_refused`.
@@ -95,15 +95,18 @@ function previewsOf(form) {
   return previews
 }
 
-/** Says what a change has done. Warnings stay until they are closed. @param {string | Done} result */
+/** Says what a change has done. Warnings and the offer of a next step stay until they are closed. @param {string | Done} result */
 function showResult(result) {
-  const { done, warnings } = typeof result === 'string' ? { done: result, warnings: null } : result
+  const { done, warnings, next } = typeof result === 'string' ? { done: result, warnings: null, next: null } : result
   // Another dialog may have been opened meanwhile.
-  if (!warnings || dialog) return notify([done, ...warnings ?? []].join(' '))
+  if (!(warnings || next) || dialog) return notify([done, ...warnings ?? []].join(' '))
   openDialog(() => el('form', { method: 'dialog' },
     el('h2', { id: 'dialog-title' }, el('bdi', null, visible(done))),
-    warnings.map(warning),
-    el('div', { class: 'row buttons' }, button('Close', closeDialog, { class: 'main' }))))
+    warnings?.map(warning),
+    next && el('p', null, next.why),
+    el('div', { class: 'row buttons' },
+      button('Close', closeDialog, { class: !next && 'main' }),
+      next && button(next.form.title, () => openForm(next.form), { class: 'main', autofocus: true }))))
 }
 
 /** @param {FormDialog} form */
@@ -153,24 +156,27 @@ function openForm(form) {
     if (signal.aborted) return notify(failure)
     // The preview may be outdated.
     checkAgain()
-    dialogBox.querySelector('[role=alert]')?.scrollIntoView({ block: 'center' })
+    dialogBox.scrollTo(0, 0)
   }
   const draw = () => {
     const { error } = previews.latest ?? {}
     const name = destroyed()
+    const action = typeof form.action === 'function' ? form.action(plan()) : form.action
     const line = form.command(values, plan())
     return el('form', { onsubmit: submit, oninput: read, class: form.wide && 'broad' },
       el('h2', { id: 'dialog-title' }, form.title),
+      // It is always there, so that the fields after it keep their nodes.
+      el('div', { class: 'problems', hidden: !failure, 'data-key': 'outcome' },
+        failure && failureNote('failure', failure, error === failure && [' ', button('Check again', checkAgain, { class: 'small' })])),
       form.fields(values, plan()),
       previews.latest && !plan() && !error && el('p', { class: 'quiet', 'data-key': 'checking' }, 'Checking …'),
       error && error !== failure && failureNote('refusal', error, ' ', button('Check again', checkAgain, { class: 'small' })),
       plan()?.warnings?.length > 0 && el('div', { class: 'problems', role: 'status', 'data-key': 'warnings' }, plan().warnings.map(warning)),
       name !== undefined && el('div', { 'data-key': 'typed' }, field(['Type ', el('code', null, untrusted(name)), ' to confirm'], input('typed_name'))),
       line && el('div', { 'data-key': 'command' }, el('h3', null, form.commandTitle ?? 'The same in a terminal'), command(line), loginNote()),
-      failure && failureNote('failure', failure, error === failure && [' ', button('Check again', checkAgain, { class: 'small' })]),
       el('div', { class: 'row buttons', 'data-key': 'buttons' },
         button(isBusy ? 'Close' : 'Cancel', closeDialog),
-        el('button', { class: `main${name === undefined ? '' : ' destroys'}`, disabled: !isReady() }, isBusy ? 'Working …' : form.action)))
+        el('button', { class: `main${name === undefined ? '' : ' destroys'}`, disabled: !isReady() }, isBusy ? 'Working …' : action)))
   }
   openDialog(draw)
   read()

@@ -58,6 +58,13 @@ const SHARE_EVENTS = {
   deleted_unread: 'Offsets deleted before a delivery',
 }
 
+/** The dead-letter topic of a share group, and why it gets no letters. @param {{ topic: string | null, hindrances: string[] }} letters */
+const deadLetters = ({ topic, hindrances }) => el('section', { 'data-key': 'letters' },
+  el('p', null, topic === null
+    ? withCode('The group has no dead-letter topic for its failed records. `errors.deadletterqueue.topic.name` names one.')
+    : [el('span', { class: 'quiet' }, 'Dead-letter topic '), el('strong', null, link(topic, 'topic', topic))]),
+  hindrances.map(warning))
+
 function queue(detail) {
   const { share } = detail
   const { waits } = share
@@ -123,6 +130,7 @@ function group(state, detail) {
       { name: 'Type', figure: detail.type },
       { name: 'Coordinator', figure: `node ${detail.coordinator}`, help: 'The node that manages the members and the offsets of the group.' },
     ]),
+    detail.dead_letters && deadLetters(detail.dead_letters),
     detail.is_partial ? el('p', { class: 'quiet' }, 'The group also reads a topic on which you lack the right Describe. Its lag there is not counted, and there is no chart.')
       : panel('Lag over time', lagChart(detail, state.now)),
     detail.share && queue(detail),

@@ -10,6 +10,7 @@ const SSO_REFUSALS = new Map([
   ['provider', `The console cannot use the provider now. ${ASK_OPERATOR}`],
   ['token', `The provider's answer is not valid. ${ASK_OPERATOR}`],
   ['claim', 'Your account is not among those who may use this console. Ask an operator for access.'],
+  ['upgrade', 'The cluster stores no sessions until its upgrade is finalized. Ask an operator to run `chronik cluster upgrade --finalize`.'],
   ['session', `The cluster cannot store a session now. ${ASK_OPERATOR}`],
 ])
 // Why the last single sign-on has failed.
@@ -112,7 +113,7 @@ function drawLogin() {
     state && el('p', { class: 'quiet' }, 'Your session has ended. What you have entered is kept.'),
     !isAtOwnAddress && el('p', null, 'Logins work only at ', el('a', { href: `${ways.url}/${location.hash}` }, ways.url), '.'),
     isAtOwnAddress && ways.passwords && passwordFields(),
-    ssoRefusal && el('p', { class: 'problem bad', role: 'alert', 'data-key': 'sso-refusal' }, ssoRefusal),
+    ssoRefusal && el('p', { class: 'problem bad', role: 'alert', 'data-key': 'sso-refusal' }, withCode(ssoRefusal)),
     isAtOwnAddress && ways.sso && button('Log in with single sign-on', beginSso, { class: ways.passwords ? 'sso' : 'sso main', 'data-key': 'sso' }),
     ways.certificates && el('p', { class: 'note', 'data-key': 'certificate' }, certificateNote)))
 }
@@ -121,6 +122,7 @@ async function logOut() {
   const { error } = await ask('logout', {})
   if (error) return notify(`You are still logged in. ${error}`)
   // Nothing that this person saw stays in the page.
+  storeLetters([])
   window.history.replaceState(null, '', '#/')
   location.reload()
 }

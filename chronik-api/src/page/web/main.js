@@ -9,14 +9,14 @@ const TIMEOUT_MS = 15000
 const LOGIN_TIMEOUT_MS = 30000
 
 // A view with a `title` is in the navigation. The others belong to the one named by `of`. `detail` names its further data.
-// `needs` is a right on the cluster, without which the navigation omits it. Only the console has one that `isPersonal`.
+// `needs` is a right on the cluster, without which the navigation omits it. So it does if `address` returns none.
 const VIEWS = {
-  overview: { title: 'Overview', draw: overview },
+  overview: { title: 'Overview', draw: overview, address: () => '#/' },
   topics: { title: 'Topics', draw: topics },
   groups: { title: 'Groups', draw: groups },
   schemas: { title: 'Schemas', draw: subjects, detail: 'subjects' },
   clients: { title: 'Clients', draw: clients, detail: 'clients', needs: 'Describe' },
-  access: { title: 'Access', draw: access, isPersonal: true },
+  access: { title: 'Access', draw: access, address: firstAccessAddress },
   latency: { title: 'Latency', draw: latency, needs: 'Alter' },
   topic: { draw: topic, detail: 'topic', of: 'topics' },
   group: { draw: group, detail: 'group', of: 'groups' },
@@ -25,9 +25,9 @@ const VIEWS = {
 
 /** @returns {{ view: any, title: string, href: string }[]} */
 const mainViews = () => Object.keys(VIEWS).filter(view => VIEWS[view].title)
-  .filter(view => !VIEWS[view].isPersonal || state?.person)
   .filter(view => !VIEWS[view].needs || !missingRight(VIEWS[view].needs, 'cluster'))
-  .map(view => ({ view, title: VIEWS[view].title, href: view === 'overview' ? '#/' : addressOf(view) }))
+  .map(view => ({ view, title: VIEWS[view].title, href: VIEWS[view].address ? VIEWS[view].address() : addressOf(view) }))
+  .filter(({ href }) => href)
 
 // Where the browser keeps the key of the link that the broker prints. Without it, the broker shows no records.
 const KEY = 'chronik-key'

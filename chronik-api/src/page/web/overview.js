@@ -32,13 +32,14 @@ function keyFigures(state) {
   const serving = state.nodes.filter(node => node.state === 'serves').length
   const apart = amount => amount > 0 && `and ${number(amount)} internal`
   const lag = Math.max(0, ...state.groups.map(group => group.lag ?? 0))
+  const atLeast = state.groups.some(group => group.unknown) ? '≥ ' : ''
   return tiles([
     showsNodes && { name: 'Nodes', figure: serving < state.nodes.length ? `${serving} of ${state.nodes.length}` : number(serving), note: serving === 1 ? 'serves clients' : 'serve clients' },
     { name: 'Topics', figure: number(ownTopicsCount(state)), note: apart(internal.topics) },
     { name: 'Partitions', figure: number(ownPartitionsCount(state)), note: apart(internal.partitions) },
     showsBytes() && { name: 'Stored', figure: SIZE.cell(stored), note: 'without copies', help: 'The size of one replica of each partition on the nodes, without internal topics.' },
     { name: 'Records written', figure: perSecond(writes.records_per_second), note: writes.bytes_per_second !== null && byteRate(writes.bytes_per_second) },
-    { name: 'Groups', figure: number(state.groups_count), note: state.groups_count > 0 && `greatest lag ${compact.format(lag)}` },
+    { name: 'Groups', figure: number(state.groups_count), note: state.groups_count > 0 && `greatest lag ${atLeast}${compact.format(lag)}` },
   ])
 }
 

@@ -30,10 +30,16 @@ function inExactUnit(amount) {
   return [amount / 1024 ** power, QUOTA_UNITS[power]]
 }
 
+/** A size as the command takes it, which refuses fractions of a byte. @type {(amount: number, unit: string) => string} */
+function wholeBytes(amount, unit) {
+  const bytes = amount * 1024 ** QUOTA_UNITS.indexOf(unit)
+  return Number.isInteger(bytes) ? `${amount}${unit}` : `${Math.round(bytes)}`
+}
+
 /** @type {(quota: any, present?: number) => Element} */
 function quotaField({ key, title, unit, isOfAddress }, present) {
   const [value, chosen] = unit || present === undefined ? [present, 'MiB'] : inExactUnit(present)
-  const amount = input(key, { type: 'number', min: 0, step: unit && !isOfAddress ? 'any' : 1, value, placeholder: 'not set' })
+  const amount = input(key, { type: 'number', min: 0, step: isOfAddress ? 1 : 'any', value, placeholder: 'not set' })
   const units = () => fill(select(`${key} unit`, QUOTA_UNITS.map(it => [it, `${it}/s`]), chosen), { 'aria-label': `Unit of ${title}` })
   return el('div', { class: 'with-unit', 'data-key': key }, field([title, unit && unseen(`in ${unit}`)], amount), unit ? el('span', { class: 'note', 'aria-hidden': 'true' }, unit) : units())
 }
@@ -45,7 +51,10 @@ function quotaForm(present) {
   /** @param {Values} values */
   const quotasOf = values => QUOTAS.filter(it => !!it.isOfAddress === Object.hasOwn(entityOf(values), 'ip'))
   /** @type {(values: Values, quota: any) => string | null} */
-  const entered = (values, { key, unit }) => (values[key] ? `${Number(values[key])}${unit ? '' : values[`${key} unit`] ?? 'MiB'}` : null)
+  const entered = (values, { key, unit }) => {
+    if (!values[key]) return null
+    return unit ? `${Number(values[key])}` : wholeBytes(Number(values[key]), values[`${key} unit`] ?? 'MiB')
+  }
   /** @param {Values} values */
   const removed = values => quotasOf(values).filter(it => present?.[it.key] !== undefined && !entered(values, it))
   return {

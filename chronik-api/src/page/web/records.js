@@ -88,14 +88,18 @@ function deadLetter(at) {
   const named = originalOf(at)
   if (!named) return false
   const { topic, partition, offset } = named
+  const returned = returnedAs({ ...at, topic: visit.topic })
   return el('div', { class: 'row' },
-    el('span', null, 'A dead letter of ', recordLink(`${topic} ${partition}:${offset}`, topic, partition, offset)), returnButton(at, named))
+    el('span', null, 'A dead letter of ', recordLink(`${topic} ${partition}:${offset}`, topic, partition, offset),
+      returned && [', returned as ', recordLink(`${topic} ${returned.partition}:${returned.offset}`, topic, returned.partition, returned.offset)]),
+    returnButton(at, named))
 }
 
 function record(at, row) {
   const key = recordKey(at)
   const { topic: name, opened, uncut } = visit
   const [kind, explanation] = TRANSACTIONS[at.transaction] ?? []
+  const returned = returnedAs({ ...at, topic: name })
   const toggle = event => {
     if (event.target.open === opened.has(key)) return
     if (event.target.open) {
@@ -108,19 +112,19 @@ function record(at, row) {
     redraw()
   }
   return el('li', { 'data-key': key }, el('details', { ontoggle: toggle, open: opened.has(key) },
-    lazy(el('summary'), [at], () => [
+    lazy(el('summary'), [at, returned], () => [
       el('span', null, dateAndTime(at.timestamp)),
       el('span', { class: 'quiet', title: `partition ${at.partition}, offset ${at.offset}` }, key),
       el('span', { class: 'data key' }, partPreview(at.key)),
-      el('span', { class: 'data' }, kind && [mark(kind, at.transaction), ' '], partPreview(at.value)),
+      el('span', { class: 'data' }, kind && [mark(kind, at.transaction), ' '], returned && [mark('good', 'returned'), ' '], partPreview(at.value)),
     ]),
     opened.has(key) && el('div', { class: 'record' },
       deadLetter(at),
       kind && el('p', null, withCode(explanation)),
-      el('div', { 'data-key': 'value' }, recordPart(at, 'value', 'Value')),
-      el('div', { 'data-key': 'key' }, recordPart(at, 'key', 'Key'), recordHeaders(at)),
       el('div', { class: 'row note', 'data-key': 'buttons' }, sendingButtons(at), copyButton(' as JSON', () => uncutLine(at)),
-        recordLink('Link to this record', name, at.partition, at.offset)))))
+        recordLink('Link to this record', name, at.partition, at.offset)),
+      el('div', { 'data-key': 'value' }, recordPart(at, 'value', 'Value')),
+      el('div', { 'data-key': 'key' }, recordPart(at, 'key', 'Key'), recordHeaders(at)))))
 }
 
 function searchForm(detail) {

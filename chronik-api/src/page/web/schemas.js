@@ -27,6 +27,7 @@ const registryIsOff = why => empty('The schema registry is off', why)
 
 function subjects(state, detail) {
   const found = detail.subjects.filter(it => it.subject.toLowerCase().includes(subjectFilter.toLowerCase()))
+  const none = state.person ? 'There are no schemas yet, or none that you may see' : 'There are no schemas yet'
   const list = () => [
     filterForm('Filter by subject', 'subject', subjectFilter, found.map(it => it.subject), text => { subjectFilter = text }),
     detail.has_more && el('p', null, withCode('Further subjects are not listed. Type a whole name and press Enter to open one; `chronik schema list` shows all.')),
@@ -34,7 +35,7 @@ function subjects(state, detail) {
   ]
   return [
     heading('Schemas', !detail.off && registerSchema()),
-    el('section', null, detail.off ? registryIsOff(detail.off) : detail.subjects.length ? list() : noSchemas('There are no schemas yet', 'TOPIC')),
+    el('section', null, detail.off ? registryIsOff(detail.off) : detail.subjects.length ? list() : noSchemas(none, 'TOPIC')),
   ]
 }
 

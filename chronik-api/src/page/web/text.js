@@ -19,8 +19,13 @@ function bytes(value) {
   return `${unit ? small.format(value) : Math.round(value)} ${units[unit]}`
 }
 
-const perSecond = value =>
-  value === null || value === undefined ? '–' : `${value >= 100 ? number(value) : small.format(value)}/s`
+const tenths = new Intl.NumberFormat('en', { maximumFractionDigits: 1 })
+
+function perSecond(value) {
+  if (value === null || value === undefined) return '–'
+  if (value > 0 && value < 0.05) return '<\u00a00.1/s'
+  return `${value >= 100 ? number(value) : tenths.format(value)}/s`
+}
 
 const byteRate = value => (value === null ? '–' : `${bytes(value)}/s`)
 
@@ -36,6 +41,21 @@ function duration(ms) {
 function roughTime(ms) {
   const [length, unit] = TIME_UNITS.find(([length]) => ms >= 2 * length) ?? [1, 'ms']
   return `${Math.floor(ms / length)}\u00a0${unit}`
+}
+
+/** A length of time for a sentence, rounded down: "24 hours", "7 days". @param {number} ms */
+function spanInWords(ms) {
+  const place = TIME_UNITS.findIndex(([length]) => ms >= 2 * length)
+  return place < 0 ? duration(ms) : several(Math.floor(ms / TIME_UNITS[place][0]), ['day', 'hour', 'minute', 'second'][place])
+}
+
+const SPAN_IN_WORDS = /(\d+(?:\.\d+)?|\ban?(?= )|\bone(?= )) *(millisecond|second|sec|minute|min|hour|day|week)s?\b/gi
+
+/** A span of time as commands read it: "1 day 12 hours" is `1d12h`. Any other text stays as it is. @param {string} text */
+function shortSpan(text) {
+  if (text.search(SPAN_IN_WORDS) < 0 || !/^( |and)*$/.test(text.replace(SPAN_IN_WORDS, ''))) return text
+  const parts = [...text.toLowerCase().matchAll(SPAN_IN_WORDS)]
+  return parts.map(([, amount, unit]) => `${/^\d/.test(amount) ? amount : 1}${unit === 'millisecond' ? 'ms' : unit[0]}`).join('')
 }
 
 // "one partition", "2 partitions"

@@ -26,7 +26,10 @@ const CREATE_USER_FORM = {
   plan: ({ user, is_super: isSuper }) => (user ? { change: 'create_user', user, is_super: !!isSuper } : null),
   commandTitle: PASSWORD_COMMAND_TITLE,
   command: ({ user, is_super: isSuper }) => commandLine('user create', user || 'NAME', { super: !!isSuper }),
-  run: async values => changeAccess({ change: 'create_user', user: values.user, password: enteredPassword(values), is_super: !!values.is_super }),
+  async run(values) {
+    const result = await changeAccess({ change: 'create_user', user: values.user, password: enteredPassword(values), is_super: !!values.is_super })
+    return values.is_super ? result : { ...result, next: { why: 'It needs rules to read or write anything.', form: addRulesForm(values.user) } }
+  },
 }
 
 /** @type {(user: string) => FormDialog} */

@@ -65,11 +65,60 @@ function writeCommand(topic, partition, values, rows) {
   return `printf %s ${shellWord(line)} | ${commandLine('produce', topic, { input: 'json', ...options })}`
 }
 
-/** @type {(name: 'key' | 'value', topic: string, first: DraftPart, form: string) => Element} */
-const schemaFields = (name, topic, { schema }, form) => el('div', { class: 'fields schema', role: 'group', 'aria-label': `Schema of the ${name}`, hidden: form !== 'schema' },
-  field('Subject', input(`${name}Subject`, { value: schema?.subject, placeholder: `${topic}-${name}` })),
-  field('Version', input(`${name}Version`, { type: 'number', min: 1, value: schema?.version, placeholder: 'latest' })),
-  field('Protobuf message', input(`${name}Message`, { value: schema?.message, placeholder: 'the first' })))
+function avroFields(text) {
+  try {
+    return JSON.parse(text).fields
+  } catch {
+    // Avro allows comments, which are no JSON.
+    return null
+  }
+}
+
+/** What a record must have: the fields of an Avro record, or else the whole schema. @param {{ format: string, text: string }} schema */
+function schemaInBrief({ format, text }) {
+  const fields = format === 'AVRO' && avroFields(text)
+  if (!Array.isArray(fields)) return textBox(text)
+  const line = field => `${field.name}: ${typeof field.type === 'string' ? field.type : JSON.stringify(field.type)}${'default' in field ? ' (has a default)' : ''}`
+  return el('pre', { class: 'data', tabindex: 0 }, visible(shortened(fields.map(line).join('\n'), SHOWN_LENGTH_MAX)))
+}
+
+/** Returns a function that loads the schema of the chosen subject and version. An answer for an earlier choice is dropped. */
+function schemaLoader() {
+  /** @type {{ query?: string, data?: any, error?: string }} */
+  let latest = {}
+  let timer = 0
+  return (subject, version) => {
+    const query = String(new URLSearchParams({ name: subject, version }))
+    if (query === latest.query) return latest
+    clearTimeout(timer)
+    const asked = { query }
+    timer = setTimeout(async () => {
+      Object.assign(asked, await ask(`subject?${query}`))
+      drawDialog()
+    }, latest.query ? PREVIEW_DELAY_MS : 0)
+    latest = asked
+    return latest
+  }
+}
+
+/** @type {(name: 'key' | 'value', topic: string, first: DraftPart, values: Values, load: ReturnType<typeof schemaLoader>) => Element} */
+function schemaFields(name, topic, { schema }, values, load) {
+  const isUsed = values[`${name}Form`] === 'schema'
+  const subject = values[`${name}Subject`] || `${topic}-${name}`
+  // The broker looks for a subject in the context of the topic.
+  const rule = topic === detail?.summary?.topic && detail.validation?.[name]
+  const context = (subject[0] !== ':' && /^:[^:]*:/.exec(rule?.subject)?.[0]) || ''
+  const { data, error } = isUsed ? load(context + subject, values[`${name}Version`] ?? '') : { data: null, error: null }
+  // The schema may be Protobuf although this person cannot see it.
+  const hasMessage = data?.shown.format === 'PROTOBUF' || !!error || !!values[`${name}Message`]
+  return el('div', { class: 'fields schema', role: 'group', 'aria-label': `Schema of the ${name}`, hidden: !isUsed },
+    field('Subject', input(`${name}Subject`, { value: schema?.subject, placeholder: `${topic}-${name}` })),
+    field('Version', input(`${name}Version`, { type: 'number', min: 1, value: schema?.version, placeholder: 'latest' })),
+    fill(field('Protobuf message', input(`${name}Message`, { value: schema?.message, placeholder: 'the first' })), { hidden: !hasMessage }),
+    error && el('p', { class: 'note chosen' }, 'The schema cannot be shown. ', el('bdi', null, withCode(sentence(error)))),
+    data && el('div', { class: 'chosen', 'data-key': `schema ${data.shown.id}` },
+      el('h3', null, `${formatName(data.shown.format)}, version ${data.shown.version} of `, untrusted(data.subject)), schemaInBrief(data.shown)))
+}
 
 /** The buttons add and remove `rows`. @type {(rows: DraftHeader[], values: Values) => Element} */
 function headerFields(rows, values) {
@@ -118,6 +167,7 @@ const targetFields = (at, { topic = at.topic }) => el('div', { class: 'fields pa
 function writeForm(first, place) {
   const rows = [...first.headers]
   const isNew = 'partitions' in place
+  const [loadKeySchema, loadValueSchema] = [schemaLoader(), schemaLoader()]
   const target = values => (isNew ? { topic: place.topic, partition: values.partition } : targetOf(place, values))
   return {
     title: isNew ? ['Write a record to ', untrusted(place.topic)] : `Edit and send record ${recordKey(place)}`,
@@ -130,14 +180,14 @@ function writeForm(first, place) {
         el('div', { class: 'fields pair' },
           field('Key', input('key', { value: first.key.text, placeholder: keyForm === 'hex' ? 'empty' : 'none' })),
           field('Write the key as', select('keyForm', KEY_FORMS, first.key.form))),
-        schemaFields('key', topic, first.key, keyForm),
+        schemaFields('key', topic, first.key, values, loadKeySchema),
         el('div', { class: 'fields pair' },
           fill(field('Value', el('textarea', { name: 'value', class: 'data', rows: 6, spellcheck: 'false' }, first.value.text)), { hidden: valueForm === 'null' }),
           el('p', { class: 'problem warn', hidden: valueForm !== 'null' }, 'In a compacted topic, a null value deletes the records of its key.'),
           el('div', { class: 'fields' },
             field('Write the value as', select('valueForm', VALUE_FORMS, first.value.form)),
             isNew && partitionField('To partition', 'by key', place.partitions))),
-        schemaFields('value', topic, first.value, valueForm),
+        schemaFields('value', topic, first.value, values, loadValueSchema),
         el('label', { class: 'check', hidden: keyForm !== 'schema' && valueForm !== 'schema' },
           el('input', { name: 'idInHeader', type: 'checkbox', checked: first.hasIdInHeader }), 'Name the schema in a header, instead of before the bytes'),
         headerFields(rows, values),
@@ -232,12 +282,46 @@ const sendForm = at => ({
   },
 })
 
+// The letters that were returned in this tab, with the positions of their new records. The broker does not mark them.
+const RETURNED_LETTERS = 'returned-letters'
+// The browser's storage is small, so the oldest are forgotten.
+const RETURNED_LETTERS_MAX = 1000
+/** @type {Map<string, { partition: number, offset: number }>} */
+const returnedLetters = new Map(storedLetters())
+
+function storedLetters() {
+  try {
+    return JSON.parse(sessionStorage.getItem(RETURNED_LETTERS)) ?? []
+  } catch {
+    return []
+  }
+}
+
+function storeLetters(letters) {
+  try {
+    sessionStorage.setItem(RETURNED_LETTERS, JSON.stringify(letters))
+  } catch {
+    // The browser stores nothing. The marks are lost with a reload.
+  }
+}
+
+const letterKey = at => JSON.stringify(positionOf(at))
+const returnedAs = at => returnedLetters.get(letterKey(at))
+
+function markReturned(at, position) {
+  returnedLetters.set(letterKey(at), position)
+  if (returnedLetters.size > RETURNED_LETTERS_MAX) returnedLetters.delete(returnedLetters.keys().next().value)
+  storeLetters([...returnedLetters])
+  redraw()
+}
+
 /** @type {(at: any, named: { topic: string, partition: string, offset: string }) => FormDialog} `named` is what the letter's headers name. */
 function returnForm(at, named) {
   const request = { change: 'return_letter', letter: positionOf(at), topic: named.topic }
   let original = null
   let whyUnseen = ''
   let loading = null
+  const returned = returnedAs(at)
   const load = async () => {
     const { data, error } = await ask(`records?${new URLSearchParams({ name: named.topic, before: `${named.partition}:${Number(named.offset) + 1}` })}`)
     original = data?.records.find(found => found.offset === Number(named.offset))
@@ -252,6 +336,7 @@ function returnForm(at, named) {
       if (plan?.is_original) loading ??= load()
       const sent = plan?.is_original ? original : at
       return [
+        returned && warning(`You have returned this letter before, as record ${returned.partition}:${returned.offset}.`),
         el('div', { 'data-key': 'target' },
           el('p', null, 'To topic ', el('strong', null, untrusted(named.topic)), `, partition ${named.partition}`),
           el('p', { class: 'note' }, 'Check this target. It is from the letter’s headers, which anyone who may write to ', untrusted(at.topic), ' can forge.')),
@@ -263,7 +348,11 @@ function returnForm(at, named) {
       ]
     },
     command: (_, plan) => (plan ? sendCommand(plan.is_original ? { ...named, offset: Number(named.offset) } : at, named.topic, named.partition) : ''),
-    run: (_, __, plan) => change({ ...request, is_original: plan.is_original }),
+    async run(_, __, plan) {
+      const result = await change({ ...request, is_original: plan.is_original })
+      markReturned(at, result.data)
+      return result
+    },
   }
 }
 

@@ -308,6 +308,7 @@ const SCENARIOS = {
     for (const [name, options] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
       const page = await open(browser, options)
       await page.goto(url)
+      await page.locator('.tile', { hasText: 'greatest lag ≥ 1' }).waitFor()
       await page.getByRole('row', { name: /^half .*≥ 1/ }).getByRole('link').click()
       await page.getByRole('row', { name: /^orders-1 .*up to 3/ }).waitFor()
       await page.getByRole('row', { name: /^orders-2 / }).waitFor()
@@ -464,7 +465,7 @@ const SCENARIOS = {
       for (const [to, lag] of [['end', 0], ['start', 3]]) {
         await press('Reset offsets')
         await page.getByLabel('Continue at').selectOption(to)
-        await press('Reset the offsets')
+        await press(lag ? 'Reset the offsets' : 'Reset and skip records')
         await lagIs(lag)
       }
       await press('Reset offsets')

@@ -26,13 +26,14 @@ async function enter(page, values) {
   }
 }
 
-// Carries out the change of the dialog with the keyboard, and returns the command that it has shown.
-async function submit(page) {
+// Carries out the change of the dialog with the keyboard, and returns the command that it has shown. `then` is the text of a
+// dialog that follows.
+async function submit(page, then) {
   await box(page).locator('button.main:enabled').waitFor()
   await checkPage(page, await box(page).locator('h2').textContent())
   const line = await box(page).locator('.command code').textContent()
   await box(page).locator('button.main').press('Enter')
-  await box(page).waitFor({ state: 'hidden' })
+  await (then ? inBox(page, then) : box(page).waitFor({ state: 'hidden' }))
   return line
 }
 
@@ -90,6 +91,12 @@ async function lookAtAll(browser, options) {
   }
   await see(page, 'fraud-detection')
   await look('acls')
+  const words = await page.locator('#views a').evaluateAll(links => links.map(link => {
+    const range = document.createRange()
+    range.selectNode(link.lastChild)
+    return range.getBoundingClientRect().toJSON()
+  }))
+  assert.ok(words.slice(1).every((word, place) => word.top > words[place].top || word.left - words[place].right >= 12), 'the words of the navigation are apart')
   await dialog('add-usual', page, 'Add rules', { user: 'warehouse', topic: 'orders', group: 'warehouse' }, '3 rules')
   await dialog('add-single', page, 'Add rules', { user: '*', purpose: 'deny', name: 'customers', 'may delete': true }, 'apply to all users')
   await dialog('remove', row(page, 'create'), 'Remove', {}, 'Operations')
@@ -153,9 +160,18 @@ run({
     const left = await submitAndRepeat(page, 'acl list', () => chronik('acl add --principal ann --topic orders -o write -o create'))
     assert.deepEqual(left.map(it => `${it.permission} ${it.operation} ${it.name}`), ['allow read billing', 'allow describe orders', 'allow read orders', 'deny write orders'])
 
+    // Only rules of the type User apply to clients.
+    for (const principal of ['Group:ops', 'User:Group:ops']) chronik(`acl add --principal ${principal} --topic orders -o read`)
+    await press(page, 'Reload')
+    await row(page, 'not a user').waitFor()
+    assert.deepEqual([await row(page, 'Group:ops').count(), await row(page, 'not a user').count()], [2, 1])
+
     const ann = await logIn(browser, 'ann', DESKTOP, '#/access')
     await see(ann, 'You lack the right Describe on the cluster')
+    const entry = ann.locator('#views').getByRole('link', { name: 'Access' })
+    assert.equal(await entry.count(), 0)
     chronik('acl add --principal ann --cluster -o describe')
+    await entry.waitFor()
     await ann.locator('button:disabled[title="You lack the right Alter on the cluster."]').waitFor()
     await openTab(ann, 'Quotas')
     await see(ann, 'You lack the right DescribeConfigs on the cluster')
@@ -189,7 +205,18 @@ run({
     await inBox(page, 'The two passwords differ')
     await enter(page, { repeated: 'first-secret' })
     assert.ok(!(await page.content()).includes('-secret'))
-    const creation = await submit(page)
+    const creation = await submit(page, 'It needs rules')
+    await checkPage(page, 'created')
+    await picture(page, 'created')
+    await page.keyboard.press('Enter')
+    assert.equal(await box(page).locator('[name=user]').inputValue(), NAME)
+    await page.keyboard.type('orders')
+    await inBox(page, 'These rules name no group')
+    await picture(page, 'no-group')
+    await enter(page, { group: 'billing' })
+    await inBox(page, '3 rules')
+    assert.equal(await box(page).getByText('name no group').count(), 0)
+    await press(box(page), 'Cancel')
     assert.ok(logsIn('first-secret'))
 
     await press(row(page, NAME), 'Set password')
@@ -238,6 +265,13 @@ run({
     await press(row(page, NAME), 'Remove')
     assert.deepEqual(await submitAndRepeat(page, 'quota list', set), [])
 
+    // A fraction of a byte is rounded.
+    await press(page, 'New quota')
+    await enter(page, { user: 'bob', producer_byte_rate: '1.5', consumer_byte_rate: '0.1' })
+    assert.deepEqual(await submitAndRepeat(page, 'quota list', () => chronik('quota remove user=bob')),
+      [{ entity: { user: 'bob' }, producer_byte_rate: 3 << 19, consumer_byte_rate: 104858 }])
+    chronik('quota remove user=bob')
+
     await press(page, 'New quota')
     await enter(page, { types: 'ip', ip: 'a.test', connection_creation_rate: '50' })
     await press(box(page), 'Set the quotas')
@@ -250,6 +284,7 @@ run({
   async schemas(browser) {
     const page = await logIn(browser, 'admin', DESKTOP, '#/schemas')
     const money = JSON.stringify({ type: 'record', name: 'Money', doc: HOSTILE, fields: [{ name: 'cents', type: 'long' }] })
+    await see(page, 'There are no schemas yet, or none that you may see')
     await press(page, 'Register a schema')
     const subject = `${NAME.replaceAll('=', ' ')}@2`
     await enter(page, { subject, text: '{"type": "record"' })

@@ -65,11 +65,14 @@ run({
       await page.keyboard.type(topic)
       await dialog.getByRole('spinbutton', { name: 'Partitions' }).fill('3')
       await dialog.getByLabel('Replicas').fill('1')
-      await dialog.getByLabel('Keep records for').fill('30d')
+      await dialog.getByLabel('Keep records for').fill('30 days')
       await dialog.getByLabel('Further configuration').fill(`segment.ms=${HOSTILE}`)
       await press('Create the topic')
       await dialog.getByRole('alert').getByText(HOSTILE).waitFor()
       await check('create-refused')
+      const [title, alert, command] = await Promise.all(['h2', '[role=alert]', '.command'].map(async part => (await dialog.locator(part).boundingBox()).y))
+      assert.ok(title > 0 && title < alert && alert < command, `the title is at ${title}, the error at ${alert}, the command at ${command}`)
+      assert.match(await shown(), / retention.ms=30d /)
       await dialog.getByLabel('Further configuration').fill('max.message.bytes=4MiB\n')
       await runForTwin()
       await dialog.getByLabel('Name', { exact: true }).press('Enter')
@@ -102,7 +105,7 @@ run({
       // A shorter retention needs the typed name. Only the keyboard is used.
       await page.getByRole('button', { name: 'Edit retention.ms', exact: true }).press('Enter')
       await page.keyboard.press('Control+A')
-      await page.keyboard.type('12h')
+      await page.keyboard.type('12 hours')
       await dialog.getByText('This deletes the records that are older than 12h.').waitFor()
       await page.keyboard.press('Enter')
       await check('retention')
@@ -118,6 +121,7 @@ run({
 
       await press('Delete')
       await dialog.getByText('5 partitions and 3 offsets').waitFor()
+      await dialog.getByText('restore it from the list of topics for 24 hours, or').waitFor()
       await dialog.getByLabel('to confirm').fill(topic)
       await check('delete')
       await runForTwin()
@@ -162,13 +166,14 @@ run({
       setAll('4')
       const page = await logIn(browser, 'admin', options, `#/group/${encodeURIComponent(group)}`)
       const { dialog, press, shown, check } = toolsOf(page, screen)
-      const cases = [['start', '', 0], ['end', '', 10], ['time', '1h', 0], ['offset', '99', 10], ['back', '3', 1], ['forward', '2', 6]]
+      const cases = [['start', '', 0], ['end', '', 10], ['time', 'one hour ago', 0], ['offset', '99', 10], ['back', '3', 1], ['forward', '2', 6]]
       for (const [to, value, offset] of screen === 'light' ? cases : cases.slice(3, 4)) {
         await press('Reset offsets')
         await dialog.getByLabel('Continue at').selectOption(to)
         if (value) await dialog.getByRole('textbox').fill(value)
         await dialog.getByLabel('payments').uncheck()
         await dialog.locator('.preview', { hasText: offset < 4 ? `reads ${2 * (4 - offset)} offsets again` : `skips ${2 * (offset - 4)} offsets` }).waitFor()
+        assert.deepEqual(await dialog.locator('tbody .mark').allTextContents(), offset > 4 ? Array(2).fill(`skips ${offset - 4}`) : [])
         if (to === 'offset') {
           await dialog.getByText('Offset 99 is after the end of 2 partitions').waitFor()
           await check('reset')
@@ -176,7 +181,7 @@ run({
         inBash(await shown())
         assert.deepEqual(await committed(), [offset, offset, 4, 4], `the command for ${to}`)
         setAll('4')
-        await press('Reset the offsets')
+        await press(offset > 4 ? 'Reset and skip records' : 'Reset the offsets')
         await dialog.waitFor({ state: 'hidden' })
         assert.deepEqual(await committed(), [offset, offset, 4, 4], to)
         setAll('4')
@@ -249,9 +254,9 @@ run({
 
   async commands(browser) {
     const page = await logIn(browser, 'admin')
-    // The script is a module, so the test adds a line that exports the function.
+    // The script is a module, so the test adds a line that exports the functions.
     const document = await page.evaluate(async () => (await fetch('/')).text())
-    await page.route(url, route => route.fulfill({ contentType: 'text/html', body: document.replace(/<\/script>\s*<\/body>/, '\nwindow.commandLine = commandLine\n$&') }))
+    await page.route(url, route => route.fulfill({ contentType: 'text/html', body: document.replace(/<\/script>\s*<\/body>/, '\nObject.assign(window, { commandLine, shortSpan, perSecond })\n$&') }))
     await page.reload()
     await goTo(page, 'Topics')
     await page.getByRole('button', { name: 'New topic' }).click()
@@ -259,6 +264,10 @@ run({
     const line = await page.locator('#dialog .command code').textContent()
     assert.equal(line, `chronik topic create over-tls --partitions 1 --bootstrap ${bootstrap} --tls --user admin`)
     assert.match(inBash(line), /topic over-tls created/)
+
+    const spans = { '1 Day and 1.5 hours': '1d1.5h', '500 milliseconds': '500ms', '6 minutes': '6m', '6 months': '6 months', '6M': '6M', '-1 days': '-1 days', '1,5 days': '1,5 days' }
+    assert.deepEqual(await page.evaluate(all => all.map(window.shortSpan), Object.keys(spans)), Object.values(spans))
+    assert.deepEqual(await page.evaluate(() => [0, 0.01, 0.0901, 12.34, 1234.5].map(window.perSecond)), ['0/s', '<\u00a00.1/s', '0.1/s', '12.3/s', '1,235/s'])
 
     const ascii = Array.from({ length: 127 }, (_, code) => String.fromCharCode(code + 1))
     const words = [

@@ -68,6 +68,8 @@ run({
     }
     for (let offset = 0; offset < 8; offset += 1) {
       const record = await openRecord(page, 'odd', 1, offset)
+      const [buttons, value] = await Promise.all(['buttons', 'value'].map(part => record.locator(`[data-key=${part}]`).boundingBox()))
+      assert.ok(buttons.y < value.y, 'the buttons are above the value')
       await press(record, 'Send again')
       await target('0')
       if (offset === 0) await checkLooks(page, 'send')
@@ -129,6 +131,8 @@ run({
     await see(page, 'There are no records')
     await press(page, 'Write a record')
     await choice(page, 'Write the value as').selectOption('schema')
+    await page.getByRole('dialog').locator('pre', { hasText: /^order: long\nnote: string$/ }).waitFor()
+    assert.equal(await page.getByRole('textbox', { name: 'Protobuf message' }).count(), 0)
     await valueField(page).fill('{"order": "x", "note": "first"}')
     await press(page, 'Write the record')
     await page.getByRole('alert').getByText('does not match version 1 of payments-value').waitFor()
@@ -142,6 +146,8 @@ run({
     await doBoth(page, 'Write the record')
 
     await press(await openRecord(page, 'events', 0, 0), 'Edit and send')
+    await page.getByRole('dialog').locator('pre', { hasText: 'message Second' }).waitFor()
+    assert.match(await page.getByRole('textbox', { name: 'Protobuf message' }).inputValue(), /Second$/)
     await valueField(page).fill('{"name": "b"}')
     await doBoth(page, 'Write the record')
   },
@@ -163,6 +169,14 @@ run({
     for (const text of ['To topic jobs, partition 0', 'can forge', 'The original record 0:0', 'send invoice', 'Every group that reads jobs']) await dialog.getByText(text).waitFor()
     await checkLooks(page, 'original')
     await doBoth(page, 'Return the letter')
+    await page.locator('#notice p', { hasText: 'The letter stays in dlq.jobs.' }).waitFor()
+    await page.reload()
+    await see(page, 'returned as jobs 0:2')
+    assert.deepEqual(await page.locator('.records li:has(summary .mark)').evaluateAll(all => all.map(it => it.dataset.key)), ['0:0'])
+    await checkLooks(page, 'returned')
+    await press(page, 'Return the letter')
+    await dialog.getByText('returned this letter before, as record 0:2').waitFor()
+    await press(dialog, 'Cancel')
 
     await press(await openRecord(page, 'dlq.jobs', 0, 1), 'Return the letter')
     for (const text of ['To topic old', 'The copy in the letter', 'The original record has been deleted']) await dialog.getByText(text).waitFor()
@@ -175,6 +189,16 @@ run({
     forgetRefusals(page, 409)
     await picture(page, 'refused')
     await checkPage(page, 'refused')
+
+    await page.evaluate(() => { location.hash = '#/group/workers' })
+    const letters = page.locator('[data-key=letters]')
+    assert.equal(await letters.getByRole('link', { name: 'dlq.jobs' }).getAttribute('href'), '#/topic/dlq.jobs')
+    assert.equal(await letters.locator('.problem').count(), 0)
+    chronik('group configure workers errors.deadletterqueue.topic.name=jobs-dlq')
+    for (const text of ['jobs-dlq does not begin with dlq.', 'jobs-dlq does not exist']) await letters.getByText(text).waitFor()
+    chronik('topic create jobs-dlq')
+    await letters.getByText('jobs-dlq is not enabled').waitFor()
+    await checkLooks(page, 'group')
   },
 
   async hidden(browser) {

@@ -18,7 +18,7 @@ async function rights(browser) {
       await picture(page, `${name}-${screen}`)
     }
     await check('overview', 'shop-reports')
-    assert.doesNotMatch(await text(page, '#views'), /Clients|Latency/)
+    assert.doesNotMatch(await text(page, '#views'), /Clients|Access|Latency/)
     await goTo(page, 'Topics')
     await check('topics', 'shop-old')
     assert.doesNotMatch(await text(page), /Size|Bytes/)
@@ -34,15 +34,19 @@ async function rights(browser) {
     assert.deepEqual(await page.getByRole('option').allInnerTexts().then(all => all.map(it => it.split(/\s/)[0])), ['shop-orders'])
     await page.keyboard.press('Escape')
     await page.evaluate(() => { location.hash = '#/topic/bank-orders' })
-    await see(page, 'There is no topic bank-orders')
+    await see(page, 'There is no topic bank-orders, or none that you may see.')
     forgetRefusals(page, 404)
     assert.deepEqual(page.wrong, [])
     await page.context().close()
   }
 
   // The shown command gives a first right, which applies without a new login.
-  const page = await logIn(browser, 'newcomer')
+  const page = await logIn(browser, 'newcomer', { viewport: { width: 1366, height: 768 } })
   await see(page, 'There is no topic that you may see')
+  for (const part of [page.locator('#person bdi', { hasText: 'newcomer' }), page.getByRole('button', { name: 'Log out' })]) {
+    const { y, height } = await part.boundingBox()
+    assert.ok(y >= 0 && y + height <= 768, `the name or the logout is at ${y}`)
+  }
   await checkPage(page, 'no rights')
   await picture(page, 'none')
   inShell('chronik topic create orders')

@@ -75,6 +75,9 @@ impl Config {
                 "Set authorization.enabled, and leave authorization.allow_everyone_if_no_acl_found off.",
             ));
         }
+        if let Some(why) = self.authorization.super_users.0.iter().find_map(|user| user.check_type().err()) {
+            found.push(Conflict::new(&["authorization.super_users"], "has an entry without effect", format!("{why}.")));
+        }
         found.extend(proxy_conflict("console.sso.proxy", sso.proxy.as_deref()));
     }
 }
@@ -104,6 +107,13 @@ mod tests {
     fn wrong_keys(text: &str) -> Vec<String> {
         let problems = load_text("f", text, &Sources::default()).err().map(|why| why.problems);
         problems.into_iter().flatten().map(|problem| problem.key).collect()
+    }
+
+    #[test]
+    fn a_super_user_of_single_sign_on_needs_the_type_user() {
+        let with = |name: &str| wrong_keys(&format!("{VALID}\nauthorization.super_users = ['{name}']"));
+        assert_eq!(with("User:sso:ann"), [""; 0]);
+        assert_eq!(with("sso:ann"), ["authorization.super_users"]);
     }
 
     #[test]

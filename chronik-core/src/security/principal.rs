@@ -34,6 +34,15 @@ impl Principal {
         Self::user("ANONYMOUS")
     }
 
+    /// Refuses `sso:NAME` in place of `User:sso:NAME`: no client has the type `sso`. The error is a message for users.
+    #[doc(hidden)]
+    pub fn check_type(&self) -> Result<(), String> {
+        if SSO_PREFIX.strip_suffix(':') != Some(&*self.kind) {
+            return Ok(());
+        }
+        Err(format!("{self} matches nobody, since its type is not {USER}: write {USER}:{self}"))
+    }
+
     /// Whether this is its text.
     pub fn is(&self, text: &str) -> bool {
         text.strip_prefix(&*self.kind).and_then(|rest| rest.strip_prefix(':')).is_some_and(|name| *name == *self.name)

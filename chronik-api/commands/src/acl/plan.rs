@@ -5,7 +5,7 @@ use crate::output::Failure;
 use crate::values::check_length;
 use chronik_client::{Client, ClientError};
 use chronik_core::security::acl::{Acl, AclOperation, PatternType, Permission, RawAcl, ResourcePattern};
-use chronik_core::security::{Operation, ResourceKind};
+use chronik_core::security::{Operation, Principal, ResourceKind};
 use chronik_proto_kafka::api::delete_acls::DeleteAclsFilter;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,12 @@ impl Addition {
     pub fn plan(&self) -> Result<Vec<Acl>, Failure> {
         if self.patterns.is_empty() {
             return Err(Failure::usage("name a resource: --topic, --group, --transactional-id or --cluster"));
+        }
+        let owners = self.patterns.iter().filter(|it| it.kind == ResourceKind::User).map(|it| &*it.name);
+        for text in self.principals.iter().map(String::as_str).chain(owners) {
+            if let Ok(principal) = text.parse::<Principal>() {
+                principal.check_type().map_err(Failure::usage)?;
+            }
         }
         let mut rights = Vec::new();
         for pattern in &self.patterns {

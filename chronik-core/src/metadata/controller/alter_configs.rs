@@ -150,6 +150,14 @@ impl SuperUsers {
             (Self::NotEmpty, Some(text)) if parse_super_users(text).next().is_none() => {
                 Err(AlterConfigError::LastSuperUser)
             }
+            // Only new values are refused. A stored one stays valid.
+            (_, Some(text)) => {
+                if let Some(why) = parse_super_users(text).flatten().find_map(|user| user.check_type().err()) {
+                    let invalid = InvalidConfig::BadValue { name: SUPER_USERS.into(), value: text.into(), why };
+                    return Err(AlterConfigError::InvalidForBroker(invalid));
+                }
+                Ok(records)
+            }
             _ => Ok(records),
         }
     }

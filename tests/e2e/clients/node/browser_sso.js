@@ -87,7 +87,7 @@ async function daily(browser) {
   const provider = await startProvider('client_secret_basic')
   chronik('topic create orders')
   chronik('topic create salaries')
-  chronik('acl add --principal sso:ann --consumer --topic orders --group *')
+  chronik('acl add --principal User:sso:ann --consumer --topic orders --group *')
   for (const [name, options] of Object.entries({ light: DESKTOP, dark: { ...DESKTOP, colorScheme: 'dark' }, phone: PHONE })) {
     const page = await visit(browser, options)
     await ssoButton(page).waitFor()
@@ -99,7 +99,7 @@ async function daily(browser) {
   // The person returns to the view of the link.
   const page = await signOn(browser, 'ann', { hash: '#/topics' })
   await seeName(page, 'sso:ann')
-  await see(page, 'orders')
+  await page.locator('main').getByRole('link', { name: 'orders', exact: true }).waitFor()
   assert.equal(page.url(), `${url}#/topics`)
   assert.doesNotMatch(await page.locator('main').innerText(), /salaries/)
   assert.deepEqual((await page.context().cookies(url)).map(({ sameSite, httpOnly, secure }) => [sameSite, httpOnly, secure]), [['Strict', true, true]])

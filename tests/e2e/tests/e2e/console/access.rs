@@ -1,7 +1,9 @@
 //! Schemas, ACLs, users and quotas. The steps in Chromium are in `clients/node/browser_access.js`.
 
 use super::{ADMIN, Site, Visitor, WAIT};
+use chronik_client::Role;
 use chronik_e2e::client::is_missing;
+use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
 use serde_json::{Value, json};
 
 /// The status and the text of a change that must fail.
@@ -63,6 +65,39 @@ fn exactly_the_chosen_rules_are_removed_after_a_warning() {
     ann.change(&removal(&own));
     let (status, why) = refusal(&ann, &denial("*"));
     assert!(status == 403 && why.contains("lacks the right Alter on the cluster"), "{why}");
+}
+
+#[test]
+fn a_name_of_single_sign_on_is_not_taken_for_a_type_of_principal() {
+    let site = Site::start(&[]);
+    let run = |words: &str| site.command(ADMIN, &Vec::from_iter(words.split(' ')), "");
+    for words in [
+        "acl add --principal sso:ann --topic a -o read --deny",
+        "acl add --principal bob --token-owner sso:ann -o create-tokens",
+        "broker configure super.users=User:admin;sso:ann",
+    ] {
+        let refused = run(words);
+        assert!(!refused.ok && refused.stderr.contains("write User:sso:ann"), "{words}: {}", refused.stderr);
+    }
+    let working = allow(&site, "--principal User:sso:ann --topic a -o read");
+
+    // Kafka's tools can store such a rule.
+    let rule = AclCreation {
+        resource_type: 2,
+        resource_name: "a".into(),
+        resource_pattern_type: 3,
+        principal: "sso:ann".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+    };
+    let request = CreateAclsRequest { creations: vec![rule] };
+    site.client(ADMIN).call(Role::Controller, &request, |_| Ok(())).expect("an answer");
+    let printed = |words| serde_json::from_str::<Value>(&run(words).stdout).expect("JSON");
+    let stored = printed("acl list --json --principal sso:ann");
+    assert_eq!(stored[0]["principal"], "sso:ann");
+    assert_eq!(printed("acl remove --json --principal sso:ann"), stored);
+    assert_eq!(printed("acl list --json"), working);
 }
 
 #[test]

@@ -8,12 +8,20 @@ use chronik_commands::output::counted;
 use chronik_commands::plans::Remark;
 use chronik_commands::values;
 use chronik_core::security::Resource;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The offsets of a preview. By topic: the partition, the offset that the group had, and the new one.
-type Planned = BTreeMap<String, Vec<(i32, Option<i64>, i64)>>;
+/// The offsets of a preview, by topic.
+type Planned = BTreeMap<String, PlannedTopic>;
+
+#[derive(Default, Deserialize, Serialize)]
+struct PlannedTopic {
+    /// A topic that was created again has other records at the same offsets.
+    id: String,
+    /// The partition, the offset that the group had, and the new one.
+    partitions: Vec<(i32, Option<i64>, i64)>,
+}
 
 /// A preview needs `to`, and the change needs the `plan` of that preview.
 #[derive(Deserialize)]
@@ -63,7 +71,8 @@ impl ResetGroup {
 
     fn planned(&self) -> Option<Planned> {
         let planned: Planned = serde_json::from_str(self.plan.as_ref()?).ok()?;
-        let is_valid = !planned.is_empty() && planned.values().flatten().all(|(_, _, to)| *to >= 0);
+        let is_valid =
+            !planned.is_empty() && planned.values().flat_map(|topic| &topic.partitions).all(|(_, _, to)| *to >= 0);
         is_valid.then_some(planned)
     }
 
@@ -74,17 +83,20 @@ impl ResetGroup {
     }
 }
 
-/// All topics must exist and be readable. Otherwise a broker would set only some of the offsets.
-fn check_topics(client: &mut Client, planned: &Planned) -> Result<(), Error> {
+/// All topics must exist and be readable. Otherwise a broker would set only some of the offsets. Returns their ids by name.
+fn check_topics(client: &mut Client, planned: &Planned) -> Result<BTreeMap<String, String>, Error> {
     let names: Vec<&str> = planned.keys().map(String::as_str).collect();
+    let mut ids = BTreeMap::new();
     for topic in client.metadata(Some(&names), false)?.topics {
-        check(topic.error_code, None, || format!("topic {}", topic.name.as_deref().unwrap_or_default()))?;
+        let name = topic.name.as_deref().unwrap_or_default();
+        check(topic.error_code, None, || format!("topic {name}"))?;
+        ids.insert(name.to_owned(), topic.topic_id.to_string());
     }
     match reset::unreadable(client, names.into_iter())?.first() {
         Some(topic) => Err(Error::Denied(format!(
             "You lack the right Read on topic {topic}, so its offsets cannot be set. Choose only the other topics."
         ))),
-        None => Ok(()),
+        None => Ok(ids),
     }
 }
 
@@ -95,7 +107,7 @@ impl Change for ResetGroup {
 
     fn target(&self) -> String {
         let mut offsets = Vec::new();
-        for (topic, partitions) in self.planned().unwrap_or_default() {
+        for (topic, PlannedTopic { partitions, .. }) in self.planned().unwrap_or_default() {
             offsets.extend(partitions.iter().map(|(partition, _, to)| format!("{topic}-{partition} to {to}")));
         }
         format!("{}: {}", self.group, offsets.join(", "))
@@ -110,13 +122,15 @@ impl Change for ResetGroup {
         let mut planned = Planned::new();
         let mut rows = Vec::new();
         for at in &resets {
-            planned.entry(at.topic.clone()).or_default().push((at.partition, at.before, at.to));
+            planned.entry(at.topic.clone()).or_default().partitions.push((at.partition, at.before, at.to));
             let lag = at.end.saturating_sub(at.to);
             rows.push(
                 json!({ "topic": at.topic, "partition": at.partition, "before": at.before, "to": at.to, "lag": lag }),
             );
         }
-        check_topics(client, &planned)?;
+        for (topic, id) in check_topics(client, &planned)? {
+            planned.entry(topic).and_modify(|topic| topic.id = id);
+        }
         let warnings: Vec<String> = reset::missing_offsets(&resets).into_iter().map(Remark::into_text).collect();
         Ok(json!({ "partitions": rows, "plan": json!(planned).to_string(), "warnings": warnings }))
     }
@@ -126,10 +140,16 @@ impl Change for ResetGroup {
         let planned = self.planned().ok_or_else(|| Error::Invalid("A reset needs the plan of its preview.".into()))?;
         let client = work.client()?;
         let offsets = self.offsets(client)?;
-        check_topics(client, &planned)?;
+        let ids = check_topics(client, &planned)?;
         let present = offsets.read(client, group)?;
         let mut new = Vec::new();
-        for (topic, partitions) in &planned {
+        for (topic, PlannedTopic { id, partitions }) in &planned {
+            if ids.get(topic) != Some(id) {
+                return Err(Error::Failed(format!(
+                    "Nothing was changed: topic {topic} was deleted and created again since the preview. Check the new \
+                     preview, and try again."
+                )));
+            }
             for &(partition, before, to) in partitions {
                 if present.get(&(topic.clone(), partition)).map(|progress| progress.offset) != before {
                     return Err(Error::Failed(format!(

@@ -137,6 +137,37 @@ fn a_reset_applies_its_preview_unless_the_group_has_changed() {
 }
 
 #[test]
+fn a_reset_is_refused_for_a_topic_that_was_created_again() {
+    let site = Site::start(&[]);
+    site.admin(&["topic", "create", "orders", "other"]);
+    assert!(site.command(ADMIN, &["produce", "orders"], "a\nb\n").ok);
+    // The group has no offset in the topic of the reset.
+    site.admin(&["group", "reset-offsets", "billing", "--topic", "other", "--to-start"]);
+    let admin = site.log_in(ADMIN);
+    let reset = json!({ "change": "reset_group", "group": "billing", "topics": ["orders"], "to": "end" });
+    let planned = || with(reset.clone(), "plan", preview(&admin, &reset)["plan"].clone());
+    let outdated = planned();
+    site.admin(&["topic", "delete", "orders"]);
+    site.admin(&["topic", "create", "orders"]);
+    is_refused(&admin, &outdated, 409, "created again");
+    assert_eq!(preview(&admin, &reset)["partitions"][0]["before"], Value::Null);
+    admin.change(&planned());
+}
+
+#[test]
+fn the_deletion_of_the_audit_topic_has_a_warning() {
+    let site = Site::start(&["audit.file=", "audit.topic=audit"]);
+    site.admin(&["topic", "create", "orders"]);
+    let admin = site.log_in(ADMIN);
+    let warns = |topic| {
+        let answer = admin.post("change", &json!({ "change": "delete_topic", "topic": topic, "preview": true }));
+        (answer.status == 200).then(|| answer.body.contains("is the audit log"))
+    };
+    assert!(WAIT.until("the audit topic exists", || warns("audit")));
+    assert_eq!(warns("orders"), Some(false));
+}
+
+#[test]
 #[ignore = "run by tests/run"]
 fn changes_work_on_every_node_and_claim_nothing_without_a_majority() {
     let mut site = Site::cluster(&[]);

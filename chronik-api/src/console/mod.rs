@@ -137,7 +137,8 @@ impl Service for Console {
 
     async fn admit(&self, callers: Callers, request: &Request) -> Result<Identity, Error> {
         if *self.broker.turns_away.borrow() {
-            let why = "This node gets no new metadata, so its logins and rights may be old. Use another node.";
+            let why = "This node gets no new metadata, so its logins and rights may be old. Use another node, or \
+                       try again soon. `chronik cluster status --admin HOST:PORT` names the cause.";
             return refuse(StatusCode::SERVICE_UNAVAILABLE, why);
         }
         if !matches!(callers, Callers::Everyone) {

@@ -58,6 +58,7 @@ impl Refusal {
             Self::Provider(_) => "provider",
             Self::Token(_) => "token",
             Self::NotAllowed(_) => "claim",
+            Self::Session(SessionError::NotFinalized) => "upgrade",
             Self::Session(_) => "session",
         }
     }
@@ -222,6 +223,13 @@ mod tests {
     use super::*;
     use crate::config::{ConsoleSso, Names};
     use serde_json::json;
+
+    #[test]
+    fn the_login_form_names_the_remedy_before_an_upgrade_is_finalized() {
+        let entry = format!("['{}',", Refusal::Session(SessionError::NotFinalized).word());
+        let line = include_str!("../page/web/login.js").lines().find(|line| line.contains(&entry));
+        assert!(line.is_some_and(|line| line.contains("chronik cluster upgrade --finalize")), "{line:?}");
+    }
 
     #[test]
     fn the_required_claim_is_a_value_or_a_list_and_matches_exactly() {

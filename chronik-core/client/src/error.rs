@@ -70,6 +70,8 @@ fn name(code: ErrorCode, message: Option<&str>) -> String {
 pub(super) fn explain(code: ErrorCode, message: Option<&str>) -> String {
     let hint = match code {
         ErrorCode::MESSAGE_TOO_LARGE => "The topic's max.message.bytes bounds a batch.",
+        // Brokers also use the code for internal topics, and for names that collide.
+        ErrorCode::INVALID_TOPIC_EXCEPTION if message.is_some_and(|text| !text.is_empty()) => "",
         ErrorCode::INVALID_TOPIC_EXCEPTION => "A name has 1 to 249 of the characters a-z A-Z 0-9 . _ -",
         ErrorCode::INVALID_REPLICATION_FACTOR => "Ask for at most one replica per node, or leave it to the broker.",
         ErrorCode::REBALANCE_IN_PROGRESS => "The group is rebalancing; try again in a moment.",

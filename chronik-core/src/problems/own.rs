@@ -33,9 +33,17 @@ fn quorum(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         );
         found.push(Problem::new(Kind::NewDiskWithoutVote, false, what, todo).with_command(&*facts.status_command));
     } else if !quorum.missing().is_empty() && quorum.to_spare() == 0 {
-        let what = "If one more voter fails, no topic, configuration or leader can change.".to_owned();
-        let todo = format!("Do not stop another node before {} is back.", nodes(&quorum.missing()));
-        found.push(Problem::new(Kind::NoVoterToSpare, false, what, todo).with_command(&*facts.status_command));
+        let what = if quorum.reachable.len() < quorum.majority() {
+            "This node reaches no majority of the voters. Without one, no topic, configuration or leader can change."
+        } else {
+            "If one more voter fails, no topic, configuration or leader can change."
+        };
+        let missing = quorum.missing();
+        let verb = if missing.len() == 1 { "is" } else { "are" };
+        let todo = format!("Do not stop another node before {} {verb} back.", nodes(&missing));
+        found.push(
+            Problem::new(Kind::NoVoterToSpare, false, what.to_owned(), todo).with_command(&*facts.status_command),
+        );
     }
 }
 

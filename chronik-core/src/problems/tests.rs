@@ -171,6 +171,15 @@ fn without_a_controller_old_metadata_is_not_reported() {
 }
 
 #[test]
+fn a_lost_majority_is_not_called_a_risk() {
+    let image = image(&[], &[]);
+    let said = |reachable| format!("{:?}", find(&Facts { quorum: quorum(reachable), ..healthy(&image) }));
+    let (at_risk, lost) = (said(&[1, 2]), said(&[1]));
+    assert!(at_risk.contains("If one more voter fails") && at_risk.contains("node 3 is back"), "{at_risk}");
+    assert!(lost.contains("reaches no majority") && lost.contains("nodes 2 and 3 are back"), "{lost}");
+}
+
+#[test]
 fn each_fact_has_its_problem() {
     let image = image(&[], &[]);
     let of = |change: &dyn Fn(&mut Facts<'_>)| {

@@ -86,6 +86,21 @@ fn a_person_behind_a_proxy_stays_logged_in_while_nodes_are_killed() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn a_node_that_is_alone_turns_visitors_away_for_a_while_and_then_takes_their_sessions() {
+    let mut site = Site::cluster(&[]);
+    // Each node leads a partition that the others could take over.
+    site.admin(&["topic", "create", "orders", "--partitions", "3", "--replication-factor", "3"]);
+    let admin = site.log_in(ADMIN).at(3);
+    admin.data("state");
+    site.nodes().kill(1);
+    site.nodes().kill(2);
+    let refused = WAIT.until("it turns visitors away", || Some(admin.get("state")).filter(|it| it.status != 200));
+    assert!(refused.status == 503 && refused.body.contains("`chronik cluster status --admin"), "{refused}");
+    WAIT.until("it takes the session again", || admin.get("state").status == 200);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn a_secure_trial_cluster_makes_changes_only_in_its_console() {
     let change = json!({ "change": "create_topic", "topic": "orders", "partitions": 1 });
     for has_console in [false, true] {

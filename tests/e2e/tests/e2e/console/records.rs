@@ -283,7 +283,7 @@ fn nothing_is_sent_but_what_the_person_has_seen() {
 }
 
 #[test]
-fn a_letter_without_a_copy_returns_no_later_record_and_warns() {
+fn a_letter_without_a_copy_warns_and_returns_no_record_that_was_stored_later() {
     let site = Site::start(&[]);
     admin(&site, "topic create jobs letters");
     let produce = |topic, lines: &[Value]| {
@@ -298,13 +298,30 @@ fn a_letter_without_a_copy_returns_no_later_record_and_warns() {
         let headers = place.map(|(name, text)| json!({ "key": format!("__dlq.errors.{name}"), "value": text }));
         json!({ "value": null, "headers": headers, "timestamp_ms": now })
     };
-    produce("letters", &["0", "1", "2"].map(letter));
+    produce("letters", &["0", "1", "2", "3"].map(letter));
+    // Only the records from here on have the broker's time.
+    admin(&site, "topic configure jobs message.timestamp.type=LogAppendTime");
+    produce("jobs", &[job(Some("stored later"), now - 1)]);
     let root = site.log_in(ADMIN);
-    let [earlier, null, later] = [0, 1, 2].map(|offset| {
+    let [earlier, null, ahead, later] = [0, 1, 2, 3].map(|offset| {
         let letter = position(&root, "letters", offset);
         root.post("change", &json!({ "change": "return_letter", "preview": true, "letter": letter, "topic": "jobs" }))
     });
     assert!(earlier.body.contains("may be another record") && !earlier.body.contains("is null"), "{earlier}");
     assert!(null.status == 200 && null.body.contains("deletes the records of its key"), "{null}");
+    assert!(
+        ahead.status == 200 && ahead.body.contains("clock was ahead") && !earlier.body.contains("clock"),
+        "{ahead}"
+    );
     assert!(later.status == 409 && later.body.contains("later than the letter"), "{later}");
+}
+
+#[test]
+fn a_write_to_an_internal_topic_has_no_hint_about_names() {
+    let site = Site::start(&[]);
+    admin(&site, "topic create jobs");
+    admin(&site, "group reset-offsets billing --topic jobs --to-start");
+    let change = json!({ "change": "write_record", "topic": "__consumer_offsets", "line": r#"{"value":"a"}"# });
+    let answer = site.log_in(ADMIN).post("change", &change);
+    assert!(answer.body.contains("only the broker itself") && !answer.body.contains("characters"), "{answer}");
 }

@@ -157,8 +157,18 @@ fn a_session_holds_on_all_nodes_until_they_admit_other_people() {
     site.nodes().restart(2);
     site.nodes().wait("it has returned", |nodes| nodes.is_ready(2));
     assert_eq!([ann.at(2), ann.at(3), admin.at(2)].map(|visitor| visitor.get("state").status), [401, 200, 200]);
-    ann.cookie = ann.cookie.strip_suffix(".sso").expect("it is marked").into();
-    assert_eq!(ann.at(2).get("state").status, 401);
+    let mut unmarked = ann.at(2);
+    unmarked.cookie = ann.cookie.strip_suffix(".sso").expect("it is marked").into();
+    assert_eq!(unmarked.get("state").status, 401);
+
+    // With the former values, the session holds again, until it is ended.
+    site.nodes().terminate(2);
+    site.nodes().set(2, "console.sso.allowed_values=kafka,operators");
+    site.nodes().restart(2);
+    site.nodes().wait("it has returned", |nodes| nodes.is_ready(2));
+    let name = ann.at(2).data("state")["person"]["name"].clone();
+    site.admin(&["user", "logout", name.as_str().and_then(|it| it.strip_prefix("User:")).expect("a user")]);
+    WAIT.until("the session has ended", || ann.at(2).get("state").status == 401);
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Hindrance<'_> {
     }
 }
 
-/// All that a command can find out. What the user may not read is not checked.
+/// All that a command can find out without a controller. What the user may not read is not checked.
 pub(super) fn hindrances(client: &mut Client, to: To, topic: &str) -> Vec<Hindrance<'static>> {
     let mut found = Vec::new();
     if share_level(client, to).is_some_and(|level| level < DEAD_LETTERS_SINCE) {
@@ -77,12 +77,6 @@ pub(super) fn hindrances(client: &mut Client, to: To, topic: &str) -> Vec<Hindra
             found.push(Hindrance::NotEnabled)
         }
         _ => {}
-    }
-    if client
-        .describe_mirrors()
-        .is_ok_and(|all| all.iter().any(|it| it.name == topic && !it.mirror.state.accepts_writes()))
-    {
-        found.push(Hindrance::Mirrored);
     }
     found
 }

@@ -159,7 +159,10 @@ async function refresh() {
   if (thisRefresh !== lastRefresh) return
   if (news.needsLogin) return void openLogin()
   // Another person has logged in, here or in another tab.
-  if (state && news.data && state.person?.name !== news.data.person?.name) return location.reload()
+  if (state && news.data && state.person?.name !== news.data.person?.name) {
+    storeLetters([])
+    return location.reload()
+  }
   isUnreachable = !!news.isUnreachable
   if (news.data) {
     closeLogin()

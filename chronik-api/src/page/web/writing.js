@@ -305,7 +305,7 @@ function storeLetters(letters) {
   }
 }
 
-const letterKey = at => JSON.stringify(positionOf(at))
+const letterKey = at => JSON.stringify([state.person?.name, positionOf(at)])
 const returnedAs = at => returnedLetters.get(letterKey(at))
 
 function markReturned(at, position) {

@@ -15,7 +15,17 @@ use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::payload::Payload;
 use chronik_core::wal::{self, Chunk, ReadRange, WalError};
 use chronik_proto_kafka::{ErrorCode, InFile, Records};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
+
+pub(super) type ReadResult = Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode>;
+
+pub(super) enum Begun<'a> {
+    Now(ReadResult),
+    /// The engine works on the read without further polls.
+    Later(BoxFuture<'a, ReadResult>),
+}
 
 /// Reads batches. With `read_committed`, also returns the aborted transactions in them, by their first offsets. `None` if they
 /// are not on this node yet: [`Partition::wake_on_change`] reports when they may be.
@@ -39,6 +49,41 @@ pub(super) async fn read_for(
     read_as(&call.broker, reader, partition, range, read_committed).await
 }
 
+/// Like [`read_for`]. A local read that need not wait gets no future: building one costs a twentieth of a small read.
+pub(super) fn begin_for<'a>(
+    call: &'a Call,
+    partition: &Arc<Partition>,
+    range: ReadRange,
+    read_committed: bool,
+) -> Begun<'a> {
+    let mut waiting = None;
+    if partition.source(range.from) == Source::Local {
+        let mut pending = partition.read(range);
+        match (&mut pending).now_or_never() {
+            Some(read) => {
+                if let Some(result) = local_result(&call.broker, partition, range, read_committed, read) {
+                    return Begun::Now(result);
+                }
+            }
+            None => waiting = Some(pending),
+        }
+    }
+    let partition = partition.clone();
+    let later = async move {
+        if let Some(pending) = waiting
+            && let Some(result) = local_result(&call.broker, &partition, range, read_committed, pending.await)
+        {
+            return result;
+        }
+        read_for(call, &partition, range, read_committed).await
+    };
+    let mut later = later.boxed();
+    match later.as_mut().now_or_never() {
+        Some(result) => Begun::Now(result),
+        None => Begun::Later(later),
+    }
+}
+
 async fn read_as(
     broker: &Broker,
     reader: impl FnOnce() -> ReaderId,
@@ -56,19 +101,35 @@ async fn read_as(
                 return Ok(read.map(|(chunk, aborted)| (chunk, if read_committed { aborted } else { Vec::new() })));
             }
             Source::Local => {
-                let read = partition.read(range).await.and_then(|chunk| {
-                    let aborted = read_committed.then(|| partition.aborted_of_read(range.from, chunk.next_offset));
-                    Ok(Some((chunk, aborted.transpose()?.unwrap_or_default())))
-                });
-                if partition.source(range.from) == Source::Local {
-                    if let Err(WalError::Io(_)) = read {
-                        partition.report_unreadable(range.from);
-                    }
-                    return read.map_err(|failure| read_error(broker, partition, failure));
+                let read = partition.read(range).await;
+                if let Some(result) = local_result(broker, partition, range, read_committed, read) {
+                    return result;
                 }
             }
         }
     }
+}
+
+/// `None` if the records have left the local log during the read.
+#[inline]
+fn local_result(
+    broker: &Broker,
+    partition: &Arc<Partition>,
+    range: ReadRange,
+    read_committed: bool,
+    read: Result<Chunk, WalError>,
+) -> Option<ReadResult> {
+    let read = read.and_then(|chunk| {
+        let aborted = read_committed.then(|| partition.aborted_of_read(range.from, chunk.next_offset));
+        Ok(Some((chunk, aborted.transpose()?.unwrap_or_default())))
+    });
+    if partition.source(range.from) != Source::Local {
+        return None;
+    }
+    if let Err(WalError::Io(_)) = read {
+        partition.report_unreadable(range.from);
+    }
+    Some(read.map_err(|failure| read_error(broker, partition, failure)))
 }
 
 /// The epochs of the local log, and those of the remote tier if `asked` may end there. `None` while they are being downloaded.

@@ -32,6 +32,10 @@ use std::sync::Arc;
 /// Bytes read in addition to the requested size, so that the frame headers do not displace the last run.
 const HEADERS_BYTES: u64 = 4 << 10;
 
+/// The same for a small read without tables. A batch is about as long as its header or longer, so the headers take at most as
+/// much as the runs. Copying 4 KiB more for each batch of 1 KiB would take a tenth of a fetch's processor time.
+const HEADERS_BYTES_MIN: u64 = 1 << 10;
+
 /// Number of attempts of a read that fail because the log was truncated at the same time.
 pub(super) const ATTEMPTS_MAX: usize = 16;
 
@@ -352,7 +356,9 @@ impl SegmentLog {
         wait: Wait,
     ) -> Result<bool, LookupError> {
         let file = &piece.file;
-        let wanted = gathered.bytes_left().saturating_add(gathered.bytes_left() / 16 + HEADERS_BYTES);
+        let bytes_left = gathered.bytes_left();
+        let headers = if piece.has_tables { HEADERS_BYTES } else { bytes_left.clamp(HEADERS_BYTES_MIN, HEADERS_BYTES) };
+        let wanted = bytes_left.saturating_add(bytes_left / 16 + headers);
         let mut bytes = wanted.min(piece.end.data - at);
         let watched = if bytes <= SCRATCH_BYTES as u64 {
             self.watched_for_short_read(file, &*handle.file)

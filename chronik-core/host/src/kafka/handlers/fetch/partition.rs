@@ -15,7 +15,8 @@ use std::sync::Arc;
 pub(super) enum Examined {
     /// There is nothing to read.
     Done(Outcome),
-    Readable(Readable),
+    /// The outcome lacks the records.
+    Readable(Readable, Outcome),
 }
 
 /// A partition with records for the consumer.
@@ -24,19 +25,19 @@ pub(super) struct Readable {
     pub from: Offset,
     pub upto: Offset,
     pub limit: usize,
-    /// Without the records.
-    pub outcome: Outcome,
 }
 
 impl Readable {
-    /// Counts the records as fetched. `next` is the offset after them.
-    pub fn with_records(self, records: Records, next: Offset, aborted: Vec<AbortedTransaction>) -> Outcome {
+    /// Puts the records into the outcome, and counts them as fetched. `next` is the offset after them.
+    pub fn fill(&self, outcome: &mut Outcome, records: Records, next: Offset, aborted: Vec<AbortedTransaction>) {
         let bytes = records.len();
         if bytes > 0 {
             self.partition.fetched(bytes);
         }
         let available = if next < self.upto { bytes.max(self.limit) } else { bytes };
-        Outcome { available, records, aborted, ..self.outcome }
+        outcome.available = available;
+        outcome.records = records;
+        outcome.aborted = aborted;
     }
 }
 
@@ -140,5 +141,5 @@ pub(super) fn examine(
         Some(end) if end < upto && !parameters.wants_empty_batches => end,
         _ => from,
     };
-    Ok(Examined::Readable(Readable { partition: partition.clone(), from, upto, limit: limit(target), outcome }))
+    Ok(Examined::Readable(Readable { partition: partition.clone(), from, upto, limit: limit(target) }, outcome))
 }

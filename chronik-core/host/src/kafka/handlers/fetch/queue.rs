@@ -10,7 +10,7 @@ use super::gaps::{self, Found};
 use super::partition::Readable;
 use super::{Outcome, Parameters};
 use crate::kafka::handler::Call;
-use crate::kafka::reading::{self, sent_from_files, with_permit};
+use crate::kafka::reading::{self, Begun, ReadResult, sent_from_files, with_permit};
 use crate::partitions::Partition;
 use crate::partitions::partition::Source;
 use crate::runtime::memory_budget::MemoryPermit;
@@ -19,7 +19,6 @@ use chronik_core::ids::Offset;
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::wal::{Chunk, ReadRange};
 use chronik_proto_kafka::{ErrorCode, Records};
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::collections::VecDeque;
 
@@ -30,15 +29,13 @@ const READS_MAX: usize = 8;
 /// `max_bytes`, so nothing else limits the work for a request that names a gap many times.
 const SKIPPED_BYTES_MAX: usize = 64 << 20;
 
-type ReadResult = Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode>;
-
 /// The reads of one pass over the partitions of a fetch.
 pub(super) struct Queue<'a> {
     call: &'a Call,
     parameters: &'a Parameters,
-    /// The partitions without an outcome, in their order. Empty unless a read has to wait.
+    /// The partitions whose outcomes are not complete, in their order. Empty unless a read has to wait.
     entries: VecDeque<Entry<'a>>,
-    /// Of the partitions with an outcome.
+    /// Of the partitions with a complete outcome.
     sent_bytes: usize,
     skipped_bytes: usize,
 }
@@ -47,7 +44,7 @@ struct Entry<'a> {
     readable: Readable,
     /// `None` if the partition is read in its turn.
     started: Option<Started<'a>>,
-    outcome: &'a mut Option<Outcome>,
+    outcome: &'a mut Outcome,
 }
 
 struct Started<'a> {
@@ -56,14 +53,18 @@ struct Started<'a> {
 }
 
 enum State<'a> {
-    InFiles {
-        records: Records,
-        next: Offset,
-        aborted: Vec<AbortedTransaction>,
-    },
-    /// The engine works on the read without further polls.
+    InFiles { records: Records, next: Offset, aborted: Vec<AbortedTransaction> },
     Waiting(MemoryPermit, BoxFuture<'a, ReadResult>),
     Read(MemoryPermit, ReadResult),
+}
+
+impl<'a> State<'a> {
+    fn of(permit: MemoryPermit, begun: Begun<'a>) -> Self {
+        match begun {
+            Begun::Now(result) => Self::Read(permit, result),
+            Begun::Later(read) => Self::Waiting(permit, read),
+        }
+    }
 }
 
 impl Started<'_> {
@@ -92,8 +93,8 @@ impl<'a> Queue<'a> {
         }
     }
 
-    /// Begins to read a partition, after [`Queue::make_room`]. The outcome is stored by [`Queue::finish`] at the latest.
-    pub async fn add(&mut self, readable: Readable, outcome: &'a mut Option<Outcome>) {
+    /// Begins to read a partition, after [`Queue::make_room`]. The outcome is complete after [`Queue::finish`] at the latest.
+    pub async fn add(&mut self, readable: Readable, outcome: &'a mut Outcome) {
         if !self.entries.is_empty() {
             let range =
                 ReadRange { from: readable.from, upto: readable.upto, max_bytes: readable.limit, min_one: false };
@@ -101,14 +102,37 @@ impl<'a> Queue<'a> {
             self.entries.push_back(Entry { readable, started, outcome });
             return;
         }
-        let started = match self.range_in_turn(&readable) {
-            Some(range) => self.start(&readable, range).await,
-            None => None,
+        let Some(range) = self.range_in_turn(&readable) else {
+            outcome.available = readable.limit;
+            return;
         };
-        let entry = Entry { readable, started, outcome };
-        match entry.started {
-            Some(Started { state: State::Waiting(..), .. }) => self.entries.push_back(entry),
-            _ => self.conclude(entry).await,
+        if let Some((records, next, aborted)) = self.in_files(&readable.partition, range) {
+            self.sent_bytes += records.len();
+            readable.fill(outcome, records, next, aborted);
+            return;
+        }
+        let Some(permit) = self.reserve(range).await else {
+            outcome.available = readable.limit;
+            return;
+        };
+        self.read_in_turn(readable, range, permit, outcome);
+        // Only a read that waits is a reason to read ahead.
+        if let Some(Entry { started: Some(Started { state: State::Read(..), .. }), .. }) = self.entries.front() {
+            self.complete_first().await;
+        }
+    }
+
+    /// Stores records that are returned at once, without moving them through an [`Entry`]. All other reads get one.
+    fn read_in_turn(&mut self, readable: Readable, range: ReadRange, permit: MemoryPermit, outcome: &'a mut Outcome) {
+        match reading::begin_for(self.call, &readable.partition, range, self.parameters.read_committed) {
+            Begun::Now(Ok(Some((chunk, aborted)))) if self.may_send(&chunk) => {
+                self.sent_bytes += chunk.bytes.len();
+                readable.fill(outcome, with_permit(chunk.bytes, permit), chunk.next_offset, aborted);
+            }
+            begun => {
+                let started = Some(Started { range, state: State::of(permit, begun) });
+                self.entries.push_back(Entry { readable, started, outcome });
+            }
         }
     }
 
@@ -128,28 +152,44 @@ impl<'a> Queue<'a> {
         Some(ReadRange { from: readable.from, upto: readable.upto, max_bytes: readable.limit.min(room), min_one })
     }
 
-    /// `None` if there is no memory. Waits for nothing but memory, and only with `min_one`.
+    /// `None` if there is no memory.
     async fn start(&mut self, readable: &Readable, range: ReadRange) -> Option<Started<'a>> {
-        let call = self.call;
-        let read_committed = self.parameters.read_committed;
-        let partition = &readable.partition;
-        if let Some((records, next)) = in_files(partition, range, self.parameters)
-            && let Ok(aborted) = read_committed.then(|| partition.aborted_of_read(range.from, next)).transpose()
-            && partition.source(range.from) == Source::Local
-        {
-            let state = State::InFiles { records, next, aborted: aborted.unwrap_or_default() };
-            return Some(Started { range, state });
+        if let Some((records, next, aborted)) = self.in_files(&readable.partition, range) {
+            return Some(Started { range, state: State::InFiles { records, next, aborted } });
         }
-        // It is released when the last slice has been sent.
-        let memory = &call.broker.answer_memory;
-        let permit = if range.min_one { memory.take(range.max_bytes).await } else { memory.try_take(range.max_bytes) }?;
-        let partition = partition.clone();
-        let mut read = async move { reading::read_for(call, &partition, range, read_committed).await }.boxed();
-        let state = match read.as_mut().now_or_never() {
-            Some(result) => State::Read(permit, result),
-            None => State::Waiting(permit, read),
+        let permit = self.reserve(range).await?;
+        let begun = reading::begin_for(self.call, &readable.partition, range, self.parameters.read_committed);
+        Some(Started { range, state: State::of(permit, begun) })
+    }
+
+    /// Waits only with `min_one`. The memory is released when the last slice has been sent.
+    async fn reserve(&mut self, range: ReadRange) -> Option<MemoryPermit> {
+        let memory = &self.call.broker.answer_memory;
+        if range.min_one { memory.take(range.max_bytes).await } else { memory.try_take(range.max_bytes) }
+    }
+
+    /// Records that can be sent from files, with the next offset and their aborted transactions. They may be fewer than a read
+    /// returns. They are used only if they have the bytes that the consumer requested, or half of the limit.
+    fn in_files(&self, partition: &Partition, range: ReadRange) -> Option<(Records, Offset, Vec<AbortedTransaction>)> {
+        let parameters = self.parameters;
+        let chunk = if parameters.wants_empty_batches {
+            partition.in_files(range)?
+        } else {
+            partition.records_in_files(range)?
         };
-        Some(Started { range, state })
+        let next = chunk.next_offset;
+        let records = sent_from_files(chunk.parts);
+        if records.len() < parameters.min_bytes.min(range.max_bytes / 2) && next < range.upto {
+            return None;
+        }
+        let aborted =
+            if parameters.read_committed { partition.aborted_of_read(range.from, next).ok()? } else { Vec::new() };
+        (partition.source(range.from) == Source::Local).then_some((records, next, aborted))
+    }
+
+    /// Whether the batches can be sent as they are. Otherwise [`gaps`] removes the empty ones.
+    fn may_send(&self, chunk: &Chunk) -> bool {
+        self.parameters.wants_empty_batches || !may_have_empty(&chunk.bytes)
     }
 
     async fn complete_first(&mut self) {
@@ -173,31 +213,37 @@ impl<'a> Queue<'a> {
         self.conclude(entry).await;
     }
 
-    /// Stores the outcome of the partition whose turn it is.
+    /// Completes the outcome of the partition whose turn it is.
     async fn conclude(&mut self, Entry { readable, started, outcome }: Entry<'a>) {
-        let concluded = match started {
-            Some(started) => self.outcome(readable, started).await.unwrap_or_else(Outcome::error),
-            None => Outcome { available: readable.limit, ..readable.outcome },
+        let Some(started) = started else {
+            outcome.available = readable.limit;
+            return;
         };
-        if !concluded.ends_gap {
-            self.sent_bytes += concluded.records.len();
+        if let Err(code) = self.fill(&readable, started, outcome).await {
+            *outcome = Outcome::error(code);
         }
-        *outcome = Some(concluded);
+        if !outcome.ends_gap {
+            self.sent_bytes += outcome.records.len();
+        }
     }
 
-    async fn outcome(
+    async fn fill(
         &mut self,
-        readable: Readable,
+        readable: &Readable,
         Started { range, state }: Started<'a>,
-    ) -> Result<Outcome, ErrorCode> {
+        outcome: &mut Outcome,
+    ) -> Result<(), ErrorCode> {
         let (permit, result) = match state {
-            State::InFiles { records, next, aborted } => return Ok(readable.with_records(records, next, aborted)),
+            State::InFiles { records, next, aborted } => {
+                readable.fill(outcome, records, next, aborted);
+                return Ok(());
+            }
             State::Waiting(permit, read) => (permit, read.await),
             State::Read(permit, result) => (permit, result),
         };
         let found = match result? {
             None => Found::Downloading,
-            Some((chunk, aborted)) if self.parameters.wants_empty_batches || !may_have_empty(&chunk.bytes) => {
+            Some((chunk, aborted)) if self.may_send(&chunk) => {
                 Found::Records { bytes: chunk.bytes, next: chunk.next_offset, aborted }
             }
             Some(first) => {
@@ -208,22 +254,16 @@ impl<'a> Queue<'a> {
                     .await?
             }
         };
-        Ok(match found {
-            Found::Records { bytes, next, aborted } => readable.with_records(with_permit(bytes, permit), next, aborted),
-            Found::End(batch) => {
-                Outcome { records: batch.to_payload().to_bytes().into(), ends_gap: true, ..readable.outcome }
+        match found {
+            Found::Records { bytes, next, aborted } => {
+                readable.fill(outcome, with_permit(bytes, permit), next, aborted)
             }
-            Found::Downloading => Outcome { is_downloading: true, ..readable.outcome },
-        })
+            Found::End(batch) => {
+                outcome.records = batch.to_payload().to_bytes().into();
+                outcome.ends_gap = true;
+            }
+            Found::Downloading => outcome.is_downloading = true,
+        }
+        Ok(())
     }
-}
-
-/// Records that can be sent from files, and the next offset. The result may be smaller than a read's. It is used only
-/// if it has the bytes that the consumer requested or half of the limit.
-fn in_files(partition: &Partition, range: ReadRange, parameters: &Parameters) -> Option<(Records, Offset)> {
-    let chunk =
-        if parameters.wants_empty_batches { partition.in_files(range)? } else { partition.records_in_files(range)? };
-    let records = sent_from_files(chunk.parts);
-    let is_enough = records.len() >= parameters.min_bytes.min(range.max_bytes / 2);
-    (is_enough || chunk.next_offset >= range.upto).then_some((records, chunk.next_offset))
 }

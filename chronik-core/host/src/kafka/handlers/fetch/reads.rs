@@ -190,7 +190,7 @@ impl Reads {
                 Err(code) => replicas::without_replica(call, &read.target, &parameters.rack, code).map(Examined::Done),
             };
             match examined {
-                Ok(Examined::Readable(readable)) => queue.add(readable, &mut read.outcome).await,
+                Ok(Examined::Readable(readable, outcome)) => queue.add(readable, read.outcome.insert(outcome)).await,
                 Ok(Examined::Done(outcome)) => read.outcome = Some(outcome),
                 Err(code) => read.outcome = Some(Outcome::error(code)),
             }

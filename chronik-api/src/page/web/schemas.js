@@ -21,7 +21,7 @@ function subjectsTable(found) {
 
 /** @type {(title: string, topic: string, register?: Content) => Element} */
 const noSchemas = (title, topic, register) => empty(title, 'Register a schema in Avro, Protobuf or JSON Schema. Records that name it are then shown as JSON.',
-  state.changes ? register : command(commandLine('schema register', [`${topic}-value`, 'FILE'])))
+  register || command(commandLine('schema register', [`${topic}-value`, 'FILE'])))
 
 const registryIsOff = why => empty('The schema registry is off', why)
 

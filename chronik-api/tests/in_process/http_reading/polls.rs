@@ -19,6 +19,18 @@ pub(super) fn compressed(codec: Compression, values: &[&str]) -> Bytes {
     sealed(batch.with_records(codec, records))
 }
 
+/// A broker with 128 MiB, and the topic `t` with one partition.
+async fn broker_with_little_memory() -> (Running, Client) {
+    let broker = start(|config| {
+        with_http(config);
+        config.limits.memory_bytes = ByteSize::mib(128);
+    })
+    .await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    (broker, client)
+}
+
 /// The cursor with which a refusal says to continue.
 fn remedy(refusal: &Value) -> &str {
     let message = refusal["message"].as_str().expect("a message");
@@ -129,13 +141,7 @@ async fn batches_larger_than_max_bytes_are_read_in_parts_with_every_codec() {
 
 #[tokio::test]
 async fn a_record_beyond_the_memory_is_refused_with_a_cursor_after_it() {
-    let broker = start(|config| {
-        with_http(config);
-        config.limits.memory_bytes = ByteSize::mib(128);
-    })
-    .await;
-    let mut client = Client::to(&broker).await;
-    client.create_topic("t", 1, &[]).await;
+    let (broker, mut client) = broker_with_little_memory().await;
     write(&mut client, 0, &["1"]).await;
     assert_eq!(try_write(&mut client, 0, compressed(Compression::Zstd, &[&"x".repeat(5 << 20)])).await, 0);
     write(&mut client, 0, &["3"]).await;
@@ -148,13 +154,7 @@ async fn a_record_beyond_the_memory_is_refused_with_a_cursor_after_it() {
 
 #[tokio::test]
 async fn a_zstd_batch_is_read_up_to_a_quarter_of_the_memory() {
-    let broker = start(|config| {
-        with_http(config);
-        config.limits.memory_bytes = ByteSize::mib(128);
-    })
-    .await;
-    let mut client = Client::to(&broker).await;
-    client.create_topic("t", 1, &[]).await;
+    let (broker, mut client) = broker_with_little_memory().await;
     let start = BASE64_URL_SAFE_NO_PAD.decode(&after(&page(&broker, "").await)["from=c".len()..]).expect("base64");
     let at = |offset: i64| {
         let mut bytes = start[..17].to_vec();
@@ -172,13 +172,7 @@ async fn a_zstd_batch_is_read_up_to_a_quarter_of_the_memory() {
 
 #[tokio::test]
 async fn a_record_with_too_much_text_is_refused_with_a_cursor_after_it() {
-    let broker = start(|config| {
-        with_http(config);
-        config.limits.memory_bytes = ByteSize::mib(128);
-    })
-    .await;
-    let mut client = Client::to(&broker).await;
-    client.create_topic("t", 1, &[]).await;
+    let (broker, mut client) = broker_with_little_memory().await;
     // A control character in the key of a header takes six bytes as text.
     let key = vec![1; 3 << 20];
     let mut builder = Builder::new(Timestamp(now_ms()));

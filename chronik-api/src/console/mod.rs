@@ -42,7 +42,7 @@ pub(crate) enum Callers {
     Everyone,
     /// The console's own page, also without a login.
     OwnPage,
-    /// The own page of a person who has logged in.
+    /// The console's own page, with a login.
     Persons,
 }
 

@@ -34,7 +34,7 @@ const LOGIN_SECONDS: u32 = 600;
 /// How much the clocks of the provider and of this node may differ.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
-/// Why nobody is logged in. The texts are for the log and the audit log.
+/// Why a single sign-on has failed. The texts are for the log and the audit log.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error("the provider has refused the login ({0:.60})")]

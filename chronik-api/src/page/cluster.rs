@@ -35,7 +35,7 @@ impl View {
         shown
     }
 
-    /// What every client is told: where the nodes are.
+    /// The addresses of the nodes. Each Kafka client gets them too, so they need no right.
     fn addresses(&self) -> Value {
         let nodes = self.recent.now.cluster.nodes.iter().map(
             |(id, node)| json!({ "node": id.0, "address": self.address(*id, node), "why": self.why_silent(node) }),

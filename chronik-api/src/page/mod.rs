@@ -1,6 +1,6 @@
 //! The web page at `/` of the admin endpoint, and its data below `/page/`.
 //!
-//! - [`person`]: who asks. [`routes`]: the data of the console. [`sight`]: what a person may see of the samples.
+//! - [`person`]: the sender of a request. [`routes`]: the data of the console. [`sight`]: what a person may see of the samples.
 //! - [`view`]: makes answers from the samples of `crate::status`. [`overview`]: the lists. [`details`]: a topic or a group.
 //!   [`cluster`]: nodes and problems. [`moves`]: drains, rebalances and other moves. [`rows`]: what all lists share.
 //!   [`members`]: those of a group. [`turns`]: the order in which persons get their views.

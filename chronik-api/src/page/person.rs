@@ -1,4 +1,4 @@
-//! Who asks the page: a visitor of the admin endpoint, or a person who has logged in at the console.
+//! The sender of a request: a visitor of the admin endpoint, or a person who has logged in at the console.
 
 use super::guard::Visitor;
 use super::{no_group, no_topic};

@@ -29,7 +29,7 @@ pub struct History {
     series: BTreeMap<String, VecDeque<Point>>,
     /// The last sample of each series. The last point can cover earlier ones, too.
     newest: BTreeMap<String, i64>,
-    /// What the values of a series are sums of, if it was told: the topics of a group.
+    /// For each series of a group's lag, the topics that its values include.
     parts: BTreeMap<String, Arc<BTreeSet<String>>>,
     samples_per_point: u32,
     /// The number of samples in the last point.

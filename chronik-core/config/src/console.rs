@@ -136,7 +136,7 @@ impl Config {
         (!own.sasl.is_on() && !self.console.sso.is_on()).then(|| {
             Conflict::new(
                 &["console.listen", "console.listener"],
-                format!("is set, but nobody could log in: the listener {name:?} takes no passwords"),
+                format!("is set, but no login is possible: the listener {name:?} takes no passwords"),
                 "Add \"SCRAM-SHA-512\" to its sasl.mechanisms, or name another one in console.listener. Other logins need \
                  console.certificate_logins or console.sso.issuer.",
             )
@@ -196,8 +196,8 @@ mod tests {
         let with = |section: &str| format!("{USERS}\n{section}");
         for (console, rest, said) in [
             ("changes = true", USERS, "have no effect"),
-            ("listen = '127.0.0.1:9'", OPEN, "nobody could log in"),
-            ("listen = '127.0.0.1:9'", TOKENS, "nobody could log in"),
+            ("listen = '127.0.0.1:9'", OPEN, "no login is possible"),
+            ("listen = '127.0.0.1:9'", TOKENS, "no login is possible"),
             ("listen = '127.0.0.1:9'", CERTIFIED, "console.certificate_logins"),
             ("listen = '127.0.0.1:9'\ncertificate_logins = true", USERS, "asks for no client certificates"),
             ("listen = '0.0.0.0:9'", USERS, "console.unsafe_login_without_tls"),

@@ -82,7 +82,7 @@ impl Config {
     }
 }
 
-/// Whether nobody on the network can read or change requests to this URL.
+/// Whether requests to this URL use TLS or stay on loopback.
 fn is_protected(url: &str) -> bool {
     let Some((scheme, rest)) = url.split_once("://") else { return false };
     let authority = rest.split('/').next().unwrap_or_default();

@@ -40,7 +40,7 @@ impl Principal {
         if SSO_PREFIX.strip_suffix(':') != Some(&*self.kind) {
             return Ok(());
         }
-        Err(format!("{self} matches nobody, since its type is not {USER}: write {USER}:{self}"))
+        Err(format!("{self} matches no user, since its type is not {USER}: write {USER}:{self}"))
     }
 
     /// Whether this is its text.

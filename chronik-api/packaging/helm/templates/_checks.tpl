@@ -98,7 +98,7 @@
     {{- fail "console.enabled is set without console.url: write the address by which browsers reach the console, like https://chronik.example.org" }}
   {{- end }}
   {{- if not (or $secrets.firstUser (include "chronik.isConfigured" (list . `(certificate_logins|sso)`))) }}
-    {{- fail "console.enabled is set without secrets.firstUser, so nobody could log in: set the Secret" }}
+    {{- fail "console.enabled is set without secrets.firstUser, so no login is possible: set the Secret" }}
   {{- end }}
   {{- if not (or $secrets.tls (include "chronik.isConfigured" (list . `unsafe_login_without_tls["'\s=]+true`))) }}
     {{- fail "console.enabled is set without secrets.tls, so passwords and cookies would be sent without encryption: set the Secret, or write console.unsafe_login_without_tls = true into config if a proxy adds TLS" }}

@@ -47,7 +47,7 @@ fn entity(who: &[String]) -> Result<Vec<Part>, Error> {
     let parts = who.iter().map(|text| check_length(text.as_bytes()).and_then(|()| part(text)));
     parts
         .collect::<Result<_, _>>()
-        .map_err(|why| Error::Invalid(format!("It is not clear whom the quota limits: {why}.")))
+        .map_err(|why| Error::Invalid(format!("The quota's user, client id or address is invalid: {why}.")))
 }
 
 /// Waits for a short time until this node has the change, since the browser reads the list only once afterwards.

@@ -33,7 +33,7 @@ use std::sync::Arc;
 const HEADERS_BYTES: u64 = 4 << 10;
 
 /// The same for a small read without tables. A batch is about as long as its header or longer, so the headers take at most as
-/// much as the runs. Copying 4 KiB more for each batch of 1 KiB would take a tenth of a fetch's processor time.
+/// much as the runs. Copying 4 KiB more for each batch of 1 KiB would take about 7 % of a fetch's processor time.
 const HEADERS_BYTES_MIN: u64 = 1 << 10;
 
 /// Number of attempts of a read that fail because the log was truncated at the same time.

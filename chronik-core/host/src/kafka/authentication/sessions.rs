@@ -83,7 +83,7 @@ pub async fn log_in(
     open_until(broker, client.identity, client.expires, Some(passwords)).await
 }
 
-/// Opens a session for a person whom the provider of single sign-on calls `name`. The caller has checked that.
+/// Opens a session after a single sign-on. `name` is from an ID token that the caller has checked.
 pub async fn sign_on(
     broker: &Broker,
     listener: &Arc<ListenerContext>,

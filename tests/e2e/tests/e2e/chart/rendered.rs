@@ -251,7 +251,7 @@ fn wrong_values_are_refused() {
         ("http.enabled=true,secrets.keytab=a,kerberos.configMap=a", "takes no Kerberos tickets"),
         ("http.hosts={a}", "without http.enabled"),
         ("console.enabled=true", "without console.url"),
-        ("console.enabled=true,console.url=https://a", "nobody could log in"),
+        ("console.enabled=true,console.url=https://a", "no login is possible"),
         ("console.enabled=true,console.url=https://a,secrets.firstUser=a", "cookies would be sent without encryption"),
         (
             "console.enabled=true,console.url=https://a,secrets.firstUser=a,secrets.tls=a,console.changes=true",

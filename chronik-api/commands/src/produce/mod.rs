@@ -159,7 +159,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let headers: Vec<_> = args.header.iter().map(|text| header(text)).collect();
     let fixed =
         RecordOut { timestamp, key: args.record_key.as_deref().map(str::as_bytes), value: None, headers: &headers };
-    let mut input = Source::open(args.file.as_deref())?;
+    let input = Source::open(args.file.as_deref())?;
     let encoders = args.schemas.encoders(&args.topic, &args.client)?;
     let mut client = args.client.connect()?;
     let is_whole = args.input == Input::Whole;

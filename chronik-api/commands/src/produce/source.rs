@@ -25,12 +25,17 @@ pub(super) struct Source {
     deadline: Option<Instant>,
     /// How much is still read after a signal: what a pipe had at that time, and nothing of a file, which keeps its lines.
     last_bytes: Option<u64>,
-    signals: Option<Listener>,
+    signals: Listener,
+}
+
+fn cannot_listen(why: io::Error) -> Failure {
+    Failure::failed(format!("cannot listen for signals: {why}"))
 }
 
 impl Source {
-    /// Opens a file, or else standard input.
+    /// Opens a file, or else standard input. No other thread may run yet: see [`Listener::start`].
     pub fn open(path: Option<&Path>) -> Result<Self, Failure> {
+        let signals = Listener::start().map_err(cannot_listen)?;
         let name = path.map_or("standard input".into(), |path| path.display().to_string());
         let failed = |why: io::Error| Failure::failed(format!("cannot read {name}: {why}"));
         // The buffer of `Stdin` would hide bytes from `poll`.
@@ -40,14 +45,12 @@ impl Source {
         if metadata.is_dir() {
             return Err(failed(io::ErrorKind::IsADirectory.into()));
         }
-        Ok(Self { file, name, deadline: None, last_bytes: metadata.is_file().then_some(0), signals: None })
+        Ok(Self { file, name, deadline: None, last_bytes: metadata.is_file().then_some(0), signals })
     }
 
     /// From now on, a signal ends the input.
-    pub fn stop_at_signals(&mut self) -> Result<(), Failure> {
-        let failed = |why: io::Error| Failure::failed(format!("cannot listen for signals: {why}"));
-        self.signals = Some(Listener::start().map_err(failed)?);
-        Ok(())
+    pub fn stop_at_signals(&self) -> Result<(), Failure> {
+        self.signals.begin_reading().map_err(cannot_listen)
     }
 
     /// All bytes up to the end.
@@ -73,8 +76,8 @@ impl Read for Source {
             if self.is_ready(self.deadline.map_or(WAIT_MAX, |at| at.saturating_duration_since(Instant::now())))? {
                 self.deadline.get_or_insert_with(|| Instant::now() + LINGER);
                 let read = self.file.read(buffer)?;
-                if let (0, Some(signals)) = (read, &self.signals) {
-                    signals.catch_up()?;
+                if read == 0 {
+                    self.signals.catch_up()?;
                 }
                 return Ok(read);
             }

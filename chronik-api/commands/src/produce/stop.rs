@@ -1,4 +1,5 @@
-//! The signals that stop `chronik produce`: the first one ends the input, and the second one the process.
+//! The signals that stop `chronik produce`: the first one ends the input, and the second one the process. Before the input is read,
+//! the first one ends the process.
 //!
 //! They are blocked, and a thread waits for them. So they keep their default action, and can still end the process later. The
 //! handlers of [`crate::signals`] cannot be removed.
@@ -7,6 +8,7 @@ use crate::signals::DUPLICATE_WITHIN;
 use nix::sys::signal::{SigSet, Signal, kill, raise};
 use nix::unistd::Pid;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, mpsc};
 use std::time::Instant;
 
@@ -16,13 +18,15 @@ const QUESTION: Signal = Signal::SIGVTALRM;
 
 /// The signal that has stopped the input, and its time.
 static FIRST: OnceLock<(Signal, Instant)> = OnceLock::new();
+static IS_READING: AtomicBool = AtomicBool::new(false);
 
 pub(super) struct Listener {
     answers: mpsc::Receiver<()>,
 }
 
 impl Listener {
-    /// No other thread may run, since it would not block the signals. A signal that is ignored stays so.
+    /// No other thread may run, since it would not block the signals. So this comes before any login: that with Kerberos starts a
+    /// thread. A signal that is ignored stays so.
     pub fn start() -> io::Result<Self> {
         let ignored = ignored_signals().unwrap_or(0);
         let heeded = STOPPING.into_iter().filter(|signal| (ignored >> (*signal as i32 - 1)) & 1 == 0);
@@ -33,6 +37,8 @@ impl Listener {
             while let Ok(signal) = signals.wait() {
                 if signal == QUESTION {
                     let _ = answer.send(());
+                } else if !IS_READING.load(Ordering::SeqCst) {
+                    end_by(signal);
                 } else if FIRST.get().is_some_and(|(_, at)| at.elapsed() >= DUPLICATE_WITHIN) {
                     end_if_stopped();
                 } else {
@@ -41,6 +47,13 @@ impl Listener {
             }
         })?;
         Ok(Self { answers })
+    }
+
+    /// From now on, a signal ends only the input. One that was sent before ends the process: it may have cut a whole input short.
+    pub fn begin_reading(&self) -> io::Result<()> {
+        self.catch_up()?;
+        IS_READING.store(true, Ordering::SeqCst);
+        Ok(())
     }
 
     /// Returns when [`is_stopped`] knows of all signals that were sent before.
@@ -64,8 +77,12 @@ pub(super) fn is_stopped() -> bool {
 /// Lets the signal end the process, so that a script does not continue as if all input were written.
 pub(super) fn end_if_stopped() {
     if let Some(&(signal, _)) = FIRST.get() {
-        let _ = SigSet::from(signal).thread_unblock().and_then(|()| raise(signal));
-        // A signal does not end the first process of a container.
-        std::process::exit(128 + signal as i32);
+        end_by(signal);
     }
+}
+
+fn end_by(signal: Signal) -> ! {
+    let _ = SigSet::from(signal).thread_unblock().and_then(|()| raise(signal));
+    // A signal does not end the first process of a container.
+    std::process::exit(128 + signal as i32)
 }

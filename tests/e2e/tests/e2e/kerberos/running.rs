@@ -3,7 +3,10 @@
 use super::{Secured, WAIT, WITH_TICKETS, assert_refused, chronik, settings, succeeded, with_keytab};
 use chronik_e2e::broker::binary;
 use chronik_e2e::client::Running;
+use chronik_kit::broker::Process;
+use rustix::process::Signal;
 use std::fs;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
 impl Secured {
@@ -44,6 +47,36 @@ fn a_client_with_a_keytab_gets_a_new_ticket_after_a_refusal() {
     secured.realm.kinit("admin");
     secured.write_record();
     consumer.wait_for("the second record", |events| events.get(1).map(drop));
+}
+
+/// The mask of the signals that the thread with this name blocks. Bit 0 stands for signal 1.
+fn blocked_signals(process: &Process, thread: &str) -> Option<u64> {
+    let threads = fs::read_dir(format!("/proc/{}/task", process.pid())).ok()?.flatten();
+    let mut statuses = threads.filter_map(|it| fs::read_to_string(it.path().join("status")).ok());
+    let status = statuses.find(|status| status.starts_with(&format!("Name:\t{thread}\n")))?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:"))?;
+    u64::from_str_radix(mask.trim(), 16).ok()
+}
+
+/// That thread can outlive the login. The command sends SIGVTALRM to itself at the end of its input.
+#[test]
+#[ignore = "run by tests/run"]
+fn the_thread_that_asks_the_kdc_takes_no_signal_of_produce() {
+    let secured = Secured::start();
+    secured.realm.kdc().signal(Signal::STOP);
+    let login = with_keytab(&secured.realm, "app");
+    let line = format!("produce app-notes --timeout 600 {login} --bootstrap {}", secured.address());
+    let mut command = Command::new(binary());
+    command.args(line.split_whitespace()).envs(secured.realm.variables(""));
+    let producer = Process::spawn(&mut command).expect("it starts");
+    let blocked = WAIT.until("it waits for the KDC", || blocked_signals(&producer, "kerberos"));
+    for signal in [Signal::TERM, Signal::VTALARM] {
+        assert_eq!(blocked >> (signal.as_raw() - 1) & 1, 1, "{signal:?} in {blocked:x}");
+    }
+
+    // No input was read, so the first signal ends the process.
+    let status = producer.terminate(chronik_e2e::client::TIMEOUT).expect("it ends");
+    assert_eq!(status.signal(), Some(Signal::TERM.as_raw()));
 }
 
 #[test]

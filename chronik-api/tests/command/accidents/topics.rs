@@ -50,6 +50,26 @@ fn in_background(site: &Site, words: &str) -> Process {
 }
 
 #[test]
+fn a_restore_names_the_state_with_records_that_were_deleted_before_the_last_run() {
+    let site = Site::started();
+    site.admin("topic create t");
+    site.admin("topic create whole");
+    write(&site, &mut Producer::new(&site, None), T, &[7, 8]);
+    site.admin("backup create backup");
+    site.admin("topic delete-records t --before-offset 2");
+    site.admin("backup create backup");
+
+    let said = site.admin("backup restore-topic backup t --as copy");
+    assert!(said.contains("delete topic copy and restore it with --state 1."), "{said}");
+    site.admin("topic delete copy");
+    let said = site.admin("backup restore-topic backup t --as copy --state 1");
+    assert!(!said.contains("--state"), "{said}");
+    assert_eq!(read(&site, ("copy", 0)), [(0, 7), (1, 8)]);
+    let said = site.admin("backup restore-topic backup whole --as other");
+    assert!(!said.contains("--state"), "{said}");
+}
+
+#[test]
 fn a_topic_returns_with_its_offsets_transactions_configuration_and_groups() {
     let site = Site::started();
     site.admin("topic create t --partitions 2 --config max.message.bytes=999 --config remote.storage.enable=true");

@@ -64,6 +64,13 @@ pub fn explained(error: &ClientError) -> String {
             Some(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND) => {
                 "\n  `chronik transaction list` shows all transactional ids."
             }
+            Some(
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                | ErrorCode::GROUP_AUTHORIZATION_FAILED
+                | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            ) => {
+                "\n  An administrator sees the rights with `chronik acl list`, and grants them with `chronik acl add`."
+            }
             _ => "",
         },
     };
@@ -79,6 +86,18 @@ mod tests {
         let code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let why = ClientError::Refused { doing: "topic orders".into(), code, message: None };
         assert!(!why.to_string().contains("chronik") && explained(&why).contains("chronik topic create"));
+    }
+
+    #[test]
+    fn a_missing_right_has_a_hint() {
+        for code in [
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ] {
+            let why = ClientError::Refused { doing: "orders".into(), code, message: None };
+            assert!(explained(&why).contains("chronik acl add"), "{code:?}");
+        }
     }
 
     #[test]

@@ -49,7 +49,10 @@ const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the audit log cannot be written.
 #[derive(Debug, thiserror::Error)]
-#[error("the audit log {path} cannot be written: choose another audit.file, or let the broker's user write there")]
+#[error(
+    "the audit log {path} cannot be written: choose another audit.file, or create its directory and let the broker's user \
+     write there"
+)]
 pub struct AuditError {
     path: PathBuf,
     source: io::Error,

@@ -33,7 +33,7 @@
                                             after N ms {"event":"answering"}, then {"event":"answered","at":MS,"errors":{partition:
                                             code}}. The fetch was not sent before "asked". With --silent (franz-go), it keeps its
                                             first records and never answers. While the file F exists, it releases all jobs.
-                                            --wait-ms N (confluent-kafka) is the longest wait of a fetch
+                                            --wait-ms N (confluent-kafka, franz-go) is the longest wait of a fetch
     queue    --group G --configs A=B,C=D    (franz-go)
                                             sets configurations of a share group. Then prints the sum of its start offsets until
                                             "leave" arrives: {"event":"finished","count":..}

@@ -90,8 +90,12 @@ func (q *requests) hasMovedSince(ms int64) bool {
 
 func work(o common.Options) {
 	seen := &requests{errors: map[int32]any{}}
+	wait := 200 * time.Millisecond
+	if o["wait-ms"] != "" {
+		wait = time.Duration(o.Int("wait-ms")) * time.Millisecond
+	}
 	client := open(o, kgo.ShareGroup(o["group"]), kgo.ConsumeTopics(o["topic"]), kgo.ShareMaxRecords(100), kgo.ShareMaxRecordsStrict(),
-		kgo.FetchMaxWait(200*time.Millisecond), kgo.WithHooks(seen), kgo.WithLogger(seen), kgo.ShareAckCallback(seen.acknowledged))
+		kgo.FetchMaxWait(wait), kgo.WithHooks(seen), kgo.WithLogger(seen), kgo.ShareAckCallback(seen.acknowledged))
 	staying, stop := context.WithCancel(ctx)
 	go func() {
 		<-common.Leave()

@@ -73,7 +73,8 @@ fn later_jobs_finish_while_a_failing_one_waits() {
     let cluster = three_nodes(&["cluster.session_timeout_ms=60000"]);
     let bootstrap = cluster.bootstrap();
     let queue = Queue::create_with(&clients[0], &bootstrap, "behind", LONG_LOCK, &["chronik.retry.backoff.ms=3600000"]);
-    // librdkafka fetches from one broker at a time, so a wait for an empty partition delays the full one.
+    // librdkafka, and franz-go with a strict limit of records, fetch from one broker at a time. So a wait for an empty partition
+    // delays the full one.
     let workers = clients.each_ref().map(|client| queue.worker(client, &[("work-ms", "0"), ("wait-ms", "10")]));
     cluster.wait("all have joined", |cluster| describe(cluster, "behind")["members"][2].is_object());
     chronik(&bootstrap, &["group", "pause", "behind"], "");

@@ -5,7 +5,6 @@ use super::plan::{Accident, Security};
 use super::records::Producer;
 use super::rules::Histories;
 use super::source::script::Election;
-use super::source::{APPLICATION, BROKERS};
 use super::switch::Switched;
 use super::{Sites, TOPIC};
 use crate::check::violation;
@@ -17,7 +16,6 @@ use chronik_core::metadata::mirror::{Mirrored, State};
 use chronik_core::metadata::undo::{Command, Restore};
 use chronik_core::mirror::returning::{self, Goal};
 use chronik_core::mirror::switching::Refusal;
-use chronik_core::security::Operation;
 use chronik_core::security::acl::Acl;
 use futures::future::join;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,10 +127,11 @@ impl Operator<'_> {
     fn resume_source(&self) {
         let source = &mut *self.sites.source();
         (source.producers_run, source.group.has_members) = (true, !self.has_moved_group);
-        let is_open = (0..BROKERS).all(|broker| source.allows(broker, APPLICATION, Operation::Write));
+        let locked = source.locked_brokers();
         let has_configs = source.configs == self.original.1 || self.sites.causes.has_raced.get();
-        if !is_open || source.acls != self.original.0 || !has_configs {
-            let what = format!("it has {:?} and {:?} instead of {:?}", source.acls, source.configs, self.original);
+        if !locked.is_empty() || source.acls != self.original.0 || !has_configs {
+            let present = (&source.acls, &source.configs);
+            let what = format!("the brokers {locked:?} are locked, and it has {present:?} after {:?}", self.original);
             self.sites.report(violation("the changes at the source are taken back", what));
         }
     }

@@ -58,6 +58,8 @@ pub struct Source {
     brokers: [(Acls, usize); BROKERS],
     /// This broker applies no changes until this time.
     late_broker: (usize, Duration),
+    /// For each broker: it has added a rule that the controller had already removed, and has not caught up since.
+    replays_removed_rule: [bool; BROKERS],
     /// The configurations that the topic sets.
     pub configs: BTreeMap<String, String>,
     defaults: BTreeMap<&'static str, String>,
@@ -101,6 +103,7 @@ impl Source {
             acl_changes: Vec::new(),
             brokers: Default::default(),
             late_broker: (0, Duration::ZERO),
+            replays_removed_rule: [false; BROKERS],
             configs,
             defaults,
             transactions: BTreeMap::new(),
@@ -141,6 +144,13 @@ impl Source {
         self.brokers[broker].0.authorized(client, Resource::Topic(TOPIC), without).contains(operation)
     }
 
+    /// The brokers that refuse the application's writes, although a command could have waited for them. It cannot wait for a
+    /// broker that shows a lock only after the lock's removal.
+    pub fn locked_brokers(&self) -> Vec<usize> {
+        let refusing = (0..BROKERS).filter(|broker| !self.allows(*broker, APPLICATION, Operation::Write));
+        refusing.filter(|broker| !self.replays_removed_rule[*broker]).collect()
+    }
+
     /// DescribeAcls at each broker.
     pub fn rules(&self) -> Result<Rules, NoLock> {
         let by_broker = self.brokers.iter().map(|(acls, _)| acls.iter().collect()).collect();
@@ -165,6 +175,8 @@ impl Source {
             if let Some((acl, adds)) = self.acl_changes.get(*applied).filter(|_| !is_late) {
                 has_applied |= if *adds { acls.insert(acl) } else { acls.remove(acl) };
                 *applied += 1;
+                self.replays_removed_rule[broker] |= *adds && !self.acls.contains(acl);
+                self.replays_removed_rule[broker] &= *applied < self.acl_changes.len();
             }
         }
         has_applied
@@ -219,5 +231,33 @@ impl Source {
         }
         let batch = self.stamped(batch, now);
         self.logs[partition].append_once(batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_is_locked_unless_it_learns_of_the_lock_after_its_removal() {
+        let mut rng = Rng::new(1);
+        let plan = Plan { security: Security::Rules, ..Plan::of(&mut rng) };
+        let mut source = Source::new(&plan, &mut rng);
+        let lock = [Acl { permission: Permission::Deny, ..allows_all(APPLICATION) }];
+        let later = Duration::from_secs(1);
+        source.late_broker = (0, later);
+        source.change_acls(&lock, true);
+        source.apply_acl_change(Duration::ZERO);
+        source.change_acls(&lock, false);
+        assert_eq!(source.locked_brokers(), [1, 2]);
+
+        source.apply_acl_change(later);
+        assert!(!source.allows(0, APPLICATION, Operation::Write));
+        assert!(source.locked_brokers().is_empty());
+
+        source.apply_acl_change(later);
+        source.change_acls(&lock, true);
+        source.apply_acl_change(later);
+        assert_eq!(source.locked_brokers(), [0, 1, 2]);
     }
 }

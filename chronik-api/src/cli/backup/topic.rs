@@ -2,7 +2,6 @@
 
 use super::{LEFT_OUT, LocationArgs, left_out, missing, reporter, some_of, summary};
 use crate::backup::reading::Backup;
-use crate::backup::states::Earlier;
 use crate::backup::topic::{Compared, RestoredTopic, Wanted};
 use chronik_client::Client;
 use chronik_commands::ClientArgs;
@@ -44,7 +43,6 @@ pub(super) fn restore(args: RestoreTopicArgs) -> Result<(), Failure> {
     let (mut client, (addresses, security), timeout) = (args.connect()?, args.chosen()?, args.timeout);
     let connect = || Client::connect_with(addresses, timeout, security.clone());
     let mut report = reporter("restored", Some(backup.bytes_of(&wanted.topic)));
-    let state_with_more = backup.manifest.earlier.iter().rfind(|it| it.dropped.contains(&wanted.topic));
     let RestoredTopic { id, manifest, abort_markers, configs_left_out, has_expired, groups, schemas } =
         backup.restore_topic(&connect, &mut client, &wanted, &mut report)?;
     let Compared { missing: unknown, differing, failure } = schemas;
@@ -63,12 +61,14 @@ pub(super) fn restore(args: RestoreTopicArgs) -> Result<(), Failure> {
     if let Some(missing) = missing(&manifest) {
         writeln!(out, "Warning: {missing}")?;
     }
-    if let Some(Earlier { state, .. }) = state_with_more {
+    let with_more = backup.manifest.earlier.iter().filter(|it| it.dropped.contains(&wanted.topic));
+    let states: Vec<String> = with_more.map(|it| it.state.to_string()).collect();
+    if !states.is_empty() {
         writeln!(
             out,
-            "State {state} of the backup has records of {} that were later removed or replaced. To get them, delete topic {name} \
-             and restore it with --state {state}.",
-            wanted.topic
+            "Earlier states with records that were later removed or replaced: {}. To get those records, restore such a state \
+             under another name, with --state NUMBER --as NAME.",
+            some_of(&states, ", ")
         )?;
     }
     if abort_markers > 0 {

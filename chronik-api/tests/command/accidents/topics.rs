@@ -60,11 +60,10 @@ fn a_restore_names_the_state_with_records_that_were_deleted_before_the_last_run(
     site.admin("backup create backup");
 
     let said = site.admin("backup restore-topic backup t --as copy");
-    assert!(said.contains("delete topic copy and restore it with --state 1."), "{said}");
-    site.admin("topic delete copy");
-    let said = site.admin("backup restore-topic backup t --as copy --state 1");
+    assert!(said.contains("later removed or replaced: 1. ") && said.contains("--state NUMBER"), "{said}");
+    let said = site.admin("backup restore-topic backup t --as earlier --state 1");
     assert!(!said.contains("--state"), "{said}");
-    assert_eq!(read(&site, ("copy", 0)), [(0, 7), (1, 8)]);
+    assert_eq!(read(&site, ("earlier", 0)), [(0, 7), (1, 8)]);
     let said = site.admin("backup restore-topic backup whole --as other");
     assert!(!said.contains("--state"), "{said}");
 }

@@ -50,7 +50,7 @@ impl Source {
 
     /// From now on, a signal ends the input.
     pub fn stop_at_signals(&self) -> Result<(), Failure> {
-        self.signals.begin_reading().map_err(cannot_listen)
+        self.signals.begin_writing().map_err(cannot_listen)
     }
 
     /// All bytes up to the end.

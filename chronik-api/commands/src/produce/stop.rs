@@ -1,5 +1,5 @@
-//! The signals that stop `chronik produce`: the first one ends the input, and the second one the process. Before the input is read,
-//! the first one ends the process.
+//! The signals that stop `chronik produce`: the first one ends the input, and the second one the process. During the login, and
+//! while `--input whole` reads its value, the first one ends the process.
 //!
 //! They are blocked, and a thread waits for them. So they keep their default action, and can still end the process later. The
 //! handlers of [`crate::signals`] cannot be removed.
@@ -18,7 +18,8 @@ const QUESTION: Signal = Signal::SIGVTALRM;
 
 /// The signal that has stopped the input, and its time.
 static FIRST: OnceLock<(Signal, Instant)> = OnceLock::new();
-static IS_READING: AtomicBool = AtomicBool::new(false);
+/// The command has begun to write records, so a signal must wait for them.
+static IS_WRITING: AtomicBool = AtomicBool::new(false);
 
 pub(super) struct Listener {
     answers: mpsc::Receiver<()>,
@@ -37,7 +38,7 @@ impl Listener {
             while let Ok(signal) = signals.wait() {
                 if signal == QUESTION {
                     let _ = answer.send(());
-                } else if !IS_READING.load(Ordering::SeqCst) {
+                } else if !IS_WRITING.load(Ordering::SeqCst) {
                     end_by(signal);
                 } else if FIRST.get().is_some_and(|(_, at)| at.elapsed() >= DUPLICATE_WITHIN) {
                     end_if_stopped();
@@ -50,9 +51,9 @@ impl Listener {
     }
 
     /// From now on, a signal ends only the input. One that was sent before ends the process: it may have cut a whole input short.
-    pub fn begin_reading(&self) -> io::Result<()> {
+    pub fn begin_writing(&self) -> io::Result<()> {
         self.catch_up()?;
-        IS_READING.store(true, Ordering::SeqCst);
+        IS_WRITING.store(true, Ordering::SeqCst);
         Ok(())
     }
 

@@ -69,7 +69,7 @@ pub fn explained(error: &ClientError) -> String {
                 | ErrorCode::GROUP_AUTHORIZATION_FAILED
                 | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             ) => {
-                "\n  An administrator sees the rights with `chronik acl list`, and grants them with `chronik acl add`."
+                "\n  An administrator grants rights with `chronik acl add`. A rule that denies wins: `chronik acl list` shows all."
             }
             _ => "",
         },

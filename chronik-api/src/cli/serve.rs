@@ -116,7 +116,8 @@ fn describe(error: &dyn std::error::Error) -> Failure {
                 hint = "\n  It is no address of this machine. To listen on all of its addresses: --set kafka.listen=0.0.0.0:9092";
             }
             Some(std::io::ErrorKind::PermissionDenied) => {
-                hint = "\n  This user may not do that. Choose another port (above 1023) or directory.";
+                hint = "\n  This user may not do that. Give it the directory with chown, or choose another one. \
+                        A port must be above 1023.";
             }
             Some(std::io::ErrorKind::ReadOnlyFilesystem) => {
                 hint = "\n  This process may not write there. If systemd runs it, allow the directory: systemctl edit chronik, and \

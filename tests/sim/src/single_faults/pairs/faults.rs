@@ -118,6 +118,8 @@ impl Pair {
 
     pub(super) async fn inject(&self, fault: Fault, node: NodeId) -> Result<(), Violation> {
         let was_running = self.run.simulation.node(node).is_some();
+        // A node whose start has failed moves nothing.
+        let is_refused_move = fault == Fault::Move && self.run.broker(node).is_none();
         let is_unnoticed = matches!(fault, Fault::LastSegment | Fault::LostEnd) && self.has_torn_only_copy(node);
         let are_further = Vec::from_iter(self.logs.iter().map(|log| self.is_on_further_disk(node, *log)));
         match fault {
@@ -138,7 +140,7 @@ impl Pair {
         self.machine(node, |it| {
             it.has_damaged_files |= fault.damages_files();
             it.has_lost_disk |= matches!(fault, Fault::DiskLost | Fault::DiskOld);
-            it.may_have_spares |= fault.can_leave_spares();
+            it.may_have_spares |= fault.can_leave_spares() && !is_refused_move;
             it.has_lost_list |= fault == Fault::Directory;
         });
         if was_running && fault != Fault::Down {

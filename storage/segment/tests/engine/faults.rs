@@ -574,13 +574,16 @@ fn a_read_finds_damage_in_bytes_that_were_verified_before() {
     let disk = SimDisk::with_holes();
     let uncached = SegmentOptions { tail_cache_bytes: 0, ..options() };
     let bench = Bench::open_with(&disk, 1, uncached).expect("an empty disk is usable");
-    bench.append(run_of(0, 1, 0, 0, 300)).expect("the disk works");
+    // A read of small runs ends their verification.
+    bench.append(run_of(0, 1, 0, 0, 100_000)).expect("the disk works");
     bench.sync().expect("the disk works");
     assert!(bench.read_from(Offset(0)).2.is_none());
     let is_segment = |name: &std::path::PathBuf| name.extension().is_some_and(|kind| kind == "log");
     let segment = disk.files().into_iter().find(is_segment).expect("it was written");
-    let damaged = [disk.file(&segment).expect("it was listed")[100] ^ 1];
-    write_all(&*disk.open(&segment).expect("it was listed"), &damaged, 100).expect("the disk works");
+    let bytes = disk.file(&segment).expect("it was listed");
+    let payload = bytes.windows(7).position(|text| text == b"<0+1@0>").expect("the payload begins so");
+    let file = disk.open(&segment).expect("it was listed");
+    write_all(&*file, &[bytes[payload] ^ 1], payload as u64).expect("the disk works");
     let error = bench.read_from(Offset(0)).2;
     assert!(matches!(error, Some(WalError::Corrupt { offset: Offset(0) })), "{error:?}");
 }

@@ -110,6 +110,10 @@ fn no_fault_of_the_store_stops_a_topic_delays_another_or_changes_an_in_sync_set(
             let partition = (0..3).find(is_beside).expect("each node leads a partition");
             let mut other = Writer::new(&simulation, LogId { topic, partition });
             let epoch = writer.partition_epoch();
+            // The failed deletion of an earlier object would also be reported.
+            while writer.objects() > 0 {
+                simulation.sim.sleep(SIMULATION, PAUSE).await;
+            }
 
             lock(&simulation.scenario.node.tiers.model).stream_fault = Some(fault);
             let (own, of_other) = join(writer.write(10), other.write(30)).await;

@@ -14,6 +14,9 @@ const LOOK_GAP_MAX: Duration = Duration::from_millis(800);
 /// How long a node needs to learn what it has missed: its silent sessions end, it ceases to be the controller without a majority,
 /// and it applies the latest metadata.
 const CATCH_UP: Duration = Duration::from_secs(4);
+/// A node applies no metadata while it writes earlier metadata. A longer write than this counts like a pause. It is far below the
+/// time after which a slow disk is an obstacle.
+const METADATA_WRITE_MAX: Duration = LOOK_GAP_MAX;
 
 /// What the other replicas of a partition show about its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +49,7 @@ pub struct Standing {
     pub session: Duration,
 }
 
-/// What a node has seen of the controller, and of its own pauses.
+/// What a node has seen of the controller, of its own pauses, and of its writes of metadata.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Confirmation {
     /// When the last heartbeat was sent that another node has answered. The answer may have waited during a pause.
@@ -55,6 +58,8 @@ pub struct Confirmation {
     looked_at: Option<Monotonic>,
     /// The end of the last pause.
     resumed_at: Option<Monotonic>,
+    writes_metadata_since: Option<Monotonic>,
+    slow_write_ended_at: Option<Monotonic>,
 }
 
 impl Confirmation {
@@ -74,6 +79,21 @@ impl Confirmation {
         self.looked_at = Some(now);
     }
 
+    pub fn metadata_write_begins(&mut self, now: Monotonic) {
+        self.writes_metadata_since = Some(now);
+    }
+
+    pub fn metadata_write_ends(&mut self, now: Monotonic) {
+        if self.has_slow_write(now) {
+            self.slow_write_ended_at = Some(now);
+        }
+        self.writes_metadata_since = None;
+    }
+
+    fn has_slow_write(&self, now: Monotonic) -> bool {
+        self.writes_metadata_since.is_some_and(|since| since + METADATA_WRITE_MAX < now)
+    }
+
     fn has_missed_look(&self, now: Monotonic) -> bool {
         self.looked_at.is_some_and(|at| at + LOOK_GAP_MAX < now)
     }
@@ -85,7 +105,10 @@ impl Confirmation {
         let was_paused = self.has_missed_look(now) || is_within(self.resumed_at, CATCH_UP);
         // A broker may be unfenced before it has applied the loss of its partitions.
         let has_session = is_within(self.heartbeat_sent_at, node.session) && !is_within(self.fenced_at, CATCH_UP);
-        let by_controller = !node.is_impaired && (has_session || (node.is_controller && !was_paused));
+        // The controller also takes partitions from a broker that it does not fence, for example because of a full disk.
+        let has_late_metadata =
+            node.is_impaired || self.has_slow_write(now) || is_within(self.slow_write_ended_at, CATCH_UP);
+        let by_controller = !has_late_metadata && (has_session || (node.is_controller && !was_paused));
         match followers {
             Followers::NoSuccessor => true,
             Followers::AllFollow => by_controller || !was_paused,
@@ -114,6 +137,25 @@ mod tests {
         assert!(!seen.confirms(Standing { is_impaired: true, ..BROKER }, Followers::Unknown, at(2_999)));
         assert!(!seen.confirms(BROKER, Followers::Unknown, at(3_000)));
         assert!(seen.confirms(BROKER, Followers::AllFollow, at(3_000)), "the followers are enough");
+    }
+
+    #[test]
+    fn heartbeats_confirm_nothing_during_and_soon_after_a_slow_write_of_metadata() {
+        let mut seen = Confirmation::default();
+        let confirms = |seen: &mut Confirmation, ms| {
+            seen.answered(at(ms), false, at(ms));
+            seen.confirms(BROKER, Followers::Unknown, at(ms))
+        };
+        seen.metadata_write_begins(at(0));
+        seen.metadata_write_ends(at(800));
+        assert!(confirms(&mut seen, 900));
+        seen.metadata_write_begins(at(1_000));
+        assert!(confirms(&mut seen, 1_800));
+        assert!(!confirms(&mut seen, 1_801));
+        assert!(seen.confirms(BROKER, Followers::AllFollow, at(1_801)), "the followers are enough");
+        seen.metadata_write_ends(at(4_000));
+        assert!(!confirms(&mut seen, 7_999));
+        assert!(confirms(&mut seen, 8_000));
     }
 
     #[test]

@@ -44,7 +44,7 @@ use super::publisher::{Publisher, Update};
 use crate::metadata::writer::Command;
 use crate::metrics::Metrics;
 use crate::observer::Observer;
-use crate::runtime::{Runtime, watch};
+use crate::runtime::{Runtime, lock, watch};
 use bytes::Bytes;
 use chronik_core::ids::{LeaderEpoch, NodeId, Offset};
 use chronik_core::metadata::controller::{CoordinatorReplicas, FirstUser};
@@ -352,6 +352,7 @@ impl Node {
                 biased;
                 persisted = persisted => {
                     (self.persisting, self.vitals.persists_since) = (None, None);
+                    lock(&self.controller_client.confirmation).metadata_write_ends(self.now());
                     let number = persisted?;
                     self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
                 }
@@ -398,6 +399,7 @@ impl Node {
         if let Some(persist) = self.persists.pop_front() {
             let (disk, now) = (self.disk.clone(), self.runtime.wall());
             self.vitals.persists_since = Some(self.now());
+            lock(&self.controller_client.confirmation).metadata_write_begins(self.now());
             self.persisting = Some(Box::pin(async move { disk.persist(&persist, now).await.map(|()| persist.number) }));
         }
     }

@@ -125,7 +125,7 @@ impl Covers {
                     (Side::Copy, Some(log)) if log.state().written_end <= from => {
                         Ok((Piece::default(), Some(Span { end: END, content: Content::Absent })))
                     }
-                    (Side::Copy, Some(log)) => Ok((self.read(asked.id, log.clone(), from).await?.0, None)),
+                    (Side::Copy, Some(log)) => Ok((self.read(asked.id, Side::Copy, log.clone(), from).await?.0, None)),
                     (Side::Copy, None) => Ok((read_remains(remains, from, &mut cursor).await?, None)),
                     (Side::Replica, _) => self.read_replica(asked.id, asked.peer, from).await,
                 }
@@ -144,9 +144,10 @@ impl Covers {
     }
 
     /// Also returns whether damage is certain, and not only an error of the device.
-    async fn read(&self, id: LogId, log: Arc<dyn Wal>, from: Offset) -> Result<(Piece, bool), String> {
+    async fn read(&self, id: LogId, side: Side, log: Arc<dyn Wal>, from: Offset) -> Result<(Piece, bool), String> {
         let (runtime, engines) = (self.runtime.clone(), self.engines.clone());
-        let stored = Stored { id, log, runtime, engines, is_background: false, is_spare: false };
+        // A copy must be readable while the disk of the serving log is offline: the refill may wait for its test.
+        let stored = Stored { id, log, runtime, engines, is_background: false, is_spare: side == Side::Copy };
         let failed = |why: WalError| format!("a log cannot be read: {}", with_causes(&why));
         let (mut piece, mut is_corrupt) = (Piece::default(), false);
         match stored.next(&mut (from..END)).await.map_err(failed)? {
@@ -178,7 +179,8 @@ impl Covers {
             Some(node) => elsewhere()?.read_peer(node, id, from).await?,
             None => {
                 let log = self.engines.paired_log(id).filter(|log| !log.is_retired());
-                let (piece, is_corrupt) = self.read(id, log.ok_or("the serving log is closed")?, from).await?;
+                let (piece, is_corrupt) =
+                    self.read(id, Side::Replica, log.ok_or("the serving log is closed")?, from).await?;
                 if piece.damaged_to.is_some() {
                     self.totals.damage.report(id, from.max(piece.start), is_corrupt);
                 }

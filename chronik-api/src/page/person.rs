@@ -1,4 +1,4 @@
-//! The sender of a request: a visitor of the admin endpoint, or a person who has logged in at the console.
+//! Identifies the client of an HTTP request. It uses the admin endpoint, or it is a user who has logged in at the console.
 
 use super::guard::Visitor;
 use super::{no_group, no_topic};

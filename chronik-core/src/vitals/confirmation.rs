@@ -14,8 +14,8 @@ const LOOK_GAP_MAX: Duration = Duration::from_millis(800);
 /// How long a node needs to learn what it has missed: its silent sessions end, it ceases to be the controller without a majority,
 /// and it applies the latest metadata.
 const CATCH_UP: Duration = Duration::from_secs(4);
-/// A node applies no metadata while it writes earlier metadata. A longer write than this counts like a pause. It is far below the
-/// time after which a slow disk is an obstacle.
+/// A node applies no metadata while it writes earlier metadata. During a longer write than this, and for [`CATCH_UP`] after it,
+/// the controller confirms no leader of this node. Its in-sync followers still do.
 const METADATA_WRITE_MAX: Duration = LOOK_GAP_MAX;
 
 /// What the other replicas of a partition show about its leader.

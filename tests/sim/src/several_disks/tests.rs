@@ -307,6 +307,28 @@ fn a_returning_log_stays_until_the_new_copy_is_in_sync() {
 }
 
 #[test]
+fn a_replica_is_refilled_beside_its_older_copy_if_no_other_disk_takes_it() {
+    const ONE_DISK: Layout = Layout { further: 1, lists_data_dir: false, adds_last: false };
+    run_with(
+        |scenario| scenario.node.several_disks.fix(ONE_DISK),
+        async |script| {
+            let log = script.create("refilled", &[OTHERS[0], OTHERS[1], NODE]).await;
+            let older = script.simulation.outdated_copy(NODE, 0).await.expect("the counter rises");
+            script.write(log, 10).await;
+            script.simulation.destroy_disk(NODE, 0, older);
+            assert!(script.simulation.await_offline(NODE, &[0]).await);
+            script.simulation.mount_point(NODE, 0).put_back();
+            script.until_disk_is(0, DiskState::OlderCopy).await;
+            script.write(log, 10).await;
+            assert!(!script.state(log).isr.contains(&NODE));
+
+            script.simulation.replace_disk(NODE, 0).await;
+            script.until_in_sync(log).await;
+        },
+    );
+}
+
+#[test]
 fn a_covered_spare_is_deleted_on_a_full_disk_also_before_its_replica_is_in_sync() {
     run(async |script| {
         let log = script.create_on(0, "refilled", &[OTHERS[0], OTHERS[1], NODE]).await;

@@ -90,6 +90,10 @@ impl Confirmation {
         self.writes_metadata_since = None;
     }
 
+    pub fn writes_metadata_since(&self) -> Option<Monotonic> {
+        self.writes_metadata_since
+    }
+
     fn has_slow_write(&self, now: Monotonic) -> bool {
         self.writes_metadata_since.is_some_and(|since| since + METADATA_WRITE_MAX < now)
     }

@@ -351,7 +351,7 @@ impl Node {
             tokio::select! {
                 biased;
                 persisted = persisted => {
-                    (self.persisting, self.vitals.persists_since) = (None, None);
+                    self.persisting = None;
                     lock(&self.controller_client.confirmation).metadata_write_ends(self.now());
                     let number = persisted?;
                     self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
@@ -398,7 +398,6 @@ impl Node {
         }
         if let Some(persist) = self.persists.pop_front() {
             let (disk, now) = (self.disk.clone(), self.runtime.wall());
-            self.vitals.persists_since = Some(self.now());
             lock(&self.controller_client.confirmation).metadata_write_begins(self.now());
             self.persisting = Some(Box::pin(async move { disk.persist(&persist, now).await.map(|()| persist.number) }));
         }

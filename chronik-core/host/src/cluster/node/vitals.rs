@@ -54,7 +54,6 @@ pub(super) struct Vitals {
     /// What the longest recent wait was for.
     slowest: String,
     tests: Arc<Mutex<Tests>>,
-    pub persists_since: Option<Monotonic>,
     ask_at: Monotonic,
     handed_over_at: Option<Monotonic>,
 }
@@ -72,7 +71,6 @@ impl Vitals {
             slow_storage: Episode::new(Duration::ZERO),
             slowest: String::new(),
             tests: Arc::default(),
-            persists_since: None,
             ask_at: Monotonic::default(),
             handed_over_at: None,
         }
@@ -153,7 +151,7 @@ impl Node {
         // A test has two syncs.
         let testing_since =
             lock(&self.vitals.tests).running_since.filter(|_| is_on).map(|it| Monotonic((it.0 + now.0) / 2));
-        let own = [self.vitals.persists_since, testing_since].into_iter().flatten().map(|it| Wait::of_disk(it..now));
+        let own = [self.writes_metadata_since(), testing_since].into_iter().flatten().map(|it| Wait::of_disk(it..now));
         // Writes also wait for room, and while they are retried.
         let is_explained = client.own_obstacles.has(|it| it == Obstacle::NoRoom) || self.disk.unwritable().is_some();
         let wait = own.chain(lock(&client.storage_wait).clone()).max_by_key(Wait::length).filter(|_| !is_explained);
@@ -210,10 +208,14 @@ impl Node {
 
     /// The controller must know the cause first, since a failing node sends no heartbeats.
     pub(super) fn hanging_metadata(&self) -> Option<Unwritable> {
-        let hangs = self.vitals.persists_since? + FENCED_AFTER <= self.now() && self.vitals.slow_storage.is_on();
+        let hangs = self.writes_metadata_since()? + FENCED_AFTER <= self.now() && self.vitals.slow_storage.is_on();
         let client = &self.controller_client;
         let is_known = || client.obstacles().has(self.raft.own().node(), Obstacle::impairs);
         (hangs && (is_known() || !client.controller_knows(VITALS_SINCE))).then_some(Unwritable::Failing)
+    }
+
+    fn writes_metadata_since(&self) -> Option<Monotonic> {
+        lock(&self.controller_client.confirmation).writes_metadata_since()
     }
 
     /// Lets a voter without such an obstacle become the controller. Returns whether an attempt is in progress.

@@ -7,9 +7,8 @@ use chronik_client::security::{BadSecurity, Tls};
 use chronik_core::text;
 use chronik_link::tls::files::{Authorities, KeyPair};
 use chronik_link::tls::{AnyHost, TlsError, skipped};
-use chronik_tls::certified_key;
+use chronik_tls::{certified_key, crypto_provider};
 use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::SingleCertAndKey;
@@ -39,7 +38,7 @@ pub fn config_without_warnings(
         let why = "this system has none. Install the package ca-certificates, or name a file with authorities";
         return Err(TlsError::Authority(why.into()));
     }
-    let identity = identity.map(|(cert, key)| KeyPair::read(cert, key, &default_provider())).transpose()?;
+    let identity = identity.map(|(cert, key)| KeyPair::read(cert, key, &crypto_provider())).transpose()?;
     Ok(Arc::new(with_roots(roots, identity.map(|pair| pair.certified.into()))?))
 }
 
@@ -56,7 +55,7 @@ fn system_authorities() -> Arc<RootCertStore> {
 }
 
 fn with_roots(roots: Arc<RootCertStore>, identity: Option<SingleCertAndKey>) -> Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(default_provider().into())
+    let builder = ClientConfig::builder_with_provider(crypto_provider().into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
     Ok(match identity {
@@ -126,12 +125,12 @@ impl TlsSettings {
         if roots.is_empty() {
             return Err(BadSecurity("this system has no certificates of authorities: name one with --ca".into()));
         }
-        let identity = self.identity.map(|(chain, key)| certified_key(chain, key, &default_provider()));
+        let identity = self.identity.map(|(chain, key)| certified_key(chain, key, &crypto_provider()));
         let identity = identity.transpose().map_err(|why| failed("the client's certificate and key", &why))?;
         let has_certificate = identity.is_some();
         let mut config = with_roots(roots.clone(), identity.map(Into::into)).map_err(|why| failed("TLS", &why))?;
         if !self.checks_host {
-            let inner = WebPkiServerVerifier::builder_with_provider(roots, default_provider().into()).build();
+            let inner = WebPkiServerVerifier::builder_with_provider(roots, crypto_provider().into()).build();
             let inner = inner.map_err(|why| failed("the authorities", &why))?;
             config.dangerous().set_certificate_verifier(Arc::new(AnyHost(inner)));
         }
@@ -162,7 +161,7 @@ mod tests {
             for why in [
                 private_key(broken.as_bytes(), "key").expect_err("broken").0,
                 certificates(broken.as_bytes(), "cert").expect_err("broken").0,
-                KeyPair::read(&cert, &key, &default_provider()).expect_err("broken").to_string(),
+                KeyPair::read(&cert, &key, &crypto_provider()).expect_err("broken").to_string(),
                 Authorities::read(&key).expect_err("broken").to_string(),
             ] {
                 assert!(why.contains(cause) && !why.contains("xyzzy"), "{why}");
@@ -174,7 +173,7 @@ mod tests {
     fn a_file_in_der_is_refused_with_the_command_that_converts_it() {
         let home = tempfile::tempdir().expect("a directory");
         let Files { cert, key } = Authority::new().issue(home.path(), "alice", &["localhost"]);
-        let pair = || KeyPair::read(&cert, &key, &default_provider()).expect_err("not PEM").to_string();
+        let pair = || KeyPair::read(&cert, &key, &crypto_provider()).expect_err("not PEM").to_string();
         std::fs::write(&key, PrivateKeyDer::from_pem_file(&key).expect("PEM").secret_der()).expect("written");
         assert!(pair().contains(&format!("openssl pkey -inform der -in {}", key.display())), "{}", pair());
         std::fs::write(&cert, CertificateDer::from_pem_file(&cert).expect("PEM")).expect("written");
@@ -192,7 +191,7 @@ mod tests {
         let read = |path| std::fs::read(path).expect("readable");
         assert_eq!(certificates(&read(&cert), "cert").expect("valid").len(), 1);
         private_key(&read(&key), "key").expect("valid");
-        KeyPair::read(&cert, &key, &default_provider()).expect("valid for nodes, too");
+        KeyPair::read(&cert, &key, &crypto_provider()).expect("valid for nodes, too");
 
         let file = home.path().join("token");
         std::fs::write(&file, "\u{feff} a.b.c \r\n").expect("written");

@@ -184,7 +184,7 @@ impl Renewable for ServerCredentials {
 
 impl Loaded {
     fn read(Source { settings, section, listener, pairs }: &Source) -> Result<Self, TlsError> {
-        let provider = &Arc::new(rustls::crypto::ring::default_provider());
+        let provider = &Arc::new(chronik_tls::crypto_provider());
         let in_use = |key: &str, validity, consequence| InUse {
             section: section.to_owned(),
             key: key.to_owned(),

@@ -80,8 +80,7 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
     write("records", "planted-record-key:planted-record-value\n");
     run(dir, &[], "user create admin --super --verifier admin.json --new-password-file password").ok();
     run(dir, &[], "cluster certs certs --nodes 1,2,3").ok();
-    let library = format!("libchronik_plugin_fjall{}", std::env::consts::DLL_SUFFIX);
-    let library = std::env::current_exe().expect("this program").with_file_name(library);
+    let library = chronik_kit::built::plugin("fjall");
     let addresses = [(); 3].map(|()| [(); 4].map(|()| format!("127.0.0.1:{}", free_port().expect("a port"))));
     let spawn = |node: usize| {
         let [kafka, admin, raft, replication] = &addresses[node - 1];

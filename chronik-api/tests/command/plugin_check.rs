@@ -33,7 +33,7 @@ fn source(path: &str) -> PathBuf {
 /// Compiles a C source file together with the example's files.
 fn compile(file: &Path, into: &Path) {
     let compiled = Command::new("cc")
-        .args(["-std=c11", "-O1", "-w", "-fPIC", "-shared", "-pthread", "-I"])
+        .args(["-std=c23", "-O1", "-w", "-fPIC", "-shared", "-pthread", "-I"])
         .arg(file.parent().expect("in a directory"))
         .arg("-I")
         .arg(source("plugins/abi/include"))
@@ -141,10 +141,7 @@ fn a_project_begun_in_rust_builds_and_passes_all_rules() {
 
 /// The library of a Rust example, from the same build as the broker.
 fn example(name: &str) -> PathBuf {
-    let file = format!("libchronik_plugin_{name}{}", std::env::consts::DLL_SUFFIX);
-    let library = optimised().with_file_name("deps").join(file);
-    assert!(library.exists(), "{} is built", library.display());
-    library
+    chronik_kit::built::plugin_beside(&optimised(), name)
 }
 
 /// An embedded database should handle killed processes, damaged files and failed writes.

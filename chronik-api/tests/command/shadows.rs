@@ -26,7 +26,7 @@ fn plugins() -> PathBuf {
 
 fn compile(source: &str, define: &str, into: PathBuf) -> PathBuf {
     let mut cc = Command::new("cc");
-    cc.args(["-std=c11", "-O1", "-w", "-fPIC", "-shared", "-pthread", define]);
+    cc.args(["-std=c23", "-O1", "-w", "-fPIC", "-shared", "-pthread", define]);
     cc.args(["abi/include", "examples/plain-c"].map(|path| format!("-I{}", plugins().join(path).display())));
     let compiled = cc.arg(plugins().join("host/tests/wrong").join(source)).arg("-o").arg(&into).status();
     assert!(compiled.is_ok_and(|status| status.success()), "a C compiler named cc builds {source}");

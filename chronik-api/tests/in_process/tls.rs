@@ -347,7 +347,7 @@ async fn unfinished_handshakes_end_and_others_are_served() {
 async fn certificates_of_version_1_are_refused_with_the_cause_and_the_remedy() {
     let home = Home::new();
     let old = home.authority.issue_version_1(home.path(), "old");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(chronik_tls::crypto_provider());
     let why = KeyPair::read(&old.cert, &old.key, &provider).expect_err("it has no host names").to_string();
     let command = format!("openssl x509 -x509toreq -in {} -signkey {}", old.cert.display(), old.key.display());
     assert!(why.contains("version 1") && why.contains(&command), "{why}");

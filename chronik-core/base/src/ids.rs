@@ -86,7 +86,7 @@ impl std::str::FromStr for TopicId {
         if text.len() != 32 || !text.is_ascii() {
             return Err(NotATopicId);
         }
-        for (byte, digits) in id.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        for (byte, digits) in id.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
             let digits = std::str::from_utf8(digits).map_err(|_| NotATopicId)?;
             *byte = u8::from_str_radix(digits, 16).map_err(|_| NotATopicId)?;
         }

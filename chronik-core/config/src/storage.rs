@@ -217,7 +217,7 @@ impl PluginOptions {
         if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return Err(wrong());
         }
-        for (byte, digits) in pin.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        for (byte, digits) in pin.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
             let digits = std::str::from_utf8(digits).map_err(|_| wrong())?;
             *byte = u8::from_str_radix(digits, 16).map_err(|_| wrong())?;
         }

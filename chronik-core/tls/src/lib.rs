@@ -18,3 +18,10 @@ pub use errors::{
 };
 #[doc(hidden)]
 pub use own_key::{KeyError, certified_key};
+
+/// The cryptography of all TLS connections: that of `ring`, which also checks logins and plug-ins.
+#[doc(hidden)]
+#[allow(deprecated, reason = "it has no post-quantum key exchange, which needs the much larger library AWS-LC")]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

@@ -39,6 +39,7 @@ impl SlowDisk {
         let place = tempfile::tempdir().map_err(|error| error.to_string())?;
         let (source, library) = (place.path().join("slow_disk.c"), place.path().join("slow_disk.so"));
         std::fs::write(&source, SOURCE).map_err(|error| error.to_string())?;
+        // The machine that checks a plug-in may have an older compiler than the one that has built chronik.
         let mut compiler = Command::new("cc");
         compiler.args(["-std=c11", "-O1", "-w", "-fPIC", "-shared", "-o"]).arg(&library).arg(&source).arg("-ldl");
         match compiler.output() {

@@ -24,7 +24,7 @@ fn temp_dir() -> TempDir {
 fn compile(source: &str, define: &[&str], into: &Path) {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let compiled = Command::new("cc")
-        .args(["-std=c11", "-O1", "-Wall", "-fPIC", "-shared", "-pthread", "-I"])
+        .args(["-std=c23", "-O1", "-Wall", "-fPIC", "-shared", "-pthread", "-I"])
         .arg(here.join("../abi/include"))
         .arg("-I")
         .arg(here.join("../examples/plain-c"))

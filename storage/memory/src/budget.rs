@@ -32,7 +32,7 @@ impl Budget {
     /// Reserves `bytes`. Returns `false` if this would exceed the limit.
     pub fn take(&self, bytes: u64) -> bool {
         let more = |held: u64| held.checked_add(bytes).filter(|&sum| sum <= self.bytes_max);
-        self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
+        self.held.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 
     pub fn give_back(&self, bytes: u64) {

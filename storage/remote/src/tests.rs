@@ -11,8 +11,11 @@ use std::fs;
 use std::time::SystemTime;
 
 fn options(url: &str, variables: &[(&str, &str)]) -> Options {
-    let tls =
-        rustls::ClientConfig::builder().with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
+    let tls = rustls::ClientConfig::builder_with_provider(chronik_tls::crypto_provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("it has these versions")
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
     Options {
         url: url.into(),
         region: None,

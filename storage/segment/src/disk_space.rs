@@ -70,7 +70,7 @@ impl SpaceBudget {
         // A single frame is always accepted, because it may be larger than the limit.
         let more =
             |held: u64| (held == 0 || held + frame_bytes <= self.unwritten_bytes_max).then_some(held + frame_bytes);
-        if self.unwritten_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
+        if self.unwritten_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
             return Err(NoSpace::Memory);
         }
         let bytes = i64::try_from(frame_bytes).unwrap_or(i64::MAX);

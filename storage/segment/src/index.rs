@@ -114,7 +114,7 @@ pub fn decode(bytes: &[u8]) -> Option<(Covered, Vec<Entry>)> {
         position: i64_at(bytes, 16).cast_unsigned(),
         previous: i64_at(bytes, 24).cast_unsigned(),
     };
-    let entries: Vec<Entry> = entries.chunks_exact(ENTRY_BYTES).map(entry).collect();
+    let entries: Vec<Entry> = entries.as_chunks::<ENTRY_BYTES>().0.iter().map(|bytes| entry(bytes)).collect();
     is_sound(&covered, &entries).then_some((covered, entries))
 }
 

@@ -51,8 +51,7 @@ pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("CHRONIK_BIN") {
         return path.into();
     }
-    let this = std::env::current_exe().expect("a running program has a path");
-    let profile = this.parent().and_then(Path::parent).expect("tests are in target/PROFILE/deps");
+    let profile = chronik_kit::built::profile();
     let found = ["../release/chronik", "chronik"].map(|name| profile.join(name)).into_iter().find(|path| path.exists());
     found.expect("build the broker first (cargo build), or name it in CHRONIK_BIN")
 }

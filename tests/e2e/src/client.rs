@@ -92,7 +92,10 @@ pub fn client(name: &'static str) -> Option<Client> {
         "sarama" => vec![path(cache().join("go/saramago"))],
         "sarama-1.43" => vec![path(cache().join("go/sarama-1.43"))],
         "kafka-go" => vec![path(cache().join("go/kafkago"))],
-        "platformatic" => vec![path(cache().join("node-22/bin/node")), path(sources().join("platformatic/client.js"))],
+        "platformatic" => {
+            path(cache().join("platformatic/node_modules/@platformatic/kafka"));
+            vec!["node".into(), path(sources().join("platformatic/client.js"))]
+        }
         "java-2.8" => java_with("java_2_8", "chronik.e2e.Reads"),
         "java" => java("chronik.e2e.JavaClient"),
         "flink" => java_with("flink", "chronik.e2e.flink.WordCount"),
@@ -130,8 +133,7 @@ pub fn java_with(client: &str, class: &str) -> Vec<String> {
 }
 
 fn beside_tests(name: &str) -> PathBuf {
-    let this = std::env::current_exe().expect("a running program has a path");
-    this.parent().and_then(Path::parent).expect("tests are in target/PROFILE/deps").join(name)
+    chronik_kit::built::profile().join(name)
 }
 
 /// The output of a program that has ended.

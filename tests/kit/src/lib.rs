@@ -1,6 +1,7 @@
 //! Shared parts of tests and benchmarks.
 //!
 //! - [`broker`]: a broker's process. [`ports`]: free ports for it. [`authority`]: certificates for it and its clients.
+//! - [`built`]: the paths of built programs and plug-ins.
 //! - [`http`]: one HTTP request. `s3`: a bucket in memory. `wait`: waits for a condition.
 //! - [`manual`]: the links and the commands in the pages. `layers`: the order of a crate's modules.
 //! - [`disk`] and [`threads`]: a simulated disk and simulated threads for the segment engine.
@@ -9,6 +10,7 @@
 
 pub mod authority;
 pub mod broker;
+pub mod built;
 pub mod disk;
 pub mod http;
 #[doc(hidden)]

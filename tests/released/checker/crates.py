@@ -11,7 +11,7 @@ from typing import Any
 Json = Any
 
 # The values of `format_version` that this code was tested with, and a Rust release that writes each.
-FORMATS = {57: "1.95"}
+FORMATS = {61: "1.100"}
 RUSTDOC = Path(__file__).resolve().with_name("rustdoc-json")
 FLAGS = [
     "-Zunstable-options",

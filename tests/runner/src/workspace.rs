@@ -96,8 +96,8 @@ impl Workspace {
 
     /// Whether the unoptimised build has compiled crates of the broker before. All of them need `chronik-base`.
     pub fn has_been_built(&self) -> bool {
-        let mut files = std::fs::read_dir(self.target.join("debug/deps")).into_iter().flatten().flatten();
-        files.any(|file| file.file_name().to_string_lossy().starts_with("libchronik_base-"))
+        let mut builds = std::fs::read_dir(self.target.join("debug/build/chronik-base")).into_iter().flatten();
+        builds.next().is_some()
     }
 
     /// Builds the tests that these arguments of cargo select. Returns them, and the processor time of the build.

@@ -27,7 +27,7 @@ impl Proxy {
             Some(url) if !url.contains("://") => Err("write http://HOST:PORT or environment".into()),
             Some(url) => {
                 check(url, "it")?;
-                let rules = Rules { usual: Matcher::builder().all(url).build(), of_ports: BTreeMap::new() };
+                let rules = Rules { usual: Matcher::builder().all(url).build_lossy(), of_ports: BTreeMap::new() };
                 Ok(Self(Some(Arc::new(rules))))
             }
         }
@@ -56,7 +56,7 @@ impl Proxy {
         for (host, port) in exceptions.split(',').filter_map(host_and_port) {
             hosts.entry(port).or_insert_with(|| exceptions.clone()).extend([",", host]);
         }
-        let matcher = |exceptions: String| Matcher::builder().http(&http).https(&https).no(exceptions).build();
+        let matcher = |exceptions: String| Matcher::builder().http(&http).https(&https).no(exceptions).build_lossy();
         let of_ports = hosts.into_iter().map(|(port, exceptions)| (port, matcher(exceptions))).collect();
         Ok(Self(Some(Arc::new(Rules { usual: matcher(exceptions), of_ports }))))
     }

@@ -60,9 +60,12 @@ async fn tls_runs_through_a_tunnel_and_checks_the_name_of_the_server() {
     let certificate = names.self_signed(&key).expect("signed").der().clone();
     let mut roots = RootCertStore::empty();
     roots.add(certificate.clone()).expect("valid");
-    let tls = Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth());
+    let provider = Arc::new(chronik_tls::crypto_provider());
+    let client = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+    let tls = Arc::new(client.expect("it has these versions").with_root_certificates(roots).with_no_client_auth());
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let server = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certificate], key);
+    let server = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let server = server.expect("it has these versions").with_no_client_auth().with_single_cert(vec![certificate], key);
     let acceptor = TlsAcceptor::from(Arc::new(server.expect("valid")));
     // It is the proxy, and then the server.
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

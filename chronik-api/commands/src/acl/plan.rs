@@ -170,7 +170,7 @@ pub fn listed(client: &mut Client, name: Option<&str>) -> Result<Vec<Shown>, Cli
     let of_resources =
         DeleteAclsFilter { resource_name_filter: Some(name.into()), pattern_type_filter: MATCH, ..filter(None) };
     // A name like `User:alice` means only the principal. Rules for all resources would apply to it, too.
-    let of_resources = Some(of_resources).filter(|_| !name.starts_with("User:"));
+    let of_resources = (!name.starts_with("User:")).then_some(of_resources);
     let of_principal = principal(name).ok().map(|principal| filter(Some(&principal)));
     matching(client, &of_principal.into_iter().chain(of_resources).collect::<Vec<_>>())
 }

@@ -133,7 +133,7 @@ fn in_c(name: &str) -> Vec<(String, String)> {
     let makefile = format!(
         "# Builds the plug-in; nothing but a C compiler and make is needed.\nCFLAGS ?= -O2 -g\n\
          {name}.so: {name}.c chronik_plugin.h\n\
-         \t$(CC) -std=c11 -Wall -Wextra $(CFLAGS) -fPIC -shared -fvisibility=hidden -o $@ {name}.c -pthread\n\
+         \t$(CC) -std=c23 -Wall -Wextra $(CFLAGS) -fPIC -shared -fvisibility=hidden -o $@ {name}.c -pthread\n\
          \t@# A broker loads nothing that others may change.\n\tchmod go-w $@ .\n"
     );
     let about = "One C file on files: begin with the comment at its head; the contract is `chronik_plugin.h`.\n\n\
@@ -154,7 +154,7 @@ fn on_sqlite(name: &str) -> Vec<(String, String)> {
         "# Builds the plug-in. It needs a C compiler, make, and SQLite with its header.\nCFLAGS ?= -O2 -g\n\
          SOURCES = $(wildcard *.c)\n\
          {name}.so: $(SOURCES) $(wildcard *.h)\n\
-         \t$(CC) -std=c11 -Wall -Wextra $(CFLAGS) -fPIC -shared -fvisibility=hidden -o $@ $(SOURCES) \
+         \t$(CC) -std=c23 -Wall -Wextra $(CFLAGS) -fPIC -shared -fvisibility=hidden -o $@ $(SOURCES) \
          $(LDFLAGS) -lsqlite3 -pthread\n\
          \t@# A broker loads nothing that others may change.\n\tchmod go-w $@ .\n"
     );

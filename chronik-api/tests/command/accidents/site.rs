@@ -111,8 +111,8 @@ impl Site {
     fn configure(&self, node: i32) {
         let ([kafka, admin, raft, replication, registry], store) = (self.addresses(node), self.path(&self.store));
         fs::create_dir_all(&store).expect("created");
-        let plugin = format!("deps/libchronik_plugin_segment{}", std::env::consts::DLL_SUFFIX);
-        let (plugin, store) = (optimised().with_file_name(plugin), store.display());
+        let plugin = chronik_kit::built::plugin_beside(&optimised(), "segment");
+        let store = store.display();
         let mut text = format!(
             r#"node = {{ id = {node}, data_dir = "data-{node}", worker_threads = 2 }}
 kafka = {{ listen = "{kafka}" }}

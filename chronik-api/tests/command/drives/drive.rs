@@ -27,7 +27,7 @@ pub fn value(number: u32, bytes: usize) -> Vec<u8> {
 
 /// The records that have a part in this data.
 fn numbers_in(data: &[u8]) -> impl Iterator<Item = u32> {
-    data.chunks_exact(512).filter_map(|sector| {
+    data.as_chunks::<512>().0.iter().filter_map(|sector| {
         let label = sector[..2 * LABEL_BYTES].windows(LABEL_BYTES).find(|label| label.starts_with(&LABEL_START))?;
         label.last_chunk().copied().map(u32::from_be_bytes)
     })

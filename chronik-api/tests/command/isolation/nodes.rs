@@ -19,17 +19,15 @@ use std::time::{Duration, Instant};
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_chronik");
 pub const ISOLATED: &str = "isolation = 'process'";
 
-/// Cargo builds the library beside the tests.
 pub fn segment_plugin() -> PathBuf {
-    let test = std::env::current_exe().expect("a test has a file");
-    test.with_file_name(format!("libchronik_plugin_segment{}", std::env::consts::DLL_SUFFIX))
+    chronik_kit::built::plugin("segment")
 }
 
 /// Builds `faulty.c`, and replaces the library as a package does.
 pub fn compile(directory: &Path, name: &str, defines: &[&str]) -> PathBuf {
     let (root, new) = (Path::new(env!("CARGO_MANIFEST_DIR")), directory.join("new.so"));
     let mut cc = Command::new("cc");
-    cc.args(["-std=c11", "-w", "-fPIC", "-shared", "-pthread"]).args(defines);
+    cc.args(["-std=c23", "-w", "-fPIC", "-shared", "-pthread"]).args(defines);
     cc.args(["abi/include", "examples/plain-c"].map(|path| format!("-I{}/../plugins/{path}", root.display())));
     let compiled = cc.arg(root.join("tests/command/isolation/faulty.c")).arg("-o").arg(&new).status();
     assert!(compiled.is_ok_and(|status| status.success()), "a C compiler named cc builds faulty.c");

@@ -69,7 +69,7 @@ impl Mutant {
         }
         let library = directory.join("mutant.so");
         let compiled = Command::new("cc")
-            .args(["-std=c11", "-O1", "-w", "-fPIC", "-shared", "-fvisibility=hidden", "-pthread", "-I"])
+            .args(["-std=c23", "-O1", "-w", "-fPIC", "-shared", "-fvisibility=hidden", "-pthread", "-I"])
             .arg(source("plugins/abi/include"))
             .args(files_in(directory, &["c"]))
             .args(self.libraries)

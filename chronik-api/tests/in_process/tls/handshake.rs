@@ -6,7 +6,8 @@ use chronik_api::tls::credentials::ServerCredentials;
 use chronik_api::tls::refused::Refused;
 use chronik_kit::authority::Files;
 use chronik_link::tls::files::Authorities;
-use rustls::crypto::ring::{default_provider, sign};
+use chronik_tls::crypto_provider;
+use rustls::crypto::ring::sign;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -43,7 +44,7 @@ impl Home {
     pub(super) fn client(&self, files: &Files, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
         let chain = CertificateDer::pem_file_iter(&files.cert).expect("it exists").map(|it| it.expect("PEM")).collect();
         let key = sign::any_supported_type(&PrivateKeyDer::from_pem_file(&files.key).expect("PEM")).expect("a key");
-        let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_protocol_versions(&[version])
             .expect("it is supported")
             .with_root_certificates(Authorities::read(&self.ca).expect("an authority").roots)

@@ -27,7 +27,7 @@ impl Leading {
         // All partitions begin together after a start or a change of leader. Each takes its own place in the interval.
         runtime.sleep(Duration::from_millis(runtime.seed() % (delay.as_millis() as u64).max(1))).await;
         let mut swept: Option<Head> = None;
-        for round in 0.. {
+        for round in 0..u64::MAX {
             let head = self.remote.metadata.image().pointer(self.log).unwrap_or_default().head;
             // The objects of a failed upload are garbage once their version is committed.
             let has_orphans = swept != Some(head) && self.may_have_orphans.swap(false, Ordering::Relaxed);

@@ -39,8 +39,7 @@ impl Free {
 
     fn try_take(&self, units: u32) -> bool {
         let from_semaphore = || self.semaphore.try_acquire_many(units).map(SemaphorePermit::forget).is_ok();
-        if self.released.fetch_update(SeqCst, SeqCst, |free| free.checked_sub(units as usize)).is_ok()
-            || from_semaphore()
+        if self.released.try_update(SeqCst, SeqCst, |free| free.checked_sub(units as usize)).is_ok() || from_semaphore()
         {
             return true;
         }

@@ -20,7 +20,7 @@ pub fn compile(source: &Path, directory: &Path) -> io::Result<PathBuf> {
     let include = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../abi/include");
     let into = directory.join(source.file_name().unwrap_or_default()).with_extension("so");
     let compiled = Command::new("cc")
-        .args(["-std=c11", "-O2", "-Wall", "-Wextra", "-Werror", "-fPIC", "-shared", "-fvisibility=hidden", "-I"])
+        .args(["-std=c23", "-O2", "-Wall", "-Wextra", "-Werror", "-fPIC", "-shared", "-fvisibility=hidden", "-I"])
         .arg(include)
         .arg(source)
         .args(["-pthread", "-o"])

@@ -148,15 +148,7 @@ fn compared(rounds: impl Iterator<Item = (f64, f64)> + Clone) -> String {
 
 fn main() {
     let place = tempfile::tempdir().expect("a directory");
-    let program = env::current_exe().expect("a program has a file");
-    // Cargo builds it for the example and leaves it in this directory.
-    let library = program
-        .ancestors()
-        .nth(2)
-        .expect("in target")
-        .join("deps")
-        .join(format!("libchronik_plugin_segment{}", env::consts::DLL_SUFFIX));
-    assert!(library.exists(), "{} is built", library.display());
+    let library = chronik_kit::built::plugin("segment");
     let at = |name: &str| place.path().join(name);
     let built_in = |name: &str| SegmentEngine::start(at(name), SegmentOptions::default()).expect("it starts");
     let plugin = PluginEngine::start(PluginOptions::new(library, at("plug-in"))).expect("it starts");

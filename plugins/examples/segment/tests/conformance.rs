@@ -3,17 +3,11 @@
 use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Directory;
 use chronik_plugin_host::{PluginEngine, PluginOptions};
-use std::env;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Cargo builds the library in the directory of the tests.
 fn library() -> PathBuf {
-    let test = env::current_exe().expect("a test has a file");
-    let file = format!("libchronik_plugin_segment{}", env::consts::DLL_SUFFIX);
-    let beside = test.parent().expect("in a directory").join(file);
-    assert!(beside.exists(), "{} is built", beside.display());
-    beside
+    chronik_kit::built::plugin("segment")
 }
 
 fn start(directory: &Path) -> Arc<dyn WalEngine> {

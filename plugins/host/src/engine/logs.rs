@@ -221,7 +221,9 @@ impl Shared {
             return Err(nonsense(format!("a list of logs in {} bytes", bytes.len())));
         }
         let mut logs: Vec<_> = bytes
-            .chunks_exact(size_of::<ck_log_id>())
+            .as_chunks::<{ size_of::<ck_log_id>() }>()
+            .0
+            .iter()
             .map(|id| {
                 let mut topic = [0; 16];
                 topic.copy_from_slice(&id[..16]);

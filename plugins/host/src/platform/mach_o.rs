@@ -35,7 +35,7 @@ fn word(bytes: &[u8], at: usize) -> Option<u32> {
 /// The part of a universal file for this machine, or else its first part.
 fn own_part(content: &[u8]) -> Option<&[u8]> {
     let number = |bytes, at| word(bytes, at).map(|word| word.swap_bytes() as usize);
-    let mut parts = content.get(8..)?.chunks_exact(20).take(number(content, 4)?);
+    let mut parts = content.get(8..)?.as_chunks::<20>().0.iter().map(|part| &part[..]).take(number(content, 4)?);
     let part = parts.clone().find(|part| number(part, 0) == Some(MACHINE as usize)).or_else(|| parts.next())?;
     content.get(number(part, 8)?..)?.get(..number(part, 12)?)
 }

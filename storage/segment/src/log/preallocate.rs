@@ -26,7 +26,7 @@ pub struct PreallocatedLogs(Arc<AtomicUsize>);
 impl PreallocatedLogs {
     pub(super) fn enter(&self, logs_max: usize) -> Option<Permit> {
         let more = |logs| (logs < logs_max).then_some(logs + 1);
-        let entered = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+        let entered = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, more);
         entered.is_ok().then(|| Permit(self.clone()))
     }
 }

@@ -59,7 +59,7 @@ impl Jvm {
         let mut java = Command::new("java");
         java.args(OPTIONS).args(["-cp", &class_path]).arg(path);
         let part = Part::spawn(NAME, &mut java).map_err(|why| {
-            failed(format!("java cannot be started: {why}. Put a JDK of version 17 or later in PATH"))
+            failed(format!("java cannot be started: {why}. Put a JDK of version 25 or later in PATH"))
         })?;
         let client = jar(&class_path, "kafka-clients-").unwrap_or_default().to_owned();
         Ok(Self { part: Ok(part), span, client, _source: home })

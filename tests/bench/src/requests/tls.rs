@@ -6,10 +6,11 @@
 use super::exchange::invalid;
 use chronik_link::tls::TlsError;
 use chronik_link::tls::files::Authorities;
+use chronik_tls::crypto_provider;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{cipher_suite, default_provider};
+use rustls::crypto::ring::cipher_suite;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, ConnectionTrafficSecrets};
 use std::io::{self, Read, Write};
@@ -49,7 +50,7 @@ impl Tls {
     /// Reads the authority's certificate, `ca.pem`.
     pub fn read(directory: &Path) -> Result<Self, TlsError> {
         let provider =
-            CryptoProvider { cipher_suites: vec![cipher_suite::TLS13_AES_256_GCM_SHA384], ..default_provider() };
+            CryptoProvider { cipher_suites: vec![cipher_suite::TLS13_AES_256_GCM_SHA384], ..crypto_provider() };
         let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(Authorities::read(&directory.join("ca.pem"))?.roots)
@@ -272,7 +273,7 @@ mod tests {
         let key = rcgen::KeyPair::generate().expect("a key");
         let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("an address");
         let certificate = params.signed_by(&key, &issuer).expect("a certificate");
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()
             .expect("they are supported")
             .with_no_client_auth()

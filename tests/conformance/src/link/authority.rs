@@ -91,7 +91,7 @@ impl Authority {
         let ca = CertificateDer::from_pem_file(self.directory.path().join("ca.pem")).expect("it was written");
         let mut roots = rustls::RootCertStore::empty();
         roots.add(ca).expect("it is an authority's");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(chronik_tls::crypto_provider());
         let client = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the provider has it")
@@ -149,7 +149,7 @@ mod any_server {
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            rustls::crypto::ring::default_provider().signature_verification_algorithms.supported_schemes()
+            chronik_tls::crypto_provider().signature_verification_algorithms.supported_schemes()
         }
     }
 }

@@ -18,9 +18,7 @@ const RECORD_BYTES: usize = 10_000;
 
 /// The setting for the plug-in.
 pub fn fjall_plugin() -> String {
-    let test = std::env::current_exe().expect("a test has a file");
-    let library = test.with_file_name(format!("libchronik_plugin_fjall{}", std::env::consts::DLL_SUFFIX));
-    let library = std::env::var_os("CHRONIK_FJALL").map_or(library, Into::into);
+    let library = std::env::var_os("CHRONIK_FJALL").map_or_else(|| chronik_kit::built::plugin("fjall"), Into::into);
     format!("storage.plugins=[{{ name = \"fjall\", path = {library:?} }}]")
 }
 

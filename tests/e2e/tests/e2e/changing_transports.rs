@@ -186,8 +186,7 @@ pub fn change_to_blocked_quic() -> Duration {
 
 /// `chronik-bench` of the same build as this test, with the broker of the tests.
 pub fn bench(words: &[&str]) -> Command {
-    let tests = std::env::current_exe().expect("a running program has a path");
-    let mut command = Command::new(tests.parent().expect("a directory").with_file_name("chronik-bench"));
+    let mut command = Command::new(chronik_kit::built::profile().join("chronik-bench"));
     command.args(words).arg("--broker-binary").arg(binary());
     command
 }

@@ -292,6 +292,12 @@ fn a_static_member_of_java_returns_with_the_new_protocol() {
     static_member_of_the_new_protocol("java");
 }
 
+#[test]
+#[ignore = "run by tests/run"]
+fn a_static_member_of_franz_go_returns_with_the_new_protocol() {
+    static_member_of_the_new_protocol("franz-go");
+}
+
 /// The members follow their topics: one gets more partitions, one is new, and with `recreates` one is deleted and created
 /// again. Records are written only while no partition moves.
 fn topics_change(name: &'static str, topics: &str, recreates: bool) {

@@ -35,8 +35,7 @@ fn packages(version: &str) -> PathBuf {
 fn build(version: &str, output: &Path) {
     let mut build = Command::new(source("build"));
     build.arg("--binary").arg(binary()).arg("--output").arg(output).args(["--version", version]);
-    let tests = std::env::current_exe().expect("a running program has a path");
-    build.arg("--bench-binary").arg(tests.parent().expect("a directory").with_file_name("chronik-bench"));
+    build.arg("--bench-binary").arg(chronik_kit::built::profile().join("chronik-bench"));
     succeeds(build.env("SOURCE_DATE_EPOCH", "1700000000"));
 }
 

@@ -47,13 +47,9 @@ impl Libraries {
         Self::of(&chronik_plugin_plain_c::compile(&source, place.path()).expect("a C compiler builds it"))
     }
 
-    /// The example with an embedded database. Cargo builds it next to the tests.
+    /// The example with an embedded database.
     fn on_fjall() -> Self {
-        let test = std::env::current_exe().expect("a test has a file");
-        let file = format!("libchronik_plugin_fjall{}", std::env::consts::DLL_SUFFIX);
-        let library = test.parent().expect("in a directory").join(file);
-        assert!(library.exists(), "{} is built", library.display());
-        Self::of(&library)
+        Self::of(&chronik_kit::built::plugin("fjall"))
     }
 
     fn path(&self, id: usize) -> PathBuf {

@@ -162,7 +162,7 @@ impl Simulation {
         for number in 0..count {
             value.push(char::from(b'0' + number as u8));
             let (key, deletes) = self.sim.roll(|rng| (any_key(rng), rng.once_in(6)));
-            let value = Some(value.as_bytes()).filter(|_| !deletes);
+            let value = (!deletes).then_some(value.as_bytes());
             builder.push(&RecordOut { key: Some(&key), value, ..RecordOut::default() });
         }
         let batch = builder.build();

@@ -189,7 +189,7 @@ impl Command<'_> {
         let answer = match edge.at_source(Effect::Appends, append).await {
             Some(Some(base)) if edge.is_replicated(partition, epoch, base + count).await => {
                 edge.sites.count(if is_marker { "marker written back" } else { "records written back" });
-                Answer::Written(Some(base).filter(|_| !is_marker))
+                Answer::Written((!is_marker).then_some(base))
             }
             Some(_) => Answer::Failed,
             None => Answer::Lost,

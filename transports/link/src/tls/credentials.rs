@@ -132,7 +132,7 @@ impl Credentials {
     /// Loads PEM files: the certificate chain of the node, its private key, and the authorities. Fails if the
     /// certificate belongs to another node.
     pub fn load(node: NodeId, cert: &Path, key: &Path, ca: &Path) -> Result<Self, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(chronik_tls::crypto_provider());
         let files = Files { cert: cert.into(), key: key.into(), ca: ca.into() };
         let present = RwLock::new(Arc::new(files.read(node, &provider)?));
         Ok(Self(Arc::new(Shared { node, files, provider, present, authorities: watch::Sender::new(0) })))

@@ -68,7 +68,7 @@ fn escape(text: &[u8]) -> Option<(char, usize)> {
         b't' => '\t',
         _ => {
             // A character beyond 16 bits takes two escapes.
-            let units = text.chunks_exact(6).take(2).map_while(code_unit);
+            let units = text.as_chunks::<6>().0.iter().take(2).map_while(|escape| code_unit(escape));
             let character = char::decode_utf16(units).next()?.ok()?;
             return Some((character, 6 * character.len_utf16()));
         }

@@ -169,7 +169,7 @@ pub fn report(call: &Call, partition: &Partition, scan: &Scan) {
     }
     let now = call.broker.runtime.monotonic();
     let is_due = |next| (next <= millis(now)).then(|| millis(now + WARN_EVERY));
-    if counts.next_warning_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_err() {
+    if counts.next_warning_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_err() {
         return;
     }
     let outcome = match (scan.only_counts(), counted.invalid > 0) {

@@ -89,7 +89,7 @@ fn three_new_pods_form_a_cluster() {
 fn a_pod_gets_its_plug_in_and_the_key_of_its_store() {
     let Some(isolated) = isolate(module_path!(), "a_pod_gets_its_plug_in_and_the_key_of_its_store") else { return };
     let store = TcpListener::bind("0.0.0.0:9000").expect("the network belongs to this test");
-    let library = std::env::current_exe().expect("a test has a file").with_file_name("libchronik_plugin_fjall.so");
+    let library = chronik_kit::built::plugin("fjall");
     let plugin = format!("plugins[0].name=cold,plugins[0].image=image,plugins[0].path={}", library.display());
     let remote = format!("remote.url=s3://bucket,remote.endpoint=http://{MACHINE}:9000,secrets.remote=store");
     let mut pods = Pods::install(isolated, &format!("nodes=1,{plugin},{remote}"));

@@ -311,7 +311,10 @@ impl Visitor {
         let certificate = |file: &Path| CertificateDer::from_pem_file(file).expect("a certificate");
         let mut roots = RootCertStore::empty();
         roots.add(certificate(&self.ca)).expect("an authority");
-        let config = rustls::ClientConfig::builder().with_root_certificates(roots);
+        let config = rustls::ClientConfig::builder_with_provider(chronik_tls::crypto_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("it has these versions")
+            .with_root_certificates(roots);
         let Some(Files { cert, key }) = &self.certificate else { return config.with_no_client_auth() };
         let key = PrivateKeyDer::from_pem_file(key).expect("a key");
         config.with_client_auth_cert(vec![certificate(cert)], key).expect("they match")

@@ -15,7 +15,7 @@ pub const KAFKA_2: &str = "--release 2.8.2";
 /// The options for the earliest tested release in KRaft mode. `tests/e2e/prepare` names it, too.
 pub const KAFKA_3: &str = "--release 3.9.1";
 /// The release of MirrorMaker 2. `tests/e2e/prepare` names it, too.
-pub const MIRROR_MAKER: &str = "4.3.1";
+pub const MIRROR_MAKER: &str = "4.4.0";
 /// A killed node can register again when its session has ended.
 const SHORT_SESSIONS: &str = "--set broker.session.timeout.ms=6000 --set broker.heartbeat.interval.ms=1000 \
                               --set zookeeper.session.timeout.ms=6000";

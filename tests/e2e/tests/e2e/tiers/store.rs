@@ -160,11 +160,12 @@ impl Store {
         let port = free_port();
         fs::write(home.path().join("credentials"), format!("AZURE_STORAGE_ACCOUNT_KEY={AZURE_KEY}\n"))
             .expect("written");
-        let mut command = Command::new(client::cache().join("node-22/bin/node"));
+        let mut command = Command::new("node");
         command.arg(client::cache().join("azurite/node_modules/azurite/dist/src/blob/main.js"));
         command.args(["--disableTelemetry", "--silent", "--location", ".", "--blobHost", "127.0.0.1"]);
         command.args(["--blobPort", &port.to_string()]);
-        command.env_clear().env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{AZURE_KEY}"));
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.env("AZURITE_ACCOUNTS", format!("{AZURE_ACCOUNT}:{AZURE_KEY}"));
         let server = serve(&mut command, home.path());
         let created = Wait::at_most(TIMEOUT).until("Azurite answers", || {
             let log = || fs::read_to_string(home.path().join("log")).unwrap_or_default();
@@ -202,7 +203,9 @@ impl Store {
         }
         let account = url.starts_with("az://").then(|| AZURE_ACCOUNT.to_owned());
         settings.extend(account.iter().map(|account| format!("remote.account={account}")));
-        let tls = rustls::ClientConfig::builder()
+        let tls = rustls::ClientConfig::builder_with_provider(chronik_tls::crypto_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("it has these versions")
             .with_root_certificates(rustls::RootCertStore::empty())
             .with_no_client_auth();
         let (credentials, tls) = (Credentials::File(file), Arc::new(tls));

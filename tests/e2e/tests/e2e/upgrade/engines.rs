@@ -135,8 +135,7 @@ fn logs_in_plugin(cluster: &Cluster) -> usize {
 #[test]
 #[ignore = "run by tests/run"]
 fn a_cluster_of_the_last_release_leaves_its_plugin_under_load() {
-    let test = std::env::current_exe().expect("a test has a file");
-    let library = test.with_file_name(format!("libchronik_plugin_segment{}", std::env::consts::DLL_SUFFIX));
+    let library = chronik_kit::built::plugin("segment");
     let plugin = format!("storage.plugins=[{{ name = \"cold\", path = {library:?} }}]");
     let settings =
         [plugin.as_str(), "storage.engine=cold", "groups.offsets_partitions=4", "transactions.state_partitions=4"];

@@ -208,7 +208,7 @@ impl Pair {
     }
 
     async fn give_up_disk(&self, node: NodeId, gives_up: bool, forgets: bool) -> &'static str {
-        let with = Some(node).filter(|_| !forgets);
+        let with = (!forgets).then_some(node);
         let lost = self.may_be_lost(|_| true, |log| self.best_log(log, with, |it| !it.has_damaged_files));
         let path = path_of(FURTHER);
         if gives_up {

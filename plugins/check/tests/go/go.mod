@@ -1,3 +1,3 @@
 module engine
 
-go 1.20
+go 1.27.0

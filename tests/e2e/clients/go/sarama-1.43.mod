@@ -1,7 +1,7 @@
 // The dependencies of ./saramago with an earlier release of sarama, for `go build -modfile`.
 module chronik/e2e
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/IBM/sarama v1.43.3

@@ -329,8 +329,7 @@ func code(err error) any {
 	if err == nil {
 		return 0
 	}
-	var known *kerr.Error
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*kerr.Error](err); ok {
 		return known.Code
 	}
 	return err.Error()

@@ -39,7 +39,9 @@ func (c *scramClient) Begin(user, password, authorization string) error {
 // token is a sarama.AccessTokenProvider.
 type token string
 
-func (t token) Token() (*sarama.AccessToken, error) { return &sarama.AccessToken{Token: string(t)}, nil }
+func (t token) Token() (*sarama.AccessToken, error) {
+	return &sarama.AccessToken{Token: string(t)}, nil
+}
 
 func config(o common.Options) *sarama.Config {
 	c := sarama.NewConfig()
@@ -292,16 +294,13 @@ func code(err error) any {
 	if err == nil {
 		return 0
 	}
-	var topic *sarama.TopicError
-	if errors.As(err, &topic) {
+	if topic, ok := errors.AsType[*sarama.TopicError](err); ok {
 		return int16(topic.Err)
 	}
-	var partition *sarama.TopicPartitionError
-	if errors.As(err, &partition) {
+	if partition, ok := errors.AsType[*sarama.TopicPartitionError](err); ok {
 		return int16(partition.Err)
 	}
-	var plain sarama.KError
-	if errors.As(err, &plain) {
+	if plain, ok := errors.AsType[sarama.KError](err); ok {
 		return int16(plain)
 	}
 	return err.Error()

@@ -8,11 +8,32 @@ import time
 import common
 from common import emit
 from quixstreams import Application, State
+from quixstreams.kafka import Producer
 
 WORDS_PER_EVENT = 100
+OFFSETS_LIMIT_SECONDS = 15
+
+
+def restart_if_stuck(send_offsets):
+    """librdkafka can wait for ever if the group's coordinator is killed while offsets are sent (its issues 5456 and 5511)."""
+
+    def restart():
+        emit(event="warning", text="librdkafka hangs while it sends offsets")
+        os.execv(sys.executable, [sys.executable, *sys.argv])
+
+    def watched(*arguments):
+        timer = threading.Timer(OFFSETS_LIMIT_SECONDS, restart)
+        timer.start()
+        try:
+            return send_offsets(*arguments)
+        finally:
+            timer.cancel()
+
+    return watched
 
 
 def count(o):
+    Producer.send_offsets_to_transaction = restart_if_stuck(Producer.send_offsets_to_transaction)
     application = Application(
         broker_address=o["bootstrap"],
         consumer_group=o["group"],

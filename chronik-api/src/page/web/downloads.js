@@ -38,7 +38,7 @@ async function uncutLine(at, decoding) {
   return line
 }
 
-/** The whole key or value of a record, in the form of the list. @type {(at: any, name: 'key' | 'value') => Promise<object>} */
+/** The whole key or value of a record, in the form of the list. @type {(at: any, name: 'key' | 'value') => Promise<{ text?: string, hex?: string, bytes?: number }>} */
 async function uncutPart(at, name) {
   const part = at[name]
   if (!isCut(part)) return part

@@ -2,9 +2,9 @@
 
 const JUMPS_MAX = 10
 
-/** @typedef {{ kind: string, name: string, href: string, icon: keyof ICONS }} Jump */
+/** @typedef {{ kind: string, name: string, href: string, icon: keyof typeof ICONS }} Jump */
 
-/** @type {(kind: string, picture: keyof ICONS) => (name: string) => Jump} */
+/** @type {(kind: string, picture: keyof typeof ICONS) => (name: string) => Jump} */
 const jumpTo = (kind, picture) => name => ({ kind, name, href: addressOf(kind, name), icon: picture })
 
 /**

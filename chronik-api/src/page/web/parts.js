@@ -17,7 +17,7 @@ const ICONS = {
   help: 'M8 14.5a6.5 6.5 0 1 0 0-13 6.5 6.5 0 0 0 0 13zM8 7.5v3.5M8 5v.1',
 }
 
-/** @param {keyof ICONS} name */
+/** @param {keyof typeof ICONS} name */
 const icon = name => svg('svg', { class: 'icon', viewBox: '0 0 16 16', 'aria-hidden': 'true' }, svg('path', { d: ICONS[name] }))
 
 /**

@@ -288,8 +288,9 @@ module.exports = {
     const document = await (await fetch(url, { headers: { accept: 'text/html' } })).text()
     withFile('', file => {
       fs.writeFileSync(`${file}.mjs`, /<script [^>]*>(.*)<\/script>/s.exec(document)[1])
-      const options = '--allowJs --checkJs --noEmit --skipLibCheck --noUnusedLocals --target es2023'.split(' ')
-      execFileSync(process.execPath, [require.resolve('typescript/bin/tsc'), ...options, `${file}.mjs`], { cwd: path.dirname(file), stdio: 'inherit' })
+      const options = '--allowJs --checkJs --strict false --noEmit --skipLibCheck --noUnusedLocals --target es2023'.split(' ')
+      const tsc = path.join(path.dirname(require.resolve('typescript/package.json')), 'bin/tsc')
+      execFileSync(process.execPath, [tsc, ...options, `${file}.mjs`], { cwd: path.dirname(file), stdio: 'inherit' })
     })
   },
 }

@@ -5,7 +5,7 @@ const crypto = require('node:crypto')
 const fs = require('node:fs')
 const https = require('node:https')
 const path = require('node:path')
-const { pathToFileURL } = require('node:url')
+const { default: Provider } = require('oidc-provider')
 const { url, DESKTOP, PHONE, chronik, visit, see, picture, checkPage, forgetRefusals, run } = require('./browser_console')
 
 const file = name => path.join(path.dirname(process.env.CHRONIK_PASSWORD_FILE), name)
@@ -25,7 +25,6 @@ function changed(token, claims, signer = key) {
 
 // Starts a provider that takes only this way of a client's login. `changeToken` of the result changes its ID tokens.
 async function startProvider(method) {
-  const { default: Provider } = await import(pathToFileURL(require.resolve('oidc-provider')).href)
   const secret = method === 'none' ? {} : { client_secret: read('secret').trim() }
   const provider = new Provider(issuer, {
     clients: [{ client_id: 'chronik', redirect_uris: [`${url}sso/callback`], token_endpoint_auth_method: method, ...secret }],

@@ -1,4 +1,4 @@
-// The client @platformatic/kafka, which needs Node.js 22. It has only the command "read" of ../python/common.py.
+// The client @platformatic/kafka. It has only the command "read" of ../python/common.py.
 
 const { Consumer, FetchIsolationLevels } = require('@platformatic/kafka')
 const { eachRead, emit, text } = require('../node/common')

@@ -14,7 +14,7 @@ defaults:
     shell: bash
 
 env:
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   version:
@@ -40,6 +40,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: "26"
+          package-manager-cache: false
       # The container lacks npm.
       - run: chronik-api/packaging/site/tools target/site-tools mermaid
       # An executable needs the glibc that it was built with, and that of Debian 12 is older than the runner's.
@@ -84,6 +88,10 @@ jobs:
           until chronik topic create greetings; do sleep 1; done
           echo hello | chronik produce greetings
           test "$(chronik consume greetings --from-beginning --exit-at-end)" = hello
+      - uses: actions/setup-node@v7
+        with:
+          node-version: "26"
+          package-manager-cache: false
       - name: Pack the program with its licences
         run: |
           brew install bash coreutils findutils
@@ -133,6 +141,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: "26"
+          package-manager-cache: false
       - name: Build the site
         run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal

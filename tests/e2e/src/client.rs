@@ -125,6 +125,8 @@ pub fn java_with(client: &str, class: &str) -> Vec<String> {
     let log_level = std::env::var("CHRONIK_E2E_JAVA_LOG").unwrap_or_else(|_| "error".into());
     let mut words = vec!["java".to_string()];
     words.extend(options.map(String::from));
+    // The JVM logs to standard output by default, for example about the archive when it runs a source file.
+    words.extend(["-Xlog:disable", "-Xlog:all=warning:stderr"].map(String::from));
     let archive = Some(path.join("classes.jsa")).filter(|archive| archive.exists());
     words.extend(archive.map(|archive| format!("-XX:SharedArchiveFile={}", archive.display())));
     words.push(format!("-Dorg.slf4j.simpleLogger.defaultLogLevel={log_level}"));

@@ -298,13 +298,13 @@ macro_rules! apis {
 apis! {
     add_offsets_to_txn AddOffsetsToTxnRequest AddOffsetsToTxnResponse;
     add_partitions_to_txn AddPartitionsToTxnRequest AddPartitionsToTxnResponse;
-    add_raft_voter AddRaftVoterRequest AddRaftVoterResponse not 1;
+    add_raft_voter AddRaftVoterRequest AddRaftVoterResponse;
     alter_client_quotas AlterClientQuotasRequest AlterClientQuotasResponse;
     alter_configs AlterConfigsRequest AlterConfigsResponse;
     alter_partition_reassignments AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse;
     alter_replica_log_dirs AlterReplicaLogDirsRequest AlterReplicaLogDirsResponse;
     alter_user_scram_credentials AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse;
-    api_versions ApiVersionsRequest ApiVersionsResponse not 5;
+    api_versions ApiVersionsRequest ApiVersionsResponse;
     consumer_group_describe ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse;
     consumer_group_heartbeat ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
     create_acls CreateAclsRequest CreateAclsResponse;
@@ -312,7 +312,7 @@ apis! {
     create_partitions CreatePartitionsRequest CreatePartitionsResponse;
     create_topics CreateTopicsRequest CreateTopicsResponse;
     delete_acls DeleteAclsRequest DeleteAclsResponse;
-    delete_groups DeleteGroupsRequest DeleteGroupsResponse not 3;
+    delete_groups DeleteGroupsRequest DeleteGroupsResponse;
     delete_records DeleteRecordsRequest DeleteRecordsResponse;
     delete_topics DeleteTopicsRequest DeleteTopicsResponse;
     describe_acls DescribeAclsRequest DescribeAclsResponse;
@@ -321,7 +321,7 @@ apis! {
     describe_configs DescribeConfigsRequest DescribeConfigsResponse;
     describe_delegation_token DescribeDelegationTokenRequest DescribeDelegationTokenResponse;
     describe_groups DescribeGroupsRequest DescribeGroupsResponse;
-    describe_log_dirs DescribeLogDirsRequest DescribeLogDirsResponse not 5;
+    describe_log_dirs DescribeLogDirsRequest DescribeLogDirsResponse;
     describe_producers DescribeProducersRequest DescribeProducersResponse;
     describe_quorum DescribeQuorumRequest DescribeQuorumResponse;
     describe_topic_partitions DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse;
@@ -339,28 +339,28 @@ apis! {
     leave_group LeaveGroupRequest LeaveGroupResponse;
     list_config_resources ListConfigResourcesRequest ListConfigResourcesResponse;
     list_groups ListGroupsRequest ListGroupsResponse;
-    list_offsets ListOffsetsRequest ListOffsetsResponse not 11;
+    list_offsets ListOffsetsRequest ListOffsetsResponse;
     list_partition_reassignments ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse;
     list_transactions ListTransactionsRequest ListTransactionsResponse;
     metadata MetadataRequest MetadataResponse;
-    offset_commit OffsetCommitRequest OffsetCommitResponse not 10;
+    offset_commit OffsetCommitRequest OffsetCommitResponse;
     offset_delete OffsetDeleteRequest OffsetDeleteResponse;
-    offset_fetch OffsetFetchRequest OffsetFetchResponse not 10;
+    offset_fetch OffsetFetchRequest OffsetFetchResponse;
     offset_for_leader_epoch OffsetForLeaderEpochRequest OffsetForLeaderEpochResponse;
     produce ProduceRequest ProduceResponse;
     remove_raft_voter RemoveRaftVoterRequest RemoveRaftVoterResponse;
     renew_delegation_token RenewDelegationTokenRequest RenewDelegationTokenResponse;
     sasl_authenticate SaslAuthenticateRequest SaslAuthenticateResponse;
     sasl_handshake SaslHandshakeRequest SaslHandshakeResponse;
-    share_acknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse not 2;
-    share_fetch ShareFetchRequest ShareFetchResponse not 2;
+    share_acknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse;
+    share_fetch ShareFetchRequest ShareFetchResponse;
     share_group_describe ShareGroupDescribeRequest ShareGroupDescribeResponse;
     share_group_heartbeat ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse;
     sync_group SyncGroupRequest SyncGroupResponse;
-    txn_offset_commit TxnOffsetCommitRequest TxnOffsetCommitResponse not 6;
+    txn_offset_commit TxnOffsetCommitRequest TxnOffsetCommitResponse;
     unregister_broker UnregisterBrokerRequest UnregisterBrokerResponse;
     update_features UpdateFeaturesRequest UpdateFeaturesResponse;
-    write_txn_markers WriteTxnMarkersRequest WriteTxnMarkersResponse not 2;
+    write_txn_markers WriteTxnMarkersRequest WriteTxnMarkersResponse;
 }
 
 #[test]
@@ -375,10 +375,10 @@ fn states_and_offsets_of_share_groups() {
     check! {
         InitializeShareGroupStateRequest InitializeShareGroupStateResponse [];
         ReadShareGroupStateRequest ReadShareGroupStateResponse [];
-        WriteShareGroupStateRequest WriteShareGroupStateResponse [1];
+        WriteShareGroupStateRequest WriteShareGroupStateResponse [];
         DeleteShareGroupStateRequest DeleteShareGroupStateResponse [];
-        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse [1];
-        DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse [1];
+        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse [];
+        DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse [];
         AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse [];
         DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse [];
     }

@@ -75,7 +75,10 @@ pub(super) fn read(name: String, text: &str) -> File {
     let mut wrong = BTreeSet::new();
     for mistake in mistakes {
         let Some(line) = mistake.span().map(|span| starts.line_at(span.start)) else {
-            problems.push(unreadable(name.clone(), format!("is not TOML: {}", mistake.message())));
+            // The parser reports a key with too many parts a second time, without its position.
+            if problems.is_empty() {
+                problems.push(unreadable(name.clone(), format!("is not TOML: {}", mistake.message())));
+            }
             continue;
         };
         let place = format!("{name}:{line}");

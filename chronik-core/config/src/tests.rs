@@ -155,7 +155,7 @@ fn keys_with_too_many_parts_are_refused_from_every_source() {
     ] {
         let reported: Vec<_> = problems.iter().map(|problem| problem.what.as_str()).collect();
         let [what] = reported[..] else { panic!("{} problems", reported.len()) };
-        assert!(what == "has 300000 parts, and no key has more than 16" || what.contains("recursion limit"), "{what}");
+        assert!(what == "has 300000 parts, and no key has more than 16" || what.contains("recursion depth"), "{what}");
     }
 }
 

@@ -54,7 +54,7 @@ impl World {
                 let from = node.promoted_from.unwrap_or((node.serving, node.is_given_up));
                 let was_given_up = node.is_given_up;
                 self.relocate(index, *disk as usize);
-                self.nodes[index].promoted_from = Some(from).filter(|_| self.replicas > 1);
+                self.nodes[index].promoted_from = (self.replicas > 1).then_some(from);
                 self.was_warned |= was_given_up;
             }
             Step::Demote => {

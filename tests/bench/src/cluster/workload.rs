@@ -319,7 +319,8 @@ fn costs_in_span(
     let is_near = |time: Instant| time.elapsed() < (step.span().end - step.span().start).mul_f64(READ_LATE_SHARE_MAX);
     let room = Room::now(pids);
     step.wait_until(step.span().start);
-    let window = Some(Window::open(pids)).filter(|_| is_near(step.span().start));
+    let opened = Window::open(pids);
+    let window = is_near(step.span().start).then_some(opened);
     let bill = running.bill();
     let reading = running.modelled.as_ref().and_then(Modelled::read);
     let packets_before = packets::sent();

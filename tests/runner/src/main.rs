@@ -14,7 +14,7 @@ Usage: ./tests/run [LEVEL] [OPTION…] [PART…]
 If parts are named, only these run. `mutants=PREFIX` runs the mutants whose names begin with PREFIX.
 
 Levels:
-  --quick             needs only Rust, a C compiler and make, and installs nothing
+  --quick             needs only Rust, a compiler for C23 and make, and installs nothing
   --changed[=COMMIT]  format, lints and tests of the packages that differ from COMMIT.
                       Default: the uncommitted changes, or else the last commit
   --ci                also lints, real clients and clusters with faults; installs what it needs

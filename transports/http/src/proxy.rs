@@ -48,7 +48,7 @@ impl Proxy {
                 check(url, name)?;
             }
         }
-        // For the matcher, the star excepts no IP address.
+        // The star excepts all hosts, whatever their ports.
         if exceptions.split(',').any(|it| it.trim() == "*") {
             return Ok(Self::default());
         }

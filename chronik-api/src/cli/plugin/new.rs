@@ -43,7 +43,7 @@ const MEMORY_MODULES: [(&str, &str); 5] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Language {
-    /// Needs a C compiler and make; the default template is `plain`
+    /// Needs a compiler for C23 and make; the default template is `plain`
     C,
     /// Needs cargo and make; the default template is `memory`
     Rust,
@@ -131,7 +131,7 @@ fn readme(name: &str, about: &str) -> String {
 fn in_c(name: &str) -> Vec<(String, String)> {
     let named = format!("{{(const uint8_t *)\"{name}\", {}}}", name.len());
     let makefile = format!(
-        "# Builds the plug-in; nothing but a C compiler and make is needed.\nCFLAGS ?= -O2 -g\n\
+        "# Builds the plug-in; nothing but a compiler for C23 and make is needed.\nCFLAGS ?= -O2 -g\n\
          {name}.so: {name}.c chronik_plugin.h\n\
          \t$(CC) -std=c23 -Wall -Wextra $(CFLAGS) -fPIC -shared -fvisibility=hidden -o $@ {name}.c -pthread\n\
          \t@# A broker loads nothing that others may change.\n\tchmod go-w $@ .\n"
@@ -151,7 +151,7 @@ fn in_c(name: &str) -> Vec<(String, String)> {
 
 fn on_sqlite(name: &str) -> Vec<(String, String)> {
     let makefile = format!(
-        "# Builds the plug-in. It needs a C compiler, make, and SQLite with its header.\nCFLAGS ?= -O2 -g\n\
+        "# Builds the plug-in. It needs a compiler for C23, make, and SQLite with its header.\nCFLAGS ?= -O2 -g\n\
          SOURCES = $(wildcard *.c)\n\
          {name}.so: $(SOURCES) $(wildcard *.h)\n\
          \t$(CC) -std=c23 -Wall -Wextra $(CFLAGS) -fPIC -shared -fvisibility=hidden -o $@ $(SOURCES) \

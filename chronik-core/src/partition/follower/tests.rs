@@ -86,6 +86,19 @@ fn records_stream_in_and_progress_follows_what_the_log_reports() {
 }
 
 #[test]
+fn records_of_another_leader_epoch_are_ignored() {
+    let mut follower = follower(false);
+    follower.attached(now(0), Attached::Stream { epoch: EPOCH, high_watermark: Offset(9) });
+    effects(&mut follower);
+    for epoch in [3, 5] {
+        follower.records(now(0), records(LeaderEpoch(epoch), 11, vec![batch(10, 3)]));
+        assert_eq!(effects(&mut follower), "", "epoch {epoch}");
+    }
+    follower.records(now(0), records(EPOCH, 11, vec![batch(10, 3)]));
+    assert_eq!(effects(&mut follower), "append 10, hw 10");
+}
+
+#[test]
 fn credit_is_reported_during_a_long_sync() {
     let mut follower = follower(false);
     effects(&mut follower);

@@ -1,7 +1,11 @@
 //! A leader and its followers.
 
 use super::*;
+use crate::batch::{Builder, RecordOut};
+use crate::ids::ProducerId;
+use crate::partition::producers::Refused;
 use crate::partition::stream::{BOUNDS_ONLY_INTERVAL, GATHER_BYTES, GATHER_MAX, LogBounds};
+use crate::time::Timestamp;
 use std::sync::LazyLock;
 
 const ME: NodeId = NodeId(1);
@@ -59,6 +63,24 @@ fn source(log_end: i64, bounds: LogBounds) -> Source {
 
 fn replicas(in_sync: &[NodeId], in_sync_min: usize) -> Replicas {
     Replicas::new(ME, EPOCH, Offset(10), Duration::from_secs(1), membership(in_sync, in_sync_min), at(0))
+}
+
+#[test]
+fn a_reset_has_the_state_of_producers_whose_batches_were_deleted() {
+    let header = |sequence| {
+        let mut builder = Builder::new(Timestamp(1)).idempotent(ProducerId(7), 0, sequence);
+        builder.push(&RecordOut::default());
+        builder.build().header
+    };
+    let mut producers = Producers::default();
+    producers.note(&header(0), None, Timestamp(1), Offset(1));
+    let epochs = epochs();
+    let log = LeaderLog { producers: &producers, ..log(&epochs) };
+
+    let answer = replicas(&[ME, B], 1).attach(at(0), B, attach(0, None), log);
+    let Attached::Reset { known, .. } = answer else { panic!("{answer:?}") };
+    let known = Checkpoint::decode(&known).expect("a checkpoint").producers;
+    assert_eq!(known.check_sequence(&header(2)), Err(Refused::OutOfOrder { sent: 2, last: 0 }));
 }
 
 #[test]

@@ -5,11 +5,30 @@ use chronik_base::ids::Offset;
 use chronik_base::pending::{Pending, Started};
 use chronik_base::rng::Rng;
 use chronik_base::wal::{EngineError, ReadRange, Refused, WalError};
-use chronik_conformance::wal::{Model, run_of};
+use chronik_conformance::wal::{Log, Model, run_of};
 use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::SegmentOptions;
 use chronik_storage_segment::disk::{Disk, write_all};
 use std::io::ErrorKind;
+
+#[test]
+fn a_run_that_is_written_during_a_sync_is_not_durable_after_it() {
+    let disk = SimDisk::with_holes();
+    let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
+    bench.append(run_of(0, 1, 0, 0, 100)).expect("written");
+    bench.sync().expect("the disk works");
+    bench.append(run_of(1, 1, 0, 0, 100)).expect("written");
+    let late = Log { wal: bench.log.wal.clone() };
+    let threads = bench.threads.clone();
+    disk.meanwhile(Kind::SyncData, move || {
+        let written = late.order(run_of(2, 1, 0, 0, 100)).expect("there is room");
+        late.wal.write_queued();
+        threads.drive(written).expect("written");
+    });
+    bench.sync().expect("the disk works");
+    let state = bench.log.state();
+    assert_eq!((state.written_end, state.durable_end), (Offset(3), Offset(2)));
+}
 
 #[test]
 fn a_failed_sync_is_sticky_and_acknowledges_nothing_until_the_log_is_opened_again() {

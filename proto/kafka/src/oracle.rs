@@ -2,7 +2,6 @@
 //!
 //! A random message is encoded by us, and decoded and encoded again by the oracle. The result must be identical, and
 //! decoding it must return the original message. Then one byte is changed, and both codecs must agree on the result.
-//! The table below lists the versions that the oracle does not support.
 
 use crate::decode::Malformed;
 use crate::encode::{Rope, in_memory};
@@ -214,9 +213,8 @@ where
     Ok(())
 }
 
-/// Checks an API's request and response in all supported versions, and that the oracle lacks exactly the expected
-/// versions.
-fn check_api<R, TheirRequest, TheirResponse>(uncovered_expected: &[i16])
+/// Checks an API's request and response in all supported versions, and that the oracle has each of them.
+fn check_api<R, TheirRequest, TheirResponse>()
 where
     R: Request + Sample,
     R::Response: Sample + std::fmt::Debug + PartialEq,
@@ -228,11 +226,7 @@ where
         for version in R::VERSIONS {
             let request = check::<R, TheirRequest>(seed, version)?;
             let response = check::<R::Response, TheirResponse>(seed, version)?;
-            prop_assert_eq!(
-                request && response,
-                !uncovered_expected.contains(&version),
-                "whether the oracle covers version {} has changed", version
-            );
+            prop_assert!(request && response, "the oracle lacks version {}", version);
             check_headers::<R>(seed, version)?;
         }
     });
@@ -282,19 +276,18 @@ where
 }
 
 macro_rules! apis {
-    ($($module:ident $request:ident $response:ident $(not $($version:literal)*)?;)*) => {$(
+    ($($module:ident $request:ident $response:ident;)*) => {$(
         #[test]
         fn $module() {
             check_api::<
                 api::$module::$request,
                 kafka_protocol::messages::$request,
                 kafka_protocol::messages::$response,
-            >(&[$($($version),*)?]);
+            >();
         }
     )*};
 }
 
-// `not` lists the versions that the oracle does not support. They are only tested with our own codec.
 apis! {
     add_offsets_to_txn AddOffsetsToTxnRequest AddOffsetsToTxnResponse;
     add_partitions_to_txn AddPartitionsToTxnRequest AddPartitionsToTxnResponse;
@@ -368,19 +361,19 @@ fn states_and_offsets_of_share_groups() {
     use api::{share_group_offsets::*, share_group_state::*};
     use kafka_protocol::messages as theirs;
     macro_rules! check {
-        ($($request:ident $response:ident $without:expr;)*) => {$(
-            check_api::<$request, theirs::$request, theirs::$response>(&$without);
+        ($($request:ident $response:ident;)*) => {$(
+            check_api::<$request, theirs::$request, theirs::$response>();
         )*};
     }
     check! {
-        InitializeShareGroupStateRequest InitializeShareGroupStateResponse [];
-        ReadShareGroupStateRequest ReadShareGroupStateResponse [];
-        WriteShareGroupStateRequest WriteShareGroupStateResponse [];
-        DeleteShareGroupStateRequest DeleteShareGroupStateResponse [];
-        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse [];
-        DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse [];
-        AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse [];
-        DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse [];
+        InitializeShareGroupStateRequest InitializeShareGroupStateResponse;
+        ReadShareGroupStateRequest ReadShareGroupStateResponse;
+        WriteShareGroupStateRequest WriteShareGroupStateResponse;
+        DeleteShareGroupStateRequest DeleteShareGroupStateResponse;
+        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse;
+        DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse;
+        AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
+        DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
     }
 }
 

@@ -32,8 +32,6 @@ section! {
         registry: Registry = Registry::default();
         /// Writing and reading records over HTTP.
         http: Http = Http::default();
-        /// The web page with personal logins.
-        console: Console = Console::default();
         /// A cluster of several nodes.
         cluster: Cluster = Cluster::default();
         /// The connections between nodes for metadata.
@@ -54,6 +52,8 @@ section! {
         authorization: Authorization = Authorization::default();
         /// Delegation tokens.
         delegation_tokens: DelegationTokens = DelegationTokens::default();
+        /// The web page with personal logins.
+        console: Console = Console::default();
         /// The limits of what clients can use.
         limits: Limits = Limits::default();
         /// The audit log.

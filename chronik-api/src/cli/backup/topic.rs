@@ -64,11 +64,12 @@ pub(super) fn restore(args: RestoreTopicArgs) -> Result<(), Failure> {
     let with_more = backup.manifest.earlier.iter().filter(|it| it.dropped.contains(&wanted.topic));
     let states: Vec<String> = with_more.map(|it| it.state.to_string()).collect();
     if !states.is_empty() {
+        // Any of them may be the one before an accident, so none is left out.
         writeln!(
             out,
             "Earlier states with records that were later removed or replaced: {}. To get those records, restore such a state \
              under another name, with --state NUMBER --as NAME.",
-            some_of(&states, ", ")
+            states.join(", ")
         )?;
     }
     if abort_markers > 0 {

@@ -69,6 +69,21 @@ fn a_restore_names_the_state_with_records_that_were_deleted_before_the_last_run(
 }
 
 #[test]
+fn a_restore_names_all_of_many_states_with_deleted_records() {
+    let site = Site::started();
+    site.admin("topic create t");
+    write(&site, &mut Producer::new(&site, None), T, &[0; 12]);
+    site.admin("backup create backup --keep 20");
+    for offset in 1..=11 {
+        site.admin(&format!("topic delete-records t --before-offset {offset}"));
+        site.admin("backup create backup");
+    }
+
+    let said = site.admin("backup restore-topic backup t --as copy");
+    assert!(said.contains("later removed or replaced: 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11. "), "{said}");
+}
+
+#[test]
 fn a_topic_returns_with_its_offsets_transactions_configuration_and_groups() {
     let site = Site::started();
     site.admin("topic create t --partitions 2 --config max.message.bytes=999 --config remote.storage.enable=true");

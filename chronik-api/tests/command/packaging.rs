@@ -78,11 +78,12 @@ fn the_links_of_the_packaged_manual_work() {
 /// The executable overrides the build options of the allocator and its environment variables.
 #[test]
 #[cfg(target_os = "linux")]
-fn the_allocator_commits_memory_when_it_is_used() {
+fn the_allocator_keeps_only_used_memory() {
     let mut version = Command::new(CHRONIK);
     let output = version.arg("--version").env("MIMALLOC_VERBOSE", "1").env("MIMALLOC_ARENA_EAGER_COMMIT", "2").output();
     let said = String::from_utf8_lossy(&output.expect("it runs").stderr).into_owned();
     assert!(said.contains("option 'arena_eager_commit': 0"), "{said}");
+    assert!(said.contains("option 'allow_thp': 1"), "{said}");
 }
 
 #[test]

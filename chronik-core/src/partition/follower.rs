@@ -520,8 +520,13 @@ impl Follower {
             return self.wait(now);
         }
         self.update_leader_high_watermark(records.high_watermark);
-        let start = records.log_start.min(self.log_end);
-        self.first_leader_start.get_or_insert(start);
+        self.first_leader_start.get_or_insert(records.log_start);
+        self.ask_to_trim(records.log_start);
+    }
+
+    /// Deletes the local records below the leader's log start, unless that was asked for already.
+    fn ask_to_trim(&mut self, leader_start: Offset) {
+        let start = leader_start.min(self.log_end);
         if start > self.log_start.max(self.trim_asked) {
             self.trim_asked = start;
             self.effects.push_back(Effect::Trim { upto: start });

@@ -185,6 +185,22 @@ fn a_refused_append_does_not_decrease_the_high_watermark() {
 }
 
 #[test]
+fn a_follower_that_refuses_records_still_deletes_what_its_leader_has_deleted() {
+    // The second start is among the refused records.
+    for (leader_start, trim) in [(3, "trim 3"), (11, "trim 10")] {
+        let mut follower = follower(false);
+        follower.attached(now(0), Attached::Stream { epoch: EPOCH, high_watermark: Offset(10) });
+        effects(&mut follower);
+        let sent = records(EPOCH, 12, vec![batch(10, 4), batch(11, 4)]);
+        follower.records(now(0), Records { log_start: Offset(leader_start), ..sent });
+        follower.refused(now(0), Offset(10));
+        assert_eq!(effects(&mut follower), "cut 10");
+        follower.cut(recovered());
+        assert_eq!(effects(&mut follower), trim);
+    }
+}
+
+#[test]
 fn a_follower_stays_offline_if_its_failed_log_refuses_an_append() {
     let mut follower = follower(false);
     follower.attached(now(0), Attached::Stream { epoch: EPOCH, high_watermark: Offset(10) });

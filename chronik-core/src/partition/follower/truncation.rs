@@ -56,7 +56,8 @@ impl Follower {
             self.phase = Phase::Cutting;
             self.pause_until = Some(now.monotonic + APPEND_RETRY_DELAY);
             self.cut_at = Some(end);
-            self.effects.retain(|effect| !matches!(effect, Effect::Append { .. }));
+            // Nothing can be trimmed during the truncation. `cut` asks for it again.
+            self.effects.retain(|effect| !matches!(effect, Effect::Append { .. } | Effect::Trim { .. }));
             self.effects.push_back(Effect::Truncate { from: end });
         }
     }
@@ -73,9 +74,14 @@ impl Follower {
     pub fn cut(&mut self, recovered: Recovered) {
         // The agreed epoch is unchanged, because only uncommitted records were truncated.
         let Recovered { checkpoint, log, agreed_epoch: _ } = recovered;
+        let leader_start = self.trim_asked;
         self.restore_state(checkpoint, log);
         if self.is_cutting() {
             self.phase = Phase::Detached;
+            if self.pause_until.is_some() {
+                // The leader's start arrives with records, which a full disk refuses each time. So only this trim makes room.
+                self.ask_to_trim(leader_start);
+            }
             match self.pause_until.take() {
                 Some(until) if self.session => self.phase = Phase::Waiting { until },
                 _ if self.session => self.attach(),

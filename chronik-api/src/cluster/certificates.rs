@@ -63,6 +63,11 @@ impl NodeCertificates {
         self.0.get().is_none_or(|loaded| loaded.credentials.trusts_itself())
     }
 
+    /// See [`Credentials::missing_usage`].
+    pub(crate) fn missing_usage(&self) -> Option<&'static str> {
+        self.0.get()?.credentials.missing_usage()
+    }
+
     /// The certificates to be watched.
     pub fn renewable(&self) -> Arc<dyn Renewable> {
         Arc::new(self.clone())

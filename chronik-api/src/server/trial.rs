@@ -189,6 +189,13 @@ impl Trial {
                 "is not signed by an authority in cluster.tls.ca: other nodes with the same file refuse this one";
             self.add("cluster.tls.cert", what.into(), false);
         }
+        if let Some(usage) = certificates.missing_usage() {
+            let what = format!(
+                "lacks the usage {usage}, so connections with other nodes fail: issue it again with \
+                 extendedKeyUsage=serverAuth,clientAuth"
+            );
+            self.add("cluster.tls.cert", what, false);
+        }
         if !config.is_cluster() {
             return;
         }

@@ -1,6 +1,8 @@
 //! Tests of `chronik config check`: it reports what a start with the configuration would, and changes nothing.
 
 use chronik_kit::authority::{Authority, Files};
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{CertificateParams, KeyPair, SanType};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -212,6 +214,29 @@ fn what_a_start_refuses_is_reported_with_its_key() {
     );
     home.refuses(&["storage.plugin.path=/missing.so"], &["storage.plugin cannot be used", "/missing.so"]);
     home.refuses(&["audit.file=missing/a", "node.data_dir=empty"], &["2 problems", "audit.file", "node.data_dir"]);
+}
+
+#[test]
+fn the_certificate_of_a_node_needs_both_usages() {
+    let home = Home::new();
+    let key = KeyPair::generate().expect("a key");
+    fs::write(home.path("node.key"), key.serialize_pem()).expect("written");
+    let cases = [
+        (vec![ServerAuth], Some("clientAuth")),
+        (vec![ClientAuth], Some("serverAuth")),
+        (vec![ServerAuth, ClientAuth], None),
+        (Vec::new(), None),
+    ];
+    for (usages, missing) in cases {
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = vec![SanType::URI("urn:chronik:node:1".try_into().expect("ASCII"))];
+        params.extended_key_usages = usages;
+        fs::write(home.path("node.pem"), params.self_signed(&key).expect("signed").pem()).expect("written");
+        let files = ["cluster.tls.cert=node.pem", "cluster.tls.key=node.key", "cluster.tls.ca=node.pem"];
+        let (code, text) = home.check(&files);
+        let named = text.split_once("lacks the usage ").and_then(|(_, rest)| rest.split(',').next());
+        assert_eq!((code, named), (Some(0), missing), "{text}");
+    }
 }
 
 #[test]

@@ -178,6 +178,19 @@ impl Credentials {
         present.trusts(&present.own.cert)
     }
 
+    /// The extended key usage that the node's own certificate lacks. A certificate without that extension allows all uses.
+    #[doc(hidden)]
+    pub fn missing_usage(&self) -> Option<&'static str> {
+        let present = self.present();
+        let (_, certificate) = X509Certificate::from_der(present.own.cert.first()?).ok()?;
+        let usages = certificate.extended_key_usage().ok()??.value;
+        match (usages.server_auth, usages.client_auth) {
+            (true, true) => None,
+            (true, false) => Some("clientAuth"),
+            (false, _) => Some("serverAuth"),
+        }
+    }
+
     /// Notifies when the authorities change.
     pub fn authorities(&self) -> watch::Receiver<u64> {
         self.0.authorities.subscribe()

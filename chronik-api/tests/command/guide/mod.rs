@@ -100,6 +100,7 @@ fn install(reader: &mut Reader) {
     assert!(!checked.to_lowercase().contains("warning"), "{checked}");
     let status = reader.follow("install.md", "4. Check the cluster");
     assert!(status.matches(" serves ").count() == 3 && status.contains("zone-3"), "{status}");
+    reader.run("[ -z \"$(find machines -path '*/etc/default/chronik')\" ]");
 
     assert!(reader.follow("applications.md", "# Connect applications").ends_with("order 1\n"));
     let refused = reader.run("! chronik consume orders --group billing -e --user shop --password-file shop.password");

@@ -183,7 +183,8 @@ where
         "ShareFetchResponse",
     ];
     // These have tagged fields that Kafka does not know, so the oracle does not check their content.
-    const HAVE_OWN_FIELDS: [&str; 2] = ["AlterUserScramCredentialsRequest", "DescribeUserScramCredentialsResponse"];
+    const HAVE_OWN_FIELDS: [&str; 3] =
+        ["AlterUserScramCredentialsRequest", "DescribeUserScramCredentialsResponse", "WriteTxnMarkersRequest"];
     let name = std::any::type_name::<Ours>().rsplit("::").next().unwrap_or_default();
     if bytes.is_empty() || NULLS_DIFFER.contains(&name) || HAVE_OWN_FIELDS.contains(&name) {
         return Ok(());

@@ -172,6 +172,16 @@ pub(crate) async fn wait_until(condition: impl Fn() -> bool) {
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("it holds within a minute");
 }
 
+#[tokio::test]
+async fn a_tiered_replica_that_leads_by_now_ignores_the_trim_of_its_former_leader() {
+    let clock = Clock::start();
+    let (_table, partition) = assigned(Arc::new(MemoryEngine::new(1 << 20)), clock).await;
+    append(&partition, clock, Timestamp(1)).await;
+    partition.set_tier(Some(Default::default()));
+    partition.trim_after_leader(Offset(1)).await.expect("there is nothing to repeat");
+    assert_eq!(partition.log_state().start, Offset::ZERO, "the store was not read");
+}
+
 fn rules(age_ms_max: i64) -> maintenance::Rules {
     maintenance::Rules {
         lowered: None,

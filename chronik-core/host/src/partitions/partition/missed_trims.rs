@@ -19,15 +19,22 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 impl Partition {
     pub(in crate::partitions) async fn trim_after_leader(self: &Arc<Self>, upto: Offset) -> Result<(), WalError> {
-        let (Some(pointer), Some(missed)) = (self.tier(), self.missed_trim()) else {
+        let Some(pointer) = self.tier() else { return self.trim(upto).await.map(drop) };
+        let starts = lock(&self.driver).follower().map(|follower| (follower.wanted_start(), follower.missed_start()));
+        let (wanted, missed) = starts.unwrap_or_default();
+        if wanted.is_none_or(|wanted| wanted < upto) {
+            // After a truncation or in another role, it is unknown which part was missed. A follower asks again.
+            return Ok(());
+        }
+        if missed.is_none_or(|missed| missed <= pointer.start) {
             return self.trim(upto).await.map(drop);
-        };
+        }
         if !self.trims().reads_missed.swap(true, Ordering::SeqCst) {
             self.runtime().spawn(trim_missed(Arc::downgrade(self), self.runtime().clone()));
         }
         // Records below the partition's start need no object.
         let deleted = upto.min(pointer.start);
-        if deleted > missed.start {
+        if deleted > self.log.state().start {
             self.trim(deleted).await?;
         }
         Ok(())

@@ -58,6 +58,10 @@ fn a_former_log_and_an_unfinished_move_of_release_0_4_lose_nothing() {
         move_to(&bootstrap, topic, disk);
         write_numbered(&bootstrap, topic, 1, 0..records);
     }
+    // A refill would set the source of a move aside, and 0.4.0 never deletes that.
+    WAIT.until("the sources of the moves are deleted", || {
+        [&first, &second, &third].map(|disk| log_folders(disk)) == [1, 1, 0]
+    });
     restart(&mut cluster, &earlier, || fs::rename(&first, &away).expect("unmounted"));
     cluster.wait("the replica is filled again", |cluster| cluster.is_whole() && !serves(&first, "shared"));
     move_to(&bootstrap, "shared", &cluster.data(1));

@@ -141,7 +141,7 @@ pub async fn serve<S: Service>(
         accepted = tokio::time::timeout(HANDSHAKE_WITHIN, handshake) => accepted,
         () = stopped(&mut stopping) => return,
     };
-    let (stream, identity) = match accepted.unwrap_or(Err(Refused::TimedOut(HANDSHAKE_WITHIN))) {
+    let (mut stream, identity) = match accepted.unwrap_or(Err(Refused::TimedOut(HANDSHAKE_WITHIN))) {
         Ok(accepted) => accepted,
         Err(why) if why.needs_correction() && !matches!(why, Refused::PlainText) => {
             return tracing::warn!(target: LOGGER, client = %peer.ip(), "a client of {name} was refused: {why}");
@@ -157,7 +157,9 @@ pub async fn serve<S: Service>(
         .header_read_timeout(HEAD_WITHIN)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX);
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), hyper::service::service_fn(respond)));
+    // The stream is borrowed, so it is closed after an abandoned request is dropped. A client that then sends the request again
+    // finds the memory and the producer of the first one free.
+    let mut connection = pin!(http.serve_connection(TokioIo::new(&mut stream), hyper::service::service_fn(respond)));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         _ = tokio::time::timeout(S::TIMEOUTS.life, stopped(&mut stopping)) => {
@@ -180,15 +182,18 @@ mod tests {
     use crate::http::router::{Request, Route};
     use crate::http::{Error, Response, text};
     use hyper::StatusCode;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use tokio::sync::Notify;
 
-    /// Its connections end at once, and responses have a minute more.
-    struct ShortLived;
+    /// Its connections end after this time, and responses have a minute more.
+    struct Lasting<const SECONDS: u64>;
+    type ShortLived = Lasting<1>;
 
-    impl Service for ShortLived {
+    impl<const SECONDS: u64> Service for Lasting<SECONDS> {
         type Callers = ();
 
         const TIMEOUTS: Timeouts =
-            Timeouts { life: Duration::from_millis(100), finish: Duration::from_secs(60), ..Timeouts::USUAL };
+            Timeouts { life: Duration::from_secs(SECONDS), finish: Duration::from_secs(60), ..Timeouts::USUAL };
 
         async fn admit(&self, (): (), _: &Request) -> Result<Identity, Error> {
             Ok(Identity::anonymous())
@@ -208,10 +213,39 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
-        let router = Arc::new(Router { service: Arc::new(ShortLived), routes: vec![slow] });
+        let router = Arc::new(Router { service: Arc::new(ShortLived {}), routes: vec![slow] });
         tokio::spawn(async move { accept("a test", &listener, 1, None, router, std::future::pending()).await });
         let mut response = String::new();
         client.read_to_string(&mut response).await.expect("the connection ends");
         assert!(response.contains("connection: close") && response.ends_with("late"), "{response}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_abandoned_request_is_dropped_before_its_connection_is_closed() {
+        static HAS_BEGUN: Notify = Notify::const_new();
+        static IS_DROPPED: AtomicBool = AtomicBool::new(false);
+        struct SlowToDrop;
+        impl Drop for SlowToDrop {
+            fn drop(&mut self) {
+                // In this time, the client would see a connection that is already closed.
+                tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(200)));
+                IS_DROPPED.store(true, Ordering::SeqCst);
+            }
+        }
+        let endless = Route::new(&[], "*", (), async |_, _| {
+            let _held = SlowToDrop;
+            HAS_BEGUN.notify_one();
+            std::future::pending::<()>().await;
+            Ok(text(StatusCode::OK, "never"))
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
+        client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
+        let router = Arc::new(Router { service: Arc::new(Lasting::<600>), routes: vec![endless] });
+        tokio::spawn(async move { accept("a test", &listener, 1, None, router, std::future::pending()).await });
+        HAS_BEGUN.notified().await;
+        client.shutdown().await.expect("it is open");
+        assert_eq!(client.read(&mut [0]).await.expect("the connection ends"), 0);
+        assert!(IS_DROPPED.load(Ordering::SeqCst));
     }
 }

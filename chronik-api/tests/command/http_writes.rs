@@ -11,7 +11,7 @@ use chronik_kit::ports::free_port;
 use chronik_proto_kafka::api::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{decode_response, encode_request};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -64,8 +64,8 @@ async fn a_producer_begins_a_new_epoch_after_an_abandoned_request_and_after_an_u
     let other = CreatableTopic { name: "other".into(), assignments: on(1), ..topic.clone() };
     let created = leader.ask(CreateTopicsRequest { topics: vec![topic, other], ..Default::default() }).await;
     assert_eq!(created.topics[0].error_code, 0);
-    until("the first node knows the topic", async || write(http[0], "first").0 != 404).await;
-    let signal = |signal| kill_process(Pid::from_raw(nodes[2].pid() as i32).expect("an id"), signal).expect("it runs");
+    until("the first node stores a record", async || write(http[0], "first").0 == 200).await;
+    let signal = |signal| nodes[2].signal(signal);
 
     signal(Signal::STOP);
     let received = || metric(admin[0], "chronik_http_received_bytes_total");

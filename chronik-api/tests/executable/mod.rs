@@ -85,6 +85,10 @@ impl Broker {
         Connection(stream)
     }
 
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        self.process.signal(signal);
+    }
+
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }

@@ -1,13 +1,16 @@
 //! A broker's process. The caller gives the command line.
 
 use crate::http::Request;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+/// How long [`Process::signal`] waits for a stop. A thread that waits for a hung disk does not stop.
+const STOP_WITHIN: Duration = Duration::from_secs(5);
 
 /// **Invariant:** the process does not outlive this value. One thread may kill it while another one waits for it.
 pub struct Process(Mutex<Child>);
@@ -61,10 +64,17 @@ impl Process {
     }
 
     /// Does nothing if the process has ended, since another one may have its id.
+    ///
+    /// After SIGSTOP it waits until all threads have stopped. On a busy machine they would otherwise still answer requests.
     pub fn signal(&self, signal: Signal) {
         let mut child = self.child();
-        if let Ok(None) = child.try_wait() {
-            let _ = kill_process(Pid::from_child(&child), signal);
+        let Ok(None) = child.try_wait() else { return };
+        let pid = Pid::from_child(&child);
+        let _ = kill_process(pid, signal);
+        if signal == Signal::STOP {
+            let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED;
+            let only_look = WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+            poll(STOP_WITHIN, || waitid(WaitId::Pid(pid), changes | only_look).transpose());
         }
     }
 

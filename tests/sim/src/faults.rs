@@ -105,6 +105,9 @@ impl Simulation {
         }
         self.count_fault(fault.name());
         self.sim.log(|| format!("-- {}: n{node} for {span:?}", fault.name()));
+        if fault.fails_disk_calls() {
+            self.rules.borrow_mut().cluster.had_disk_fault.insert(node);
+        }
         match fault {
             Fault::Kill => self.end_for(node, span, false),
             Fault::PowerCut => self.end_for(node, span, true),

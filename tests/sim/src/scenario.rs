@@ -86,6 +86,11 @@ impl Fault {
         Fault::LoseLargePackets,
     ];
 
+    pub(crate) fn fails_disk_calls(self) -> bool {
+        use Fault::*;
+        matches!(self, FailSyncs | FillDisk | FailCalls | LackRoom | LackRoomLate | LackDescriptors | LackMemory)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Fault::Kill => "process killed",

@@ -222,3 +222,19 @@ fn a_node_without_a_usable_disk_gets_a_replica_last_and_does_not_lead_first() {
         assert_eq!(placed(&mut cluster, 1), (vec![1, 2, 3], vec![1, 2, 3]));
     }
 }
+
+#[test]
+fn a_drained_node_gets_a_replica_only_instead_of_one_without_a_usable_disk() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    cluster.drain(2).expect("two nodes remain");
+    let holders = |cluster: &mut Cluster, name| {
+        super::leader_racks::create(cluster, name, 2, None).expect("created");
+        let partitions = &cluster.image.topic(name).expect("it exists").partitions;
+        BTreeSet::from_iter(partitions.iter().flat_map(|partition| &partition.replicas).map(|node| node.0))
+    };
+    assert_eq!(holders(&mut cluster, "before"), [1, 3].into());
+
+    let brokers = [(NodeId(3), [(Obstacle::NoDisk, String::new())].into())].into();
+    cluster.image.set_obstacles(Arc::new(Obstacles { brokers, ..Obstacles::default() }));
+    assert_eq!(holders(&mut cluster, "after"), [1, 2].into());
+}

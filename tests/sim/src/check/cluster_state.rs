@@ -133,6 +133,8 @@ pub struct ClusterState {
     pub is_volatile: bool,
     /// An operator reassigns partitions.
     pub is_reassigned: bool,
+    /// The nodes whose disks have had a fault in this run. The controller may count them as having no usable disk.
+    pub(crate) had_disk_fault: BTreeSet<NodeId>,
     /// Logs have batches of another cluster, whose sequence numbers may have gaps.
     pub has_copies: bool,
     /// The range that was committed by the last event.

@@ -113,8 +113,13 @@ impl Rule for Moves {
                     return broken("a request for replicas ends when they exist");
                 }
                 let mut new = is.replicas.iter().filter(|node| was.is_none_or(|was| !was.replicas.contains(node)));
-                // A new partition needs an active leader. The drain moves it afterwards.
-                let any_stays = || image.staying_brokers().any(|node| image.is_active(node));
+                // A new partition prefers a drained node to one without a usable disk. The drain moves it afterwards.
+                let with_disk = || image.staying_brokers().filter(|node| !cluster.had_disk_fault.contains(node));
+                if was.is_none() && with_disk().all(|node| is.replicas.contains(&node)) {
+                    continue;
+                }
+                // It also needs an active leader.
+                let any_stays = || with_disk().any(|node| image.is_active(node));
                 let only_choice = is.leader.filter(|_| was.is_none() && !any_stays());
                 if new.any(|node| before.is_drained(*node) && image.is_drained(*node) && Some(*node) != only_choice) {
                     return broken("drained nodes get no replicas");

@@ -81,6 +81,7 @@ impl Simulation {
 
     fn note_fault(&self, fault: DiskFault, node: NodeId, index: usize) {
         self.count_fault(fault.name());
+        self.rules.borrow_mut().cluster.had_disk_fault.insert(node);
         self.sim.log(|| format!("-- {}: {} of n{node}", fault.name(), path_of(index)));
     }
 

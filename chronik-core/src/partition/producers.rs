@@ -69,7 +69,7 @@ pub struct Ended {
 pub struct Producer {
     pub epoch: i16,
     /// The last batches, oldest first: [`BATCHES_KEPT`], or all since the last committed one if those are more, up to
-    /// [`BATCHES_KEPT_MAX`]. The oldest ones may belong to earlier epochs.
+    /// [`BATCHES_KEPT_MAX`]. A marker counts as that one only if it begins an epoch. The oldest ones may belong to earlier epochs.
     pub batches: VecDeque<AppendedBatch>,
     /// The number of sequence numbers of this epoch, up to the last one, that are known to be appended without a gap.
     pub unbroken: u64,
@@ -116,12 +116,20 @@ impl Producer {
     /// Removes the oldest batches that neither a retry nor a truncation needs.
     fn prune_batches(&mut self, high_watermark: Offset) {
         while self.batches.len() > BATCHES_KEPT {
-            let is_next_committed = self.batches.get(1).is_some_and(|next| next.last_offset < high_watermark);
-            if !is_next_committed && self.batches.len() <= BATCHES_KEPT_MAX {
+            // A marker of the same epoch does not tell which sequence number follows it.
+            let replaces_oldest =
+                |later: &AppendedBatch| later.marker.is_none() || later.epoch != self.batches[0].epoch;
+            let mut committed = self.batches.iter().skip(1).take_while(|later| later.last_offset < high_watermark);
+            if !committed.any(replaces_oldest) && self.batches.len() <= BATCHES_KEPT_MAX {
                 break;
             }
             self.batches.pop_front();
         }
+    }
+
+    /// Whether the current epoch has used sequence numbers, but only its markers are kept.
+    fn lacks_last_sequence(&self) -> bool {
+        self.unbroken > 0 && self.of_this_epoch().next().is_none()
     }
 
     /// Removes the batches that end after offset `end`. Returns false if no batch is left.
@@ -453,7 +461,7 @@ impl Producers {
         self.by_id.retain(|_, producer| {
             let kept = producer.batches.len();
             let has_its_first = producer.batches.front().is_some_and(|it| (it.epoch, it.first_sequence) == (0, 0));
-            let some_are_left = producer.cut(end);
+            let some_are_left = producer.cut(end) && !producer.lacks_last_sequence();
             // A producer without remaining batches had none before `end`, unless older batches were already removed
             // from its state. A small count does not exclude that: an earlier truncation may have lowered it.
             let had_no_other = kept < BATCHES_KEPT_MAX && end >= high_watermark && producer.unbroken == 0;

@@ -262,6 +262,39 @@ fn markers_of_empty_transactions_do_not_replace_the_last_sequence() {
     assert!(producers.transactions().any_open());
 }
 
+/// A committed transaction with the sequence numbers 0 and 1, and this many batches of the next one, from offset 3.
+fn with_second_transaction(count: i32, high_watermark: i64) -> Producers {
+    let mut producers = Producers::default();
+    write(&mut producers, 0..2, 0);
+    mark(&mut producers, 0, 2, true, 3);
+    for (at, sequence) in (3..).zip(2..2 + count) {
+        producers.note(&transactional(0, sequence, at), None, Timestamp(1), Offset(high_watermark));
+    }
+    producers
+}
+
+#[test]
+fn the_sequence_continues_after_a_truncation_to_a_marker_of_the_same_epoch() {
+    for count in 1..10 {
+        let mut producers = with_second_transaction(count, 3);
+        assert!(producers.cut(Offset(3), Offset(3)), "{count} batches");
+        assert_eq!(sent(&producers, 2, 1), Ok(Verdict::New), "{count} batches");
+        assert_eq!(sent(&producers, 3, 1), Err(Refused::OutOfOrder { sent: 3, last: 1 }), "{count} batches");
+    }
+}
+
+#[test]
+fn the_log_is_read_again_if_a_truncation_leaves_only_a_marker() {
+    // Too many batches are not committed, or an unclean election removes committed ones.
+    for (count, high_watermark) in [(BATCHES_KEPT_MAX as i32 - 1, 3), (4, 7)] {
+        let mut producers = with_second_transaction(count, high_watermark);
+        assert!(!producers.cut(Offset(3), Offset(high_watermark)), "{count} batches");
+        producers.note_again(&transactional(0, 1, 1), None, Timestamp(1), Offset(3));
+        assert_eq!(sent(&producers, 2, 1), Ok(Verdict::New), "{count} batches");
+        assert_eq!(sent(&producers, 3, 1), Err(Refused::OutOfOrder { sent: 3, last: 1 }), "{count} batches");
+    }
+}
+
 #[test]
 fn truncated_markers_leave_their_transactions_open() {
     for (end, open) in [(1, Some(0)), (2, Some(0)), (3, None), (4, Some(3)), (5, Some(3)), (6, None)] {

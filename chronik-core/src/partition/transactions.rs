@@ -133,11 +133,15 @@ impl AbortedTransactions {
 struct Ended(VecDeque<(Offset, Offset)>);
 
 impl Ended {
-    /// Adds a transaction whose marker is the latest one. `committed`: the current high watermark.
+    /// Adds a transaction. `committed`: the current high watermark.
     fn push(&mut self, marker: Offset, first: Offset, committed: Offset) {
         while self.0.pop_front_if(|(marker, _)| *marker < committed).is_some() {}
-        while self.0.pop_back_if(|(_, began)| *began > first).is_some() {}
-        self.0.push_back((marker, first));
+        // There are later markers only if the log is read again for one producer, while the state of the others is known.
+        let later = self.0.split_off(self.0.partition_point(|(known, _)| *known < marker));
+        for (marker, first) in std::iter::once((marker, first)).chain(later) {
+            while self.0.pop_back_if(|(_, began)| *began > first).is_some() {}
+            self.0.push_back((marker, first));
+        }
     }
 
     /// The first record of all transactions whose markers are not below this offset.

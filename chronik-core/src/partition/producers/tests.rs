@@ -296,6 +296,20 @@ fn the_log_is_read_again_if_a_truncation_leaves_only_a_marker() {
 }
 
 #[test]
+fn a_transaction_that_is_read_again_keeps_the_last_stable_offset_of_a_later_one() {
+    let mut producers = Producers::default();
+    producers.note(&transactional(0, 0, 90), None, Timestamp(1), Offset(90));
+    mark(&mut producers, 0, 100, true, 95);
+
+    let of_other = |header: Header| Header { producer_id: ProducerId(8), ..header };
+    let marker = EndMarker { commits: true, coordinator_epoch: 3 };
+    let at_two = Header { base_offset: Offset(2), ..marker.to_batch(ProducerId(8), 0, Timestamp(1)).header };
+    producers.note_again(&of_other(transactional(0, 0, 0)), None, Timestamp(1), Offset(95));
+    producers.note_again(&at_two, Some(marker), Timestamp(1), Offset(95));
+    assert_eq!([stable(&producers, 95), stable(&producers, 101)], [90, 101]);
+}
+
+#[test]
 fn truncated_markers_leave_their_transactions_open() {
     for (end, open) in [(1, Some(0)), (2, Some(0)), (3, None), (4, Some(3)), (5, Some(3)), (6, None)] {
         let mut producers = Producers::default();

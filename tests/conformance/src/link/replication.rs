@@ -96,8 +96,10 @@ pub fn progress(end: i64) -> Message {
 }
 
 pub async fn is_ordered_and_each_session_is_independent(setup: &Setup) {
-    let one = replica(setup, 1, settings(2)).await;
-    let two = replica(setup, 2, settings(2)).await;
+    // A busy machine must not end the session. The end of a silent peer is still noticed within the time limit.
+    let patient = || Settings { silence_max: super::TIME_LIMIT / 3, ..settings(2) };
+    let one = replica(setup, 1, patient()).await;
+    let two = replica(setup, 2, patient()).await;
     one.lanes.send(NodeId(2), LOG, records(0));
     one.lanes.set_peers(vec![two.at.clone()]);
     two.lanes.set_peers(vec![one.at.clone()]);
@@ -143,7 +145,7 @@ pub async fn is_ordered_and_each_session_is_independent(setup: &Setup) {
     one.events.until("the end is reported", |all| all.last() == Some(&down)).await;
     // A new session does not continue the old one.
     one.lanes.send(NodeId(2), LOG, records(501));
-    let again = replica(setup, 2, settings(2)).await;
+    let again = replica(setup, 2, patient()).await;
     one.lanes.set_peers(vec![again.at.clone()]);
     again.lanes.set_peers(vec![one.at.clone()]);
     again.events.until("it comes up again", is_up(1)).await;

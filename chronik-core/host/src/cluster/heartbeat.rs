@@ -125,7 +125,7 @@ impl HeartbeatTask {
             let mut heartbeat = Heartbeat {
                 broker_epoch: self.broker_epoch,
                 applied: image.position().next,
-                offline: self.partitions.offline_or_full(&image),
+                offline: self.partitions.report_offline(&image),
                 wants_shutdown: *shutdown_requests.borrow_and_update(),
                 obstacles: obstacles.borrow_and_update().clone(),
                 unreachable: self.unreachable(&image),

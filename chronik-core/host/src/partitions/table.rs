@@ -14,6 +14,7 @@ mod disks;
 mod former_end;
 pub mod kept;
 pub mod marking;
+mod offline_reports;
 mod open_replicas;
 mod opening;
 pub(crate) mod refused;
@@ -135,8 +136,7 @@ pub struct PartitionTable {
     unopened: Mutex<BTreeMap<LogId, Option<(Unusable, String)>>>,
     /// The last assignment of each replica.
     wanted: Mutex<BTreeMap<LogId, Assignment>>,
-    /// Logs that the controller has recorded as offline on this broker.
-    known_offline: Mutex<BTreeSet<LogId>>,
+    offline_reports: Mutex<offline_reports::OfflineReports>,
     retries: Mutex<Retries>,
     backlog: Mutex<backlog::Backlog>,
     backlog_ended: tokio::sync::Notify,
@@ -172,7 +172,7 @@ impl PartitionTable {
             missing: Mutex::default(),
             unopened: Mutex::default(),
             wanted: Mutex::default(),
-            known_offline: Mutex::default(),
+            offline_reports: Mutex::default(),
             retries: Mutex::default(),
             backlog: Mutex::default(),
             backlog_ended: tokio::sync::Notify::new(),
@@ -486,7 +486,7 @@ impl PartitionTable {
 
     /// Replaces the set of logs that the controller has recorded as offline on this broker.
     pub fn set_known_offline(&self, logs: impl IntoIterator<Item = LogId>) {
-        *lock(&self.known_offline) = logs.into_iter().collect();
+        lock(&self.offline_reports).set_recorded(logs.into_iter().collect());
     }
 
     /// Replicas whose log has failed, or that are still offline after their log was reopened.
@@ -497,7 +497,7 @@ impl PartitionTable {
     /// Another replica is the leader, and this one is neither in sync nor eligible, and cannot become so while the
     /// controller has recorded it as offline.
     fn is_replaced(&self, wanted: &Assignment) -> bool {
-        wanted.is_replaceable && lock(&self.known_offline).contains(&wanted.id)
+        wanted.is_replaceable && lock(&self.offline_reports).is_known_offline(wanted.id)
     }
 
     /// The broker epoch of the session with a node, if there is one.

@@ -50,6 +50,12 @@ impl PartitionTable {
         logs
     }
 
+    /// The logs that the next heartbeat reports as offline.
+    pub(crate) fn report_offline(&self, image: &Image) -> Vec<LogId> {
+        let offline = self.offline_or_full(image);
+        lock(&self.offline_reports).report(offline)
+    }
+
     /// Whether the log of a deleted topic is known to be missing, or lacks its disk.
     pub(crate) fn lacks_kept_log(&self, id: LogId) -> bool {
         self.kept.is_missing(id) || self.engines.lacks_disk(id)

@@ -62,6 +62,7 @@ impl PartitionTable {
         let Some(state) = image.partition(id.topic, id.partition) else { return false };
         let is_offline = image.broker(node).is_some_and(|broker| broker.offline.binary_search(&id).is_ok());
         let is_complete = state.isr.contains(&node) || state.elr.contains(&node);
-        is_offline && !is_complete && state.leader_epoch == wanted.role_change.epoch
+        let is_current = !lock(&self.offline_reports).is_withdrawn(id);
+        is_offline && is_current && !is_complete && state.leader_epoch == wanted.role_change.epoch
     }
 }

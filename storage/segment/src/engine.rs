@@ -130,6 +130,7 @@ impl SegmentEngine {
     /// be valid.
     pub fn over(disk: Arc<dyn Disk>, threads: Arc<dyn Threads>, options: SegmentOptions) -> io::Result<Self> {
         let shared = Arc::new(Shared::new(disk, threads, options)?);
+        shared.journal.clear_inherited(&shared);
         let (mut known, mut remains) = (BTreeMap::new(), BTreeSet::new());
         for entry in shared.disk.entries(Path::new(ROOT))?.into_iter().filter(|entry| entry.is_dir) {
             if let Some(id) = log_of(&entry.name) {

@@ -19,9 +19,9 @@ const IOV_MAX: usize = 1024;
 /// Name of the file whose lock shows that a process uses the directory.
 const LOCK_FILE: &str = "LOCK";
 
-/// The permissions of new files and directories, before the umask.
-const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
-const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o777);
+/// The permissions of new files and directories, before the umask. Other users get none.
+const FILE_MODE: Mode = Mode::from_raw_mode(0o660);
+const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o770);
 
 /// The files under one directory. After [`Self::take`], this process has exclusive use of the directory while this value exists.
 #[derive(Debug)]

@@ -70,6 +70,8 @@ impl Journal {
         }
         let written = if draft.is_empty() { Ok(()) } else { self.append(shared, &mut state, &mut draft) };
         state.spare = Some(draft);
+        // A batch whose write has failed may be in the file, too.
+        state.clearing.logs.extend(outcomes.durable.iter().map(|one| one.log.id()));
         match written {
             Ok(()) => {
                 for (one, file) in outcomes.durable.iter_mut().zip(files) {
@@ -108,6 +110,7 @@ impl Journal {
             state.begin(other);
             state.slots[state.active].postponed = Postponed::new(state.due_in(state.active));
             state.active = other;
+            state.clearing.rotations += 1;
         }
         if state.slots[state.active].position == 0 && state.slots[1 - state.active].position > 0 && bytes > BLOCK_BYTES
         {

@@ -25,9 +25,12 @@
 //!   torn so that the former generation keeps its first entries and loses their void entries.
 //! - After a failed sync, the contents of the journal are unknown. It is removed before bytes of any log are truncated,
 //!   or when a journal is requested again, and is then created anew.
+//!
+//! [`clearing`] removes the bytes of deleted records.
 
 mod bandwidth;
 mod batches;
+mod clearing;
 mod format;
 mod replay;
 mod segments;
@@ -39,6 +42,8 @@ use crate::shared::Shared;
 use crate::threads::Lane;
 use bandwidth::Bandwidth;
 use chronik_base::ids::LogId;
+use clearing::Clearing;
+pub use clearing::Deleted;
 use format::{BLOCK_BYTES, Draft};
 use replay::Contents;
 use segments::{Entered, Postponed};
@@ -109,6 +114,8 @@ pub struct Journal {
     requests: AtomicU32,
     bandwidth: Bandwidth,
     state: Mutex<State>,
+    /// The start has found files that no clean stop had emptied.
+    was_replayed: bool,
     /// What the start has not replayed.
     pub warnings: Vec<String>,
 }
@@ -130,6 +137,7 @@ struct State {
     batches_before_refusals: u64,
     /// Has a further reference for each segment file that is kept open.
     held: Arc<()>,
+    clearing: Clearing,
     /// A sync of the journal failed. Nothing is added until its files are removed.
     failed: bool,
     /// The engine is closed. The files must not be changed any more.
@@ -191,7 +199,9 @@ impl Journal {
         let warnings = left.describe_torn()?;
         left.apply(disk).into_values().next().map_or(Ok(()), Err)?;
         left.sync()?;
+        let mut was_replayed = false;
         if file_bytes > 0 && left.sizes() == [Some(file_bytes); 2] {
+            (state.clearing.is_inherited, was_replayed) = (true, !left.is_empty());
             for ((slot, name), generation) in state.slots.iter_mut().zip(FILES).zip(left.generations) {
                 slot.generation = generation.unwrap_or(0);
                 slot.file.insert(disk.open(Path::new(name))?).drop_cached();
@@ -217,6 +227,7 @@ impl Journal {
             requests: AtomicU32::new(0),
             bandwidth: Bandwidth::new(),
             state: Mutex::new(state),
+            was_replayed,
             warnings,
         })
     }
@@ -232,7 +243,8 @@ impl Journal {
     }
 
     fn note_ready(&self, state: &State) {
-        self.ready.store(!state.failed && state.has_room(self.batch_bytes_max), Ordering::Relaxed);
+        let is_ready = !state.failed && !state.clearing.is_removing && state.has_room(self.batch_bytes_max);
+        self.ready.store(is_ready, Ordering::Relaxed);
     }
 
     /// Whether the journal can accept rounds now.
@@ -320,6 +332,12 @@ impl Journal {
     /// Invalidates the entries of a log: syncs its files and writes a void entry. Called before bytes of the log are
     /// truncated or its directory is removed. For a removal, files that cannot be synced are ignored.
     pub fn void(&self, shared: &Arc<Shared>, log: LogId, before: Before) -> io::Result<()> {
+        let voided = self.write_void(shared, log, before);
+        self.note_deleted(shared, log, if before == Before::Removal { Deleted::Log } else { Deleted::Records });
+        voided
+    }
+
+    fn write_void(&self, shared: &Arc<Shared>, log: LogId, before: Before) -> io::Result<()> {
         let state = self.state();
         if !state.may_contain(log) {
             return Ok(());
@@ -376,7 +394,8 @@ impl Journal {
         let mut state = self.state();
         self.ready.store(false, Ordering::Relaxed);
         if state.sync_all_now(disk).is_ok() && !state.failed {
-            let _read_at_the_next_start = state.empty();
+            let _read_at_the_next_start =
+                if state.clearing.is_pending() { state.remove_journal(disk) } else { state.empty() };
         }
         state.failed = true;
         state.closed = true;
@@ -459,6 +478,7 @@ impl State {
         for slot in &mut self.slots {
             *slot = Slot::default();
         }
+        self.clearing.note_removed_files();
         self.failed = false;
         Ok(())
     }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 mod batches;
 mod busy;
+mod clearing;
 mod damage;
 mod many_logs;
 

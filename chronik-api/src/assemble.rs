@@ -9,6 +9,7 @@ mod notes_reserve;
 pub mod owners;
 pub(crate) mod pinned;
 pub mod plugin;
+pub(crate) mod privacy;
 pub mod remote;
 mod removed_files;
 

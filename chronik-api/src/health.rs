@@ -14,6 +14,7 @@ use chronik_core::metadata::health::{self, NodeAnswer, Reason, Survey, Voter};
 use chronik_core::metadata::names::CLUSTER_METADATA;
 use chronik_core::metadata::requests::Answer;
 use chronik_core::problems::Kind;
+use chronik_core::security::acl::WILDCARD;
 use chronik_core::security::{self, Resource};
 use chronik_host::cluster::forward::{self, Peers};
 use chronik_host::error_codes::with_message;
@@ -88,7 +89,12 @@ pub fn check<'a>(
             (node, NodeAnswer { not_ready, failed_logs, unreachable: unreachable.into_iter().map(NodeId).collect() })
         };
         let image = broker.metadata.image();
-        let obstacles = peers.controller_client.as_ref().map(|client| client.obstacles()).unwrap_or_default();
+        let mut obstacles = peers.controller_client.as_ref().map(|client| client.obstacles()).unwrap_or_default();
+        if !shows(WILDCARD) {
+            // An error of the storage may name a topic's file.
+            let texts = Arc::make_mut(&mut obstacles).brokers.values_mut().flat_map(|own| own.values_mut());
+            texts.for_each(|text| *text = "see `chronik cluster status`".into());
+        }
         let survey = Survey::new(&image, &voters, &reports.into_iter().map(answer).collect(), &obstacles);
         let partitions = health::replicas(&image, &|topic| if shows(topic) { topic } else { "(hidden)" });
         let reasons = doubt.into_iter().chain(survey.reasons(&partitions, can_stop.map(NodeId)));

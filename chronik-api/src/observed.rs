@@ -39,6 +39,8 @@ pub struct Observed {
     /// Set when they are read.
     certificates: OnceLock<Certificates>,
     pub(crate) lacking_keys: Arc<LackingKeys>,
+    /// The directories in which other users of the machine can read records.
+    pub(crate) open_directories: std::sync::Mutex<Vec<String>>,
     /// Set when the broker has started.
     node_requests: OnceLock<Arc<NodeRequests>>,
     /// Set when the broker has started.

@@ -16,8 +16,10 @@ mod data_directory;
 mod kerberos;
 mod monitoring;
 mod open;
+mod open_directories;
 pub(crate) mod outgoing;
 mod serve;
+mod stored_acls;
 mod topics;
 pub mod trial;
 mod users;
@@ -81,6 +83,8 @@ pub enum ServeError {
     Token(#[from] TokenError),
     #[error(transparent)]
     NoSuperUser(#[from] NoSuperUser),
+    #[error(transparent)]
+    IgnoredAcls(#[from] stored_acls::IgnoredAcls),
     #[error(transparent)]
     Faults(#[from] faults::guard::GuardError),
     #[error("topic {name} of topics.create cannot be created: {why}")]
@@ -219,11 +223,13 @@ async fn phases(
     let mut bound = bind::bind(config, options).await?;
     let Some(mut opened) = open::open(config, &bound, shutdown.as_mut()).await? else { return Ok(()) };
     let mut serving = serve::serve(config, &mut bound, &opened, shutdown.as_mut(), ready).await;
-    let failure = serving.until_stopped(&mut opened, shutdown).await;
+    let is_chosen = config.authorization.enabled || bound.options.ignores_acls;
+    let failure = serving.until_stopped(&mut opened, is_chosen, shutdown).await;
     if failure.is_none() {
         opened.hand_over().await;
     }
-    let is_clean = failure.is_none() && bound.runtime.tasks().fatal().is_none();
+    let is_clean =
+        matches!(failure, None | Some(ServeError::IgnoredAcls(_))) && bound.runtime.tasks().fatal().is_none();
     opened.running.broker.partitions.end_fetch_waits();
     serving.close(config, &mut bound).await;
     if let Err(why) = opened.close(is_clean).await {

@@ -5,7 +5,9 @@ pub mod plan;
 
 use super::ClientArgs;
 use super::announce::DryRun;
+use super::names::{Users, resource_doubt};
 use super::output::{self, Failure, Table, counted};
+use super::plans::Remark;
 use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_core::security::acl::{
     Acl, AclOperation, HostPattern, PatternType, Permission, RawAcl, ResourcePattern, WILDCARD,
@@ -18,6 +20,7 @@ use chronik_proto_kafka::api::describe_acls::DescribeAclsResponse;
 use clap::{Args, Subcommand};
 use plan::{Addition, Shown};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// Kafka's numbers in filters.
 const ANY: i8 = 1;
@@ -235,7 +238,7 @@ pub fn run(command: AclCommand) -> Result<(), Failure> {
             let patterns = resources.patterns();
             let addition =
                 Addition { principals: principal, patterns, operations: operation, producer, consumer, host, deny };
-            add(&addition.plan()?, &client)
+            add(&addition, &client)
         }
         AclCommand::Remove { resources, principal, operation, host, deny, all, dry_run, client } => {
             let is_selective =
@@ -342,9 +345,8 @@ pub fn create(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
     })
 }
 
-/// Removes exactly these rules with one request. A rule that does not exist is no error.
-#[doc(hidden)]
-pub fn delete(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
+/// Removes exactly these rules with one request. Returns the number of those that existed.
+pub fn delete(client: &mut Client, acls: &[Acl]) -> Result<usize, ClientError> {
     let filter = |acl: AclCreation| DeleteAclsFilter {
         resource_type_filter: acl.resource_type,
         resource_name_filter: Some(acl.resource_name),
@@ -356,22 +358,37 @@ pub fn delete(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
     };
     let request = DeleteAclsRequest { filters: acls.iter().map(creation).map(filter).collect() };
     client.call(Role::Controller, &request, |answer| {
-        acls.iter().zip(answer.filter_results).try_for_each(|(acl, result)| {
+        acls.iter().zip(answer.filter_results).try_fold(0, |removed, (acl, result)| {
             let doing = || format!("removing {acl}");
             check(result.error_code, result.error_message.as_ref(), doing)?;
-            result.matching_acls.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref(), doing))
+            result.matching_acls.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref(), doing))?;
+            Ok(removed + result.matching_acls.len())
         })
     })
 }
 
-fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
-    create(&mut args.connect()?, acls)?;
+fn add(addition: &Addition, args: &ClientArgs) -> Result<(), Failure> {
+    // Wrong options are reported before a missing broker.
+    addition.plan(&Users::default())?;
+    let mut client = args.connect()?;
+    let users = Users::ask(&mut client);
+    let acls = addition.plan(&users)?;
+    let doubts = acls.iter().flat_map(|acl| [users.doubt(&acl.principal), resource_doubt(&acl.pattern)]);
+    let doubts = BTreeSet::from_iter(doubts.flatten());
+    doubts.into_iter().for_each(|doubt| Remark::Warning(doubt).print());
+    create(&mut client, &acls)?;
     show(acls.iter().map(Shown::from).collect(), args)
 }
 
-fn remove(filters: Vec<DeleteAclsFilter>, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
+fn remove(mut filters: Vec<DeleteAclsFilter>, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect_current()?;
-    let found = matching(&mut client, &filters);
+    let mut found = matching(&mut client, &filters);
+    // `acl add` has removed the spaces at the ends of names.
+    if found.as_ref().is_ok_and(Vec::is_empty) {
+        let names = filters.iter_mut().flat_map(|it| [&mut it.resource_name_filter, &mut it.principal_filter]);
+        names.flatten().for_each(|name| *name = name.trim().into());
+        found = matching(&mut client, &filters);
+    }
     let amount = found.as_ref().map_or_else(|_| "the rules that match".to_owned(), |acls| counted(acls.len(), "rule"));
     dry_run.announce(&mut client, &format!("remove {amount}"))?;
     if dry_run.is_on {

@@ -7,7 +7,7 @@
 //! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures, with their [`hints`].
 //! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
 //! - [`follow`]: waits for the cluster. [`earlier`]: runs operations also on nodes of earlier releases.
-//! - `plans`: what the commands share with the console.
+//! - `plans`: what the commands share with the console. [`names`]: what a typed name means in both.
 
 pub mod acl;
 pub mod announce;
@@ -30,6 +30,7 @@ pub mod http;
 pub mod java_types;
 pub mod mirror;
 pub mod moves;
+pub mod names;
 mod offsets;
 pub mod output;
 mod password;

@@ -2,11 +2,14 @@
 
 use super::ClientArgs;
 use super::announce::DryRun;
+use super::names::Users;
 use super::output::{self, Failure, Table};
+use super::plans::Remark;
 use super::values;
 use chronik_client::{Client, ClientError, Role, check};
 use chronik_config::ByteSize;
 use chronik_core::metadata::client_quotas::{ADDRESS, CLIENT_ID, QuotaKey, USER};
+use chronik_core::security::Principal;
 use chronik_proto_kafka::api::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use chronik_proto_kafka::api::describe_client_quotas::DescribeClientQuotasRequest;
 use clap::{Args, Subcommand};
@@ -78,7 +81,9 @@ pub fn part(text: &str) -> Result<Part, String> {
         return Err("write user=NAME, client-id=NAME or ip=ADDRESS".into());
     };
     match name {
-        Some("") => Err(format!("name the {kind}, or write only `{kind}` for all that have no quota of their own")),
+        Some(name) if Users::default().name(name).is_empty() => {
+            Err(format!("name the {kind}, or write only `{kind}` for all that have no quota of their own"))
+        }
         name => Ok((kind, name.map(str::to_owned))),
     }
 }
@@ -100,9 +105,9 @@ pub fn run(command: QuotaCommand) -> Result<(), Failure> {
                     "say what to limit: --produce, --fetch, --request, --mutations, or --connections for an address",
                 ));
             }
-            alter(&Plan { who: who.who, values: given }, None, &client)
+            alter(Plan { who: who.who, values: given }, None, &client)
         }
-        QuotaCommand::Remove { who, dry_run, client } => alter(&Plan::removal(who.who), Some(dry_run), &client),
+        QuotaCommand::Remove { who, dry_run, client } => alter(Plan::removal(who.who), Some(dry_run), &client),
     }
 }
 
@@ -121,6 +126,36 @@ impl Plan {
         let of_address = who.iter().any(|(kind, _)| *kind == ADDRESS);
         let all = QuotaKey::ALL.into_iter().filter(|key| key.is_of_addresses() == of_address);
         Self { who, values: all.map(|key| (key, None)).collect() }
+    }
+
+    /// Replaces typed names by those that they mean. An entity that has quotas keeps its names, so that it can be changed.
+    pub fn resolve(mut self, client: &mut Client, users: &Users) -> Result<Self, ClientError> {
+        let meant = |(kind, name): &Part| {
+            let name = name.as_deref().map(|name| if *kind == USER { users.name(name) } else { name.trim() });
+            (*kind, name.map(str::to_owned))
+        };
+        let who = Vec::from_iter(self.who.iter().map(meant));
+        if who != self.who && !self.exists(client)? {
+            self.who = who;
+        }
+        Ok(self)
+    }
+
+    /// Whether the entity has a quota.
+    pub fn exists(&self, client: &mut Client) -> Result<bool, ClientError> {
+        let entity = Value::from_iter(self.parts());
+        Ok(listed(client)?.iter().any(|(_, quotas)| quotas["entity"] == entity))
+    }
+
+    /// Why the quota may limit nobody.
+    pub fn doubt(&self, users: &Users) -> Option<String> {
+        if let Some((kind, _)) = self.parts().find(|(_, name)| *name == Some("*")) {
+            return Some(format!(
+                "In a quota, * is an ordinary name. For a default, leave out the name of the {kind}."
+            ));
+        }
+        let (_, name) = self.parts().find(|(kind, _)| *kind == USER)?;
+        users.doubt(&Principal::user(name?))
     }
 
     fn parts(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
@@ -152,11 +187,17 @@ impl Plan {
 }
 
 /// `removal`: the option of a command that removes the quotas.
-fn alter(plan: &Plan, removal: Option<DryRun>, args: &ClientArgs) -> Result<(), Failure> {
+fn alter(plan: Plan, removal: Option<DryRun>, args: &ClientArgs) -> Result<(), Failure> {
     let dry_run = removal.filter(|dry_run| dry_run.is_on);
-    let (mut client, name) = (args.connect()?, plan.name());
+    let mut client = args.connect()?;
+    let names_user = plan.parts().any(|(kind, name)| kind == USER && name.is_some());
+    let users = if names_user { Users::ask(&mut client) } else { Users::default() };
+    let plan = plan.resolve(&mut client, &users)?;
+    let name = plan.name();
     if let Some(removal) = removal {
         removal.announce(&mut client, &format!("remove all quotas of {name}"))?;
+    } else if let Some(doubt) = plan.doubt(&users) {
+        Remark::Warning(doubt).print();
     }
     plan.apply(&mut client, dry_run.is_some())?;
     if let Some(dry_run) = dry_run {

@@ -1,7 +1,8 @@
 //! Who may use the endpoint.
 //!
 //! Health routes are open, since probes have no credentials. Everything else needs a token or a client certificate, if
-//! either is configured. A browser asks its user for the token as a password, with any user name.
+//! either is configured. A browser asks its user for the token as a password, with any user name. With authorization and without
+//! either, the key in `page.key` takes the place of the token: see `routes`.
 //!
 //! The files with tokens are read for every request that presents one. So a new token applies at once, and each line of a
 //! file is a token, so that the old one can remain valid while clients change.
@@ -9,12 +10,11 @@
 use super::MethodAndPath;
 use super::routes::{self, Callers};
 use crate::config::{Admin, ClientAuth};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
+use crate::http::token::token_of;
 use chronik_core::security::Principal;
 use chronik_host::audit::{AuditEvent, AuditLog, Kind, Outcome};
 use chronik_host::identity::{AuthenticationMethod, Identity};
-use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::header::HeaderMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -67,6 +67,11 @@ impl Access {
         self.token_file.is_some() || self.accepts_certificates
     }
 
+    /// Whether `/metrics` shows everything to a client with these headers, on an endpoint that is not restricted. Reads files.
+    pub(super) fn opens_metrics(&self, headers: &HeaderMap) -> bool {
+        self.open_metrics || is_in(&self.metrics_token_file, token_of(headers).as_deref())
+    }
+
     /// The client by which this request is admitted, or `None` if it is refused. `certified` is its identity if it has a
     /// valid certificate. The token comes first, since it gives more rights. Reads files.
     pub fn admit(
@@ -91,20 +96,8 @@ impl Access {
         if !self.is_restricted() || callers == Callers::Probes || (is_scrape && self.open_metrics) {
             return Some(certified.clone());
         }
-        let token = headers.get(AUTHORIZATION).and_then(|value| token_in(value.to_str().ok()?));
-        let matches = |file: &Option<PathBuf>| {
-            let (Some(file), Some(token)) = (file, &token) else { return false };
-            match tokens(file) {
-                Ok(valid) => valid.iter().any(|valid| valid.as_bytes().ct_eq(token.as_bytes()).into()),
-                Err(why) => {
-                    tracing::error!(
-                        error = &why as &dyn std::error::Error,
-                        "requests to the admin endpoint are refused"
-                    );
-                    false
-                }
-            }
-        };
+        let token = token_of(headers);
+        let matches = |file| is_in(file, token.as_deref());
         let has_certificate = self.accepts_certificates && certified.method == AuthenticationMethod::Certificate;
         let has_token = matches(&self.token_file) || (is_scrape && matches(&self.metrics_token_file));
         let is_allowed = has_token || has_certificate;
@@ -135,15 +128,15 @@ impl Access {
     }
 }
 
-/// The token in an Authorization header: `Bearer TOKEN`, or the password of `Basic`.
-fn token_in(header: &str) -> Option<String> {
-    let (scheme, value) = header.trim().split_once(' ')?;
-    let value = value.trim();
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(value.to_owned());
+fn is_in(file: &Option<PathBuf>, token: Option<&str>) -> bool {
+    let (Some(file), Some(token)) = (file, token) else { return false };
+    match tokens(file) {
+        Ok(valid) => valid.iter().any(|valid| valid.as_bytes().ct_eq(token.as_bytes()).into()),
+        Err(why) => {
+            tracing::error!(error = &why as &dyn std::error::Error, "requests to the admin endpoint are refused");
+            false
+        }
     }
-    let decoded = scheme.eq_ignore_ascii_case("basic").then(|| BASE64_STANDARD.decode(value).ok())??;
-    String::from_utf8(decoded).ok()?.split_once(':').map(|(_, password)| password.to_owned())
 }
 
 fn tokens(path: &Path) -> Result<Vec<String>, TokenError> {
@@ -161,7 +154,10 @@ fn tokens(path: &Path) -> Result<Vec<String>, TokenError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base64::Engine;
+    use base64::prelude::BASE64_STANDARD;
     use chronik_host::audit::NoAudit;
+    use hyper::header::AUTHORIZATION;
     use hyper::header::HeaderValue;
 
     const TOKEN: &str = "a-token-of-some-length";

@@ -5,10 +5,11 @@
 //! use it.
 
 pub mod access;
+mod anonymous;
 mod routes;
 
 use crate::bundle::Bundle;
-use crate::config::ClientAuth;
+use crate::config::{ClientAuth, Config};
 use crate::http::router::Router;
 use crate::http::server;
 use crate::metrics::exposition::Exposition;
@@ -39,6 +40,8 @@ pub struct AdminState {
     bundle: Option<Arc<Bundle>>,
     /// The web page.
     page: Option<Arc<Page>>,
+    /// The configuration of a broker with authorization.
+    protected: Option<Box<Config>>,
 }
 
 type ClusterStatus = Box<dyn Fn() -> serde_json::Value + Send + Sync>;
@@ -54,7 +57,13 @@ impl AdminState {
             observed: None,
             bundle: None,
             page: None,
+            protected: None,
         }
+    }
+
+    /// Hides what the ACLs of this broker hide from anonymous clients.
+    pub(crate) fn with_authorization(self, config: &Config) -> Self {
+        Self { protected: config.authorization.enabled.then(|| Box::new(config.clone())), ..self }
     }
 
     /// Serves this page to browsers at `/`.

@@ -1,12 +1,16 @@
 //! The routes of the admin endpoint.
+//!
+//! **With authorization**, a visitor without a credential learns no name that ACLs hide. If the endpoint has neither a token nor
+//! certificates, the key in `page.key` is its credential.
 
+use super::anonymous::{self, Visible};
 use super::{AdminState, MethodAndPath};
 use crate::health;
 use crate::http::router::{Request, Route, Service, Takes};
 use crate::http::{Answer, Error, Response, json, refuse, response, text};
 use crate::metrics::formats::Format;
 use crate::page::{DATA, Page, PageBody};
-use chronik_host::identity::Identity;
+use chronik_host::identity::{AuthenticationMethod, Identity};
 use hyper::StatusCode;
 use hyper::header::ACCEPT;
 use std::sync::Arc;
@@ -39,6 +43,8 @@ pub enum Callers {
     Operators,
     /// Operators, but not through another web site or by a foreign host name.
     OwnSite,
+    /// Like `OwnSite`. With authorization, it needs no key, and then gets no names.
+    Monitors,
     /// Like `OwnSite`, and on the broker's machine.
     Developers,
 }
@@ -51,7 +57,7 @@ pub(super) fn all(allows_changes: bool) -> Vec<Route<AdminState>> {
         Route::new(GET, "/readyz/replicas", Callers::Probes, ready_and_in_sync),
         Route::new(GET, "/metrics", Callers::Scrapers, metrics),
         Route::new(GET, "/cluster", Callers::OwnSite, cluster),
-        Route::new(GET, "/cluster/health", Callers::OwnSite, cluster_health),
+        Route::new(GET, "/cluster/health", Callers::Monitors, cluster_health),
         Route::new(GET, "/cluster/links", Callers::OwnSite, links),
         Route::new(GET, "/bundle", Callers::OwnSite, bundle),
         Route::new(GET, "/bundle/*", Callers::OwnSite, bundle),
@@ -78,9 +84,16 @@ impl Service for AdminState {
             visitor.identity = admitted.ok_or_else(|| Error(StatusCode::UNAUTHORIZED, NO_ACCESS.into()))?;
         }
         match (&self.page, callers) {
-            (Some(page), Callers::OwnSite) => page.guard.origins.check(&request.headers)?,
+            (Some(page), Callers::OwnSite | Callers::Monitors) => page.guard.origins.check(&request.headers)?,
             (Some(page), Callers::Developers) => page.guard.check_changes(&request.headers, &visitor)?,
             _ => {}
+        }
+        if let Some(page) = self.page.as_ref().filter(|_| self.protected.is_some() && !self.access.is_restricted()) {
+            if page.guard.has_key(&request.headers) {
+                visitor.identity.method = AuthenticationMethod::Token;
+            } else if callers == Callers::OwnSite && self.visible_without_credential(request) < Visible::Everything {
+                return refuse(StatusCode::UNAUTHORIZED, page.guard.ask_for_key());
+            }
         }
         Ok(visitor.identity)
     }
@@ -90,9 +103,27 @@ impl Service for AdminState {
     }
 }
 
-async fn ready(state: Arc<AdminState>, _: Request) -> Answer {
+impl AdminState {
+    fn visible_without_credential(&self, Request { visitor, headers, .. }: &Request) -> Visible {
+        let Some(config) = &self.protected else { return Visible::Everything };
+        let image = self.observed.as_ref().and_then(|it| it.broker()).map(|broker| broker.metadata.image());
+        anonymous::visible(config, image.as_deref(), visitor.peer.ip(), visitor.is_on_same_machine(headers))
+    }
+
+    /// Whether the client of an admitted request may see the names of topics and groups.
+    fn shows_names(&self, request: &Request) -> bool {
+        request.visitor.identity.method != AuthenticationMethod::None
+            || self.visible_without_credential(request) >= Visible::Names
+    }
+}
+
+async fn ready(state: Arc<AdminState>, request: Request) -> Answer {
     state.readiness.get().or_else(|why| refuse(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}")))?;
-    let notes = state.readiness.notes().into_iter().map(|note| format!("but {note}\n"));
+    let mut notes = state.readiness.notes();
+    if !notes.is_empty() && !state.shows_names(&request) {
+        notes = vec!["this node has a problem: `chronik cluster status` names it".into()];
+    }
+    let notes = notes.into_iter().map(|note| format!("but {note}\n"));
     Ok(text(StatusCode::OK, format!("ready\n{}", notes.collect::<String>())))
 }
 
@@ -107,8 +138,14 @@ async fn ready_and_in_sync(state: Arc<AdminState>, request: Request) -> Answer {
 async fn metrics(state: Arc<AdminState>, request: Request) -> Answer {
     let accepts: Vec<&str> = request.headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok()).collect();
     let format = Format::accepted(&accepts.join(","));
+    let mut shows_names = state.access.is_restricted() || state.shows_names(&request);
+    if !shows_names {
+        let access = state.access.clone();
+        shows_names =
+            tokio::task::spawn_blocking(move || access.opens_metrics(&request.headers)).await.unwrap_or(false);
+    }
     let _one_at_a_time = state.scrape.lock().await;
-    match state.exposition.render(format, state.readiness.get().is_ok()).await {
+    match state.exposition.render(format, state.readiness.get().is_ok(), shows_names).await {
         Ok(text) => Ok(response(StatusCode::OK, format.content_type(), text)),
         Err(_) => refuse(StatusCode::INTERNAL_SERVER_ERROR, "the metrics cannot be shown"),
     }
@@ -135,7 +172,8 @@ async fn cluster_health(state: Arc<AdminState>, request: Request) -> Answer {
     });
     let can_stop = can_stop.transpose()?;
     let Some(observed) = &state.observed else { return refuse(StatusCode::NOT_FOUND, "there is no broker") };
-    let health = health::check(observed, &state.readiness, can_stop, &|_| true).await;
+    let shows_names = state.shows_names(&request);
+    let health = health::check(observed, &state.readiness, can_stop, &|_| shows_names).await;
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     json(status, format!("{:#}", serde_json::json!(health)))
 }

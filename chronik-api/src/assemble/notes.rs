@@ -20,7 +20,7 @@ pub(crate) fn draft_of(path: &Path) -> PathBuf {
 
 /// Atomic, and durable on return.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    replace_with_mode(path, content, 0o666)
+    replace_with_mode(path, content, 0o660)
 }
 
 /// Like [`replace`], with these permissions.

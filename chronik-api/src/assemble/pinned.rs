@@ -55,6 +55,10 @@ impl RemovedFiles for PinnedFiles {
         RemovedFiles::write(self.files()?, name, content)
     }
 
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.files()?.remove(name)
+    }
+
     fn sync_names(&self) -> io::Result<()> {
         self.files()?.sync_names()
     }

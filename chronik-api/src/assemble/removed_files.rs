@@ -37,6 +37,10 @@ impl RemovedFiles for NoteFiles {
         replace(&directory.join(name), content)
     }
 
+    fn remove(&self, name: &str) -> io::Result<()> {
+        if_found(super::notes::remove(&self.0.join(DIRECTORY).join(name))).map(drop)
+    }
+
     fn sync_names(&self) -> io::Result<()> {
         File::open(self.0.join(DIRECTORY))?.sync_all()
     }

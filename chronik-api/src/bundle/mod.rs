@@ -111,7 +111,7 @@ impl Bundle {
     async fn own(self: Arc<Self>) -> Result<NodeFiles, String> {
         let _collecting = self.collecting.lock().await;
         let status = self.sampler.assess().await.add_to(self.sampler.observed.report().unwrap_or_default());
-        let metrics = self.exposition.render(Format::Text, self.sampler.readiness.get().is_ok()).await;
+        let metrics = self.exposition.render(Format::Text, self.sampler.readiness.get().is_ok(), true).await;
         let (bundle, metrics) = (self.clone(), metrics.unwrap_or_default());
         let packed = tokio::task::spawn_blocking(move || bundle.pack(&status, metrics)).await;
         packed.map_err(|why| why.to_string())?.map_err(|why| why.to_string())

@@ -158,7 +158,7 @@ fn find_problems(sources: &Sources) -> Result<Checked, Failure> {
     }
     let runtime =
         tokio::runtime::Runtime::new().map_err(|why| Failure::failed(format!("cannot start threads: {why}")))?;
-    for Finding { key, what, is_problem } in runtime.block_on(trial::run(&loaded.config)) {
+    for Finding { key, what, is_problem } in runtime.block_on(trial::run(&loaded.config, loaded.ignores_acls())) {
         let found = loaded.problem(&key, what);
         if is_problem { &mut checked.problems } else { &mut checked.warnings }.push(found);
     }

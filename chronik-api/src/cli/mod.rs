@@ -405,7 +405,11 @@ pub fn grammar() -> clap::Command {
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|wrong| exit(&wrong));
-    let done = match cli.command.unwrap_or(Command::Serve(cli.serve)) {
+    let command = cli.command.unwrap_or(Command::Serve(cli.serve));
+    if matches!(command, Command::Serve(_) | Command::Backup(_) | Command::Remote(_)) {
+        crate::assemble::privacy::restrict_umask();
+    }
+    let done = match command {
         Command::Serve(args) => serve::run(args),
         Command::Dev(args) => dev::run(args),
         Command::Cluster(command) => cluster::run(command),

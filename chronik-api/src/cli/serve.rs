@@ -70,6 +70,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
             additions: loaded.additions.clone(),
             faults: has_faults.then(|| crate::faults::Options { copy_ports: args.copy_ports, shared: None }),
             development: args.development,
+            ignores_acls: loaded.ignores_acls(),
             manager: ServiceManager::of_process(),
             must_start_again: Arc::clone(&must_start_again),
             tasks: tasks.clone(),

@@ -88,6 +88,8 @@ pub struct StartOptions {
     pub additions: crate::config::kafka_variables::Additions,
     /// `--development`: the page may change topics and groups.
     pub development: bool,
+    /// The configuration has an explicit `authorization.enabled = false`, so stored ACLs do not stop the node.
+    pub ignores_acls: bool,
     pub manager: ServiceManager,
     /// The executable `chronik`, which runs the engines of shadows and of isolated plug-ins.
     pub program: Option<std::path::PathBuf>,

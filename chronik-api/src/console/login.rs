@@ -65,6 +65,7 @@ fn with_cookie(cookie: HeaderValue) -> Answer {
 
 /// Who sends this request: the person of its session, or else the user of its certificate.
 pub(super) async fn identify(console: &Console, request: &Request) -> Result<Identity, Error> {
+    sessions::check_controller(&console.broker)?;
     if let Some(cookie) = console.cookie.value(&request.headers)
         && let Some(identity) = sessions::find(&console.broker, cookie).await?
     {

@@ -10,6 +10,7 @@ mod cookie;
 mod login;
 mod origin;
 mod sso;
+mod sso_claims;
 pub(crate) mod sso_provider;
 
 use crate::config::Listener;

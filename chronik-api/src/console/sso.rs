@@ -7,7 +7,8 @@
 //! browser sends no `SameSite=Strict` cookie with it, nor with the request for the document that follows. The document needs none,
 //! and its own requests have the session's cookie.
 
-use super::sso_provider::{Provider, ProviderError, encoded};
+use super::sso_claims::{BadClaims, Claims};
+use super::sso_provider::{Provider, ProviderError, encoded, error_text};
 use super::{Console, cookie};
 use crate::http::router::Request;
 use crate::http::{Answer, Error, protected};
@@ -37,15 +38,17 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// Why a single sign-on has failed. The texts are for the log and the audit log.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
-    #[error("the provider has refused the login ({0:.60})")]
+    #[error("the provider has refused the login ({0})")]
     Declined(String),
     #[error(transparent)]
     Provider(#[from] ProviderError),
     #[error("the ID token is refused: {0}")]
     Token(String),
+    #[error(transparent)]
+    Unnamed(#[from] BadClaims),
     /// With the person's name.
-    #[error("the ID token has none of console.sso.allowed_values in the claim of console.sso.required_claim")]
-    NotAllowed(String),
+    #[error("{1}")]
+    NotAllowed(String, BadClaims),
     #[error(transparent)]
     Session(#[from] SessionError),
 }
@@ -56,8 +59,8 @@ impl Refusal {
         match self {
             Self::Declined(_) => "declined",
             Self::Provider(_) => "provider",
-            Self::Token(_) => "token",
-            Self::NotAllowed(_) => "claim",
+            Self::Token(_) | Self::Unnamed(_) => "token",
+            Self::NotAllowed(..) => "claim",
             Self::Session(SessionError::NotFinalized) => "upgrade",
             Self::Session(_) => "session",
         }
@@ -105,7 +108,7 @@ pub(super) async fn finish(console: Arc<Console>, request: Request) -> Answer {
     match sign_on(&console, provider, &request, secret).await {
         Ok(session) => redirect(own_url(&console, "/"), [console.cookie.set(&session), set_secret("", 0)?]),
         Err(why) => {
-            let name = if let Refusal::NotAllowed(name) = &why { Some(name.as_str()) } else { None };
+            let name = if let Refusal::NotAllowed(name, _) = &why { Some(name.as_str()) } else { None };
             sessions::refuse_sign_on(&console.broker, &console.listener, peer, name, why.to_string());
             to_login_form(&console, why.word())
         }
@@ -124,22 +127,32 @@ fn secret_of_state(request: &Request) -> Option<&str> {
 }
 
 async fn sign_on(console: &Console, provider: &Provider, request: &Request, secret: &str) -> Result<Opened, Refusal> {
-    let declined = || Refusal::Declined(field(request, "error").unwrap_or_default().escape_debug().to_string());
+    let said = |name| field(request, name).unwrap_or_default();
+    let declined = || Refusal::Declined(error_text(&said("error"), &said("error_description")));
     let code = field(request, "code").ok_or_else(declined)?;
-    let (token, keys) = provider.redeem(&code, secret, &own_url(console, CALLBACK)).await?;
+    let (tokens, keys) = provider.redeem(&code, secret, &own_url(console, CALLBACK)).await?;
+    let (token, settings) = (&tokens.id_token, &provider.settings);
     let rules = TokenRules {
         issuer: provider.issuer.clone(),
         audience: vec![provider.client_id.clone()],
         scopes: Vec::new(),
         scope_claim: String::new(),
-        user_claim: provider.settings.user_claim.clone(),
+        user_claim: "sub".into(),
         clock_skew: CLOCK_SKEW,
     };
-    let name = rules.check(&keys, console.broker.runtime.wall(), &token).map_err(bad_token)?.user;
+    rules.check(&keys, console.broker.runtime.wall(), token).map_err(bad_token)?;
     let claims = token.split('.').nth(1).and_then(|claims| BASE64_URL_SAFE_NO_PAD.decode(claims).ok());
     let claims = serde_json::from_slice(&claims.unwrap_or_default()).unwrap_or_default();
-    check_claims(provider, &claims, &hash("nonce ", secret), &name)?;
-    Ok(sessions::sign_on(&console.broker, &console.listener, request.visitor.peer, &name).await?)
+    check_login(&claims, &provider.client_id, &hash("nonce ", secret))?;
+    let mut claims = Claims::new(claims);
+    if !claims.are_complete(settings)
+        && let Some(user_info) = provider.user_info(&tokens).await?
+    {
+        claims.add_user_info(user_info)?;
+    }
+    let name = claims.name(settings)?;
+    claims.admit(settings).map_err(|why| Refusal::NotAllowed(name.to_owned(), why))?;
+    Ok(sessions::sign_on(&console.broker, &console.listener, request.visitor.peer, name).await?)
 }
 
 /// The texts of [`BadToken`] name the keys of OAUTHBEARER.
@@ -147,39 +160,20 @@ fn bad_token(why: BadToken) -> Refusal {
     Refusal::Token(match why {
         BadToken::Issuer => "it has another issuer than console.sso.issuer".into(),
         BadToken::Audience => "it is not for console.sso.client_id".into(),
-        BadToken::NoUser => "it has no name in the claim of console.sso.user_claim".into(),
+        BadToken::NoUser => "it has no claim sub".into(),
         other => other.to_string(),
     })
 }
 
-/// Checks what an ID token must have beyond other tokens.
-fn check_claims(provider: &Provider, claims: &Value, nonce: &str, name: &str) -> Result<(), Refusal> {
-    let settings = &provider.settings;
+/// Checks that an ID token belongs to this login.
+fn check_login(claims: &Value, client_id: &str, nonce: &str) -> Result<(), Refusal> {
     if claims["nonce"] != nonce {
         return Err(Refusal::Token("its nonce is not that of this login".into()));
     }
-    if claims.get("azp").is_some_and(|client| *client != provider.client_id) {
+    if claims.get("azp").is_some_and(|client| *client != client_id) {
         return Err(Refusal::Token("it was issued to another client than console.sso.client_id".into()));
     }
-    // At many providers, people can enter any address.
-    if settings.user_claim == "email" && !has_any(&claims["email_verified"], &["true".into()]) {
-        let why = "email_verified is not true. Verify the address, or choose another console.sso.user_claim";
-        return Err(Refusal::Token(why.into()));
-    }
-    let is_allowed = |claim: &String| has_any(&claims[claim], &settings.allowed_values.0);
-    if !settings.required_claim.as_ref().is_some_and(is_allowed) {
-        return Err(Refusal::NotAllowed(name.to_owned()));
-    }
     Ok(())
-}
-
-/// Whether a claim is one of the values, or is a list with one of them.
-fn has_any(claim: &Value, values: &[String]) -> bool {
-    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().any(|one| match one {
-        Value::String(text) => values.contains(text),
-        Value::Bool(_) | Value::Number(_) => values.contains(&one.to_string()),
-        _ => false,
-    })
 }
 
 fn provider(console: &Console) -> Result<&Provider, Error> {
@@ -221,7 +215,6 @@ fn redirect<const N: usize>(to: String, cookies: [HeaderValue; N]) -> Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{ConsoleSso, Names};
     use serde_json::json;
 
     #[test]
@@ -232,31 +225,15 @@ mod tests {
     }
 
     #[test]
-    fn the_required_claim_is_a_value_or_a_list_and_matches_exactly() {
-        let settings = ConsoleSso {
-            issuer: Some("https://login.example".into()),
-            client_id: Some("chronik".into()),
-            user_claim: "email".into(),
-            required_claim: Some("groups".into()),
-            allowed_values: Names(vec!["kafka".into(), "true".into()]),
-            ..Default::default()
-        };
-        let provider = Provider::new(&settings).expect("it is on");
+    fn a_token_belongs_to_this_login_and_this_client() {
         for (claim, value, refusal) in [
-            ("groups", json!("kafka"), None),
-            ("groups", json!(true), None),
-            ("groups", json!(["kafkas", "Kafka", ["kafka"]]), Some("claim")),
-            ("groups", json!("no kafka"), Some("claim")),
-            ("groups", Value::Null, Some("claim")),
             ("nonce", Value::Null, Some("token")),
             ("azp", json!("chronik"), None),
             ("azp", json!("other"), Some("token")),
-            ("email_verified", Value::Null, Some("token")),
-            ("email_verified", json!(false), Some("token")),
         ] {
-            let mut claims = json!({"nonce": "n", "email_verified": true, "groups": ["staff", "kafka"]});
+            let mut claims = json!({"nonce": "n"});
             claims[claim] = value;
-            assert_eq!(check_claims(&provider, &claims, "n", "ann").err().map(|why| why.word()), refusal, "{claims}");
+            assert_eq!(check_login(&claims, "chronik", "n").err().map(|why| why.word()), refusal, "{claims}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Requests to the provider of single sign-on: its description, the exchange of a code for an ID token, and its keys.
+//! Requests to the provider of single sign-on: its description, the exchange of a code for tokens, its keys, and a person's claims.
 //!
 //! Nothing is asked before somebody logs in, so a node starts and serves sessions while the provider is away. The keys and
 //! the secret are read for each login, and the authority with each description, so that changes need no restart. No token is kept.
@@ -49,7 +49,7 @@ pub(crate) enum ProviderError {
     Configuration(String),
     #[error("{0}")]
     Unavailable(String),
-    #[error("the provider does not take the code ({0:.60}): check console.sso.client_id and client_secret_file")]
+    #[error("the provider does not take the code ({0}): check console.sso.client_id and client_secret_file")]
     Code(String),
 }
 
@@ -60,8 +60,16 @@ struct Description {
     authorization_endpoint: String,
     token_endpoint: String,
     jwks_uri: String,
+    userinfo_endpoint: Option<String>,
     #[serde(default)]
     token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+/// What the provider gives for a code.
+#[derive(Deserialize)]
+pub(super) struct Tokens {
+    pub id_token: String,
+    access_token: Option<String>,
 }
 
 type Described = Result<Arc<(Description, Access)>, ProviderError>;
@@ -139,13 +147,9 @@ impl Provider {
         })
     }
 
-    /// Exchanges a code for an ID token. Returns that unchecked, with the provider's present keys. The caller has a
+    /// Exchanges a code for tokens. Returns them unchecked, with the provider's present keys. The caller has a
     /// [`Self::turn`].
-    pub async fn redeem(&self, code: &str, verifier: &str, callback: &str) -> Result<(String, KeySet), ProviderError> {
-        #[derive(Deserialize)]
-        struct Tokens {
-            id_token: String,
-        }
+    pub async fn redeem(&self, code: &str, verifier: &str, callback: &str) -> Result<(Tokens, KeySet), ProviderError> {
         let (description, access) = &*self.description().await?;
         let secret = self.secret().await?;
         let mut request = Builder::new().method(Method::POST).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -167,24 +171,40 @@ impl Provider {
         let answer = access.send(url, request, encoded(&form).into()).await.map_err(|why| match why {
             HttpError::Status(status, body) if status.is_client_error() => {
                 let said: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-                ProviderError::Code(said["error"].as_str().unwrap_or(status.as_str()).escape_debug().to_string())
+                let (error, description) = (said["error"].as_str(), said["error_description"].as_str());
+                ProviderError::Code(error_text(error.unwrap_or(status.as_str()), description.unwrap_or_default()))
             }
             why => failed(url, &why),
         })?;
         let no_token = |_| ProviderError::Configuration(format!("{url} has sent no ID token: allow the scope openid"));
-        let Tokens { id_token } = serde_json::from_slice(&answer).map_err(no_token)?;
+        let tokens = serde_json::from_slice(&answer).map_err(no_token)?;
         let url = &description.jwks_uri;
         let keys = KeySet::parse(&access.get(url).await?).map_err(|why| failed(url, &why))?;
-        Ok((id_token, keys))
+        Ok((tokens, keys))
+    }
+
+    /// The claims that the UserInfo endpoint has of a person. `None` if the provider offers none.
+    pub async fn user_info(&self, tokens: &Tokens) -> Result<Option<serde_json::Value>, ProviderError> {
+        let (description, access) = &*self.description().await?;
+        let Some((url, token)) = description.userinfo_endpoint.as_ref().zip(tokens.access_token.as_ref()) else {
+            return Ok(None);
+        };
+        let request = Builder::new().header(AUTHORIZATION, format!("Bearer {token}"));
+        let answer = access.send(url, request, Bytes::new()).await.map_err(|why| failed(url, &why))?;
+        let no_json = |_| ProviderError::Configuration(format!("{url} has sent no JSON: let it send unsigned claims"));
+        serde_json::from_slice(&answer).map(Some).map_err(no_json)
     }
 
     async fn secret(&self) -> Result<Option<String>, ProviderError> {
         self.read_files(|settings| {
             let Some(path) = &settings.client_secret_file else { return Ok(None) };
-            let content = std::fs::File::open(path).and_then(text::read_file);
+            let refused = |why: String| unusable("client_secret_file", format!("{}: {why}", path.display()));
             let content =
-                content.map_err(|why| unusable("client_secret_file", format!("{}: {why}", path.display())))?;
-            Ok(Some(String::from_utf8_lossy(text::without_mark(&content)).trim().to_owned()))
+                std::fs::File::open(path).and_then(text::read_file).map_err(|why| refused(why.to_string()))?;
+            match text::decode_value(&content).map_err(|why| refused(why.to_string()))?.trim() {
+                "" => Err(refused("it is empty. Write the secret into it, or remove the key".into())),
+                secret => Ok(Some(secret.to_owned())),
+            }
         })
         .await
     }
@@ -203,19 +223,21 @@ impl Provider {
 
 impl Description {
     fn parse(issuer: &str, document: &[u8]) -> Result<Self, String> {
-        let read: Self = serde_json::from_slice(document).map_err(|why| format!("{:.200}", why.to_string()))?;
+        let mut read: Self = serde_json::from_slice(document).map_err(|why| format!("{:.200}", why.to_string()))?;
         if read.issuer != issuer {
             return Err(format!("it names the issuer {:.200}", format!("{:?}", read.issuer)));
         }
         let issuer: Uri = issuer.parse().unwrap_or_default();
-        for url in [&read.authorization_endpoint, &read.token_endpoint, &read.jwks_uri] {
+        let is_protected = |url: &String| {
             let uri: Uri = url.parse().unwrap_or_default();
             // An issuer without TLS is on loopback, which other hosts are not.
-            let is_protected = issuer.scheme_str() == Some("https") || uri.host() == issuer.host();
-            if uri.scheme() != issuer.scheme() || !is_protected {
-                return Err(format!("it names {:.200}, which is less protected than the issuer", format!("{url:?}")));
-            }
+            uri.scheme() == issuer.scheme() && (issuer.scheme_str() == Some("https") || uri.host() == issuer.host())
+        };
+        let needed = [&read.authorization_endpoint, &read.token_endpoint, &read.jwks_uri];
+        if let Some(url) = needed.into_iter().find(|url| !is_protected(url)) {
+            return Err(format!("it names {:.200}, which is less protected than the issuer", format!("{url:?}")));
         }
+        read.userinfo_endpoint = read.userinfo_endpoint.filter(is_protected);
         Ok(read)
     }
 
@@ -251,6 +273,12 @@ fn unusable(key: &str, why: String) -> String {
 
 fn failed(url: &str, why: &(impl std::error::Error + 'static)) -> ProviderError {
     ProviderError::Unavailable(format!("the request for {url:.200} has failed: {}", with_causes(why)))
+}
+
+/// An error of OAuth with its description, for one line of the log.
+pub(super) fn error_text(error: &str, description: &str) -> String {
+    let [error, description] = [error, description].map(|text| text.escape_debug().to_string());
+    if description.is_empty() { format!("{error:.60}") } else { format!("{error:.60}: {description:.300}") }
 }
 
 /// The fields of a form or a query.

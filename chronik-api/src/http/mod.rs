@@ -11,6 +11,7 @@ pub mod origin;
 pub mod path;
 pub mod router;
 pub mod server;
+pub(crate) mod token;
 
 use bytes::Bytes;
 use http_body_util::Full;

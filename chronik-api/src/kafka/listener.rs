@@ -237,7 +237,7 @@ fn serve<D: Dispatch>(
         metrics.connections.add(-1);
         drop(place);
         match &ended {
-            Ended::ByClient | Ended::ShuttingDown => {}
+            Ended::ByClient | Ended::ShuttingDown | Ended::Revoked => {}
             Ended::Idle(_) => metrics.connections_idle.one(),
             _ => metrics.connections_broken.one(),
         }
@@ -246,6 +246,7 @@ fn serve<D: Dispatch>(
                 tracing::debug!(%peer, reason = %ended, "connection ended")
             }
             Ended::Io(cause) => tracing::debug!(%peer, %cause, "connection broke"),
+            Ended::Revoked => tracing::info!(client = %peer.ip(), "a connection was closed: {ended}"),
             // Without the port, so that the same client causes the same line.
             Ended::FrameLength(length, _) if tls::is_handshake(length) => tracing::warn!(
                 client = %peer.ip(),

@@ -61,7 +61,7 @@ impl Exposition {
     }
 
     /// Formats the response of one scrape.
-    pub async fn render(&self, format: Format, ready: bool) -> Result<String, fmt::Error> {
+    pub async fn render(&self, format: Format, ready: bool, shows_names: bool) -> Result<String, fmt::Error> {
         let snapshot = self.source.snapshot().await;
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Scrape {
@@ -71,9 +71,11 @@ impl Exposition {
             start_seconds: self.start_seconds,
             names: self.names,
             ready,
+            shows_names,
         }));
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry)?;
+        let text = if shows_names { text } else { super::withheld::without_names(&text) };
         Ok(match format {
             Format::OpenMetrics => text,
             Format::Text => to_text(&text),
@@ -93,6 +95,7 @@ struct Scrape {
     start_seconds: f64,
     names: Names,
     ready: bool,
+    shows_names: bool,
 }
 
 impl Collector for Scrape {
@@ -131,6 +134,8 @@ impl Scrape {
         let version = [("version", env!("CARGO_PKG_VERSION"))];
         out.family("chronik_build", "The running version", MetricType::Info)?.encode_info(&version)?;
         out.gauge("chronik_ready", "1 once clients are served", i64::from(self.ready))?;
+        let help = "1 if this scrape lacks the series of topics and groups, because it has no token";
+        out.gauge("chronik_series_withheld", help, i64::from(!self.shows_names))?;
         let help = "How long features of this release have not been finalized; 0 if all are";
         out.gauge("chronik_upgrade_unfinalized_seconds", help, self.snapshot.unfinalized_seconds)?;
         encode_counter(out.seconds("process_cpu", "CPU time spent", MetricType::Counter)?, self.process.cpu_seconds)?;

@@ -11,3 +11,4 @@
 pub mod exposition;
 pub mod formats;
 pub mod process;
+mod withheld;

@@ -17,7 +17,7 @@ use std::sync::OnceLock;
 const PROXY_HEADERS: [&str; 3] = ["forwarded", "via", "x-real-ip"];
 
 impl Visitor {
-    fn is_on_same_machine(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn is_on_same_machine(&self, headers: &HeaderMap) -> bool {
         let mut names = headers.keys().map(|name| name.as_str());
         let is_proxied = names.any(|name| PROXY_HEADERS.contains(&name) || name.starts_with("x-forwarded-"));
         let client = self.peer.ip().to_canonical();
@@ -63,15 +63,15 @@ impl Guard {
         }
     }
 
-    /// Opens the key for records, if browsers need one. Returns it as the part of the link behind the path.
+    /// Opens the key, if browsers need one. Returns it as the part of the link behind the path.
     pub(super) fn open_key(&self, open: impl FnOnce() -> PageKey) -> Option<String> {
-        let needs_key = self.records == AdminRecords::Local && !self.has_authorization && !self.is_restricted;
+        let needs_key = (self.records == AdminRecords::Local || self.has_authorization) && !self.is_restricted;
         needs_key.then(|| self.key.get_or_init(open).fragment())
     }
 
     /// Checks that the client may see the records of a topic. The error is a message for users.
     ///
-    /// - With authorization, it needs the token, or a certificate whose user `may_read` the topic.
+    /// - With authorization, it needs the token or the key, or a certificate whose user `may_read` the topic.
     /// - With `admin.records = "local"`, it must be on this machine, and prove it with the key if it has proved nothing else.
     pub fn check_records(
         &self,
@@ -85,8 +85,9 @@ impl Guard {
         let method = visitor.identity.method;
         if self.has_authorization && method != AuthenticationMethod::Token {
             if method != AuthenticationMethod::Certificate {
-                return Err("Clients of this broker need rights, so records are shown only to those who open this page with the token of the \
-                            admin endpoint (admin.token_file), or with a certificate whose user may read the topic \
+                return Err("Clients of this broker need rights, so records are shown only to those who open this page by the link that \
+                            the broker printed, with the token of the admin endpoint (admin.token_file), or with a certificate \
+                            whose user may read the topic \
                             (admin.tls.client_auth)."
                     .into());
             }
@@ -158,14 +159,32 @@ impl Guard {
         checked.or_else(|why| refuse(StatusCode::FORBIDDEN, why))
     }
 
+    /// Whether the request has the key: in the page's header, or like a token.
+    pub fn has_key(&self, headers: &HeaderMap) -> bool {
+        let token = crate::http::token::token_of(headers);
+        let mut sent =
+            headers.get(HEADER).map(|it| it.as_bytes()).into_iter().chain(token.as_ref().map(String::as_bytes));
+        self.key.get().is_some_and(|key| sent.any(|sent| key.matches(sent)))
+    }
+
+    /// The answer to a client that needs the key because of authorization.
+    pub fn ask_for_key(&self) -> String {
+        let place = match self.key.get().and_then(|key| key.file.as_ref()) {
+            Some(file) => format!("It is in {} on the broker's machine", file.display()),
+            None => "It is in the link that the broker prints at its start, and in page.key of a data directory".into(),
+        };
+        format!(
+            "This broker has authorization, so its admin endpoint needs a key. {place}. Open the link that the broker printed, send \
+             \"Authorization: Bearer KEY\", or enter the key as the password of any user."
+        )
+    }
+
     /// A client that has proved nothing else needs the key.
     fn check_key(&self, headers: &HeaderMap, purpose: &str) -> Result<(), String> {
-        let key = self.key.get();
-        let has_key = || headers.get(HEADER).is_some_and(|sent| key.is_some_and(|key| key.matches(sent.as_bytes())));
-        if self.is_restricted || has_key() {
+        if self.is_restricted || self.has_key(headers) {
             return Ok(());
         }
-        let again = match key.and_then(|key| key.file.as_ref()) {
+        let again = match self.key.get().and_then(|key| key.file.as_ref()) {
             Some(file) => format!(" The key behind `#key=` is also in {} on the broker's machine.", file.display()),
             None => String::new(),
         };
@@ -306,7 +325,6 @@ mod tests {
             (config.admin.records, config.authorization.enabled) = (records, true);
             config.admin.token_file = Some("token".into());
             let guard = Guard::new(&config);
-            assert_eq!(guard.open_key(|| panic!("a key gives no rights")), None);
             for (method, may_read, expected) in
                 [(Anonymous, true, false), (Certificate, false, false), (Certificate, true, true), (Token, false, true)]
             {

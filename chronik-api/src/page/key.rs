@@ -1,4 +1,4 @@
-//! The key for records on the page.
+//! The key for records on the page. With authorization, it is also the credential of an admin endpoint that has no token.
 //!
 //! With `admin.records = "local"`, only browsers on the broker's machine see records. The address of a client does not prove
 //! where it is: a proxy on that machine forwards requests of others, and nothing in them has to show it. So browsers also need a

@@ -61,7 +61,11 @@ impl Monitoring {
         if let Some(credentials) = &credentials {
             credentials.reserve_sso_names(config);
         }
-        if config.admin.enabled && !config.admin.listen.is_loopback() && !access.is_restricted() {
+        if config.admin.enabled
+            && !config.admin.listen.is_loopback()
+            && !access.is_restricted()
+            && !config.authorization.enabled
+        {
             tracing::warn!(
                 "everyone who can connect to {} sees topics, groups and metrics: set admin.token_file, or listen on loopback",
                 config.admin.listen
@@ -94,6 +98,7 @@ impl Monitoring {
         let bundle = Bundle::new(config, sampler.clone(), exposition());
         let task = admin.map(|admin| {
             let state = AdminState::new(readiness.clone(), exposition(), access)
+                .with_authorization(config)
                 .with_bundle(bundle.clone())
                 .with_links(observed.clone())
                 .with_cluster({

@@ -72,6 +72,10 @@ pub async fn open(
         engines.close().await?;
         return Err(why.into());
     }
+    if config.authorization.enabled {
+        // A node may wait for its cluster for a long time, and its status needs the key.
+        bound.monitoring.open_page_key(config);
+    }
     let remote_store = crate::assemble::remote::store(config, Purpose::Serve)?;
     let stream_store = crate::assemble::remote::for_replication(config)?;
     bound.options.node_certificates.load(config)?;

@@ -59,6 +59,7 @@ pub async fn serve(
     }
     let membership = opened.membership.as_ref();
     let (monitoring, readiness) = (&bound.monitoring, bound.monitoring.readiness.clone());
+    providers.spawn(super::open_directories::close_and_watch(broker.clone(), monitoring.observed.clone()));
     monitoring.observed.upgrade.clone().follow(broker).await;
     monitoring.observed.set_broker(broker.clone(), membership.map(|membership| membership.links.clone()));
     monitoring.sampler.serve_operations(broker);
@@ -88,6 +89,8 @@ pub async fn serve(
     let mut failure = None;
     if !stops_early {
         let create = async {
+            let is_chosen = config.authorization.enabled || bound.options.ignores_acls;
+            super::stored_acls::check(is_chosen, &broker.metadata.image())?;
             users::create(broker, &bound.options.additions).await.map_err(ServeError::Users)?;
             topics::create(broker, &bound.options.additions, &readiness).await
         };
@@ -213,6 +216,7 @@ impl Serving {
     pub async fn until_stopped(
         &mut self,
         opened: &mut Opened,
+        is_authorization_chosen: bool,
         shutdown: Pin<&mut impl Future<Output = ()>>,
     ) -> Option<ServeError> {
         let broker = opened.running.broker.clone();
@@ -223,6 +227,7 @@ impl Serving {
             () = shutdown, if !never_served => None,
             why = metadata.failed() => Some(ServeError::MetadataFailed(why)),
             why = data_directory::until_failed(broker), if !never_served => Some(why),
+            why = super::stored_acls::until_ignored(is_authorization_chosen, &metadata) => Some(why.into()),
             why = opened.running.replaced() => Some(ServeError::Life(why)),
         };
         self.readiness.set_not_ready("stopping");

@@ -45,10 +45,15 @@ pub async fn create(broker: &Broker, additions: &Additions, readiness: &Readines
                 return Err(ServeError::Topic { name, why });
             }
             let waits = format!("waiting until topic {name} of topics.create can be created: {why}");
-            if readiness.get() != Err(waits.clone()) {
+            // The probes show the reason to everyone.
+            let shown = match broker.config.authorization.enabled {
+                true => "waiting until a topic of topics.create can be created: see the log",
+                false => &waits,
+            };
+            if readiness.get() != Err(shown.to_owned()) {
                 tracing::warn!("clients are not served yet: {waits}");
             }
-            readiness.set_not_ready(&waits);
+            readiness.set_not_ready(shown);
         }
         let newer = images.wait_for(|now| now.position() != image.position());
         // Both a change and the end of the pause lead to the next attempt.

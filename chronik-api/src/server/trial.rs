@@ -59,12 +59,13 @@ struct Trial {
     certificates: Vec<Arc<dyn Renewable>>,
     /// Another process uses the data directory, probably a broker with the former configuration.
     is_in_use: bool,
+    ignores_acls: bool,
 }
 
 /// Tries a start with this configuration, which must be valid.
-pub async fn run(config: &Config) -> Vec<Finding> {
+pub async fn run(config: &Config, ignores_acls: bool) -> Vec<Finding> {
     let clock = Clock::start();
-    let mut trial = Trial { is_in_use: assemble::is_in_use(config), ..Trial::default() };
+    let mut trial = Trial { is_in_use: assemble::is_in_use(config), ignores_acls, ..Trial::default() };
     trial.listeners(config).await;
     trial.found.extend(kerberos::check(config).await);
     trial.admin_endpoint(config).await;
@@ -269,7 +270,13 @@ impl Trial {
             ..metadata::Options::new(NodeId(config.node.id), defaults)
         };
         let refused = match MetadataLog::open(engines.for_metadata().clone(), options, runtime).await {
-            Ok(metadata) => super_users::check(&config.authorization, &metadata.image()).err(),
+            Ok(metadata) => {
+                let is_chosen = config.authorization.enabled || self.ignores_acls;
+                if let Err(why) = super::stored_acls::check(is_chosen, &metadata.image()) {
+                    self.add("authorization.enabled", format!("is missing: {why}"), true);
+                }
+                super_users::check(&config.authorization, &metadata.image()).err()
+            }
             Err(OpenError::NoSuperUser(why)) => Some(why),
             Err(why) => return Err(why.into()),
         };

@@ -54,7 +54,8 @@ impl Sampler {
         let faults = self.observed.security_faults().into_iter();
         let of_files = faults.filter_map(|Fault { what, stops_logins }| security::of_files(facts, &what, stops_logins));
         let of_keys = self.observed.lacking_keys.all().into_iter().map(|key| key.problem(facts.node));
-        of_node(facts).into_iter().chain(of_files).chain(of_keys).map(report).collect()
+        let open = security::of_open_directories(facts.node, &lock(&self.observed.open_directories));
+        of_node(facts).into_iter().chain(of_files).chain(of_keys).chain(open).map(report).collect()
     }
 
     /// All problems, from what this broker knows now and what the others have answered. `image` may be newer than the

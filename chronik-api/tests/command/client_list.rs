@@ -195,7 +195,7 @@ fn logins_and_their_failures_are_shown_to_those_who_may_describe_the_cluster() {
     assert_reason(&admin.row("--closed --software old-client"), "the listener needs SASL");
 
     let refused = Request::get("/page/clients").send(&page).expect("an answer");
-    assert!(refused.status == 403 && !refused.body.contains("mallory"), "{refused}");
+    assert!(refused.status == 401 && !refused.body.contains("mallory"), "{refused}");
 }
 
 #[test]

@@ -192,12 +192,13 @@ fn every_kind_of_problem_is_documented() {
 #[test]
 fn alert_rules_match_problems() {
     // They are about something that no running node can show: that it does not run, and events in the past or their absence.
-    // The page shows backups and blocked moves in sections of their own.
-    const WITHOUT_PROBLEM: [&str; 6] = [
+    // The page shows backups and blocked moves in sections of their own. Withheld series concern only one scraper.
+    const WITHOUT_PROBLEM: [&str; 7] = [
         "ChronikBackupOld",
         "ChronikDamageFound",
         "ChronikDown",
         "ChronikMovesBlocked",
+        "ChronikSeriesWithheld",
         "ChronikTransactionalIdsRefused",
         "ChronikUncleanElection",
     ];

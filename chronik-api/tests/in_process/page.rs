@@ -162,7 +162,7 @@ async fn with_authorization_nobody_sees_records_without_the_token() {
             (config.admin.records, config.admin.token_file) = (records, token_file.clone());
         })
         .await;
-        assert_eq!(broker.page_key, None, "a key gives no rights");
+        assert_eq!(broker.page_key.is_some(), token_file.is_none(), "the key takes the place of the token");
         Client::to(&broker).await.create_topic("t", 1, &[]).await;
         let status = async |headers: &[&str]| {
             let (head, _) = get(&broker, "/page/records?name=t", headers).await;
@@ -173,6 +173,9 @@ async fn with_authorization_nobody_sees_records_without_the_token() {
         let (without, with) = if token_file.is_some() { ("401", "200") } else { ("403", "403") };
         assert_eq!(status(&[]).await, without, "{records}");
         assert_eq!(status(&[&format!("authorization: Bearer {TOKEN}")]).await, with, "{records}");
+        if token_file.is_none() {
+            assert_eq!(status(&[&key(&broker)]).await, "200", "{records}");
+        }
         broker.stop().await;
     }
 }

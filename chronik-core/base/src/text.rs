@@ -29,11 +29,31 @@ pub fn scheme_of(text: &str) -> Option<&str> {
     (scheme.starts_with(|it: char| it.is_ascii_alphabetic()) && scheme.chars().all(is_allowed)).then_some(scheme)
 }
 
-/// Refuses the content of a PEM file in place of its path, also in Base64. The error omits it, since it may be a private key.
+/// Whether the text is what a PEM file has between its marks: a DER sequence in Base64. The shortest key has 64 characters.
+fn is_bare_pem(text: &str) -> bool {
+    let is_base64 = |it: u8| it.is_ascii_alphanumeric() || it.is_ascii_whitespace() || b"+/=\\".contains(&it);
+    let text = text.trim().as_bytes();
+    matches!(text, [b'M', b'A'..=b'P', ..]) && text.len() >= 64 && text.iter().copied().all(is_base64)
+}
+
+/// Whether the text is a key like `page.key`, or a JSON Web Token.
+fn is_token(text: &str) -> bool {
+    let is_jwt = text.starts_with("eyJ") && text.matches('.').count() == 2;
+    text.len() >= 32 && (is_jwt || text.bytes().all(|it| it.is_ascii_hexdigit()))
+}
+
+/// Refuses a token or the content of a PEM file in place of its path, also in Base64 or without its marks. The error omits it,
+/// since it may be a secret.
 #[doc(hidden)]
 pub fn check_not_pem(text: &str) -> Result<(), String> {
-    if ["-----BEGIN", "-----END", "LS0tLS1CRUdJTi"].iter().any(|mark| text.contains(mark)) {
+    if ["-----BEGIN", "-----END", "LS0tLS1CRUdJTi"].iter().any(|mark| text.contains(mark)) || is_bare_pem(text) {
         return Err("is the content of a PEM file, but a path is needed. Save it as a file, and name that file".into());
+    }
+    if is_token(text.trim()) {
+        return Err(
+            "is a key or a token, but a path is needed. Name its file. For a file with such a name, write ./NAME"
+                .into(),
+        );
     }
     Ok(())
 }

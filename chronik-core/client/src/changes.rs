@@ -1,7 +1,7 @@
 //! A client that sends no change twice. The second request could fail because the first has succeeded, or overwrite what somebody
 //! else has changed between the two.
 
-use crate::operations::{LogOutUser, Operation, Undo};
+use crate::operations::{LogOutUser, Operation, RevokeUsers, Undo};
 use crate::{Client, ClientError, To};
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::*;
@@ -41,7 +41,7 @@ impl Changes {
 
     /// Operations share one API, so their names tell the changes from the reports.
     pub fn sends_once(self, operation: &str) -> bool {
-        self.are_sent_once && [Undo::NAME, LogOutUser::NAME].contains(&operation)
+        self.are_sent_once && [Undo::NAME, LogOutUser::NAME, RevokeUsers::NAME].contains(&operation)
     }
 }
 

@@ -205,13 +205,16 @@ impl fmt::Display for Voter {
 pub struct Voters(pub Vec<Voter>);
 
 impl Leaf for Voters {
-    const SEPARATOR: Option<&str> = Some(",");
+    const IS_LIST: bool = true;
     fn wanted() -> String {
         "a list like [\"1@host:9093\", \"2@host:9093\", \"3@host:9093\"]".into()
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
+        Self::of_items(&Vec::from_iter(super::sasl::items(text)))
+    }
+    fn of_items(items: &[&str]) -> Result<Self, Option<String>> {
         let (mut voters, mut mistakes) = (Vec::new(), Vec::new());
-        for one in text.split(',').map(str::trim).filter(|one| !one.is_empty()) {
+        for one in items {
             match one.parse::<Voter>() {
                 Ok(voter) => voters.push(voter),
                 Err(why) => mistakes.push(format!("in {one:?} {why}")),

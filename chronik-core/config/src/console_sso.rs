@@ -26,7 +26,7 @@ section! {
         scope: Names = Names(["openid", "email", "profile"].map(String::from).to_vec());
         /// The claim that names the person. In ACLs, the person is `User:sso:NAME`.
         user_claim: String = "sub".into();
-        /// The claim that decides who may log in, like "groups".
+        /// The claim that decides who may log in, like "groups". Dots name a nested one: "realm_access.roles".
         required_claim: Option<String> = None;
         /// That claim must have one of these values.
         allowed_values: Names = Names::default();
@@ -75,9 +75,6 @@ impl Config {
                 "Set authorization.enabled, and leave authorization.allow_everyone_if_no_acl_found off.",
             ));
         }
-        if let Some(why) = self.authorization.super_users.0.iter().find_map(|user| user.check_type().err()) {
-            found.push(Conflict::new(&["authorization.super_users"], "has an entry without effect", format!("{why}.")));
-        }
         found.extend(proxy_conflict("console.sso.proxy", sso.proxy.as_deref()));
     }
 }
@@ -114,6 +111,26 @@ mod tests {
         let with = |name: &str| wrong_keys(&format!("{VALID}\nauthorization.super_users = ['{name}']"));
         assert_eq!(with("User:sso:ann"), [""; 0]);
         assert_eq!(with("sso:ann"), ["authorization.super_users"]);
+    }
+
+    #[test]
+    fn each_text_of_a_list_is_one_value() {
+        let text = VALID.replace("['kafka']", "['Sales, EMEA', 'CN=kafka,OU=Groups']") + "storage.disks = ['/a,b']";
+        let config = load_text("f", &text, &Sources::default()).expect("it is valid").config;
+        assert_eq!(config.console.sso.allowed_values.0, ["Sales, EMEA", "CN=kafka,OU=Groups"]);
+        assert_eq!(config.storage.disks.0, [std::path::Path::new("/a,b")]);
+        for name in ["User:ops;User:eve", "user:admin", "User: admin"] {
+            assert_eq!(wrong_keys(&format!("authorization.super_users = ['{name}']")), ["authorization.super_users"]);
+        }
+    }
+
+    #[test]
+    fn a_key_in_place_of_a_path_is_not_printed() {
+        let key = "MC4CAQAwBQYDK2VwBCIEIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+        let refusal = load_text("f", &format!("{VALID}console.sso.ca_file = '{key}'"), &Sources::default());
+        assert!(
+            refusal.is_err_and(|why| why.to_string().contains("a path is needed") && !why.to_string().contains(key))
+        );
     }
 
     #[test]

@@ -65,13 +65,19 @@ impl fmt::Display for Assignors {
 }
 
 impl Leaf for Assignors {
-    const SEPARATOR: Option<&str> = Some(",");
+    const IS_LIST: bool = true;
     fn wanted() -> String {
         format!("a list of {}", Assignor::wanted())
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
+        Self::of_items(&Vec::from_iter(text.split(',')))
+    }
+    fn of_items(names: &[&str]) -> Result<Self, Option<String>> {
+        if names.is_empty() {
+            return Err(None);
+        }
         let mut assignors = Vec::new();
-        for name in text.split(',') {
+        for name in names {
             let assignor = Assignor::parse(name)?;
             if !assignors.contains(&assignor) {
                 assignors.push(assignor);

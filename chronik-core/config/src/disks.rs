@@ -13,13 +13,16 @@ const KEY: &str = "storage.disks";
 pub struct Disks(pub Vec<PathBuf>);
 
 impl Leaf for Disks {
-    const SEPARATOR: Option<&str> = Some(",");
+    const IS_LIST: bool = true;
     fn wanted() -> String {
         "a list of paths".into()
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
-        chronik_core::text::check_not_pem(text).map_err(Some)?;
-        Ok(Self(items(text).map(|path| Path::new(path).components().collect()).collect()))
+        Self::of_items(&Vec::from_iter(items(text)))
+    }
+    fn of_items(paths: &[&str]) -> Result<Self, Option<String>> {
+        paths.iter().try_for_each(|path| chronik_core::text::check_not_pem(path)).map_err(Some)?;
+        Ok(Self(paths.iter().map(|path| Path::new(path).components().collect()).collect()))
     }
     fn json(&self) -> serde_json::Value {
         self.0.iter().map(|path| path.to_string_lossy()).collect()

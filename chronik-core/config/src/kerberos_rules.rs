@@ -93,12 +93,15 @@ impl fmt::Display for KerberosRules {
 }
 
 impl Leaf for KerberosRules {
-    const SEPARATOR: Option<&str> = Some(",");
+    const IS_LIST: bool = true;
     fn wanted() -> String {
         "a list of rules".into()
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
-        Self::new(text).map_err(|why| Some(format!("must be {}, but {why}", Self::wanted())))
+        Self::of_items(&Vec::from_iter(items(text)))
+    }
+    fn of_items(texts: &[&str]) -> Result<Self, Option<String>> {
+        Self::of_rules(texts).map_err(|why| Some(format!("must be {}, but {why}", Self::wanted())))
     }
     fn json(&self) -> serde_json::Value {
         self.texts().collect()
@@ -107,8 +110,12 @@ impl Leaf for KerberosRules {
 
 impl KerberosRules {
     pub fn new(text: &str) -> Result<Self, String> {
+        Self::of_rules(&Vec::from_iter(items(text)))
+    }
+
+    fn of_rules(texts: &[&str]) -> Result<Self, String> {
         let mut rules = Vec::new();
-        for item in items(text) {
+        for &item in texts {
             if rules.len() == RULES_MAX {
                 return Err(format!("there are more than {RULES_MAX} rules: combine some of them"));
             }

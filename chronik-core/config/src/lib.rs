@@ -192,6 +192,11 @@ fn is_inside(key: &str, outer: &str) -> bool {
 }
 
 impl Loaded {
+    /// Whether authorization is off by choice, and not only by default.
+    pub fn ignores_acls(&self) -> bool {
+        !self.config.authorization.enabled && self.origins.contains_key("authorization.enabled")
+    }
+
     /// A problem with a key or a table that was found by a check outside of this crate.
     pub fn problem(&self, key: &str, what: String) -> Problem {
         let origin = self.origins.iter().find(|(known, _)| *known == key || is_inside(known, key));

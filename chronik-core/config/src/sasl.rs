@@ -1,7 +1,7 @@
 //! The configuration of SASL, with which clients authenticate.
 
 use super::kerberos::Gssapi;
-use super::setting::{I64_MAX, Leaf, choice, section};
+use super::setting::{I64_MAX, Leaf, choice, section, trimmed};
 use super::units::Millis;
 use std::fmt;
 use std::path::PathBuf;
@@ -61,8 +61,9 @@ choice! {
     }
 }
 
+/// The items of a list that is written as one text.
 pub(super) fn items(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+    trimmed(text.split(',')).into_iter()
 }
 
 /// A list of mechanisms.
@@ -77,13 +78,16 @@ impl fmt::Display for Mechanisms {
 }
 
 impl Leaf for Mechanisms {
-    const SEPARATOR: Option<&str> = Some(",");
+    const IS_LIST: bool = true;
     fn wanted() -> String {
         format!("a list of {}", SaslMechanism::wanted().replace(" or ", ", "))
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
+        Self::of_items(&Vec::from_iter(items(text)))
+    }
+    fn of_items(names: &[&str]) -> Result<Self, Option<String>> {
         let mut mechanisms = Vec::new();
-        for name in items(text) {
+        for name in names {
             let Ok(known) = SaslMechanism::parse(name) else {
                 return Err(Some(format!("must be {}, but {name:?} is none of them", Self::wanted())));
             };
@@ -98,17 +102,20 @@ impl Leaf for Mechanisms {
     }
 }
 
-/// A list of names without commas.
+/// A list of names. Only in an array can a name contain a comma.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names(pub Vec<String>);
 
 impl Leaf for Names {
-    const SEPARATOR: Option<&str> = Some(",");
+    const IS_LIST: bool = true;
     fn wanted() -> String {
         "a list of texts".into()
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
-        Ok(Self(items(text).map(str::to_owned).collect()))
+        Self::of_items(&Vec::from_iter(items(text)))
+    }
+    fn of_items(names: &[&str]) -> Result<Self, Option<String>> {
+        Ok(Self(names.iter().map(|name| (*name).to_owned()).collect()))
     }
     fn json(&self) -> serde_json::Value {
         self.0.iter().map(String::as_str).collect()

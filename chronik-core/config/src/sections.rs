@@ -152,8 +152,8 @@ choice! {
 }
 
 section! {
-    /// Health, metrics and a web page over HTTP. Without a token or client certificates, everyone who can connect may use
-    /// it, so the default address is on loopback.
+    /// Health, metrics and a web page over HTTP. Without a token, client certificates or authorization, everyone who can
+    /// connect may use it, so the default address is on loopback.
     pub struct Admin {
         /// Whether the broker serves `/healthz`, `/readyz`, `/metrics`, `/cluster`, and a web page at `/`.
         enabled: bool = true;
@@ -164,7 +164,7 @@ section! {
         /// The maximum number of connections. The endpoint is for a scraper, probes and operators.
         connections: u32 = 64, 1..=I32_MAX;
         /// Who sees records on the web page: "local" (browsers on this machine, through the link printed at the
-        /// start), "all" (whoever can connect) or "off". With authorization, they also need the token, or a
+        /// start), "all" (whoever can connect) or "off". With authorization, they also need the token, the key, or a
         /// certificate whose user may read the topic.
         records: AdminRecords = AdminRecords::Local;
         /// A file with a token for all routes, one per line. Clients send `Authorization: Bearer TOKEN`; browsers ask for
@@ -172,7 +172,7 @@ section! {
         token_file: Option<PathBuf> = None;
         /// A file with a token for `/metrics` only.
         metrics_token_file: Option<PathBuf> = None;
-        /// Whether `/metrics` needs no token.
+        /// Whether `/metrics` needs no token, also for its series with names of topics and groups.
         open_metrics: bool = false;
         /// TLS for this endpoint. With `client_auth`, a valid certificate gives access to all routes, as the token does.
         tls: ServerTls = ServerTls::default();

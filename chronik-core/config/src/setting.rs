@@ -52,8 +52,8 @@ pub(super) struct Shown<'a> {
 
 /// A single value.
 pub(super) trait Leaf: Sized {
-    /// For a list: what separates its items in a text. In a file it may also be an array of strings.
-    const SEPARATOR: Option<&str> = None;
+    /// A list is a text with separators, or an array of strings for [`Leaf::of_items`].
+    const IS_LIST: bool = false;
 
     /// A description of valid values, as the end of "… must be ".
     fn wanted() -> String;
@@ -61,6 +61,11 @@ pub(super) trait Leaf: Sized {
     /// Parses text, or a value of the file in text form. An error is a complete sentence, or `None` for "must be" and
     /// the description of valid values.
     fn parse(text: &str) -> Result<Self, Option<String>>;
+
+    /// Reads a list. Each item is one value, whatever separators it contains.
+    fn of_items(_: &[&str]) -> Result<Self, Option<String>> {
+        Err(None)
+    }
 
     fn json(&self) -> serde_json::Value;
 
@@ -88,7 +93,7 @@ pub(super) trait Leaf: Sized {
 
     /// Converts a value of the file to text for [`Leaf::parse`]. `None` if the type is never valid.
     fn text_of(value: &Value) -> Option<String> {
-        Self::SEPARATOR.map_or_else(|| text_of(value), |separator| list_text(value, separator))
+        if Self::IS_LIST { value.as_str().map(str::to_owned) } else { text_of(value) }
     }
 }
 
@@ -107,22 +112,19 @@ pub(super) fn text_of(value: &Value) -> Option<String> {
     }
 }
 
-/// The text of a list: an array of strings in a file, otherwise one string with separators.
-pub(super) fn list_text(value: &Value, separator: &str) -> Option<String> {
-    match value {
-        Value::Array(_, items) => {
-            let texts: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
-            texts.map(|texts| texts.join(separator))
-        }
-        other => other.as_str().map(str::to_owned),
-    }
+/// The items without the spaces at their ends. Empty ones are left out.
+pub(super) fn trimmed<'a>(items: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    items.into_iter().map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
 impl<T: Leaf> Setting for T {
     fn merge(&mut self, at: &str, value: &Value, bounds: Option<RangeInclusive<i64>>, report: &mut Report<'_>) {
-        let read = match T::text_of(value) {
-            Some(text) => T::parse(&text).map_err(|why| (why, format!("{text:?}"))),
-            None => Err((None, super::problem::kind(value).to_owned())),
+        let items = value.as_array().filter(|_| T::IS_LIST);
+        let items = items.and_then(|items| items.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
+        let read = match (items, T::text_of(value)) {
+            (Some(items), _) => T::of_items(&trimmed(items.clone())).map_err(|why| (why, format!("{items:?}"))),
+            (None, Some(text)) => T::parse(&text).map_err(|why| (why, format!("{text:?}"))),
+            (None, None) => Err((None, super::problem::kind(value).to_owned())),
         };
         match read {
             Ok(read) => match (read.number(), bounds) {
@@ -327,6 +329,10 @@ impl Leaf for IpAddr {
 }
 
 impl<T: Leaf> Leaf for Option<T> {
+    const IS_LIST: bool = T::IS_LIST;
+    fn of_items(items: &[&str]) -> Result<Self, Option<String>> {
+        T::of_items(items).map(Some)
+    }
     fn wanted() -> String {
         T::wanted()
     }

@@ -1,9 +1,8 @@
 //! The value of `topics.create`.
 
 use super::sections::CleanupPolicy;
-use super::setting::{Leaf, list_text};
+use super::setting::{Leaf, trimmed};
 use chronik_core::metadata::names::check_topic_name;
-use figment::value::Value;
 use std::fmt;
 use std::str::FromStr;
 
@@ -61,14 +60,18 @@ impl fmt::Display for TopicAtStart {
 }
 
 impl Leaf for TopicsAtStart {
+    const IS_LIST: bool = true;
     fn wanted() -> String {
         "a list like [\"orders:3\", \"customers:1:compact\"]".into()
     }
     /// The items are lines, since a policy may contain a comma. In a single line, commas separate them.
     fn parse(text: &str) -> Result<Self, Option<String>> {
         let separator = if text.contains('\n') { '\n' } else { ',' };
+        Self::of_items(&trimmed(text.split(separator)))
+    }
+    fn of_items(items: &[&str]) -> Result<Self, Option<String>> {
         let mut topics: Vec<TopicAtStart> = Vec::new();
-        for item in text.split(separator).map(str::trim).filter(|item| !item.is_empty()) {
+        for item in items {
             let wrong = |why: String| Some(format!("must be {}, but in {item:?} {why}", Self::wanted()));
             let topic: TopicAtStart = item.parse().map_err(wrong)?;
             if topics.iter().any(|earlier| earlier.name == topic.name) {
@@ -80,10 +83,6 @@ impl Leaf for TopicsAtStart {
     }
     fn json(&self) -> serde_json::Value {
         self.0.iter().map(ToString::to_string).collect()
-    }
-    fn text_of(value: &Value) -> Option<String> {
-        let end = if value.as_array().is_some() { "\n" } else { "" };
-        list_text(value, "\n").map(|text| text + end)
     }
 }
 
@@ -126,7 +125,9 @@ mod tests {
 
     #[test]
     fn an_item_of_a_list_may_contain_a_comma() {
-        let text = TopicsAtStart::text_of(&Value::from(vec!["a:1:delete,compact"])).expect("a list");
-        assert_eq!(TopicsAtStart::parse(&text).map(|topics| topics.json()), Ok(["a:1:compact,delete"].into()));
+        assert_eq!(
+            TopicsAtStart::of_items(&["a:1:delete,compact"]).map(|topics| topics.json()),
+            Ok(["a:1:compact,delete"].into())
+        );
     }
 }

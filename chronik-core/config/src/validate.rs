@@ -111,7 +111,7 @@ impl Config {
             ("admin.metrics_token_file", self.admin.metrics_token_file.is_some()),
             ("admin.open_metrics", self.admin.open_metrics),
         ] {
-            if is_set && !has_credentials {
+            if is_set && !has_credentials && !self.authorization.enabled {
                 let what = "has no effect, since everything is open without admin.token_file";
                 found.push(Conflict::new(&[key, "admin.token_file"], what, "Set admin.token_file, too."));
             }

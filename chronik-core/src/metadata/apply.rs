@@ -247,6 +247,7 @@ impl Image {
             Record::OldScramCredential(old) => self.apply_old_scram(old)?,
             Record::DelegationToken(token) => self.apply_token(token)?,
             Record::DelegationTokenRemoved(removed) => self.apply_token_removal(removed)?,
+            Record::MirroredSetting(setting) => self.apply_mirrored_setting(setting)?,
             Record::Session(session) => self.apply_session(session)?,
             Record::SessionRemoved(removed) => self.apply_session_removal(removed)?,
             Record::ClientQuota(quota) => self.apply_client_quota(quota, delta)?,

@@ -139,6 +139,27 @@ pub struct OldCredential {
     pub until: Timestamp,
 }
 
+/// The credential with which a client has logged in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UsedCredential {
+    Password {
+        user: String,
+        mechanism: ScramMechanism,
+        credential: ScramCredential,
+    },
+    /// The id of a delegation token.
+    Token(String),
+}
+
+/// Whether a [`UsedCredential`] still holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Validity {
+    Current,
+    /// It is the old password of a rotation.
+    Old,
+    Ended,
+}
+
 /// See the documentation of this module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Credentials {
@@ -180,6 +201,24 @@ impl Credentials {
     /// All delegation tokens, also those that have expired and were not removed yet.
     pub fn tokens(&self) -> &BTreeMap<Arc<str>, Arc<DelegationToken>> {
         &self.tokens
+    }
+
+    pub fn validity(&self, used: &UsedCredential, now: Timestamp) -> Validity {
+        match used {
+            UsedCredential::Password { user, mechanism, credential } => {
+                if self.scram(user, *mechanism) == Some(credential) {
+                    Validity::Current
+                } else if self.old_scram(user, *mechanism, now).is_some_and(|old| old.credential == *credential) {
+                    Validity::Old
+                } else {
+                    Validity::Ended
+                }
+            }
+            UsedCredential::Token(id) => match self.tokens.get(id.as_str()) {
+                Some(token) if !token.is_expired(now) => Validity::Current,
+                _ => Validity::Ended,
+            },
+        }
     }
 
     /// Whether nothing has changed between the two. Compares only pointers.

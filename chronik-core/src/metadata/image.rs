@@ -363,6 +363,7 @@ pub struct Image {
     pub(super) next_producer_id: i64,
     pub(super) credentials: Credentials,
     pub(super) sessions: Arc<super::sessions::Sessions>,
+    pub(super) mirrored_settings: super::mirror::settings::MirroredSettings,
     pub(super) access: Access,
     pub(super) defaults: Arc<ClusterDefaults>,
 }
@@ -394,6 +395,7 @@ impl Image {
             next_producer_id: 0,
             credentials: Credentials::default(),
             sessions: Arc::default(),
+            mirrored_settings: Default::default(),
             access: Access::default(),
             defaults: Arc::new(defaults),
         }

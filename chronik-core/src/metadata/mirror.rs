@@ -10,6 +10,7 @@
 //! The decisions are in [`super::controller`], and the stored forms in [`records`].
 
 pub mod records;
+pub mod settings;
 
 use super::image::{Image, Topic};
 use crate::ids::{LeaderEpoch, Offset, TopicId};

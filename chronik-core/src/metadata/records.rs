@@ -351,13 +351,16 @@ pub enum Record {
     /// Waits for [`features::RELEASE_0_6`].
     #[prost(message, tag = "31")]
     Retention(RetentionRecord),
+    /// Waits for [`features::RELEASE_0_6`].
+    #[prost(message, tag = "32")]
+    MirroredSetting(super::mirror::settings::MirroredSettingRecord),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Envelope {
     #[prost(
         oneof = "Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
     )]
     record: Option<Record>,
 }
@@ -437,6 +440,7 @@ impl Record {
             Record::OldScramCredential(_) => OLD_PASSWORDS_SINCE,
             Record::Undo(_)
             | Record::Retention(_)
+            | Record::MirroredSetting(_)
             | Record::Remote(_)
             | Record::RemotePurged(_)
             | Record::History(_)

@@ -53,6 +53,7 @@ impl Image {
             records.extend(values.iter().map(|(name, value)| config_record(resource, name, Some(value.clone()))));
         }
         records.extend(self.mirrors_seen.iter().map(|(id, seen)| seen.to_record(*id)));
+        records.extend(self.mirrored_settings.values().map(|entry| Record::MirroredSetting((**entry).clone())));
         records.extend(self.pointers().map(pointer_record));
         records.extend(self.ownership_record());
         records.extend(self.client_quotas.to_records());

@@ -12,4 +12,5 @@ pub mod copying;
 pub mod groups;
 pub mod lock;
 pub mod returning;
+pub mod settings;
 pub mod switching;

@@ -294,4 +294,12 @@ kinds! {
          changes, or after 10 minutes without such a ticket.",
         "Anybody can send such tickets, so test the keytab with `kinit` and `kvno -k KEYTAB PRINCIPAL`. If the KDC has another \
          key, give the node a keytab with it. No restart is needed.";
+    FilesNotPrivate: "files_not_private", None,
+        "Other users of a node's machine can read records: in a directory that the node does not own, or in a store of files.",
+        "Run `chmod o-rwx` for the directory that is named.";
+    MirrorAclsDiffer: "mirror_acls_differ", None,
+        "A mirrored topic is open here, although ACLs protect it at its source. Or a rule stays that the source has removed, \
+         because its removal would open a resource here.",
+        "Set `authorization.enabled`, or run the copier with `--skip acls`. For a rule that stays, add the rules that the resource \
+         needs, or remove it with `chronik acl remove`.";
 }

@@ -3,6 +3,7 @@
 use super::words::topics;
 use super::{Kind, Problem};
 use crate::metadata::Image;
+use crate::metadata::mirror::settings::SettingKind;
 use crate::metadata::mirror::{LACKS_OLD_RECORDS, Mirror, Seen, State, time_between};
 use crate::time::Timestamp;
 use std::collections::BTreeSet;
@@ -77,6 +78,33 @@ pub(super) fn of_restores(image: &Image) -> Option<Problem> {
     let names = Vec::from_iter(image.being_restored().map(|topic| &*topic.name));
     let what = format!("A restore from a backup is not complete, and clients cannot use {}.", topics(&names));
     (!names.is_empty()).then(|| Problem::of(Kind::TopicBeingRestored, false, what))
+}
+
+/// What copiers have reported about ACLs, for the sources that are still followed.
+pub(super) fn of_acls(image: &Image) -> Vec<Problem> {
+    let followed = image.mirrors().filter(|(_, mirror)| !mirror.state.is_final());
+    let followed = BTreeSet::from_iter(followed.map(|(topic, mirror)| (&*mirror.source.cluster_id, &*topic.name)));
+    let sources = BTreeSet::from_iter(followed.iter().map(|(source, _)| *source));
+    let reported = |kind| image.mirrored_settings(kind).map(|it| (&*it.source, &*it.key));
+    let open =
+        Vec::from_iter(reported(SettingKind::OpenTopic).filter(|it| followed.contains(it)).map(|(_, name)| name));
+    let kept = Vec::from_iter(reported(SettingKind::KeptAcl).filter(|(source, _)| sources.contains(source)));
+    let of_open = (!open.is_empty()).then(|| {
+        let what =
+            format!("ACLs protect {} at the source, and every client may read and write the copy.", topics(&open));
+        let todo =
+            "Set authorization.enabled on all nodes. To keep the copy open, run `chronik mirror run` with --skip acls.";
+        Problem::new(Kind::MirrorAclsDiffer, false, what, todo)
+    });
+    let of_kept = kept.first().map(|(_, rule)| {
+        let more = if kept.len() > 1 { format!(" and {} more", kept.len() - 1) } else { String::new() };
+        let what = format!(
+            "The source has removed the rule \"{rule:.300}\"{more}. That would open a resource here, so it stays."
+        );
+        let todo = "Add the rules that the resource needs, or remove that one with `chronik acl remove`.";
+        Problem::new(Kind::MirrorAclsDiffer, false, what, todo)
+    });
+    of_open.into_iter().chain(of_kept).collect()
 }
 
 /// At most one problem of each kind, since one cause often affects all topics.

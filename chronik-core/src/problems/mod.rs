@@ -317,6 +317,7 @@ pub fn of_cluster(facts: &Facts<'_>, reporting: &BTreeSet<NodeId>) -> Vec<Proble
         obstacles::find(facts, &mut found);
         racks::find(facts, &mut found);
         found.extend(of_mirrors(&MirrorFacts::all(facts.image), Timestamp(facts.now_ms)));
+        found.extend(mirrors::of_acls(facts.image));
         found.extend(mirrors::of_restores(facts.image));
     }
     transports::find(facts, &mut found);

@@ -1,4 +1,4 @@
-//! Certificates and keytabs that a node cannot use.
+//! Certificates and keytabs that a node cannot use, and directories that other users can read.
 //!
 //! **Invariant:** a problem that follows from clients' tickets is never urgent, since anybody can send a ticket.
 
@@ -18,6 +18,16 @@ pub fn of_files(facts: &Facts<'_>, what: &str, stops_logins: bool) -> Option<Pro
         return None;
     }
     Some(Problem::of(Kind::SecurityFilesUnusable, stops_logins, format!("On node {}, {what}.", facts.node)))
+}
+
+/// The problem of directories in which other users of the machine can read records.
+pub fn of_open_directories(node: NodeId, paths: &[String]) -> Option<Problem> {
+    let what = format!("Other users of the machine of node {node} can read the records in {}.", paths.join(", "));
+    let quoted = Vec::from_iter(paths.iter().map(|path| quoted(path))).join(" ");
+    let todo = format!(
+        "Run `chmod o-rwx {quoted}` there, as the owner. The node's user needs its rights as owner or by a group."
+    );
+    (!paths.is_empty()).then(|| Problem::new(Kind::FilesNotPrivate, false, what, todo))
 }
 
 /// A key that a refused ticket has asked for. Only `version` is from the client.

@@ -34,19 +34,54 @@ impl Principal {
         Self::user("ANONYMOUS")
     }
 
-    /// Refuses `sso:NAME` in place of `User:sso:NAME`: no client has the type `sso`. The error is a message for users.
-    #[doc(hidden)]
+    /// Refuses a mistyped principal, such as `user:alice`, or `sso:NAME` for `User:sso:NAME`. The error is a message for users.
     pub fn check_type(&self) -> Result<(), String> {
-        if SSO_PREFIX.strip_suffix(':') != Some(&*self.kind) {
-            return Ok(());
+        let right = match &*self.kind {
+            USER => return Ok(()),
+            kind if kind.trim().eq_ignore_ascii_case(USER) => Self::user(self.name.trim()),
+            kind if SSO_PREFIX.strip_suffix(':') == Some(kind) => Self::user(&self.to_string()),
+            _ => return Ok(()),
+        };
+        Err(format!("{self} matches no user, since its type is not {USER}: write {right}"))
+    }
+
+    /// Refuses a principal that [`SUPER_USERS`] cannot hold: it would name another user there, or none.
+    pub fn check_super_user(&self) -> Result<(), String> {
+        self.check_type()?;
+        let text = self.to_string();
+        if text.contains(';') {
+            return Err(format!("{text:?} has a `;`, which separates the names in lists such as {SUPER_USERS}"));
         }
-        Err(format!("{self} matches no user, since its type is not {USER}: write {USER}:{self}"))
+        if self.name.contains("User:") || &*self.name == "*" {
+            return Err(format!("{text:?} is no single user. Name each one, as in User:alice;User:bob"));
+        }
+        if self.name.trim() != &*self.name {
+            return Err(format!("{text:?} has a space at an end of its name, which lists such as {SUPER_USERS} drop"));
+        }
+        Ok(())
     }
 
     /// Whether this is its text.
     pub fn is(&self, text: &str) -> bool {
         text.strip_prefix(&*self.kind).and_then(|rest| rest.strip_prefix(':')).is_some_and(|name| *name == *self.name)
     }
+}
+
+/// Refuses a name for a new user that would be taken for another one. The error is a message for users.
+pub fn check_new_user(name: &str) -> Result<(), String> {
+    let why = match name {
+        "" => "it is empty",
+        "*" => "in ACLs, * means all users",
+        "ANONYMOUS" => "clients without a login have that name",
+        _ if name.trim() != name => "it has a space at an end",
+        _ if name.contains(char::is_control) => "it has a control character",
+        _ if name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("User:")) => {
+            "ACLs put User: before a name, so write the name without it"
+        }
+        _ if name.starts_with(SSO_PREFIX) => "names that begin with sso: are those of single sign-on",
+        _ => return Ok(()),
+    };
+    Err(format!("{name:?} cannot be the name of a new user: {why}"))
 }
 
 impl fmt::Display for Principal {

@@ -33,6 +33,8 @@ struct State {
     remembered_bytes: u64,
     position: u64,
     writes: usize,
+    /// How often the file was removed.
+    clearings: u64,
 }
 
 pub struct Cache {
@@ -62,7 +64,7 @@ impl Cache {
     pub fn reader(self: &Arc<Self>, id: u64, crc: u32) -> Option<impl FnOnce() -> Option<Bytes> + use<>> {
         let (state, cache) = (self.state(), self.clone());
         let (position, bytes) =
-            state.chunks.get(&id)?.filter(|(position, _)| state.position - position <= self.bytes)?;
+            state.chunks.get(&id)?.filter(|(position, _)| state.position.wrapping_sub(*position) <= self.bytes)?;
         Some(move || {
             let start = position % cache.bytes;
             read(&cache.path, start..start + bytes as u64).ok().filter(|content| crc32c(content) == crc)
@@ -79,12 +81,27 @@ impl Cache {
         let fits = state.position % self.bytes + bytes <= self.bytes;
         let position = if fits { state.position } else { state.position.next_multiple_of(self.bytes) };
         (state.position, state.writes) = (position + bytes, state.writes + 1);
+        let clearings = state.clearings;
         Some(move || {
             let place = cache.write(position % cache.bytes, &content).ok().map(|()| (position, content.len()));
             let mut state = cache.state();
             state.writes -= 1;
             state.chunks.entry(id).and_modify(|known| *known = place);
+            if state.clearings != clearings {
+                drop(state);
+                // The next clearing removes a file that stays now.
+                let _ = cache.clear();
+            }
         })
+    }
+
+    /// Removes all chunks, and the file. It blocks.
+    pub fn clear(&self) -> io::Result<()> {
+        let mut state = self.state();
+        *state = State { writes: state.writes, clearings: state.clearings + 1, ..State::default() };
+        drop(state);
+        std::fs::remove_file(&self.path)
+            .or_else(|why| if why.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(why) })
     }
 
     fn write(&self, position: u64, content: &[u8]) -> io::Result<()> {
@@ -111,5 +128,28 @@ impl State {
             self.remembered_bytes -= bytes;
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clearing_leaves_no_file_even_if_a_write_had_begun() {
+        let home = tempfile::tempdir().expect("a directory");
+        let path = home.path().join("cache");
+        let cache = Cache::new(path.clone(), 1 << 20).expect("it has a size");
+        let second_download = |id| {
+            assert!(cache.writer(id, "chunk".into()).is_none());
+            cache.writer(id, "chunk".into()).expect("it is written")
+        };
+        second_download(1)();
+        let late = second_download(2);
+        assert!(path.exists());
+        cache.clear().expect("it is removed");
+        assert!(!path.exists() && cache.reader(1, crc32c(b"chunk")).is_none());
+        late();
+        assert!(!path.exists());
     }
 }

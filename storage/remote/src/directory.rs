@@ -14,7 +14,7 @@ use rustix::io::{pread, retry_on_intr};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,18 +103,19 @@ pub fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
     Ok(content.into())
 }
 
-/// Creates the file for a write, and its folders below the root.
+/// Creates the file for a write, and its folders below the root. Other users get no right on them.
 fn create(root: &Path, key: &str) -> io::Result<(File, PathBuf)> {
     let can_pass = |why: &io::Error| matches!(why.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound);
     let mut number = 1;
     loop {
         let path = root.join(format!("{key}#{number}"));
-        match File::create_new(&path) {
+        match File::options().read(true).write(true).create_new(true).mode(0o660).open(&path) {
             Err(why) if can_pass(&why) && number < ATTEMPTS => number += 1,
             created => return created.map(|file| (file, path)),
         }
         for (end, _) in key.match_indices('/') {
-            fs::create_dir(root.join(&key[..end])).or_else(|why| if can_pass(&why) { Ok(()) } else { Err(why) })?;
+            let created = fs::DirBuilder::new().mode(0o770).create(root.join(&key[..end]));
+            created.or_else(|why| if can_pass(&why) { Ok(()) } else { Err(why) })?;
         }
     }
 }

@@ -262,6 +262,11 @@ impl RemoteStore for Store {
         Ok(bytes)
     }
 
+    async fn clear_cache(&self) -> Result<(), StoreError> {
+        let Some(cache) = self.cache.clone() else { return Ok(()) };
+        self.blocking(move |_| cache.clear().map_err(|why| failed(&why))).await
+    }
+
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         let path = self.path(key)?;
         self.request(|store| async move { if_found(store.delete(&path).await).map(drop) }).await

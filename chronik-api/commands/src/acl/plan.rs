@@ -1,11 +1,12 @@
 //! Rules as values, for the command and the console. [`super::create`] and [`super::delete`] apply them.
 
-use super::{MATCH, filter, matching, principal, words};
+use super::{MATCH, filter, matching, words};
+use crate::names::Users;
 use crate::output::Failure;
 use crate::values::check_length;
 use chronik_client::{Client, ClientError};
 use chronik_core::security::acl::{Acl, AclOperation, PatternType, Permission, RawAcl, ResourcePattern};
-use chronik_core::security::{Operation, Principal, ResourceKind};
+use chronik_core::security::{Operation, ResourceKind};
 use chronik_proto_kafka::api::delete_acls::DeleteAclsFilter;
 use serde::{Deserialize, Serialize};
 
@@ -24,23 +25,20 @@ pub struct Addition {
 }
 
 impl Addition {
-    pub fn plan(&self) -> Result<Vec<Acl>, Failure> {
+    pub fn plan(&self, users: &Users) -> Result<Vec<Acl>, Failure> {
         if self.patterns.is_empty() {
             return Err(Failure::usage("name a resource: --topic, --group, --transactional-id or --cluster"));
         }
-        let owners = self.patterns.iter().filter(|it| it.kind == ResourceKind::User).map(|it| &*it.name);
-        for text in self.principals.iter().map(String::as_str).chain(owners) {
-            if let Ok(principal) = text.parse::<Principal>() {
-                principal.check_type().map_err(Failure::usage)?;
-            }
-        }
         let mut rights = Vec::new();
-        for pattern in &self.patterns {
-            rights.extend(self.operations_on(pattern.kind)?.into_iter().map(|operation| (pattern, operation)));
+        for typed in &self.patterns {
+            check_length(typed.name.as_bytes()).map_err(Failure::usage)?;
+            let pattern = users.resource(typed).map_err(Failure::usage)?;
+            rights.extend(self.operations_on(pattern.kind)?.into_iter().map(|operation| (pattern.clone(), operation)));
         }
         let permission = if self.deny { Permission::Deny } else { Permission::Allow };
         let mut acls = Vec::new();
-        for principal in &self.principals {
+        for typed in &self.principals {
+            let principal = &users.principal(typed).map_err(Failure::usage)?.to_string();
             for (pattern, operation) in &rights {
                 let raw = RawAcl {
                     resource_type: pattern.kind.number(),
@@ -164,15 +162,32 @@ fn named<T: Copy, const N: usize>(text: &str, all: [T; N], name: fn(T) -> &'stat
         .ok_or_else(|| Failure::usage(format!("{text:.40} is not one of {}", names.join(", "))))
 }
 
-/// The rules of the principal with this name, and those that apply to a resource with it. Without a name, all rules.
-pub fn listed(client: &mut Client, name: Option<&str>) -> Result<Vec<Shown>, ClientError> {
-    let Some(name) = name else { return matching(client, &[filter(None)]) };
-    let of_resources =
-        DeleteAclsFilter { resource_name_filter: Some(name.into()), pattern_type_filter: MATCH, ..filter(None) };
-    // A name like `User:alice` means only the principal. Rules for all resources would apply to it, too.
-    let of_resources = (!name.starts_with("User:")).then_some(of_resources);
-    let of_principal = principal(name).ok().map(|principal| filter(Some(&principal)));
-    matching(client, &of_principal.into_iter().chain(of_resources).collect::<Vec<_>>())
+/// The rules that a person looks for with this text. An empty one finds all.
+///
+/// For a principal, these are its rules and those of all users. Any other text also finds the rules that contain it, and those that
+/// apply to a resource with this name.
+pub fn listed(client: &mut Client, users: &Users, text: &str) -> Result<Vec<Shown>, ClientError> {
+    let mut all = matching(client, &[filter(None)])?;
+    let (name, part) = (users.name(text), text.trim().to_lowercase());
+    let principal = format!("User:{name}");
+    let is_principal = users.contains(name) || all.iter().any(|rule| rule.principal == principal);
+    let is_only_principal = text.starts_with("User:");
+    let mut of_resource = Vec::new();
+    if !is_only_principal && !part.is_empty() {
+        let name = Some(text.trim().into());
+        of_resource = matching(
+            client,
+            &[DeleteAclsFilter { resource_name_filter: name, pattern_type_filter: MATCH, ..filter(None) }],
+        )?;
+    }
+    all.retain(|rule| {
+        let applies =
+            rule.principal == principal || (rule.principal == "User:*" && (is_principal || is_only_principal));
+        let contains =
+            || [&rule.principal, &rule.resource, &rule.name].iter().any(|it| it.to_lowercase().contains(&part));
+        applies || (!(is_only_principal && is_principal) && contains()) || of_resource.binary_search(rule).is_ok()
+    });
+    Ok(all)
 }
 
 #[cfg(test)]
@@ -194,7 +209,7 @@ mod tests {
             host: "10.0.0.0/8".into(),
             deny: true,
         };
-        let acls = addition.plan().expect("valid");
+        let acls = addition.plan(&Users::default()).expect("valid");
         assert_eq!(acls.len(), 4);
         for acl in &acls {
             assert_eq!(Shown::from(acl).to_acl().as_ref().ok(), Some(acl));

@@ -31,7 +31,10 @@ impl Endpoint {
         let answer = fetched.and_then(|response| match response {
             Ok(body) => serde_json::from_slice(&body).map_err(|why| why.to_string()),
             Err(HttpError::Status(StatusCode::UNAUTHORIZED, _)) => {
-                Err(format!("it needs a token: name the file with --{prefix}token-file (admin.token_file on the node)"))
+                Err(format!(
+                    "it needs a token: name the file with --{prefix}token-file (admin.token_file on the node, or else page.key in \
+                     its data directory). Or log in at a Kafka listener, with --bootstrap"
+                ))
             }
             Err(HttpError::Status(StatusCode::NOT_FOUND, _)) => {
                 Err(format!("it has no route {path}. It may be a node of an earlier release"))

@@ -3,17 +3,15 @@
 //! A part that fails does not keep the others from being copied. The next pass tries it again.
 
 use super::choice::Choice;
+use super::group_settings::{self, Pass, groups_with_configs};
 use super::groups::{self, Follower, read};
 use super::schemas::{SchemaArgs, Schemas};
-use super::source::{Link, Sides, api_versions, at_source};
+use super::source::{Link, Sides, at_source};
 use super::topics::{self, Chosen};
-use super::{security, settings};
+use super::{quotas, security};
 use crate::ClientArgs;
 use crate::output::{self, Failure};
-use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::mirror::State;
-use chronik_proto_kafka::Request;
-use chronik_proto_kafka::api::list_config_resources::ListConfigResourcesRequest;
 use clap::{Args, ValueEnum};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -25,8 +23,6 @@ pub const INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE_FACTOR: u32 = 20;
 /// The longest of these pauses.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// Kafka's number for a group as the owner of a configuration.
-const GROUP_RESOURCE: i8 = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
@@ -45,6 +41,10 @@ pub struct ExtrasArgs {
     /// Do not copy these, separated by commas. A switch always copies the groups
     #[arg(long, value_name = "PARTS", value_delimiter = ',')]
     skip: Vec<Part>,
+    /// Let the ACLs, quotas and configurations of groups that are equal in both clusters follow the source from now on, as those
+    /// that this command has copied do. Use it once for a mirror that release 0.5.0 has begun
+    #[arg(long)]
+    adopt: bool,
     #[command(flatten)]
     schemas: SchemaArgs,
 }
@@ -90,19 +90,32 @@ impl Extras {
         let mut lines = Vec::new();
         let started = self.create_topics(sides, &mut lines);
         lines.iter().filter(|line| self.said[0].insert((*line).clone())).for_each(|line| output::note(line));
+        self.said[1] = self.said[0].clone();
         started
     }
 
     fn create_topics(&mut self, sides: &mut Sides, lines: &mut Vec<String>) -> Result<(), Failure> {
         let choice = &self.args.choice;
-        let mut chosen = Chosen::find(sides, choice, &self.moved)?;
+        let mut chosen = self.choose(sides)?;
         chosen.check(choice)?;
         chosen.create(&mut sides.target, self.args.replicas, lines)?;
         chosen.check(choice)?;
         chosen.resume_returned(&mut sides.target, lines)?;
         let failures = topics::follow(sides, &chosen.at_source, &chosen.following(), true, lines)?;
         self.failure = failures.into_iter().next();
+        if self.copies(Part::Acls) && !chosen.following().is_empty() {
+            // Before the first record. The first pass reports a failure.
+            let _ = security::copy_acls(sides, &chosen, (&|name| choice.has(name), self.args.adopt), lines);
+        }
         Ok(())
+    }
+
+    fn choose(&self, sides: &mut Sides) -> Result<Chosen, Failure> {
+        let mut chosen = Chosen::find(sides, &self.args.choice, &self.moved)?;
+        if self.copies(Part::Acls) {
+            security::refuse_protected(sides, &mut chosen)?;
+        }
+        Ok(chosen)
     }
 
     /// Copies everything once. Returns the lines for people that the pass before did not have.
@@ -110,7 +123,7 @@ impl Extras {
         self.failure = None;
         let mut lines = Vec::new();
         let mut rest = None;
-        match Chosen::find(sides, &self.args.choice, &self.moved) {
+        match self.choose(sides) {
             Ok(mut chosen) => {
                 self.copy_topics(sides, &mut chosen, &mut lines);
                 let groups = self.copy_groups(sides, &chosen, &mut lines);
@@ -199,7 +212,13 @@ impl Extras {
             }
             let names = Vec::from_iter(names);
             // First, since they decide what a share group reads.
-            let configured = settings::copy_of_groups(&mut sides.source, &mut sides.target, &names, false, lines);
+            let configured = group_settings::copy(
+                &mut sides.source,
+                &mut sides.target,
+                &names,
+                Pass::Following { adopts: self.args.adopt },
+                lines,
+            );
             let listed = BTreeSet::from_iter(all.iter().map(|group| group.name.clone()));
             self.groups.pass(&mut sides.target, all, read_at, &topics, lines)?;
             configured?;
@@ -222,31 +241,25 @@ impl Extras {
         }
         // The restart of a copier after the switch must not bring back rights that were removed here.
         let adds = self.has_followed || self.is_once;
-        if self.copies(Part::Acls) && !adds {
+        let (is_chosen, mut slept) = (|name: &str| self.args.choice.has(name), Duration::ZERO);
+        if !self.copies(Part::Acls) {
+            must_retry |=
+                security::accept_open(sides, &is_chosen).is_err_and(|why| matches!(why, Failure::Unavailable(_)));
+        } else if !adds {
             lines.extend(security::warn_of_acls(sides, &chosen.mirrored));
-        } else if self.copies(Part::Acls) {
-            let copied = security::copy_acls(sides, chosen, &|name| self.args.choice.has(name), &mut lines);
-            must_retry |= self.note("ACLs (--skip acls leaves them out)", copied, &mut lines);
+        } else {
+            let copied = security::copy_acls(sides, chosen, (&is_chosen, self.args.adopt), &mut lines);
+            must_retry |= self.note("ACLs (--skip acls leaves them out)", copied.map(|it| slept += it), &mut lines);
         }
         if self.copies(Part::Quotas) && adds {
-            let copied = security::copy_quotas(sides, &mut lines);
-            must_retry |= self.note("quotas (--skip quotas leaves them out)", copied, &mut lines);
+            let copied = quotas::copy(sides, self.args.adopt, &mut lines);
+            must_retry |= self.note("quotas (--skip quotas leaves them out)", copied.map(|it| slept += it), &mut lines);
         }
         let copied = self.schemas.copy(sides, &mut lines);
         must_retry |= self.note("schemas", copied, &mut lines);
-        let pause = if must_retry { Duration::ZERO } else { (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX) };
+        let worked = began.elapsed().saturating_sub(slept);
+        let pause = if must_retry { Duration::ZERO } else { (worked * PAUSE_FACTOR).min(PAUSE_MAX) };
         self.rest_at = (follows || must_retry).then(|| began + pause);
         Some(lines)
     }
-}
-
-/// The groups that may have a configuration, also before their first member. Empty if the broker does not list them for this user.
-fn groups_with_configs(client: &mut Client) -> Result<Vec<String>, ClientError> {
-    let served = client.retry_anywhere(|client| api_versions(client, To::Any))?.api_keys;
-    if !served.iter().any(|api| api.api_key == ListConfigResourcesRequest::KEY && api.max_version >= 1) {
-        return Ok(Vec::new());
-    }
-    let request = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
-    let listed = client.retry_anywhere(|client| client.ask(To::Any, &request))?.config_resources;
-    Ok(listed.iter().filter(|it| it.resource_type == GROUP_RESOURCE).map(|it| it.resource_name.to_string()).collect())
 }

@@ -127,11 +127,12 @@ pub(super) fn add(source: &mut Client, acls: &[Acl]) -> Result<(), ClientError> 
 
 /// Removes rules, those that deny first. Each is deleted even if no broker shows it, since it may be on its way to them.
 pub(super) fn remove(source: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
+    let delete = |source: &mut Client, acls: &[Acl]| acl::delete(source, acls).map(drop);
     for some in lock::removals(acls) {
-        match send(source, &some, acl::delete) {
+        match send(source, &some, delete) {
             // The source's authorizer was turned off, so the rules have no effect.
             Err(why) if why.code() == Some(ErrorCode::SECURITY_DISABLED) => return Ok(()),
-            sent => sent.and_then(|()| settle(source, &|rules| rules.to_remove(&some), acl::delete))?,
+            sent => sent.and_then(|()| settle(source, &|rules| rules.to_remove(&some), delete))?,
         }
     }
     Ok(())

@@ -5,8 +5,8 @@
 //! - [`check`], [`mod@run`], [`resume`], [`status`], [`verify`], [`switch`], [`returning`]: one command each. [`release`]:
 //!   `finish|failover`.
 //! - [`source`]: connects to both clusters. [`choice`]: chooses topics by patterns. [`plan`]: shows what a command will do.
-//! - [`copier`]: copies records. [`extras`]: copies the rest: [`topics`], [`settings`], [`groups`], [`security`],
-//!   [`schemas`]. [`tombstones`]: checks a copy before it keeps them longer.
+//! - [`copier`]: copies records. [`extras`]: copies the rest: [`topics`], [`settings`], [`groups`], [`group_settings`],
+//!   [`security`], [`quotas`], [`schemas`]. [`written`]: which of them follow. [`tombstones`]: checks a copy before it keeps them longer.
 //! - [`lock`]: changes the source, and takes that back. [`survey`]: finds out whether that will work. [`ends`]: reads the ends
 //!   of logs. [`states`]: changes the states of topics. [`compare`]: compares records. [`comparison`]: compares the rest.
 
@@ -17,10 +17,12 @@ mod comparison;
 mod copier;
 mod ends;
 mod extras;
+mod group_settings;
 mod groups;
 mod lock;
 mod named_schemas;
 mod plan;
+mod quotas;
 mod release;
 mod resume;
 mod returning;
@@ -36,6 +38,7 @@ mod switch;
 mod tombstones;
 mod topics;
 mod verify;
+mod written;
 
 #[doc(hidden)]
 pub use choice::{Choice, matches, pattern};

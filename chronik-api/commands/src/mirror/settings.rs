@@ -1,7 +1,7 @@
-//! Copies the configurations of topics and groups.
+//! Copies the configurations of topics, and reads those of groups.
 //!
 //! A topic gets the values that are in effect at the source, also those that come from its brokers' defaults. Otherwise a
-//! shorter default here would delete records. A group only gets values that it has not set here.
+//! shorter default here would delete records.
 
 use super::source::{api_versions, at_source};
 use crate::configs::{self, DEFAULT, Described, OF_GROUP, OF_TOPIC, Operation, Owner};
@@ -9,7 +9,6 @@ use crate::output::Failure;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::metadata::broker_config;
 use chronik_core::metadata::config_roles::Role;
-use chronik_core::metadata::group_config::table::PAUSED;
 use chronik_core::metadata::guards::DELETE_PROTECTION;
 use chronik_core::metadata::mirror::{Mirrored, SourceChange};
 use chronik_core::metadata::topic_config::{self, MIN_INSYNC_REPLICAS, REMOTE_ENABLE, TopicConfigDef, normalised};
@@ -30,7 +29,7 @@ const KEEP_RECORDS: [&str; 5] =
     ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
 /// The configuration of a share group that names its dead-letter topic.
-const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Kafka 3 applies the first where the others have no limit.
 const TIME_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
@@ -261,46 +260,6 @@ pub fn follow(
     Ok(differing)
 }
 
-/// Gives groups the values that they have set at the source, unless they have set one here.
-/// Only the last copy takes a pause, since nothing would end it when the source resumes.
-pub fn copy_of_groups(
-    source: &mut Client,
-    target: &mut Client,
-    groups: &[&str],
-    is_last: bool,
-    notes: &mut Vec<String>,
-) -> Result<(), Failure> {
-    let owners = Vec::from_iter(groups.iter().copied().map(Owner::Group));
-    let both = describe_groups(source, groups).map_err(at_source)?.into_iter().zip(describe(target, &owners)?);
-    for (owner, (there, here)) in owners.iter().zip(both) {
-        let Some((there, here)) = of_both(there, here, *owner, notes) else { continue };
-        let (mut there, here) = (own_values(&there), own_values(&here));
-        let is_true = |value: Option<&str>| value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
-        if is_true(here.get(PAUSED.name).copied()) && !is_true(there.get(PAUSED.name).copied()) {
-            notes.push(format!("{owner} is paused here, but not at the source. `chronik group resume` ends the pause"));
-        }
-        if !is_last && is_true(there.remove(PAUSED.name)) {
-            notes.push(format!("{owner} is paused at the source. A switch copies the pause, but a failover does not"));
-        }
-        for (name, value) in &there {
-            if let Some(kept) = here.get(name).filter(|kept| *kept != value) {
-                notes.push(format!("{owner} keeps {name}={kept}, not {value}. `chronik group configure` changes it"));
-            }
-        }
-        let letters = here.get(DEAD_LETTER_TOPIC).or(there.get(DEAD_LETTER_TOPIC)).map_or("", |topic| topic.trim());
-        let is_unknown = |why: ClientError| why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-        if !letters.is_empty() && target.describe_topic(letters, false).is_err_and(is_unknown) {
-            notes.push(format!(
-                "the dead-letter topic {letters} of {owner} does not exist where the group is copied to, so its letters can \
-                 be lost there. Mirror the topic, too, or create it with errors.deadletterqueue.group.enable=true"
-            ));
-        }
-        let missing = there.into_iter().filter(|(name, _)| !here.contains_key(name));
-        set(target, *owner, &Vec::from_iter(missing), false, notes)?;
-    }
-    Ok(())
-}
-
 /// The values that a group has set.
 pub fn own_values(configs: &[Described]) -> BTreeMap<&str, &str> {
     let own = configs.iter().filter(|it| it.config_source == OF_GROUP);
@@ -308,7 +267,7 @@ pub fn own_values(configs: &[Described]) -> BTreeMap<&str, &str> {
 }
 
 /// `None` if a cluster does not answer for this owner. A broker that does not know a new topic yet needs no note.
-fn of_both<T>(
+pub fn of_both<T>(
     there: Result<T, ClientError>,
     here: Result<T, ClientError>,
     owner: Owner<'_>,
@@ -322,7 +281,7 @@ fn of_both<T>(
 
 /// Sets values. Some are only valid together, and a refused one must not keep out the others: so it tries both ways. Returns the
 /// refused ones.
-fn set<'a>(
+pub fn set<'a>(
     target: &mut Client,
     owner: Owner<'_>,
     values: &[(&'a str, &str)],

@@ -166,7 +166,7 @@ impl Link {
     }
 }
 
-fn cluster_id(client: &mut Client) -> Result<String, ClientError> {
+pub fn cluster_id(client: &mut Client) -> Result<String, ClientError> {
     let answer = client.retry_anywhere(|client| client.metadata(Some(&[]), false))?;
     Ok(answer.cluster_id.map(|id| id.to_string()).unwrap_or_default())
 }

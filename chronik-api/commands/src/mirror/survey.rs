@@ -15,7 +15,7 @@ use chronik_proto_kafka::api::list_transactions::ListTransactionsRequest;
 use chronik_proto_kafka::api::write_txn_markers::WriteTxnMarkersRequest;
 use std::collections::BTreeMap;
 
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+pub const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 /// Whether a return will work for a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

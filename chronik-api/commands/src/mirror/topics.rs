@@ -105,6 +105,19 @@ impl Chosen {
         Ok(Self { at_source: topics, mirrored, refused, new })
     }
 
+    pub fn has_new(&self) -> bool {
+        !self.new.is_empty()
+    }
+
+    /// Refuses the new topics for which there is a reason.
+    pub fn refuse_new(&mut self, reason: impl Fn(&str) -> Option<String>) {
+        self.new.retain(|NewMirror { name, .. }| {
+            let Some(why) = reason(name) else { return true };
+            self.refused.insert(name.clone(), format!("topic {name} cannot be mirrored: {why}"));
+            false
+        });
+    }
+
     /// Fails if a named topic is missing or refused, or if a new mirror would be incomplete. A mirror that exists must start
     /// again, also if a pattern has found a topic since that it cannot copy.
     pub fn check(&self, choice: &Choice) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use super::comparison::{Comparison, Part, Verdict};
 use super::named_schemas::NamedSchemas;
 use super::schemas::SchemaArgs;
 use super::source::{Sides, SourceArgs};
-use super::{choice, states};
+use super::{choice, group_settings, quotas, security, states};
 use crate::ClientArgs;
 use crate::output::{self, Failure, Table};
 use chronik_core::metadata::mirror::Mirrored;
@@ -183,5 +183,15 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
         output::note(&format!("Not mirrored, and so not compared: {} of the source.", states::named("topic", &left)));
     }
     comparison.findings(|_| Verdict::Warn).warnings.iter().for_each(|line| output::note(line));
+    for (what, differences) in [
+        ("ACLs", security::differences(&mut sides, &topics)),
+        ("quotas", quotas::differences(&mut sides)),
+        ("configurations of groups", group_settings::differences(&mut sides)),
+    ] {
+        match differences {
+            Ok(lines) => lines.iter().for_each(|line| output::note(&output::printable(&format!("Differs: {line}.")))),
+            Err(why) => output::note(&format!("Not compared: the {what}: {}", why.text())),
+        }
+    }
     if schemas.verify(&named)? && findings.is_empty() { Ok(()) } else { Err(Failure::No) }
 }

@@ -25,6 +25,15 @@ pub enum Finding {
 }
 
 impl Candidate {
+    /// Removes the spaces at the ends of a typed subject, unless a subject with exactly that name exists.
+    pub fn resolve_subject(&mut self, registry: &mut dyn Source) -> Result<(), Error> {
+        let trimmed = self.subject.trim();
+        if trimmed != self.subject && found(version_of(registry, &self.subject, LATEST, false))?.is_none() {
+            self.subject = trimmed.to_owned();
+        }
+        Ok(())
+    }
+
     /// Replaces "latest" by numbers, which all registries accept. The error has the subject of the reference.
     pub fn pin_references(&mut self, registry: &mut dyn Source) -> Result<(), (String, Error)> {
         for reference in self.schema.references.iter_mut().filter(|it| it.version == LATEST) {

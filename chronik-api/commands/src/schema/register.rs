@@ -104,8 +104,9 @@ impl FileArgs {
 }
 
 pub(super) fn register(args: &FileArgs) -> Result<(), Failure> {
-    let (mut candidate, mut registry, subject) = (args.read()?, args.registry.open()?, &args.subject);
-    pin_references(&mut candidate, &mut registry)?;
+    let (mut candidate, mut registry) = (args.read()?, args.registry.open()?);
+    resolve(&mut candidate, &mut registry)?;
+    let subject = &candidate.subject;
     let failed = failure(format!("registering {} in subject {subject}", args.file.display()));
     let (stored, is_new) = candidate.register(&mut registry).map_err(failed)?;
     let (version, id, mut object) = (output::or_dash(stored.version), output::or_dash(stored.id), summary(&stored));
@@ -114,15 +115,19 @@ pub(super) fn register(args: &FileArgs) -> Result<(), Failure> {
     args.registry.client.say(object, &format!("version {version} of subject {subject} {what}, id {id}"))
 }
 
-fn pin_references(candidate: &mut Candidate, registry: &mut Registry) -> Result<(), Failure> {
+/// Looks up the subject and the references.
+fn resolve(candidate: &mut Candidate, registry: &mut Registry) -> Result<(), Failure> {
+    let doing = format!("looking up subject {}", candidate.subject);
+    candidate.resolve_subject(registry).map_err(failure(doing))?;
     let failed = |(subject, why)| failure(format!("looking up the reference to subject {subject}"))(why);
     candidate.pin_references(registry).map_err(failed)
 }
 
 pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
-    let FileArgs { subject, file, registry: place, .. } = &args.file;
+    let FileArgs { file, registry: place, .. } = &args.file;
     let (mut candidate, mut registry, file) = (args.file.read()?, place.open()?, file.display());
-    pin_references(&mut candidate, &mut registry)?;
+    resolve(&mut candidate, &mut registry)?;
+    let subject = &candidate.subject;
     let finding = candidate.check(&mut registry, args.version);
     let finding = finding.map_err(failure(format!("checking {file} for subject {subject}")))?;
     let version = if let Finding::Registered(version) = finding { version } else { None };

@@ -1,6 +1,7 @@
 //! `chronik user logout`: ends a user's sessions of the console.
 
 use crate::ClientArgs;
+use crate::names::Users;
 use crate::output::{Failure, counted};
 use chronik_client::operations::{LogOutUser, Operation};
 use chronik_client::{Client, ClientError};
@@ -15,10 +16,11 @@ pub struct LogoutArgs {
     client: ClientArgs,
 }
 
-/// Returns the number of sessions that it has ended.
-pub fn log_out(client: &mut Client, name: &str) -> Result<usize, ClientError> {
-    let doing = format!("logging out user {name}");
-    let request = LogOutUser { user: name.to_owned() };
+/// Returns the number of sessions that it has ended. The name may be written like `User:alice`.
+pub fn log_out(client: &mut Client, typed: &str) -> Result<usize, ClientError> {
+    let meant = Users::default().name(typed);
+    let name = if meant == typed { typed } else { Users::ask(client).name(typed) };
+    let (doing, request) = (format!("logging out user {name}"), LogOutUser { user: name.to_owned() });
     client.retry_at(LogOutUser::PLACE, |client, to| client.operate_at(to, &request, &doing))
 }
 

@@ -1,14 +1,15 @@
-//! `chronik user create|rotate|list|describe|logout|delete`: the users that clients authenticate as with SCRAM or PLAIN.
+//! `chronik user create|rotate|list|describe|logout|demote|delete`: the users that clients authenticate as with SCRAM or PLAIN.
 
 mod logout;
 #[doc(hidden)]
 pub mod plan;
+mod revocation;
 mod rotate;
 mod super_users;
 pub mod verifier;
 
 use super::announce::DryRun;
-use super::output::{self, Failure, Table, counted};
+use super::output::{self, Failure, Table};
 use super::{ClientArgs, password};
 use chronik_client::{Client, ClientError, Role, To, check, scram};
 use chronik_core::metadata::controller::FirstUser;
@@ -21,7 +22,7 @@ use chronik_proto_kafka::api::describe_user_scram_credentials::{
 };
 use chronik_proto_kafka::{ErrorCode, Secret};
 use clap::{Args, Subcommand};
-use plan::{Deletion, NewPassword};
+use plan::NewPassword;
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -45,7 +46,14 @@ pub enum UserCommand {
     },
     /// End a user's sessions of the console, on all nodes. The user can log in again
     Logout(logout::LogoutArgs),
-    /// Delete users. Their open connections stay
+    /// Take the rights of a super user away. The user keeps its password and its ACLs
+    Demote {
+        /// The user
+        name: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Delete users, and end their connections, delegation tokens and rights as super users. Their ACLs stay
     Delete {
         /// The users
         #[arg(required = true)]
@@ -93,7 +101,8 @@ pub fn run(command: UserCommand) -> Result<(), Failure> {
         UserCommand::Logout(args) => logout::run(&args),
         UserCommand::List { client: args } => args.read(|client| list(client, &args)),
         UserCommand::Describe { name, client: args } => args.read(|client| describe(client, &name, &args)),
-        UserCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
+        UserCommand::Delete { names, dry_run, client } => revocation::run_delete(&names, dry_run, &client),
+        UserCommand::Demote { name, client } => revocation::run_demote(&name, &client),
     }
 }
 
@@ -136,6 +145,7 @@ fn credentials(
 
 fn create(args: &CreateArgs) -> Result<(), Failure> {
     if let Some(path) = &args.verifier {
+        plan::check_name(&args.name, false, args.is_super)?;
         let password = password::new(args.new_password_file.as_deref(), &args.name)?;
         let credentials = credentials(&password, &args.mechanisms, args.iterations)?;
         verifier::write(path, &FirstUser { name: args.name.clone(), is_super: args.is_super, credentials })?;
@@ -147,9 +157,15 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     // A missing broker is reported before somebody types a password.
     let mut client = args.client.connect()?;
     let plan = NewPassword::plan(&mut client, &args.name, &args.mechanisms, args.iterations);
+    plan.check_name(args.is_super)?;
     let password = password::new(args.new_password_file.as_deref(), &args.name)?;
+    let exists = plan.exists();
+    // The new password ends this connection if it is that user's.
+    if args.is_super && exists {
+        super_users::add(&mut client, &args.name)?;
+    }
     let done = plan.apply(&mut client, &password)?;
-    if args.is_super {
+    if args.is_super && !exists {
         super_users::add(&mut client, &args.name)?;
     }
     args.client.say(json!({ "user": args.name }), &done)
@@ -240,20 +256,6 @@ fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Fai
         output::line(&format!("The user also has an old password, which is valid until {until}."))?;
     }
     Ok(())
-}
-
-fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
-    let mut client = args.connect_current()?;
-    let deletion = Deletion::plan(&mut client, names)?;
-    dry_run.announce(&mut client, &format!("delete {}: {}", counted(names.len(), "user"), names.join(", ")))?;
-    if dry_run.is_on {
-        return dry_run.print(args, json!({ "deleted": [], "users": names }));
-    }
-    deletion.apply(&mut client)?;
-    if args.json {
-        return output::json(json!({ "deleted": names }));
-    }
-    names.iter().try_for_each(|name| output::line(&format!("user {name} deleted")))
 }
 
 #[cfg(test)]

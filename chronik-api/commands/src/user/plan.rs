@@ -1,17 +1,17 @@
 //! Changes of users, for the command and the console.
 
 pub use super::logout::log_out;
+pub use super::revocation::{Deletion, demote, still_configured};
 pub use super::super_users::add as make_super_user;
 
 use super::{alter, described, new_salt, to_json, upsertion, what_was_done};
+use crate::output::Failure;
 use crate::password;
 use crate::plans::Refusal;
 use chronik_client::{Client, ClientError};
-use chronik_core::security::ScramMechanism;
+use chronik_core::security::{Principal, ScramMechanism, check_new_user};
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, ScramCredentialDeletion,
-};
+use chronik_proto_kafka::api::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
 use chronik_proto_kafka::api::describe_user_scram_credentials::DescribeUserScramCredentialsResult;
 use serde_json::Value;
 
@@ -28,6 +28,15 @@ pub struct NewPassword<'a> {
 impl<'a> NewPassword<'a> {
     pub fn plan(client: &mut Client, name: &'a str, mechanisms: &'a [ScramMechanism], iterations: u32) -> Self {
         Self { name, mechanisms, iterations, before: described(client, Some(name)) }
+    }
+
+    /// See [`check_name`].
+    pub fn check_name(&self, is_super: bool) -> Result<(), Failure> {
+        check_name(self.name, self.exists(), is_super)
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.before.is_ok()
     }
 
     /// Also returns whether the user exists. Fails if that is not known.
@@ -51,30 +60,13 @@ impl<'a> NewPassword<'a> {
     }
 }
 
-/// Deletes all passwords of users.
-#[derive(Debug)]
-pub struct Deletion(Vec<ScramCredentialDeletion>);
-
-impl Deletion {
-    pub fn plan(client: &mut Client, names: &[String]) -> Result<Self, ClientError> {
-        let mut deletions = Vec::new();
-        for name in names {
-            for user in described(client, Some(name))? {
-                let deletion = |mechanism| ScramCredentialDeletion { name: name.as_str().into(), mechanism };
-                deletions.extend(user.credential_infos.iter().map(|info| deletion(info.mechanism)));
-            }
-        }
-        Ok(Self(deletions))
+/// Refuses a name that would be taken for another one. An existing user with such a name can get a new password.
+pub fn check_name(name: &str, exists: bool, is_super: bool) -> Result<(), Failure> {
+    if !exists {
+        check_new_user(name).map_err(Failure::usage)?;
     }
-
-    pub fn apply(self, client: &mut Client) -> Result<(), ClientError> {
-        let request = AlterUserScramCredentialsRequest { deletions: self.0, ..Default::default() };
-        match alter(client, &request, "deleting") {
-            // An earlier attempt, whose answer was lost, may have deleted them.
-            Err(why) if why.code() == Some(ErrorCode::RESOURCE_NOT_FOUND) => Ok(()),
-            deleted => deleted,
-        }
-    }
+    let refusal = |why| Failure::usage(format!("this name cannot be that of a super user: {why}"));
+    if is_super { Principal::user(name).check_super_user().map_err(refusal) } else { Ok(()) }
 }
 
 /// The users as `chronik user list --json` shows them.

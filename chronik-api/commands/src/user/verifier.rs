@@ -67,6 +67,7 @@ fn parse(text: &[u8]) -> Result<FirstUser, String> {
         return Err("it has no user, or no credential".into());
     }
     crate::values::check_length(verifier.user.as_bytes())?;
+    super::plan::check_name(&verifier.user, true, verifier.is_super).map_err(|why| why.text().to_owned())?;
     let credentials = verifier.credentials.into_iter().map(|stored| {
         let known = ScramMechanism::ALL.into_iter().find(|known| known.name() == stored.mechanism);
         let mechanism = known.ok_or_else(|| format!("there is no mechanism {:?}", stored.mechanism))?;

@@ -259,6 +259,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload its TLS files, or cannot use its keytab or its replay cache"
           action: "repair the file that `chronik cluster status` names"
+      - alert: ChronikSeriesWithheld
+        expr: chronik_series_withheld > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} withholds the series of topics and groups, so their alerts cannot fire"
+          action: "set admin.metrics_token_file, and let Prometheus send that token"
       - alert: ChronikKeytabOutdated
         expr: chronik_keytab_lacking_keys > 0
         for: 1m

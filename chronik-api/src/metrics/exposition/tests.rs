@@ -18,7 +18,7 @@ impl MetricsSource for Fixed {
 /// Checks that a scrape has these lines, and so many series of these families.
 async fn check(snapshot: Snapshot, lines: &[&str], families: &[(&str, usize)]) {
     let exposition = Exposition::new(Arc::default(), Arc::new(Fixed(snapshot)), Names::default());
-    let text = exposition.render(Format::OpenMetrics, true).await.expect("it is formatted");
+    let text = exposition.render(Format::OpenMetrics, true, true).await.expect("it is formatted");
     for line in lines {
         assert!(text.contains(&format!("\n{line}\n")), "{line} is missing");
     }

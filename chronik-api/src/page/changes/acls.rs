@@ -8,11 +8,12 @@ use crate::page::Person;
 use crate::page::access::is_super_user;
 use chronik_commands::acl::plan::{Addition, Shown, resource_kind};
 use chronik_commands::acl::{self, words};
+use chronik_commands::names::{Users, resource_doubt};
 use chronik_commands::output::counted;
 use chronik_core::security::acl::{
     Acl, AclFilter, Acls, Client, PatternFilter, PatternType, Permission, ResourcePattern, WILDCARD, WithoutAcls,
 };
-use chronik_core::security::{Operation, Principal, Resource, ResourceKind, SSO_PREFIX};
+use chronik_core::security::{Operation, Principal, Resource, ResourceKind};
 use chronik_host::kafka::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -51,7 +52,7 @@ struct Named {
 }
 
 impl AddAcls {
-    fn plan(&self) -> Result<BTreeSet<Acl>, Error> {
+    fn plan(&self, users: &Users) -> Result<BTreeSet<Acl>, Error> {
         check_amount(self.resources.len(), "resources")?;
         if !self.producer && !self.consumer {
             check_amount(self.operations.len(), "operations")?;
@@ -69,7 +70,7 @@ impl AddAcls {
             host: acl::host(self.host.as_deref().unwrap_or(WILDCARD)).map_err(invalid("address"))?,
             deny: self.deny,
         };
-        Ok(addition.plan()?.into_iter().collect())
+        Ok(addition.plan(users)?.into_iter().collect())
     }
 
     fn pattern(&self, named: &Named) -> Result<ResourcePattern, Error> {
@@ -91,7 +92,7 @@ impl Change for AddAcls {
     }
 
     fn target(&self) -> String {
-        self.plan().map_or_else(|_| format!("rules for {}", self.principal), |acls| joined(&acls))
+        self.plan(&Users::default()).map_or_else(|_| format!("rules for {}", self.principal), |acls| joined(&acls))
     }
 
     fn needs_person(&self) -> bool {
@@ -100,21 +101,17 @@ impl Change for AddAcls {
 
     fn preview(&self, work: &mut Work) -> Result<Value, Error> {
         let person = work.require_on_cluster(Operation::Alter)?;
-        let added = self.plan()?;
+        let users = Users::of(&work.broker.metadata.image());
+        let added = self.plan(&users)?;
         let mut warnings = effects(&work.broker, person, &added, Acls::insert);
-        warnings.extend(added.first().and_then(|acl| doubt(&work.broker, acl)));
-        if added.iter().any(|acl| acl.pattern.pattern_type == PatternType::Prefixed && acl.pattern.name.ends_with('*'))
-        {
-            warnings.push("In a prefix, * is an ordinary character. Leave it out.".into());
-        } else if added.iter().any(|acl| &*acl.pattern.name != WILDCARD && acl.pattern.name.ends_with('*')) {
-            warnings.push("Only * alone means all names. For names with a common beginning, use a prefix.".into());
-        }
+        warnings.extend(added.first().and_then(|acl| doubt(&work.broker, &users, acl)));
+        warnings.extend(added.iter().find_map(|acl| resource_doubt(&acl.pattern)));
         Ok(json!({ "rules": added.iter().map(Shown::from).collect::<Vec<_>>(), "warnings": warnings }))
     }
 
     fn apply(&self, work: &mut Work) -> Result<Done, Error> {
         work.require_on_cluster(Operation::Alter)?;
-        let acls = Vec::from_iter(self.plan()?);
+        let acls = Vec::from_iter(self.plan(&Users::of(&work.broker.metadata.image()))?);
         acl::create(work.client()?, &acls)?;
         Ok(Done::new(format!("Added {}.", counted(acls.len(), "rule"))))
     }
@@ -164,8 +161,11 @@ impl Change for RemoveAcls {
     fn apply(&self, work: &mut Work) -> Result<Done, Error> {
         work.require_on_cluster(Operation::Alter)?;
         let acls = Vec::from_iter(self.plan()?);
-        acl::delete(work.client()?, &acls)?;
-        Ok(Done::new(format!("Removed {}.", counted(acls.len(), "rule"))))
+        Ok(Done::new(match acl::delete(work.client()?, &acls)? {
+            0 if acls.len() == 1 => "The rule was already gone.".to_owned(),
+            0 => "The rules were already gone.".to_owned(),
+            removed => format!("Removed {}.", counted(removed, "rule")),
+        }))
     }
 }
 
@@ -225,7 +225,7 @@ fn effects(broker: &Broker, person: &Person, acls: &BTreeSet<Acl>, change: fn(&m
 }
 
 /// Why a new rule may apply to other users than intended.
-fn doubt(broker: &Broker, acl: &Acl) -> Option<String> {
+fn doubt(broker: &Broker, users: &Users, acl: &Acl) -> Option<String> {
     let principal = &acl.principal;
     if *principal == Principal::user(WILDCARD) {
         return Some("The rules apply to all users, also to those who are added later.".into());
@@ -233,11 +233,5 @@ fn doubt(broker: &Broker, acl: &Acl) -> Option<String> {
     if is_super_user(broker, principal) {
         return Some(format!("{principal} is a super user. Rules have no effect on super users."));
     }
-    let text = principal.to_string();
-    // Names from certificates and from single sign-on cannot be looked up.
-    let name = text.strip_prefix("User:").filter(|name| !name.contains('=') && !name.starts_with(SSO_PREFIX))?;
-    let image = broker.metadata.image();
-    let users = image.credentials().users();
-    (!users.is_empty() && !users.contains_key(name))
-        .then(|| format!("There is no user {name} with a password. Check the name, unless it logs in another way."))
+    users.doubt(principal)
 }

@@ -61,6 +61,7 @@ const KINDS: &[ChangeKind] = &[
     kind::<users::CreateUser>("create_user"),
     kind::<users::SetPassword>("set_password"),
     kind::<users::DeleteUser>("delete_user"),
+    kind::<users::DemoteUser>("demote_user"),
     kind::<users::EndSessions>("end_sessions"),
     kind::<quotas::SetQuotas>("set_quotas"),
     kind::<quotas::RemoveQuotas>("remove_quotas"),

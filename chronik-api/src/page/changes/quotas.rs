@@ -3,12 +3,14 @@
 use super::{Change, Done, Error, Work};
 use chronik_client::Retries;
 use chronik_commands::configs::BROKERS_LAG_MAX;
+use chronik_commands::names::Users;
 use chronik_commands::quota::{Part, Plan, part};
 use chronik_commands::values::{check_length, size};
 use chronik_core::metadata::client_quotas::QuotaKey;
 use chronik_core::metadata::controller::{QuotaAlteration, alter_client_quotas};
 use chronik_core::security::{Operation, Resource};
 use serde::Deserialize;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 #[derive(Deserialize)]
@@ -18,6 +20,9 @@ pub(super) struct SetQuotas {
     who: Vec<String>,
     /// By Kafka's names. Sizes may have units, and null removes a quota. The others stay as they are.
     quotas: BTreeMap<String, Option<String>>,
+    /// Refuses an entity that has quotas.
+    #[serde(default)]
+    is_new: bool,
 }
 
 impl SetQuotas {
@@ -50,6 +55,11 @@ fn entity(who: &[String]) -> Result<Vec<Part>, Error> {
         .map_err(|why| Error::Invalid(format!("The quota's user, client id or address is invalid: {why}.")))
 }
 
+fn resolve(work: &mut Work, plan: Plan) -> Result<Plan, Error> {
+    let users = Users::of(&work.broker.metadata.image());
+    Ok(plan.resolve(work.client()?, &users)?)
+}
+
 /// Waits for a short time until this node has the change, since the browser reads the list only once afterwards.
 fn apply_and_wait(work: &mut Work, plan: &Plan) -> Result<(), Error> {
     plan.apply(work.client()?, false)?;
@@ -80,9 +90,20 @@ impl Change for SetQuotas {
         true
     }
 
+    fn preview(&self, work: &mut Work) -> Result<Value, Error> {
+        let person = work.require_on_cluster(Operation::AlterConfigs)?;
+        let sees_users = person.allows(&work.broker, Operation::Describe, Resource::Cluster);
+        let plan = resolve(work, Plan { who: entity(&self.who)?, values: Vec::new() })?;
+        let doubt = plan.doubt(&Users::of(&work.broker.metadata.image())).filter(|_| sees_users);
+        Ok(json!({ "warnings": doubt.as_slice() }))
+    }
+
     fn apply(&self, work: &mut Work) -> Result<Done, Error> {
         work.require_on_cluster(Operation::AlterConfigs)?;
-        let plan = self.plan()?;
+        let plan = resolve(work, self.plan()?)?;
+        if self.is_new && plan.exists(work.client()?)? {
+            return Err(Error::Failed(format!("{} has quotas already. Edit them in the list.", plan.name())));
+        }
         apply_and_wait(work, &plan)?;
         Ok(Done::new(format!("The quotas of {} were set.", plan.name())))
     }
@@ -109,7 +130,7 @@ impl Change for RemoveQuotas {
 
     fn apply(&self, work: &mut Work) -> Result<Done, Error> {
         work.require_on_cluster(Operation::AlterConfigs)?;
-        let plan = Plan::removal(entity(&self.who)?);
+        let plan = resolve(work, Plan::removal(entity(&self.who)?))?;
         apply_and_wait(work, &plan)?;
         Ok(Done::new(format!("The quotas of {} were removed.", plan.name())))
     }

@@ -33,7 +33,7 @@ impl RegisterSchema {
     fn plan(&self, work: &Work, operation: Operation) -> Result<(Candidate, Blocking), Error> {
         let name = subject::checked(&self.subject).map_err(|why| Error::Invalid(why.message))?;
         let registry = Registry::of(&work.broker, work.asker());
-        registry.require(operation, &name)?;
+        registry.require(operation, name.trim())?;
         let unknown =
             || Error::Invalid(format!("There is no format {:.40}. Choose avro, protobuf or json.", self.format));
         let format = Format::from_name(&self.format).ok_or_else(unknown)?;
@@ -49,6 +49,7 @@ impl RegisterSchema {
         };
         let mut candidate = Candidate { subject: name, schema, normalize: self.normalize };
         let mut asking = Blocking::within(registry, TIMEOUT);
+        candidate.resolve_subject(&mut asking).map_err(refusal)?;
         candidate.pin_references(&mut asking).map_err(|(subject, why)| {
             refusal(schemas::Error::new(
                 why.error_code,

@@ -1,13 +1,17 @@
-//! Creates and deletes users, sets their passwords and ends their sessions, as `chronik user` does.
+//! Creates, demotes and deletes users, sets their passwords and ends their sessions, as `chronik user` does.
 //!
 //! A password is only passed to the function that hashes it. No type here implements `Debug`.
 
 use super::{Change, Done, Error, Work};
 use crate::page::access::is_super_user;
 use chronik_commands::output::counted;
-use chronik_commands::user::plan::{Deletion, NewPassword, log_out, make_super_user};
+use chronik_commands::user::plan::{
+    Deletion, NewPassword, check_name, demote, log_out, make_super_user, still_configured,
+};
 use chronik_commands::values::check_length;
+use chronik_core::metadata::controller::users::revoke_users;
 use chronik_core::security::{ITERATIONS_MAX, Operation, Principal, Resource, ScramMechanism};
+use chronik_host::kafka::operations::revocation;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -49,12 +53,22 @@ impl Name {
         }
     }
 
+    /// What a deletion or a demotion would leave. It reads this node's metadata, since a request would be in the audit log.
+    fn revocation_warnings(&self, work: &Work, deletes: bool) -> Result<Vec<String>, Error> {
+        let asked = revocation(&work.broker.config, vec![self.0.clone()], deletes);
+        let decided =
+            revoke_users(&work.broker.metadata.image(), &asked).map_err(|why| Error::Failed(why.to_string()))?;
+        Ok(still_configured(&decided.reply))
+    }
+
     /// What the name has besides a password.
     fn rights(&self, work: &Work) -> Option<String> {
+        let is_super = is_super_user(&work.broker, &self.principal());
+        is_super.then(|| "the rights of a super user".into()).or_else(|| self.rules(work))
+    }
+
+    fn rules(&self, work: &Work) -> Option<String> {
         let principal = self.principal();
-        if is_super_user(&work.broker, &principal) {
-            return Some("the rights of a super user".into());
-        }
         let rules =
             work.broker.metadata.image().access().acls().iter().filter(|acl| acl.principal == principal).count();
         (rules > 0).then(|| counted(rules, "rule"))
@@ -73,12 +87,13 @@ pub(super) struct CreateUser {
 }
 
 impl CreateUser {
-    fn require_rights(&self, work: &Work) -> Result<(), Error> {
+    /// Checks the person's rights and the name.
+    fn check(&self, work: &Work) -> Result<(), Error> {
         work.require_on_cluster(Operation::Alter)?;
         if self.is_super {
             work.require_on_cluster(Operation::AlterConfigs)?;
         }
-        Ok(())
+        Ok(check_name(&self.user.0, false, self.is_super)?)
     }
 }
 
@@ -96,7 +111,7 @@ impl Change for CreateUser {
     }
 
     fn preview(&self, work: &mut Work) -> Result<Value, Error> {
-        self.require_rights(work)?;
+        self.check(work)?;
         let name = &self.user.0;
         let warning = match work.broker.metadata.image().credentials().users().contains_key(name.as_str()) {
             true => Some(format!("User {name} exists already.")),
@@ -108,7 +123,7 @@ impl Change for CreateUser {
     }
 
     fn apply(&self, work: &mut Work) -> Result<Done, Error> {
-        self.require_rights(work)?;
+        self.check(work)?;
         self.user.set_password(work, &self.password, true)?;
         let name = &self.user.0;
         if self.is_super
@@ -166,9 +181,10 @@ impl Change for DeleteUser {
         });
         let kept = self
             .user
-            .rights(work)
-            .map(|rights| format!("The name keeps {rights}. A later user with this name gets them."));
-        Ok(json!({ "warnings": own.into_iter().chain(kept).collect::<Vec<_>>() }))
+            .rules(work)
+            .map(|rules| format!("The name keeps {rules}. A later user with this name gets them."));
+        let configured = self.user.revocation_warnings(work, true)?;
+        Ok(json!({ "warnings": own.into_iter().chain(kept).chain(configured).collect::<Vec<_>>() }))
     }
 
     fn apply(&self, work: &mut Work) -> Result<Done, Error> {
@@ -176,8 +192,42 @@ impl Change for DeleteUser {
         let name = &self.user.0;
         work.check_typed(name)?;
         let client = work.client()?;
-        Deletion::plan(client, std::slice::from_ref(name))?.apply(client)?;
-        Ok(Done::new(format!("User {name} was deleted.")))
+        let deletion = Deletion::plan(client, std::slice::from_ref(name))?;
+        let warnings = deletion.warnings();
+        deletion.apply(client)?;
+        Ok(Done::new(format!("User {name} was deleted.")).with_warnings(warnings))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DemoteUser {
+    user: Name,
+}
+
+impl Change for DemoteUser {
+    fn resource(&self) -> (&'static str, String) {
+        self.user.resource()
+    }
+
+    fn needs_person(&self) -> bool {
+        true
+    }
+
+    fn preview(&self, work: &mut Work) -> Result<Value, Error> {
+        let is_own = work.require_on_cluster(Operation::Alter)?.identity.principal == self.user.principal();
+        let mut warnings = self.user.revocation_warnings(work, false)?;
+        warnings.extend(is_own.then(|| "This is your own user. You keep only the rights that rules give you.".into()));
+        Ok(json!({ "warnings": warnings }))
+    }
+
+    fn apply(&self, work: &mut Work) -> Result<Done, Error> {
+        work.require_on_cluster(Operation::Alter)?;
+        let name = &self.user.0;
+        match still_configured(&demote(work.client()?, name)?).pop() {
+            Some(why) => Err(Error::Failed(why)),
+            None => Ok(Done::new(format!("User {name} is no longer a super user."))),
+        }
     }
 }
 

@@ -68,7 +68,7 @@ let lastRefresh = 0
 // With `sent`, the request changes something. `read` reads the response, unless it is an error.
 async function ask(what, sent = null, read = answer => answer.json()) {
   try {
-    const headers = key && (sent || /^(records|download|subject|clients)/.test(what)) ? { 'x-chronik-key': key } : {}
+    const headers = key ? { 'x-chronik-key': key } : {}
     const postHeaders = { ...headers, 'content-type': 'application/json', 'x-chronik-release': document.documentElement.dataset.release }
     const post = sent && { method: 'POST', headers: postHeaders, body: JSON.stringify(sent) }
     const signal = AbortSignal.timeout(['login', 'logout'].includes(what) ? LOGIN_TIMEOUT_MS : TIMEOUT_MS)

@@ -57,6 +57,11 @@ function quotaForm(present) {
   }
   /** @param {Values} values */
   const removed = values => quotasOf(values).filter(it => present?.[it.key] !== undefined && !entered(values, it))
+  /** Somebody else may have changed the other limits since the list was read. @type {(values: Values, quota: any) => boolean} */
+  const isChanged = (values, { key, unit }) => {
+    const factor = unit ? 1 : 1024 ** QUOTA_UNITS.indexOf(values[`${key} unit`] ?? 'MiB')
+    return (values[key] ? Number(values[key]) * factor : undefined) !== present?.[key]
+  }
   return {
     title: present ? ['Quotas: ', entityName(present.entity)] : 'New quota',
     action: 'Set the quotas',
@@ -71,17 +76,20 @@ function quotaForm(present) {
       el('div', { class: 'fields limits', 'data-key': 'limits' }, quotasOf(values).map(it => quotaField(it, present?.[it.key]))),
       el('p', { class: 'note', 'data-key': 'effect' }, 'A client that exceeds a limit pauses. Each node counts on its own.'),
     ],
+    plan: present ? undefined : values => ({ change: 'set_quotas', who: entityWords(entityOf(values)), quotas: {} }),
     command: values => {
       const who = entityWords(entityOf(values))
-      const options = Object.fromEntries(quotasOf(values).map(it => [it.option, entered(values, it)]))
+      const named = quotasOf(values).filter(it => removed(values).length > 0 || isChanged(values, it))
+      const options = Object.fromEntries(named.map(it => [it.option, entered(values, it)]))
       const removal = removed(values).length > 0 && commandLine('quota remove', who)
       // The command removes only all quotas together.
       return [removal, (!removal || Object.values(options).some(Boolean)) && commandLine('quota set', who, options)].filter(Boolean).join(' && ')
     },
-    run: values => {
-      const changed = quotasOf(values).filter(it => entered(values, it) || removed(values).includes(it))
+    run: async values => {
+      const changed = quotasOf(values).filter(it => isChanged(values, it))
+      if (present && !changed.length) throw new Error('No limit was changed.')
       const quotas = Object.fromEntries(changed.map(it => [it.key, entered(values, it)]))
-      return changeAccess({ change: 'set_quotas', who: entityWords(entityOf(values)), quotas })
+      return changeAccess({ change: 'set_quotas', who: entityWords(entityOf(values)), quotas, is_new: !present })
     },
   }
 }

@@ -40,7 +40,7 @@ const setPasswordForm = user => ({
     passwordFields('New password'),
     el('p', { class: 'problem warn' },
       isOwn(`User:${user}`) ? 'This is your own user: you must log in again. ' : 'The user\'s sessions of the console end. ',
-      withCode('The old password is refused at once. `chronik user rotate` keeps it valid until all clients have the new one.')),
+      withCode('The old password is refused at once, and its connections end. `chronik user rotate` keeps it valid until all clients have the new one.')),
   ],
   commandTitle: PASSWORD_COMMAND_TITLE,
   command: () => commandLine('user create', user),
@@ -52,10 +52,20 @@ const deleteUserForm = user => ({
   title: ['Delete user ', untrusted(user)],
   action: 'Delete the user',
   destroys: user,
-  fields: () => el('p', null, 'The user can no longer log in, and its sessions of the console end. Open connections of its Kafka clients stay.'),
+  fields: () => el('p', null, 'The user can no longer log in. Its connections, sessions and delegation tokens end, and it is no longer a super user.'),
   plan: () => ({ change: 'delete_user', user }),
   command: () => commandLine('user delete', user),
   run: () => changeAccess({ change: 'delete_user', user }),
+})
+
+/** @type {(user: string) => FormDialog} */
+const demoteUserForm = user => ({
+  title: ['Demote ', untrusted(user)],
+  action: 'Demote the user',
+  fields: () => el('p', null, 'The user is no longer a super user. It keeps its password and its rules.'),
+  plan: () => ({ change: 'demote_user', user }),
+  command: () => commandLine('user demote', user),
+  run: () => changeAccess({ change: 'demote_user', user }),
 })
 
 /** Users of single sign-on are not listed, so the name can be entered. @type {(user?: string) => FormDialog} */
@@ -85,11 +95,16 @@ const USERS_TAB = {
   draw: (users, list, mayChange) => {
     const name = it => [untrusted(it.user), it.is_super && [' ', mark('warn', 'super user')], isOwn(`User:${it.user}`) && [' ', mark('none', 'you')],
       it.old_password_until && el('div', { class: 'note' }, `Its old password is valid until ${dateAndMinute(Date.parse(it.old_password_until))}`)]
-    const buttons = ({ user }) => rowButtons([['Set password', setPasswordForm], ['End sessions', endSessionsForm], ['Delete', deleteUserForm]]
-      .map((/** @type {[string, (user: string) => FormDialog]} */ [text, form]) => changeButton(text, () => form(user), 'small')))
+    const buttons = ({ user, mechanisms, is_super: isSuper }) => {
+      /** @type {(text: string, form: (user: string) => FormDialog) => Content} */
+      const small = (text, form) => changeButton(text, () => form(user), 'small')
+      const hasPassword = mechanisms.length > 0
+      return rowButtons(hasPassword && small('Set password', setPasswordForm), small('End sessions', endSessionsForm),
+        isSuper && small('Demote', demoteUserForm), hasPassword && small('Delete', deleteUserForm))
+    }
     return table('Users with a password', [
-      { name: 'User', help: 'Those who log in with a certificate, a token or single sign-on are not listed.', value: it => it.user, cell: name },
-      { name: 'Mechanisms', wide: true, cell: it => el('span', { class: 'quiet' }, it.mechanisms.map(one => one.mechanism).join(', ')) },
+      { name: 'User', help: 'Those who log in with a certificate, a token or single sign-on are listed only if they are super users.', value: it => it.user, cell: name },
+      { name: 'Mechanisms', wide: true, cell: it => el('span', { class: 'quiet' }, it.mechanisms.map(one => one.mechanism).join(', ') || 'no password') },
       { name: 'Rights', cell: it => el('a', { href: accessAddress('acls', `User:${it.user}`) }, 'Rules') },
       mayChange && { name: unseen('Changes'), cell: buttons },
     ].filter(Boolean), users, { key: it => it.user, none: 'No user has such a name.', titled: true, long: true })

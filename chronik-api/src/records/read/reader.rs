@@ -112,7 +112,10 @@ impl Reader {
             tokio::select! {
                 biased;
                 () = &mut end => return self.records.check_login(&self.request).await,
-                Ok(()) = self.images.changed() => self.follow_topic()?,
+                Ok(()) = self.images.changed() => {
+                    self.records.check_login(&self.request).await?;
+                    self.follow_topic()?;
+                }
                 Some(starts) = self.searches.next() => self.adopt_starts(starts)?,
                 Some(fetched) = self.fetches.next() => {
                     let Fetched { leader, began, .. } = fetched;

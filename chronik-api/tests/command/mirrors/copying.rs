@@ -355,5 +355,7 @@ fn a_single_run_that_fails_names_the_topics_that_it_has_created() {
     let pair = Pair::with(&WITH_ACLS, &[]);
     pair.source.produce("t", "a\n").ok();
     pair.source.run_all(&["acl add --principal * -o all --topic t", "acl add --principal * -o read --topic t --deny"]);
-    pair.mirror("run t --once").ends(1, "TOPIC_AUTHORIZATION_FAILED").ends(1, "created topic t with 1 partition");
+    pair.mirror("run t --once --skip acls")
+        .ends(1, "TOPIC_AUTHORIZATION_FAILED")
+        .ends(1, "created topic t with 1 partition");
 }

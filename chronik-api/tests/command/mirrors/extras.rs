@@ -254,7 +254,7 @@ async fn an_offset_in_an_open_transaction_is_not_copied_and_holds_up_the_switch(
 }
 
 #[test]
-fn acls_and_quotas_are_only_added_and_a_lock_stays_at_the_source() {
+fn own_acls_and_quotas_stay_and_a_lock_stays_at_the_source() {
     let pair = with_topic(&WITH_ACLS, &SUPER_USER);
     let Pair { source, target } = &pair;
     source.run_all(&["topic create u1", "topic create unchosen"]);
@@ -274,7 +274,7 @@ fn acls_and_quotas_are_only_added_and_a_lock_stays_at_the_source() {
     pair.mirror("switch t").ends(0, "DENY User:* WRITE").ends(0, "ALLOW User:* ALL");
     pair.copy("t u1")
         .ends(0, "added 3 ACLs")
-        .ends(0, "consumer_byte_rate of user=bob stays 3000 here")
+        .ends(0, "consumer_byte_rate of user=bob is 3000 here, and 2000 at the source. It stays")
         .ends(0, "u1 from * is not copied");
     assert_eq!(target.acls(), ["billing User:bob allow", "u User:* allow", "u1 User:bob deny", "z User:own allow"]);
     let quotas = target.run("quota list --json").ok().json();

@@ -5,6 +5,7 @@ mod copying;
 mod differences;
 mod extras;
 mod features;
+mod following;
 mod returning;
 mod schemas;
 mod status;

@@ -18,6 +18,7 @@ mod lasting;
 mod mirrors;
 mod queues;
 mod racks;
+mod rights;
 mod security;
 mod storage;
 mod table;

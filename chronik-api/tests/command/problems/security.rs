@@ -22,7 +22,12 @@ fn certify(nodes: &Nodes, folder: &str, options: &[&str]) {
 /// A [`Nodes::pair`] with TLS between the nodes. The certificates are in `certs`.
 fn with_tls(keys: &str) -> Nodes {
     let nodes = Nodes::pair(keys);
-    certify(&nodes, "certs", &["--nodes", "1,2"]);
+    add_tls(&nodes);
+    nodes
+}
+
+pub(super) fn add_tls(nodes: &Nodes) {
+    certify(nodes, "certs", &["--nodes", "1,2"]);
     for node in nodes.ids() {
         let file = |name: &str| nodes.path(1, "certs").join(name);
         let cert = file(&format!("node-{node}.pem"));
@@ -30,7 +35,6 @@ fn with_tls(keys: &str) -> Nodes {
         let tls = format!("cluster = {{ tls = {{ cert = {cert:?}, key = {key:?}, ca = {:?} }},", file("ca.pem"));
         nodes.edit(node, "cluster = {", &tls);
     }
-    nodes
 }
 
 #[test]

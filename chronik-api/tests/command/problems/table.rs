@@ -67,6 +67,8 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::ReplicationStoreFails, "problems/racks", "a_store_that_fails_replication_is_named_until_it_is_repaired"),
     (Kind::LeaderRacksEmpty, "problems/racks", "a_misspelt_rack_is_named_until_it_is_corrected"),
     (Kind::SecurityFilesUnusable, "problems/security", "a_broken_list_of_clients_is_named_until_it_is_repaired"),
+    (Kind::FilesNotPrivate, "problems/rights", "an_open_store_is_named_until_it_is_closed_and_new_files_are_private"),
+    (Kind::MirrorAclsDiffer, "problems/rights", "a_mirror_of_a_protected_topic_is_refused_or_named_until_the_user_chooses"),
 ];
 
 /// The faults of these kinds need the tools of the end-to-end tests. Each of these asks another node, and ends the fault.

@@ -5,6 +5,7 @@ mod cluster;
 mod passwords;
 mod refusals;
 mod registry;
+mod revocation;
 
 use crate::broker::*;
 use base64::Engine;

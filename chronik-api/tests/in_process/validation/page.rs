@@ -141,13 +141,15 @@ async fn with_authorization_schemas_need_the_token() {
     let home = tempfile::tempdir().expect("a directory");
     std::fs::write(home.path().join("token"), TOKEN).expect("written");
     for (token_file, expected) in [(None, 403), (Some(home.path().join("token")), 200)] {
-        let broker = start(|config| {
+        let mut broker = start(|config| {
             with_registry(config);
             (config.authorization.enabled, config.admin.token_file) = (true, token_file);
             config.authorization.super_users = Principals(vec![Principal::anonymous()]);
         })
         .await;
         register(&broker, "t-value", "AVRO", PAYMENT).await;
+        // The requests go without the key.
+        broker.page_key = None;
         for path in ["subjects", "subject?name=t-value"] {
             let (status, shown) = get(&broker, path, &format!("authorization: Bearer {TOKEN}")).await;
             assert_eq!((status, shown.to_string().contains("t-value")), (expected, expected == 200), "{path}: {shown}");

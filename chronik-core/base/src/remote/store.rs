@@ -97,6 +97,11 @@ pub trait RemoteStore: Send + Sync {
         self.get(key, Some(range)).await
     }
 
+    /// Removes the copies of [`RemoteStore::get_chunk`] from this machine.
+    async fn clear_cache(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Also succeeds if the object does not exist.
     async fn delete(&self, key: &str) -> Result<(), StoreError>;
 

@@ -3,11 +3,13 @@
 //! Their values are those of [`chronik_core::metadata::mirror`]. They travel in the encoding of the metadata log ([`Packed`]).
 
 use super::{ChangeMirrors, CreateMirrors, DescribeMirrors, Operation, ReportMirrors, StoreSourceEpochs};
+use super::{DescribeMirroredSettings, StoreMirroredSettings};
 use crate::{Client, ClientError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::mirror::records::Encoded;
+use chronik_core::metadata::mirror::settings::{MirroredSettingRecord, SettingKind};
 use chronik_core::metadata::mirror::{MirrorChange, Mirrored, NewMirror, NewSourceEpochs, Seen};
 use chronik_proto_kafka::ErrorCode;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -75,5 +77,17 @@ impl Client {
     /// Reports what the copier sees. Call it about once a second: the controller limits how often it stores a report.
     pub fn report_mirrors(&mut self, topics: Vec<(TopicId, Seen)>) -> Result<(), ClientError> {
         self.ask_controller(&ReportMirrors { topics: pack(topics) }, "report the source's ends")
+    }
+
+    /// The entries of all sources. `None` if the cluster's upgrade is not finalized.
+    pub fn mirrored_settings(&mut self, kind: SettingKind) -> Result<Option<Vec<MirroredSettingRecord>>, ClientError> {
+        match self.ask_controller(&DescribeMirroredSettings { kind }, "list the copied settings") {
+            Err(why) if why.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => Ok(None),
+            listed => listed,
+        }
+    }
+
+    pub fn store_mirrored_settings(&mut self, entries: Vec<MirroredSettingRecord>) -> Result<(), ClientError> {
+        self.ask_controller(&StoreMirroredSettings { entries }, "store which settings are copied")
     }
 }

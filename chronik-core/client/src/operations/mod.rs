@@ -20,7 +20,9 @@ use crate::{Client, ClientError, To, check, schemas};
 use chronik_core::copies::inventory::{Holding, Order};
 use chronik_core::copies::loss::Loss;
 use chronik_core::ids::TopicId;
+use chronik_core::metadata::controller::users::Revoked;
 use chronik_core::metadata::features::OPERATIONS;
+use chronik_core::metadata::mirror::settings::{MirroredSettingRecord, SettingKind};
 use chronik_core::metadata::mirror::{MirrorChange, Mirrored, NewMirror, NewSourceEpochs, Seen};
 use chronik_core::metadata::undo::Command;
 use chronik_core::security::Operation::{self as Access, *};
@@ -192,6 +194,10 @@ operations! {
     StoreSourceEpochs { topics: Vec<Packed<NewSourceEpochs>> } => Vec<Result<Packed<Mirrored>, String>>, Controller, [];
     /// Stores what the copier sees at the source.
     ReportMirrors { topics: Vec<Packed<(TopicId, Seen)>> } => (), Controller, [];
+    /// Lists the settings of one kind that copiers have written. `None` if the cluster cannot store them yet.
+    DescribeMirroredSettings { kind: SettingKind } => Option<Vec<MirroredSettingRecord>>, Controller, [];
+    /// Stores which settings a copier has written.
+    StoreMirroredSettings { entries: Vec<MirroredSettingRecord> } => (), Controller, [];
     /// Creates a topic that is restored from a backup, or finds it again. Returns its id. This and the next one are only for super users.
     #[doc(hidden)]
     BeginRestore { topic: Packed<NewMirror>, defaults: Vec<(String, String)> } => [u8; 16], Controller, [];
@@ -201,6 +207,8 @@ operations! {
     /// Ends a user's sessions of the console. Returns their number.
     #[doc(hidden)]
     LogOutUser { user: String } => usize, Controller, [Cluster(Alter)], takes 20;
+    /// Removes users from `super.users`. With `deletes`, also removes their passwords, delegation tokens and sessions.
+    RevokeUsers { users: Vec<String>, deletes: bool, dry_run: bool } => Revoked, Controller, [Cluster(Alter)], takes 20;
     /// Opens a session, unless the digest of the user's passwords has changed. This and the next one are only for nodes.
     #[doc(hidden)]
     OpenSession { id: [u8; 32], user: String, method: String, expires_ms: i64, passwords: Option<Vec<u8>> } => i64, Controller, [];
@@ -211,12 +219,12 @@ operations! {
     Schemas { request: schemas::Request, client: Option<schemas::Forwarded> } => Result<schemas::Answer, schemas::Error>, Any, [], takes 15;
 }
 
-/// A restore needs the right to create the topic, or to change its retention. Erasing needs the right to delete it.
+/// Restoring a topic needs the rights to create and to delete it: the next owner of a name usually has only the first. Restoring
+/// records needs the right to change the retention. Erasing needs the right to delete the topic.
 fn to_undo((topic, Text(command)): &(String, Text<Command>)) -> Vec<Right<'_>> {
     let to = |access| Right::TopicOrCluster(access, topic);
     match command {
-        Command::Restore(_, how) if how.replaces => vec![to(Create), to(Delete)],
-        Command::Restore(..) => vec![to(Create)],
+        Command::Restore(..) => vec![to(Create), to(Delete)],
         Command::RestoreRecords(_) => vec![Right::Topic(AlterConfigs, topic)],
         Command::Erase(_) | Command::EraseRecords(_) => vec![to(Delete)],
         Command::Hide(..) | Command::StoreOutcomes(..) => vec![Right::Cluster(ClusterAction)],

@@ -27,6 +27,8 @@ pub(super) struct Owner {
     /// Open logs whose marks may be missing or outdated.
     pub to_mark: Mutex<BTreeSet<LogId>>,
     pub unnamed: Mutex<BTreeMap<LogId, Unnamed>>,
+    /// The topics of the logs that the search has found and deleted: their marks are older than the metadata.
+    pub left_topics: Mutex<BTreeSet<chronik_core::ids::TopicId>>,
     /// The search for unnamed logs has listed all places, and none of them has gone offline since.
     pub knows_all_unnamed: AtomicBool,
     /// Notified when there may be a log to mark or to delete.

@@ -9,6 +9,8 @@ pub trait RemovedFiles: Send + Sync {
     fn list(&self) -> io::Result<Vec<(String, u64)>>;
     /// Atomic, and durable on return. Creates the directory.
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()>;
+    /// Also succeeds if the file is missing.
+    fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes all listed files durable. The write of one may have ended before its last step.
     fn sync_names(&self) -> io::Result<()>;
 }

@@ -146,6 +146,11 @@ impl Engines {
         !matches!(unnamed.get(&id), None | Some(Unnamed::Removed | Unnamed::Kept(Stray::Unmarked)))
     }
 
+    /// Whether this node has deleted a log of this topic that an earlier process had left.
+    pub fn has_deleted_left_log(&self, topic: chronik_core::ids::TopicId) -> bool {
+        lock(&self.owner.left_topics).contains(&topic)
+    }
+
     /// Deletes an unnamed log, or decides to keep it. After an error it is still unsettled.
     pub async fn settle(&self, id: LogId) -> Result<(), LogError> {
         let replica = self.replica(id);
@@ -170,6 +175,7 @@ impl Engines {
                     kept = Some(why);
                 }
                 Verdict::Removed => {
+                    lock(&self.owner.left_topics).extend((!is_removed).then_some(id.topic));
                     self.observer.iter().for_each(|observer| observer.removed(id));
                     match Copies::of(self, id).remove_left(&replica, &place, false).await {
                         Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => {

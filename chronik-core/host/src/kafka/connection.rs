@@ -8,6 +8,8 @@
 //! cause no pause: that could keep the connection for days, and a new connection would not be paused either. Records and
 //! offsets of transactions are an exception: see `late_requests`.
 //!
+//! **A revoked login.** No further request is handled. Pending writes and changes are answered, and waiting fetches are dropped.
+//!
 //! **Time limits.** A wait for memory does not count as the client's delay. Nor does a pause because of a quota.
 //!
 //! **Bytes.** [`super::frames`] reads requests, and [`super::send`] sends responses.
@@ -25,11 +27,11 @@ use crate::partitions::ack_latency::{AckSample, Arrival};
 use crate::partitions::gathering;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::sasl::newcomers::Newcomer;
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::{BoxFuture, FutureExt, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -42,6 +44,11 @@ const BYTES_PER_OPERATION: usize = 8 << 10;
 /// How long one request of a disconnected client may wait for memory, or take to have its effect. The connection counts towards
 /// the limits of connections meanwhile. The Java client gives a request the same time.
 const DISCONNECTED_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// How long the pending writes of a revoked login may take. That is the default time-out of a request in clients.
+const REVOKED_WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long its client then has to read the last responses.
+const LINGER_MAX: Duration = Duration::from_secs(5);
 
 /// The limits of one connection.
 #[derive(Clone, Debug)]
@@ -80,6 +87,8 @@ pub enum Ended {
     Io(#[from] io::Error),
     #[error("the broker is shutting down")]
     ShuttingDown,
+    #[error("the password or delegation token of its login was deleted or replaced, or has expired")]
+    Revoked,
 }
 
 /// Serves one connection until it ends. When `shutdown` completes, no more requests are read, and pending ones are
@@ -93,11 +102,22 @@ pub async fn serve(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Ended {
     let mut stream = stream.into();
-    let ended = boxed_run(&mut stream, &mut dispatch, limits, memory, metrics, std::pin::pin!(shutdown)).await;
-    if let Some(connection) = dispatch.connection() {
+    let connection = dispatch.connection().cloned();
+    let stop = async {
+        match &connection {
+            Some(connection) => _ = select(pin!(shutdown), pin!(connection.login.revoked())).await,
+            None => shutdown.await,
+        }
+    };
+    let ended = boxed_run(&mut stream, &mut dispatch, limits, memory, metrics, pin!(stop)).await;
+    if let Some(connection) = &connection {
         connection.set_closed();
     }
     stream.say_goodbye();
+    if matches!(ended, Ended::Revoked) {
+        // The connection ends in any case.
+        let _ = tokio::time::timeout(LINGER_MAX, stream.linger()).await;
+    }
     ended
 }
 
@@ -146,6 +166,8 @@ async fn run(
     let pending_limits =
         PendingLimits { requests_max: limits.pending_requests_max, bytes_max: limits.pending_bytes_max };
     let mut shutting_down = false;
+    // Set when the login is revoked.
+    let mut revoked_until = None;
     // Set when the client is known to have disconnected.
     let mut gone: Option<Ended> = None;
     let mut last_byte = Instant::now();
@@ -158,6 +180,12 @@ async fn run(
         {
             // An exclusive request may still be waiting.
             connection.set_closed();
+        }
+        if revoked_until.is_none() && connection.as_ref().is_some_and(|connection| connection.login.is_revoked()) {
+            (shutting_down, revoked_until) = (true, Some(Instant::now() + REVOKED_WAIT_MAX));
+        }
+        if revoked_until.is_some_and(|until| requests.next_only_waits() || until <= Instant::now()) {
+            return Ended::Revoked;
         }
         // Dispatch all complete frames, within the limits.
         let mut cut = false;
@@ -277,6 +305,7 @@ async fn run(
             },
             () = end(pause), if !pause.is_zero() => {}
             _ = shutdown.next(), if !shutting_down => shutting_down = true,
+            ended = expire(revoked_until.map(|at| (at, Ended::Revoked))), if revoked_until.is_some() => return ended,
             close = overdue(newcomer) => return close.into(),
             ended = expire(deadline), if wait_for == WaitFor::Bytes => return ended,
         }

@@ -1,6 +1,7 @@
 //! The context of a request: its connection and its client.
 
 use super::answer::Effect;
+use super::authentication::revocation::Login;
 use super::connections::Activity;
 use super::last_topic::LastTopic;
 use super::quotas::ConnectionQuotas;
@@ -54,6 +55,7 @@ pub struct ConnectionContext {
     pub(super) cold_reader: OnceLock<Reader>,
     #[doc(hidden)]
     pub activity: Activity,
+    pub(super) login: Login,
     is_own_command: AtomicBool,
     is_closed: AtomicBool,
     user_place: OnceLock<UserPlace>,
@@ -74,6 +76,7 @@ impl ConnectionContext {
             effect: Effect::default(),
             cold_reader: OnceLock::new(),
             activity: Activity::begin(),
+            login: Login::default(),
             is_own_command: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             user_place: OnceLock::new(),

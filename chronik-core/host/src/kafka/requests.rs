@@ -11,6 +11,11 @@ use crate::partitions::ack_latency::{AckSample, AckSampleSlot};
 use crate::runtime::memory_budget::MemoryPermit;
 use bytes::Bytes;
 use chronik_proto_kafka::Part;
+use chronik_proto_kafka::Request;
+use chronik_proto_kafka::api::fetch::FetchRequest;
+use chronik_proto_kafka::api::join_group::JoinGroupRequest;
+use chronik_proto_kafka::api::share_fetch::ShareFetchRequest;
+use chronik_proto_kafka::api::sync_group::SyncGroupRequest;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -27,6 +32,9 @@ pub struct PendingLimits {
     pub bytes_max: usize,
 }
 
+/// The APIs whose requests may wait for as long as their clients choose.
+const WAITING: [i16; 4] = [FetchRequest::KEY, ShareFetchRequest::KEY, JoinGroupRequest::KEY, SyncGroupRequest::KEY];
+
 /// The pending requests of one connection.
 #[derive(Default)]
 pub struct Requests {
@@ -41,6 +49,8 @@ pub struct Requests {
 struct Pending {
     work: Work,
     frame_bytes: usize,
+    /// The request waits for records or for a rebalance, and its client loses nothing without the answer.
+    only_waits: bool,
     ack_sample: Option<AckSample>,
     _memory: Option<MemoryPermit>,
 }
@@ -65,6 +75,11 @@ impl Requests {
         self.pending.is_empty()
     }
 
+    /// Whether the next response is not that of a write or a change, whose client must learn the result.
+    pub(super) fn next_only_waits(&self) -> bool {
+        self.pending.front().is_none_or(|pending| pending.only_waits)
+    }
+
     /// Whether the next request may be dispatched now.
     pub fn may_dispatch(&self, limits: PendingLimits) -> bool {
         !self.is_exclusive
@@ -80,6 +95,7 @@ impl Requests {
         memory: Option<MemoryPermit>,
     ) -> Result<(), Close> {
         let frame_bytes = frame.len();
+        let only_waits = frame.first_chunk().is_some_and(|key| WAITING.contains(&i16::from_be_bytes(*key)));
         if let Some(effect) = dispatch.effect() {
             effect.reset();
         }
@@ -98,7 +114,7 @@ impl Requests {
             }
         };
         self.bytes += frame_bytes;
-        self.pending.push_back(Pending { work, frame_bytes, ack_sample, _memory: memory });
+        self.pending.push_back(Pending { work, frame_bytes, only_waits, ack_sample, _memory: memory });
         Ok(())
     }
 

@@ -180,7 +180,7 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
             when(AlterConfigs, Group, "for groups"),
             when(Create, Cluster, "to restore a deleted topic"),
             when(Create, Topic, "instead of the right on the cluster"),
-            when(Delete, Cluster, "to erase what is kept of a topic, or to replace a topic by a restored one"),
+            when(Delete, Cluster, "to restore or erase what is kept of a topic, or to replace a topic by it"),
             when(Delete, Topic, "instead of the right on the cluster"),
             when(ClusterAction, Cluster, "for nodes, to hide the records that a lower retention removes"),
         ],

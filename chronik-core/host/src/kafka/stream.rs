@@ -88,6 +88,22 @@ impl ClientStream {
             stream.send_close_notify();
         }
     }
+
+    /// Ends the sending direction, and discards what arrives until the client closes. A close with unread bytes would reset the
+    /// connection, and the client would lose its last responses.
+    pub(super) async fn linger(&self) -> io::Result<()> {
+        let socket = self.socket();
+        rustix::net::shutdown(socket, rustix::net::Shutdown::Write)?;
+        let mut discarded = vec![0; 16 << 10];
+        loop {
+            socket.readable().await?;
+            match socket.try_read(&mut discarded) {
+                Ok(0) => return Ok(()),
+                Err(why) if why.kind() != io::ErrorKind::WouldBlock => return Err(why),
+                _ => tokio::task::coop::consume_budget().await,
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ pub enum NoSuperUser {
     )]
     InNewCluster,
     #[error(
-        "authorization.enabled is true, but there is no super user. Start without authorization, and create one with `chronik user \
-         create admin --super`. Or name one in authorization.super_users"
+        "authorization.enabled is true, but there is no super user. Start with authorization.enabled = false, and create one \
+         with `chronik user create admin --super`. Or name one in authorization.super_users"
     )]
     InCluster,
 }

@@ -14,7 +14,7 @@ use crate::engines::Engines;
 use crate::engines::removed_files::RemovedFiles;
 use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
-use chronik_core::ids::{LogId, Offset};
+use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::partition::removed::{
     DIRECTORY, Inventory, NODE_BYTES_MAX, OverLimit, RemovedRange, encode, has_markers,
@@ -48,6 +48,8 @@ pub(crate) struct Removed {
     unwritten: Mutex<BTreeSet<RemovedRange>>,
     /// At most one for each replica.
     refills: Mutex<BTreeMap<LogId, Refill>>,
+    /// The topics with files that this process has known. Metadata that lacks another one may be an older copy.
+    known_topics: Mutex<BTreeSet<TopicId>>,
     /// The directory has been listed since the start.
     is_listed: AtomicBool,
     /// A write takes one permit, and a listing all of them.
@@ -73,6 +75,7 @@ impl Removed {
             inventory: Mutex::default(),
             unwritten: Mutex::default(),
             refills: Mutex::default(),
+            known_topics: Mutex::default(),
             is_listed: AtomicBool::new(false),
             writing: Semaphore::new(WRITING_MAX as usize),
             added: Notify::new(),
@@ -133,6 +136,7 @@ impl<'a> Keeper<'a> {
 
     /// Returns when each of these records is kept, or named as lost. After an error, the log must not be truncated.
     pub async fn keep(&self, log: &dyn Wal, mut left: RemovedRange) -> Result<(), WalError> {
+        lock(&self.removed.known_topics).insert(left.log.topic);
         let mut failures = 0;
         loop {
             // A deletion of old records may have been in progress.
@@ -217,6 +221,24 @@ impl<'a> Keeper<'a> {
         self.runtime.blocking(move || files.write(&file.file_name(), &content)).await
     }
 
+    /// Deletes the files of topics that were erased.
+    async fn erase(&self, image: &Image) -> io::Result<()> {
+        let _permits = self.removed.writing.acquire_many(WRITING_MAX).await;
+        let all = Vec::from_iter(lock(&self.removed.inventory).0.keys().copied());
+        let exists = |topic: &TopicId| image.existing_or_kept(*topic).is_some();
+        let is_known = |topic: &TopicId| exists(topic) || self.engines.has_deleted_left_log(*topic);
+        lock(&self.removed.known_topics).extend(all.iter().map(|file| file.log.topic).filter(is_known));
+        for file in all {
+            if !exists(&file.log.topic) && lock(&self.removed.known_topics).contains(&file.log.topic) {
+                let files = self.files.clone();
+                self.runtime.blocking(move || files.remove(&file.file_name())).await?;
+                lock(&self.removed.unwritten).remove(&file);
+                lock(&self.removed.inventory).0.remove(&file);
+            }
+        }
+        Ok(())
+    }
+
     /// Makes the inventory match the directory.
     async fn list(&self) -> io::Result<()> {
         let _permits = self.removed.writing.acquire_many(WRITING_MAX).await;
@@ -238,17 +260,21 @@ impl<'a> Keeper<'a> {
     }
 }
 
-/// Finds the files of earlier processes, notices deleted ones, and checks [`refills`]. It sleeps while there are none of these.
+/// Finds the files of earlier processes, notices deleted ones, deletes those of erased topics, and checks [`refills`]. It sleeps
+/// while there are none of these.
 pub(crate) async fn run(table: Arc<PartitionTable>) {
     let removed = &table.totals().removed;
     let Some(keeper) = Keeper::new(removed, table.engines()) else { return };
     let mut has_failed = false;
     loop {
-        let listed = keeper.list().await;
+        let mut listed = keeper.list().await;
+        if let Some((_, image)) = table.engines().metadata().filter(|_| listed.is_ok()) {
+            listed = keeper.erase(&image).await;
+        }
         if let Err(why) = &listed
             && !has_failed
         {
-            tracing::warn!("{DIRECTORY} in the data directory cannot be listed; retrying: {why}");
+            tracing::warn!("{DIRECTORY} in the data directory cannot be listed or changed; retrying: {why}");
         }
         has_failed = listed.is_err();
         keeper.check_refills(&table).await;

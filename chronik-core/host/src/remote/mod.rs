@@ -12,6 +12,7 @@
 //! - [`check`]: tests the store.
 //! - `stream`: replication through the same store.
 
+mod cache_clearing;
 mod check;
 mod chunks;
 mod commits;
@@ -196,7 +197,8 @@ impl Remote {
         }
         let (check, purge) = (self.run_checks(), state::purge(&self));
         let save = state::save(&self, &groups, share_states.as_deref());
-        let watch = futures_util::future::join3(self.watch_owner(), self.release_idle(), self.read_losses_again());
+        let tidy = futures_util::future::join(self.release_idle(), cache_clearing::run(&self));
+        let watch = futures_util::future::join3(self.watch_owner(), tidy, self.read_losses_again());
         futures_util::future::join5(lead, watch, check, purge, save).await;
     }
 

@@ -69,7 +69,7 @@ impl Objects {
         self.store.is_some()
     }
 
-    fn store(&self) -> Result<&dyn RemoteStore, RemoteError> {
+    pub(super) fn store(&self) -> Result<&dyn RemoteStore, RemoteError> {
         self.store.as_deref().ok_or(RemoteError::NoStore)
     }
 

@@ -16,6 +16,7 @@ use crate::identity::{AuthenticationMethod, Identity};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use chronik_core::metadata::OldCredential;
+use chronik_core::metadata::credentials::UsedCredential;
 use chronik_core::security::{Principal, SSO_PREFIX, ScramCredential, ScramMechanism};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_proto_kafka::Uuid;
@@ -68,6 +69,24 @@ pub struct Authenticated {
     pub expires: Option<Timestamp>,
     /// The client uses a password that has been replaced and is still valid.
     pub has_old_password: bool,
+    /// `None` if the cluster does not store it, as with OAuth and Kerberos.
+    pub credential: Option<UsedCredential>,
+}
+
+impl Authenticated {
+    pub fn new(identity: Identity) -> Self {
+        Self { identity, expires: None, has_old_password: false, credential: None }
+    }
+
+    fn with_password(self, mechanism: ScramMechanism, credential: ScramCredential) -> Self {
+        let user = self.identity.principal.name.to_string();
+        Self { credential: Some(UsedCredential::Password { user, mechanism, credential }), ..self }
+    }
+
+    /// The session ends with the old password.
+    fn with_old_password(self, mechanism: ScramMechanism, OldCredential { credential, until }: OldCredential) -> Self {
+        Self { expires: Some(until), has_old_password: true, ..self.with_password(mechanism, credential) }
+    }
 }
 
 /// Why a client is not authenticated. Clients see [`AuthenticationError::for_client`], and only the log the whole reason.
@@ -145,13 +164,7 @@ fn bad_message(why: impl std::error::Error) -> AuthenticationError {
 }
 
 fn user(name: &str, method: AuthenticationMethod) -> Authenticated {
-    let identity = Identity { principal: Principal::user(name), method };
-    Authenticated { identity, expires: None, has_old_password: false }
-}
-
-/// A user that has authenticated with the old password, whose session ends with it.
-fn with_old(old: &OldCredential, name: &str, method: AuthenticationMethod) -> Authenticated {
-    Authenticated { expires: Some(old.until), has_old_password: true, ..user(name, method) }
+    Authenticated::new(Identity { principal: Principal::user(name), method })
 }
 
 /// The client at the other end.
@@ -206,10 +219,10 @@ impl Exchange {
                     let verify = |stored| challenge.verify(mechanism, stored, token).map_err(bad_message);
                     let answer = verify(&credential)?;
                     let old_answer = old.as_ref().map(|old| verify(&old.credential)).transpose()?.flatten();
-                    let method = AuthenticationMethod::Scram;
+                    let client = user(&name, AuthenticationMethod::Scram);
                     let done = match (answer, old_answer.zip(old)) {
-                        (Some(answer), _) if exists => Step::Done(answer, user(&name, method)),
-                        (_, Some((answer, old))) => Step::Done(answer, with_old(&old, &name, method)),
+                        (Some(answer), _) if exists => Step::Done(answer, client.with_password(mechanism, credential)),
+                        (_, Some((answer, old))) => Step::Done(answer, client.with_old_password(mechanism, old)),
                         _ if exists => return Err(AuthenticationError::WrongPassword),
                         _ => return Err(AuthenticationError::UnknownUser),
                     };
@@ -268,8 +281,8 @@ async fn plain(
     let found = authentication.find_password(mechanism, stored, password).await;
     let method = AuthenticationMethod::Plain;
     let client = match (found, old) {
-        (Some(0), _) if exists => user(name, method),
-        (Some(_), Some(old)) => with_old(old, name, method),
+        (Some(0), _) if exists => user(name, method).with_password(mechanism, credential),
+        (Some(_), Some(old)) => user(name, method).with_old_password(mechanism, old.clone()),
         _ if exists => return Err(AuthenticationError::WrongPassword),
         _ => return Err(AuthenticationError::UnknownUser),
     };
@@ -336,8 +349,8 @@ async fn scram_token(
     match (answer, known) {
         (Some(answer), Some(known)) => {
             let identity = Identity { principal: known.owner.clone(), method: AuthenticationMethod::DelegationToken };
-            let client = Authenticated { identity, expires: Some(known.expires), has_old_password: false };
-            Ok(Step::Done(answer, client))
+            let (expires, credential) = (Some(known.expires), Some(UsedCredential::Token(known.id.clone())));
+            Ok(Step::Done(answer, Authenticated { expires, credential, ..Authenticated::new(identity) }))
         }
         _ => Err(AuthenticationError::WrongToken),
     }

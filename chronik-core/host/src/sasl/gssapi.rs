@@ -221,5 +221,5 @@ fn finish(client: Client, token: &[u8]) -> Result<Step, AuthenticationError> {
     }
     let identity = Identity { principal: Principal::user(&user), method: AuthenticationMethod::Gssapi };
     // As in Kafka, a session does not end with its ticket.
-    Ok(Step::Done(Vec::new(), Authenticated { identity, expires: None, has_old_password: false }))
+    Ok(Step::Done(Vec::new(), Authenticated::new(identity)))
 }

@@ -4,7 +4,7 @@ use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::heartbeat::{HeartbeatTask, RegistrationError};
 use crate::cluster::obstacles::{OwnObstacles, watch_room};
 use crate::cluster::{alter_partition, log_ends};
-use crate::kafka::authentication::expiry;
+use crate::kafka::authentication::{expiry, revocation};
 use crate::kafka::broker::Broker;
 use crate::kafka::undo;
 use crate::partitions::table::{kept, marking, reopening};
@@ -85,6 +85,9 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         restarting(broker, "expiry of tokens", expiry::run),
         restarting(broker, "receive buffers", review_buffers),
     ];
+    if broker.config.listeners().iter().any(|listener| listener.sasl.is_on()) {
+        tasks.push(restarting(broker, "revoked logins", revocation::run));
+    }
     if broker.disks.are_several() {
         tasks.push(restarting(broker, "replicas on disks", tend_disks));
     }

@@ -138,7 +138,7 @@ pub enum SuperUsers {
 
 impl SuperUsers {
     /// Checks the records of one resource.
-    fn check(self, records: Vec<Record>) -> Result<Vec<Record>, AlterConfigError> {
+    fn check(self, image: &Image, records: Vec<Record>) -> Result<Vec<Record>, AlterConfigError> {
         let configs =
             || records.iter().filter_map(|it| if let Record::Config(config) = it { Some(config) } else { None });
         if let Some(config) = configs().find(|config| self == Self::Unchanged && NEED_ALTER.contains(&&*config.name)) {
@@ -150,9 +150,12 @@ impl SuperUsers {
             (Self::NotEmpty, Some(text)) if parse_super_users(text).next().is_none() => {
                 Err(AlterConfigError::LastSuperUser)
             }
-            // Only new values are refused. A stored one stays valid.
+            // Only new names are refused. A stored one stays valid.
             (_, Some(text)) => {
-                if let Some(why) = parse_super_users(text).flatten().find_map(|user| user.check_type().err()) {
+                let is_new = |user: &_| !image.access().super_users().contains(user);
+                let refusal =
+                    parse_super_users(text).flatten().filter(is_new).find_map(|it| it.check_super_user().err());
+                if let Some(why) = refusal {
                     let invalid = InvalidConfig::BadValue { name: SUPER_USERS.into(), value: text.into(), why };
                     return Err(AlterConfigError::InvalidForBroker(invalid));
                 }
@@ -268,7 +271,7 @@ fn decide<T>(
         if !alteration.configs.iter().all(|(name, _)| names.insert(name.as_str())) {
             return Err(AlterConfigError::DuplicateKeys);
         }
-        super_users.check(alter(&alteration.resource, &alteration.configs)?)
+        super_users.check(image, alter(&alteration.resource, &alteration.configs)?)
     };
     let mut reply = Vec::with_capacity(asked.len());
     for alteration in asked {

@@ -170,6 +170,6 @@ pub fn remove_expired_tokens(image: &Image, now: Timestamp) -> Decision<usize> {
     Decision::new(records, count)
 }
 
-fn removal(id: &str) -> Record {
+pub(super) fn removal(id: &str) -> Record {
     Record::DelegationTokenRemoved(DelegationTokenRemovedRecord { id: id.to_owned() })
 }

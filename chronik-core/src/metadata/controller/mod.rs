@@ -46,6 +46,7 @@ mod topic_restore;
 mod undo;
 mod unfinalized;
 mod update_features;
+pub mod users;
 
 pub use acls::{ACLS_PER_REQUEST_MAX, AlterAclsError, create_acls, delete_acls};
 pub use alter_client_quotas::{AlterQuotaError, QUOTAS_LEVEL, QuotaAlteration, alter_client_quotas};

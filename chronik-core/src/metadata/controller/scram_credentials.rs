@@ -73,18 +73,25 @@ pub enum AlterScramError {
 pub type AlterScramReply = Vec<(String, Result<(), AlterScramError>)>;
 
 /// Sets and removes credentials at the time `now`. `new_secret` becomes the cluster's secret if it has none yet. Each change
-/// ends its user's sessions of the console.
+/// ends its user's sessions of the console. An identical credential is no change.
 pub fn alter_scram_credentials(
     image: &Image,
     now: Timestamp,
     new_secret: ClusterSecret,
     alterations: Vec<ScramAlteration>,
 ) -> Decision<AlterScramReply> {
-    let mut altered = BTreeSet::new();
+    let (mut altered, mut changed) = (BTreeSet::new(), BTreeSet::new());
     let mut users: BTreeMap<String, Result<Vec<Record>, AlterScramError>> = BTreeMap::new();
     for alteration in alterations {
         let (user, mechanism) = (alteration.user.clone(), alteration.mechanism);
         let is_new = mechanism.is_none() || altered.insert((user.clone(), mechanism));
+        let is_identical = |mechanism| {
+            image.credentials().scram(&user, mechanism) == alteration.credential.as_ref()
+                && image.credentials().old_scram(&user, mechanism, now).is_none()
+        };
+        if !mechanism.is_some_and(is_identical) {
+            changed.insert(user.clone());
+        }
         let decided = if is_new { decide(image, now, alteration) } else { Err(AlterScramError::Duplicate) };
         let of_user = users.entry(user).or_insert(Ok(Vec::new()));
         match (of_user.as_mut(), decided) {
@@ -94,7 +101,8 @@ pub fn alter_scram_credentials(
             (Err(_), _) => {}
         }
     }
-    let is_changed = |user: &str| matches!(users.get(user), Some(Ok(records)) if !records.is_empty());
+    let is_changed =
+        |user: &str| changed.contains(user) && matches!(users.get(user), Some(Ok(records)) if !records.is_empty());
     let mut records = end_sessions(image, |_, session| is_changed(&session.user)).records;
     let outcome = |(user, outcome): (String, Result<Vec<Record>, _>)| (user, outcome.map(|new| records.extend(new)));
     let reply = users.into_iter().map(outcome).collect();

@@ -107,3 +107,11 @@ fn the_stored_records_keep_their_bytes() {
     let stored = [&b"\xf2\x01\x22\x0a\x20"[..], &[7; 32]].concat();
     assert_eq!(Record::from_bytes(&stored), Ok(Record::SessionRemoved(SessionRemovedRecord { id: vec![7; 32] })));
 }
+
+#[test]
+fn a_mirrored_setting_keeps_its_stored_form() {
+    use crate::metadata::mirror::settings::MirroredSettingRecord;
+    let entry = MirroredSettingRecord { kind: 1, source: "s".into(), key: "k".into(), values: vec!["v".into()] };
+    let stored = b"\x82\x02\x0b\x08\x01\x12\x01s\x1a\x01k\x22\x01v";
+    assert_eq!(Record::from_bytes(stored), Ok(Record::MirroredSetting(entry)));
+}

@@ -239,7 +239,7 @@ run({
     await logIn(browser, 'ann')
     assert.match(inShell(line), /ended 1 session of user ann/)
     await press(row(page, 'admin'), 'Delete')
-    await inBox(page, 'You lock yourself out')
+    await inBox(page, 'admin is the last super user')
   },
 
   async quotas(browser) {

@@ -33,7 +33,6 @@ async function startProvider(method) {
     jwks: { keys: [key.export({ format: 'jwk' })] },
     cookies: { keys: ['test'] },
     claims: { openid: ['sub'], email: ['email', 'email_verified'], profile: ['groups'] },
-    conformIdTokenClaims: false,
     findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, email: `${sub}@example.org`, email_verified: true, groups: GROUPS[sub] }) }),
     // The provider's own pages load fonts from the internet.
     features: { devInteractions: { enabled: false } },

@@ -53,6 +53,7 @@ tests:
       - { series: 'process_max_fds{job="chronik",instance="a"}', values: 100+0x30 }
       - { series: 'chronik_certificate_days_left{job="chronik",instance="a",file="cert"}', values: 29+0x30 }
       - { series: 'chronik_security_files_unusable{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_series_withheld{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_keytab_lacking_keys{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_upgrade_unfinalized_seconds{job="chronik",instance="a"}', values: 604801+0x30 }
       - { series: 'chronik_compaction_blocked{job="chronik",instance="a",topic="t"}', values: 1+0x30 }
@@ -126,6 +127,7 @@ tests:
           - { labels: '{alertname="ChronikFewDescriptorsLeft"}', value: 1 }
           - { labels: '{alertname="ChronikCertificateExpires"}', value: 1 }
           - { labels: '{alertname="ChronikSecurityFilesUnusable"}', value: 1 }
+          - { labels: '{alertname="ChronikSeriesWithheld"}', value: 1 }
           - { labels: '{alertname="ChronikKeytabOutdated"}', value: 1 }
           - { labels: '{alertname="ChronikUpgradeNotFinalized"}', value: 1 }
           - { labels: '{alertname="ChronikCompactionBlocked"}', value: 1 }
@@ -198,6 +200,7 @@ tests:
       - { series: 'process_max_fds{job="chronik",instance="a"}', values: 100+0x30 }
       - { series: 'chronik_certificate_days_left{job="chronik",instance="a",file="cert"}', values: 30+0x30 }
       - { series: 'chronik_security_files_unusable{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_series_withheld{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_keytab_lacking_keys{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_upgrade_unfinalized_seconds{job="chronik",instance="a"}', values: 604800+0x30 }
       - { series: 'chronik_compaction_due_seconds{job="chronik",instance="a",topic="t"}', values: 3600+0x30 }

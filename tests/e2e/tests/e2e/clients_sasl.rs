@@ -252,3 +252,34 @@ fn kafka_tools_create_describe_and_delete_users() {
     let refused = client::run(&command, b"");
     assert!(!refused.ok && refused.stderr.contains("carol"), "{}", refused.stderr);
 }
+
+/// librdkafka is not idempotent by default, so it would double each record whose answer it does not get.
+#[test]
+#[ignore = "run by tests/run"]
+fn no_record_is_lost_or_doubled_when_a_password_is_set_again() {
+    const COUNT: usize = 60_000;
+    let secured = Secured::start();
+    let (at, ca, password) = (secured.broker.bootstrap(), secured.path("ca.pem"), secured.path("password"));
+    for client in ["confluent-kafka", "franz-go", "java"].into_iter().filter_map(client::client) {
+        let (topic, count) = (format!("app-{}", client.name), COUNT.to_string());
+        secured.administer(&["topic", "create", &topic]);
+        // The quota lets the run last for some seconds.
+        secured.administer(&["quota", "set", "user=app", "--produce", "500KiB"]);
+        let login = [("ca", &*ca), ("mechanism", "SCRAM-SHA-512"), ("user", "app"), ("password", PASSWORD)];
+        let records =
+            [("topic", &*topic), ("prefix", "p"), ("count", &count), ("first-timestamp", "1"), ("codec", "none")];
+        let mut producer = client.start("produce", &at, &[login.as_slice(), &records].concat());
+        let mut changes = 0;
+        while !producer.has_ended() && changes < 5 {
+            if !secured.administer(&["consume", &topic, "--from-beginning", "-e", "-n", "1"]).is_empty() {
+                secured.administer(&["user", "create", "app", "--new-password-file", &password]);
+                changes += 1;
+                std::thread::sleep(Duration::from_secs(1));
+            }
+        }
+        assert!(producer.succeeds() && changes > 0, "{} after {changes} changes", client.name);
+        let stored = secured.administer(&["consume", &topic, "--from-beginning", "-e", "--json"]);
+        assert_eq!(stored.lines().count(), COUNT, "{}", client.name);
+    }
+    assert!(secured.administer(&["client", "list", "--closed"]).contains("was deleted or replaced"));
+}

@@ -48,6 +48,10 @@ impl RemovedFiles for DiskNotes {
         disk::replace(&*self.0, Path::new(DIRECTORY), name, content, Durable::Now)
     }
 
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.remove_file(&Path::new(DIRECTORY).join(name))
+    }
+
     fn sync_names(&self) -> io::Result<()> {
         self.0.sync_dir(Path::new(DIRECTORY))
     }

@@ -5,7 +5,7 @@ use crate::configs::{Described, Owner};
 use crate::mirror::groups::read;
 use crate::mirror::source::api_versions;
 use crate::mirror::topics::ByName;
-use crate::mirror::{security, settings};
+use crate::mirror::{quotas, settings};
 use crate::{acl, user};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::client_quotas::QuotaKey;
@@ -198,16 +198,16 @@ pub fn security(client: &mut Client, report: &mut Report) {
         if !rules.is_empty() {
             report.add(
                 Level::Note,
-                "the source has ACLs. They are only copied to a cluster with authorization.enabled",
+                "the source has ACLs. The cluster that gets the copy needs authorization.enabled, or the copier needs --skip acls",
                 "",
             );
         }
     }
-    let quotas = security::quotas(client);
+    let quotas = quotas::all(client);
     if let Some(quotas) = report.seen("the quotas, which are then not copied", "", quotas.as_ref()) {
-        let unknown = quotas.values().flat_map(|values| values.keys()).filter(|key| QuotaKey::by_name(key).is_none());
+        let unknown = quotas.keys().map(|(_, key)| key).filter(|key| QuotaKey::by_name(key).is_none());
         unknown.for_each(|key| report.add(Level::Note, "chronik has no such quota", key));
-        report.quotas = Some(quotas.len());
+        report.quotas = Some(std::collections::BTreeSet::from_iter(quotas.keys().map(|(entity, _)| entity)).len());
     }
     let users = client.retry_anywhere(|client| user::described(client, None));
     for found in report.seen("the users with passwords", "", users.as_ref()).into_iter().flatten() {

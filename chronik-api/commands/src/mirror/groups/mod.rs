@@ -5,7 +5,7 @@ pub mod read;
 
 pub use chronik_core::mirror::groups::Way;
 
-use super::settings;
+use super::group_settings;
 use super::source::{Sides, at_source};
 use crate::group::delete_offsets;
 use crate::output::Failure;
@@ -105,7 +105,7 @@ pub fn copy_last(
     }
     if way == Way::In {
         let names = Vec::from_iter(names.iter().map(String::as_str));
-        settings::copy_of_groups(from, to, &names, true, &mut outcome.notes)?;
+        group_settings::copy(from, to, &names, group_settings::Pass::Last, &mut outcome.notes)?;
     }
     Ok(outcome)
 }

@@ -3,8 +3,8 @@
 //! A failed attempt is answered after a delay, which also hides how long it took to check, and then the connection is
 //! closed.
 
-use super::failure;
 use super::session::State;
+use super::{failure, revocation};
 use crate::audit::{AuditEvent, Kind, Outcome};
 use crate::identity::{AuthenticationMethod, Identity};
 use crate::kafka::answer::{Close, Encoded};
@@ -148,6 +148,7 @@ impl Attempt {
         }
         self.connection.activity.set_login(&client.identity, Some(self.mechanism.word()), client.has_old_password);
         let lifetime = self.lifetime(&client);
+        revocation::watch(broker, &self.connection, client.credential);
         let state = State::Established {
             mechanism: self.mechanism,
             expires: lifetime.map(|lifetime| broker.runtime.monotonic() + lifetime),

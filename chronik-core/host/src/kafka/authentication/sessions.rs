@@ -7,7 +7,7 @@
 //! **After single sign-on**, the cookie ends in `.sso`, and the session's id also depends on the keys that have admitted the person.
 //! So a node with other values of them, or without single sign-on, does not find the session.
 //!
-//! **Without a controller**, a node accepts the sessions that it knows, as it does with passwords and ACLs. Logins and logouts fail.
+//! **Without a controller**, a node accepts the sessions that it knows for five minutes. Logins and logouts fail.
 
 use super::failure;
 use super::http::{self, HttpLogins};
@@ -43,6 +43,9 @@ const BEHIND_WAIT: Duration = Duration::from_secs(2);
 /// The pause before a request is sent to the next controller.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// How long a node without a controller serves people. It learns of no logout and no revoked right meanwhile.
+const WITHOUT_CONTROLLER_MAX: Duration = Duration::from_mins(5);
+
 /// The end of a cookie after single sign-on.
 const SSO_SUFFIX: &str = ".sso";
 
@@ -67,6 +70,18 @@ pub enum SessionError {
     Unavailable(String),
     #[error("This node has not yet received the metadata with your session. Try again, or use another node.")]
     Behind,
+    #[error(
+        "This node has had no controller for five minutes, so its sessions and rights may be old. Use another node, or check \
+         `chronik cluster status`."
+    )]
+    CutOff,
+}
+
+/// Refuses everybody if this node has had no controller for too long.
+pub fn check_controller(broker: &Broker) -> Result<(), SessionError> {
+    let since = broker.cluster.as_ref().and_then(|cluster| cluster.status.borrow().silent_since);
+    let is_cut_off = since.is_some_and(|since| since + WITHOUT_CONTROLLER_MAX <= broker.runtime.monotonic());
+    if is_cut_off { Err(SessionError::CutOff) } else { Ok(()) }
 }
 
 /// Checks a password, and opens a session unless the password has been changed since.
@@ -90,7 +105,7 @@ pub async fn sign_on(
     peer: SocketAddr,
     name: &str,
 ) -> Result<Opened, SessionError> {
-    let client = Authenticated { identity: signed_on(Some(name)), expires: None, has_old_password: false };
+    let client = Authenticated::new(signed_on(Some(name)));
     http::record(broker, &ConnectionContext::new(listener.clone(), peer, 0), &client);
     open_until(broker, client.identity, None, None).await
 }

@@ -133,6 +133,13 @@ impl Activity {
         texts.refusal = None;
     }
 
+    /// Stores whether the client's password has become the old one of a rotation.
+    pub(in crate::kafka) fn set_old_password(&self, is_old: bool) {
+        if let Some(login) = &mut lock(&self.texts).login {
+            login.has_old_password = is_old;
+        }
+    }
+
     /// Stores why the client is refused. `user` and `mechanism` are what it has asked for, or empty.
     pub fn set_refusal(&self, user: &str, mechanism: &str, reason: &str) {
         let refusal = Refusal {

@@ -69,7 +69,7 @@ impl Connections {
         lock(&self.closed).add(kind, closed);
     }
 
-    fn all_open(&self) -> Vec<Arc<ConnectionContext>> {
+    pub(super) fn all_open(&self) -> Vec<Arc<ConnectionContext>> {
         lock(&self.open).values().cloned().collect()
     }
 
@@ -131,6 +131,7 @@ impl Entry {
             match ended {
                 _ if row.requests == 0 => Kind::Silent,
                 Ended::ByClient | Ended::Idle(_) | Ended::ShuttingDown => Kind::Ordinary,
+                Ended::Revoked => Kind::Refused,
                 _ => Kind::Broken,
             }
         };

@@ -3,12 +3,13 @@
 
 pub use chronik_proto_kafka::api::create_topics::CreateTopicsRequest;
 
+use crate::audit::{AuditEvent, Kind, Outcome};
 use crate::error_codes::KafkaError;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::quotas::decide_within;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::controller::{self, CreatedTopic, Decision, NewTopic};
-use chronik_core::metadata::{Image, describe_config};
+use chronik_core::metadata::controller::{self, ConfigChange, CreatedTopic, Decision, NewTopic};
+use chronik_core::metadata::{ConfigResource, Image, describe_config};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::create_topics::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
@@ -52,6 +53,9 @@ async fn create(request: CreateTopicsRequest, call: &Call) -> Vec<CreatableTopic
             let image = call.broker.metadata.image();
             let each = allowed.iter().zip(outcomes).map(|(topic, outcome)| match outcome {
                 Ok(created) => {
+                    if !validate_only {
+                        audit(call, &topic.name, &created, allows_all);
+                    }
                     let result = success(&image, topic.name.to_string(), created, validate_only);
                     if call.shows(Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
                         return result;
@@ -77,6 +81,25 @@ async fn create(request: CreateTopicsRequest, call: &Call) -> Vec<CreatableTopic
         ..Default::default()
     }));
     results
+}
+
+/// Records a new topic's configurations. With a right on the cluster, no other event has its name.
+fn audit(call: &Call, topic: &str, created: &CreatedTopic, by_cluster_right: bool) {
+    let (log, context) = (&call.broker.audit, &call.context);
+    if !log.wants(Kind::Other, Outcome::Allowed) {
+        return;
+    }
+    let event = || AuditEvent::authorization(context, Operation::Create, Resource::Topic(topic), Outcome::Allowed);
+    if by_cluster_right {
+        log.record(event());
+    }
+    for (name, value) in created.configs.clone() {
+        let resource = ConfigResource::Topic(topic.to_owned());
+        log.record(AuditEvent {
+            change: Some(ConfigChange { resource, name, before: None, after: Some(value) }),
+            ..event()
+        });
+    }
 }
 
 fn new_topic(topic: &CreatableTopic) -> NewTopic {

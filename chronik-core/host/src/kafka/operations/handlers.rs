@@ -76,10 +76,13 @@ impl Default for Operations {
         all.serve(mirrors::change);
         all.serve(mirrors::store_epochs);
         all.serve(mirrors::report);
+        all.serve(mirrors::describe_settings);
+        all.serve(mirrors::store_settings);
         all.serve(mirrors::begin_restore);
         all.serve(mirrors::end_restore);
         all.serve(queues::describe);
         all.serve(queues::pause);
+        all.serve(super::users::revoke);
         all.serve(sessions::log_out);
         all.serve(|call, request| async move { sessions::open(sessions::of_node(&call)?, request).await });
         all.serve(|call, request| async move { sessions::end(sessions::of_node(&call)?, request).await });

@@ -6,10 +6,11 @@ use crate::audit::{self, AuditEvent, Kind};
 use crate::error_codes::{KafkaError, with_message};
 use crate::kafka::handler::Call;
 use chronik_client::operations::mirrors::{Packed, pack, unpack};
-use chronik_client::operations::{BeginRestore, EndRestore};
+use chronik_client::operations::{BeginRestore, DescribeMirroredSettings, EndRestore, StoreMirroredSettings};
 use chronik_client::operations::{ChangeMirrors, CreateMirrors, DescribeMirrors, ReportMirrors, StoreSourceEpochs};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::controller::{self, ConfigChange, Decision, MirrorsReply};
+use chronik_core::metadata::mirror::settings::{self, MirroredSettingRecord, StoreSettingsError};
 use chronik_core::metadata::mirror::{MIRROR, Mirrored, State};
 use chronik_core::metadata::{ConfigResource, Image};
 use chronik_core::security::{Operation, Resource};
@@ -106,6 +107,30 @@ pub(super) async fn report(call: Call, request: ReportMirrors) -> Outcome<()> {
     require_super_user(&call)?;
     let (reports, now) = (unpack(request.topics), call.broker.runtime.wall());
     decide(&call, move |image| controller::report_mirrors(image, &reports, now)).await
+}
+
+impl KafkaError for StoreSettingsError {
+    fn code(&self) -> ErrorCode {
+        ErrorCode::POLICY_VIOLATION
+    }
+}
+
+pub(super) async fn describe_settings(
+    call: Call,
+    DescribeMirroredSettings { kind }: DescribeMirroredSettings,
+) -> Outcome<Option<Vec<MirroredSettingRecord>>> {
+    require_super_user(&call)?;
+    let image = decide(&call, |image| Decision::new(Vec::new(), image.clone())).await?;
+    Ok(image.remembers_mirrored_settings().then(|| image.mirrored_settings(kind).cloned().collect()))
+}
+
+pub(super) async fn store_settings(
+    call: Call,
+    StoreMirroredSettings { entries }: StoreMirroredSettings,
+) -> Outcome<()> {
+    require_super_user(&call)?;
+    let stored = call.broker.metadata.propose(move |image| settings::store_settings(image, entries));
+    stored.await.map_err(|why| why.code_and_message())
 }
 
 /// Writes a step of a restore to the log and to the audit log.

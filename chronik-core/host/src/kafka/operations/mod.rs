@@ -15,6 +15,7 @@ mod moves;
 mod promotions;
 mod queues;
 pub(super) mod sessions;
+mod users;
 
 use super::broker::Broker;
 use super::handler::{Call, Handler, Reply};
@@ -23,7 +24,7 @@ use crate::error_codes::{CodeAndMessage, with_message};
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_client::operations::{BeginRestore, ChangeMirrors, CreateMirrors, ReportMirrors, StoreSourceEpochs};
-use chronik_client::operations::{DescribeLoss, Operation, Place, Right, Schemas};
+use chronik_client::operations::{DescribeLoss, Operation, Place, Right, Schemas, StoreMirroredSettings};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::Answer;
 use chronik_core::security::Resource;
@@ -36,12 +37,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub use handlers::share_samples;
+pub use users::revocation;
 
 /// The size of a client's request. The largest one is the plan of a rebalance, with 32 KiB.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The same for a schema of 1 MiB with its escapes, references and metadata, and for thousands of mirrored topics.
 const LARGE_BYTES_MAX: usize = 4 << 20;
-const LARGE: [&str; 7] = [
+const LARGE: [&str; 8] = [
+    StoreMirroredSettings::NAME,
     DescribeLoss::NAME,
     Schemas::NAME,
     CreateMirrors::NAME,

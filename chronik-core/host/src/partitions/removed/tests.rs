@@ -22,6 +22,11 @@ struct Directory {
 }
 
 impl RemovedFiles for Directory {
+    fn remove(&self, name: &str) -> io::Result<()> {
+        lock(&self.files).remove(name);
+        Ok(())
+    }
+
     fn sync_names(&self) -> io::Result<()> {
         Ok(())
     }
@@ -185,4 +190,15 @@ async fn a_closed_log_must_not_be_truncated() {
     node.engine.close().await.expect("closed");
     assert!(matches!(node.keeper().keep(&*node.log, range(2)).await, Err(WalError::Closed)));
     assert!(node.named().is_empty());
+}
+
+#[tokio::test]
+async fn the_files_of_an_erased_topic_are_deleted_but_not_those_of_an_unknown_one() {
+    let node = Node::with_runs_of(100).await;
+    let unknown = RemovedRange { log: LogId { topic: TopicId([7; 16]), partition: 0 }, ..range(0) }.file_name();
+    node.directory.write(&unknown, b"of an earlier process").expect("written");
+    node.keeper().keep(&*node.log, range(4)).await.expect("they are kept");
+    assert_eq!(lock(&node.directory.files).len(), 2);
+    node.keeper().erase(&Image::empty(Default::default())).await.expect("the directory works");
+    assert_eq!(Vec::from_iter(lock(&node.directory.files).keys()), [&unknown]);
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 /// The maximum number of keys. Providers publish a few.
 const KEYS_MAX: usize = 100;
 
-/// A signature algorithm of RFC 7518 or RFC 8037. Algorithms with a shared secret are not supported.
+/// A signature algorithm of RFC 7518, RFC 8037 or RFC 9864. Algorithms with a shared secret are not supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     Rs256,
@@ -33,7 +33,7 @@ impl Algorithm {
             "PS512" => Self::Ps512,
             "ES256" => Self::Es256,
             "ES384" => Self::Es384,
-            "EdDSA" => Self::EdDsa,
+            "EdDSA" | "Ed25519" => Self::EdDsa,
             _ => return None,
         })
     }

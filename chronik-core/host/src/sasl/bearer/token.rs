@@ -35,7 +35,9 @@ pub struct TokenOwner {
 pub enum BadToken {
     #[error("the token is no signed JSON Web Token")]
     Malformed,
-    #[error("the token's signature algorithm is not supported")]
+    #[error(
+        "the token's signature algorithm is not supported: use RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or Ed25519"
+    )]
     Algorithm,
     #[error("the token has extensions that must be understood")]
     Critical,

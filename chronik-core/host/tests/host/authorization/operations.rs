@@ -38,7 +38,7 @@ pub fn rows() -> Vec<Row> {
         needing(&[(DescribeConfigs, T)], DescribeSecondLogs { topic: topic() }, done),
         needing(&[], IsController {}, done),
         needing(&[], ListKept {}, done),
-        needing(&[(Create, T)], undo(Command::Restore(id, Restore::default())), not_kept),
+        needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, Restore::default())), not_kept),
         needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, replace)), not_kept),
         needing(&[(AlterConfigs, T)], undo(Command::RestoreRecords(id)), not_kept),
         needing(&[(Delete, T)], undo(Command::Erase(id)), done),
@@ -72,6 +72,7 @@ pub fn rows() -> Vec<Row> {
         needing(&[(Alter, Cluster)], ReplaceDisk { path: "/none".into(), gives_up: false, dry_run: false }, invalid),
         needing(&[(Alter, Cluster)], ForgetDisk { path: "/none".into(), gives_up: false, dry_run: false }, invalid),
         needing(&[(Alter, Cluster)], LogOutUser { user: "alice".into() }, done),
+        needing(&[(Alter, Cluster)], RevokeUsers { users: Vec::new(), deletes: true, dry_run: false }, done),
         needing(&[], DescribeMirrors {}, done),
         needing(&[(Describe, Resource::Group("g"))], DescribeWaits { group: "g".into() }, done),
         needing(&[(AlterConfigs, Resource::Group("g"))], PauseGroup { group: "g".into(), pauses: false }, done),
@@ -103,6 +104,8 @@ async fn only_super_users_change_mirrors_and_the_audit_log_has_each_state() {
     let report = ReportMirrors { topics: Vec::new() }.encode();
     let others = [
         ChangeMirrors { changes: Vec::new() }.encode(),
+        DescribeMirroredSettings { kind: chronik_core::metadata::mirror::settings::SettingKind::Acl }.encode(),
+        StoreMirroredSettings { entries: Vec::new() }.encode(),
         StoreSourceEpochs { topics: Vec::new() }.encode(),
         BeginRestore { topic: mirrors::Packed(NewMirror::default()), defaults: Vec::new() }.encode(),
         EndRestore { topic_id: [1; 16], dry_run: false }.encode(),

@@ -44,8 +44,8 @@ pub fn rows() -> Vec<Row> {
     let (not_kept, done) = (ErrorCode::RESOURCE_NOT_FOUND, ErrorCode::NONE);
     vec![
         listing,
-        command(&[(Create, T)], Command::Restore(id, restore), not_kept),
-        command(&[(Create, Cluster)], Command::Restore(id, restore), not_kept),
+        command(&[(Create, T), (Delete, T)], Command::Restore(id, restore), not_kept),
+        command(&[(Create, Cluster), (Delete, Cluster)], Command::Restore(id, restore), not_kept),
         command(&[(Create, T), (Delete, T)], Command::Restore(id, replace), not_kept),
         command(&[(AlterConfigs, T)], Command::RestoreRecords(id), not_kept),
         command(&[(Delete, T)], Command::Erase(id), done),

@@ -7,13 +7,13 @@ use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
 use serde_json::{Value, json};
 
 /// The status and the text of a change that must fail.
-fn refusal(visitor: &Visitor, change: &Value) -> (u16, String) {
+pub(super) fn refusal(visitor: &Visitor, change: &Value) -> (u16, String) {
     let answer = visitor.post("change", change);
     let body: Value = serde_json::from_str(&answer.body).expect("JSON");
     (answer.status, body["error"].as_str().unwrap_or_else(|| panic!("{change} has succeeded")).to_owned())
 }
 
-fn warnings(visitor: &Visitor, mut change: Value) -> String {
+pub(super) fn warnings(visitor: &Visitor, mut change: Value) -> String {
     change["preview"] = true.into();
     visitor.change(&change)["warnings"].to_string()
 }
@@ -137,7 +137,7 @@ fn a_password_is_set_only_as_asked_and_is_in_no_log() {
     assert!(site.admin(&["user", "list"]).contains("ann"));
     admin.change(&deletion("ann"));
     assert!(!site.admin(&["user", "list"]).contains("ann"));
-    assert_eq!(event(&site, "AlterUserScramCredentials", "delete_password")["target"], "User:ann with SCRAM-SHA-512");
+    assert_eq!(event(&site, "RevokeUsers", "delete_user")["target"], "User:ann");
     assert!(!format!("{:?} {}", site.audit(), site.log(1)).contains("-secret"));
 }
 

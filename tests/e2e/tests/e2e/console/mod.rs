@@ -4,6 +4,7 @@ mod access;
 mod changes;
 mod login_form;
 mod logins;
+mod names;
 mod nodes;
 mod records;
 mod rights;

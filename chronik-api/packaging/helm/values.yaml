@@ -10,6 +10,10 @@ nodes: 3
 # With one node: run it as a cluster of one, so that it can get more nodes. This cannot be undone.
 grow: false
 
+# A new installation needs secrets.firstUser or this. Set it if `config` enables authorization, or if every client may read and
+# write all topics.
+allowWithoutFirstUser: false
+
 # Names of Secrets in the release's namespace.
 secrets:
   # ca.pem, node-N.pem and node-N.key of `chronik cluster certs`. A cluster needs it.
@@ -24,6 +28,8 @@ secrets:
   keytab: ""
   # token. With it, the admin port needs this token, except for the probes.
   adminToken: ""
+  # token, for the ServiceMonitor. Without it and adminToken, the chart creates one if ACLs would hide series.
+  metricsToken: ""
   # tls.crt and tls.key. With it, the admin port uses TLS.
   adminTls: ""
   # credentials: the file that remote.credentials_file describes.

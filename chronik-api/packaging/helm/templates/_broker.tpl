@@ -3,7 +3,7 @@
 {{- $selector := include "chronik.labels" . | fromYaml }}
 {{- $copied := list }}
 {{- range .Values.plugins }}{{ if .image }}{{ $copied = append $copied . }}{{ end }}{{ end }}
-{{- $secrets := omit .Values.secrets "client" }}
+{{- $secrets := set (omit .Values.secrets "client") "metricsToken" (include "chronik.metricsToken" .) }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty (include "chronik.hasAdminTls" .)) }}
 metadata:
   {{- $labels := merge (dict) $selector (.Values.podLabels | default dict) (.Values.labels | default dict) }}

@@ -18,6 +18,10 @@
 {{- if and $isCluster (not $secrets.nodes) }}
   {{- fail (printf "secrets.nodes is empty, and the nodes of a cluster need certificates for *.%s-nodes.%s.svc.%s: create the Secret as the chart's README.md shows" (include "chronik.name" .) .Release.Namespace .Values.clusterDomain) }}
 {{- end }}
+{{- $isOpenByChoice := or .Values.allowWithoutFirstUser (.Values.external).allowWithoutFirstUser (.Values.http).allowWithoutFirstUser }}
+{{- if and .Release.IsInstall (not (or $secrets.firstUser $isOpenByChoice)) }}
+  {{- fail "secrets.firstUser is empty, so every pod could read and write all topics: create the Secret as the chart's README.md shows, or set allowWithoutFirstUser=true" }}
+{{- end }}
 {{- with (include "chronik.installed" . | fromJson).containers }}
   {{- $wasCluster := contains "--set=raft.listen=" . }}
   {{- if and (not $wasCluster) (gt $nodes 1) }}

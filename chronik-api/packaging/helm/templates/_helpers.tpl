@@ -71,8 +71,8 @@ ipFamilyPolicy: {{ ternary "SingleStack" "RequireDualStack" (eq (len .) 1) }}
 {{- if regexMatch (print `(?m)^[^#\n]*\b` (last .) `\b`) $text }}true{{ end }}
 {{- end }}
 
-{{/* Not empty if the admin port uses TLS. Not every Helm can parse TOML, so this puts each key on one line, behind its table. */}}
-{{- define "chronik.hasAdminTls" -}}
+{{/* Not every Helm can parse TOML, so this puts each key of `config` on one line, behind its table. */}}
+{{- define "chronik.configKeys" -}}
 {{- $table := "" }}
 {{- $depth := 0 }}
 {{- $keys := "" }}
@@ -88,7 +88,12 @@ ipFamilyPolicy: {{ ternary "SingleStack" "RequireDualStack" (eq (len .) 1) }}
   {{- end }}
   {{- $depth = sub (add $depth (len (splitList "{" .))) (len (splitList "}" .)) }}
 {{- end }}
-{{- $inConfig := regexMatch `(?m)^admin\b.*\btls\b.*\bcert=` $keys }}
+{{- $keys }}
+{{- end }}
+
+{{/* Not empty if the admin port uses TLS. */}}
+{{- define "chronik.hasAdminTls" -}}
+{{- $inConfig := regexMatch `(?m)^admin\b.*\btls\b.*\bcert=` (include "chronik.configKeys" .) }}
 {{- if or .Values.secrets.adminTls $inConfig (include "chronik.isConfigured" (list . `chronik_admin\.tls\.cert`)) }}true{{ end }}
 {{- end }}
 
@@ -230,4 +235,14 @@ spec:
       volumeMounts: {{ toJson $mounts }}
     {{- end }}
   volumes: {{ toJson $volumes }}
+{{- end }}
+
+{{/* The name of the Secret with a token for the ServiceMonitor. The chart creates one only if ACLs would hide series. */}}
+{{- define "chronik.metricsToken" -}}
+{{- $secrets := .Values.secrets }}
+{{- $hasOwn := or $secrets.adminToken (include "chronik.isConfigured" (list . `(metrics_token_file|token_file|open_metrics["'\s=]+true)`)) }}
+{{- $inConfig := regexMatch `(?m)^authorization\b.*\benabled=true` (include "chronik.configKeys" .) }}
+{{- $hasAcls := or $secrets.firstUser $inConfig (include "chronik.isConfigured" (list . `chronik_authorization\.enabled = true`)) }}
+{{- if $secrets.metricsToken }}{{ $secrets.metricsToken }}
+{{- else if and (.Values.monitoring).serviceMonitor $hasAcls (not $hasOwn) }}{{ include "chronik.name" . }}-metrics{{ end }}
 {{- end }}

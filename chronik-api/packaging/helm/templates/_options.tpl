@@ -67,6 +67,7 @@ number of nodes.
 {{- if $secrets.adminTls }}
   {{- $keys = merge $keys (dict "admin.tls.cert" "/etc/chronik/adminTls/tls.crt" "admin.tls.key" "/etc/chronik/adminTls/tls.key") }}
 {{- end }}
+{{- if include "chronik.metricsToken" . }}{{ $_ := set $keys "admin.metrics_token_file" "/etc/chronik/metricsToken/token" }}{{ end }}
 {{- if $secrets.adminToken }}
   {{- $keys = merge $keys (dict "admin.token_file" "/etc/chronik/adminToken/token") }}
 {{- end }}

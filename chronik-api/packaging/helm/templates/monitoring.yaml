@@ -11,7 +11,16 @@
 {{- $service := dict "action" "keep" "sourceLabels" (list "__meta_kubernetes_service_name") "regex" (print (include "chronik.name" .) "-nodes") }}
 {{- $relabelings := concat (list $service) $endpoint.relabelings (dig "endpoint" "relabelings" list $values) }}
 {{- if include "chronik.hasAdminTls" . }}{{ $_ := set $endpoint "scheme" "https" }}{{ end }}
-{{- with .Values.secrets.adminToken }}
+{{- with and (not .Values.secrets.metricsToken) (include "chronik.metricsToken" .) }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "chronik.metadata" (list $ . dict) | nindent 2 }}
+data:
+  token: {{ dig "data" "token" (randAlphaNum 48 | b64enc) (lookup "v1" "Secret" $.Release.Namespace .) | quote }}
+{{- end }}
+{{- with include "chronik.metricsToken" . | default .Values.secrets.adminToken }}
   {{- $_ := set $endpoint "authorization" (dict "credentials" (dict "name" . "key" "token")) }}
 {{- end }}
 ---

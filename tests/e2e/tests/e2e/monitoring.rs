@@ -224,7 +224,8 @@ fn the_chart_has_the_rules_the_dashboard_and_the_service_monitor() {
     let helm = |values: &str| {
         let mut helm = Command::new(cache().join("helm/bin/helm"));
         helm.args(["template", "one"]).arg(root().join("chronik-api/packaging/helm"));
-        helm.args(["--namespace", "ns", "--kube-version", "1.28.0", "--set", "image=chronik,nodes=1", "--set", values]);
+        helm.args(["--namespace", "ns", "--kube-version", "1.28.0", "--set", "image=chronik,nodes=1"]);
+        helm.args(["--set", "allowWithoutFirstUser=true", "--set", values]);
         helm
     };
     let document = |values: &str, mark: &str| {

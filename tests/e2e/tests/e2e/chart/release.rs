@@ -103,7 +103,9 @@ impl Chart {
 
     /// `values` are those of `--set`, and further options of helm after line ends.
     pub fn add_to(&self, helm: &mut Command, values: &str) {
-        helm.arg(&self.path).args(["--set", "image=chronik", "--set"]).args(values.lines());
+        // Released charts lack the value.
+        let open = if self.path.starts_with(cache()) { "" } else { ",allowWithoutFirstUser=true" };
+        helm.arg(&self.path).args(["--set", &format!("image=chronik{open}"), "--set"]).args(values.lines());
     }
 
     fn helm(&self, words: &[&str], values: &str) -> Command {

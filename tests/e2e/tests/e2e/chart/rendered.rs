@@ -232,6 +232,7 @@ fn wrong_values_are_refused() {
     for (values, reason) in [
         ("nodes=2", "no majority"),
         ("secrets.nodes=", "secrets.nodes is"),
+        ("allowWithoutFirstUser=false", "every pod could read and write all topics"),
         ("image=", "image is"),
         ("node=1", "node"),
         ("enabled=false", "condition: chronik.enabled"),
@@ -401,5 +402,30 @@ fn pods_restart_only_for_settings_of_all_nodes() {
         ("updateStrategy=OnDelete,networkPolicy.enabled=true", false),
     ] {
         assert_eq!(chart.install(&format!("{values},{change}")).pod() != installed.pod(), restarts, "{change}");
+    }
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn an_upgrade_needs_no_first_user_and_a_monitor_gets_a_token() {
+    if is_unprepared() {
+        return;
+    }
+    Chart::new().install(&format!("{CLUSTER},allowWithoutFirstUser=false\n--is-upgrade"));
+    let all = Chart::new().install(&format!("{CLUSTER},secrets.firstUser=a,monitoring.serviceMonitor=true"));
+    assert_eq!(all.key("admin.metrics_token_file"), Some("/etc/chronik/metricsToken/token"));
+    assert!(all.get("Secret", "c-metrics")["data"]["token"].as_str().is_some_and(|token| token.len() >= 32));
+    let endpoint = &all.get("ServiceMonitor", NAME)["spec"]["endpoints"][0];
+    assert_eq!(endpoint["authorization"]["credentials"], json!({ "name": "c-metrics", "key": "token" }));
+    assert!(items(&all.pod()["spec"]["volumes"]).iter().any(|it| it["secret"]["secretName"] == "c-metrics"));
+    for (values, secret) in [
+        ("config=authorization.enabled = true", Some("c-metrics")),
+        ("secrets.firstUser=a,secrets.metricsToken=own", Some("own")),
+        ("secrets.firstUser=a,config=admin.metrics_token_file = '/own'", None),
+    ] {
+        let all = Chart::new().install(&format!("{CLUSTER},monitoring.serviceMonitor=true,{values}"));
+        let endpoint = &all.get("ServiceMonitor", NAME)["spec"]["endpoints"][0];
+        assert_eq!(endpoint["authorization"]["credentials"]["name"].as_str(), secret, "{values}");
+        assert_eq!(all.key("admin.metrics_token_file").is_some(), secret.is_some(), "{values}");
     }
 }

@@ -283,7 +283,9 @@ fn own_acls_and_quotas_stay_and_a_lock_stays_at_the_source() {
     assert!([of_bob, of_app].iter().all(|it| quotas.as_array().expect("a list").contains(it)), "{quotas}");
 
     let open = Side::start(&[]);
-    open.run(&format!("mirror run u1 --once --from {} --timeout 60", source.address)).ends(0, "ACLs are not copied");
+    let copy = |topic| open.run(&format!("mirror run {topic} --once --from {} --timeout 60", source.address));
+    copy("u1").ends(1, "the source protects it");
+    copy("t").ends(0, "ACLs are not copied");
 }
 
 #[test]

@@ -217,11 +217,14 @@ fn a_console_without_a_controller_refuses_its_sessions_after_five_minutes() {
     nodes.process(OTHER).kill();
     nodes.shows(1, Kind::NoController, "");
     nodes.wait("the session holds at first", || ask().0 == 200);
-    nodes.wait("it is refused", || {
+    // A node takes a longer step of its clock for a pause of its own, which does not count.
+    let is_refused_after_a_second = |_: &u32| {
         nodes.skip(std::time::Duration::from_secs(1));
-        std::thread::sleep(std::time::Duration::from_millis(50));
+        std::thread::sleep(std::time::Duration::from_millis(30));
         ask().1.contains("no controller for five minutes")
-    });
+    };
+    let seconds = (0..3_000).find(is_refused_after_a_second);
+    assert!(seconds > Some(60), "it is refused after {seconds:?} steps");
     nodes.join(OTHER);
     nodes.wait("it holds again", || ask().0 == 200);
 }

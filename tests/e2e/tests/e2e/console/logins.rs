@@ -65,9 +65,8 @@ fn tokens_keys_and_anonymous_visitors_open_no_console() {
     let file = home.path().join("token");
     fs::write(&file, TOKEN).expect("written");
     let with_token = Site::start(&[&format!("admin.token_file={}", file.display())]);
-    // Only without authorization does the admin endpoint have a key.
     let with_key = Site::start(&["authorization.enabled=false"]);
-    let key = WAIT.until("the link is printed", || Some(with_key.log(1).split_once("#key=")?.1.get(..32)?.to_owned()));
+    let key = with_key.key(1);
 
     for (site, proof) in
         [(&with_token, format!("authorization: Bearer {TOKEN}")), (&with_key, format!("x-chronik-key: {key}"))]

@@ -80,7 +80,8 @@ fn a_person_behind_a_proxy_stays_logged_in_while_nodes_are_killed() {
     });
     let logout = person.post("logout", &json!({}));
     assert!(logout.status == 503 && !logout.head.contains("set-cookie"), "{logout}");
-    let page = Request::get("/page/state").send(site.admin_endpoint(3)).expect("an answer");
+    let key = format!("x-chronik-key: {}", site.key(3));
+    let page = Request::get("/page/state").headers(&key).send(site.admin_endpoint(3)).expect("an answer");
     assert_eq!(page.status, 200);
 }
 

@@ -129,6 +129,11 @@ impl Site {
         }
     }
 
+    /// The key of a node's admin endpoint.
+    pub fn key(&self, node: usize) -> String {
+        WAIT.until("the link is printed", || Some(self.log(node).split_once("#key=")?.1.get(..32)?.to_owned()))
+    }
+
     /// `console.url` of a node.
     pub fn url(&self, node: usize) -> String {
         self.urls[node - 1].clone()

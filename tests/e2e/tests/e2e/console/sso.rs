@@ -1,9 +1,15 @@
 //! Single sign-on, in Chromium with npm's `oidc-provider`.
 
-use super::{ADMIN, Site, WAIT, WITH_CERTIFICATES};
+use super::{ADMIN, PASSWORD, Site, WAIT, WITH_CERTIFICATES};
+use chronik_client::{To, scram};
+use chronik_core::security::ScramMechanism;
 use chronik_e2e::broker::{binary, free_port};
 use chronik_e2e::client::{TIMEOUT, is_missing, run};
 use chronik_kit::http::Request;
+use chronik_proto_kafka::Secret;
+use chronik_proto_kafka::api::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
+};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -82,9 +88,24 @@ fn passwords_work_while_the_provider_is_away_but_not_for_its_names() {
     let begun = site.visitor().send(Request::get("/sso/start")).expect("it answers");
     assert!(begun.status == 303 && begun.head.contains(&format!("location: {}/?sso=provider", site.url(1))), "{begun}");
     assert_eq!(site.log_in(ADMIN).data("state")["person"]["name"], json!("User:admin"));
-    site.add_user("sso:ann");
+    add_user_as_kafka_does(&site, "sso:ann");
     let listed = site.command("sso:ann", &["topic", "list"], "");
     assert!(!listed.ok && listed.stderr.contains("reserved for the console's single sign-on"), "{}", listed.stderr);
+}
+
+/// `chronik user create` refuses names of single sign-on, but Kafka's API takes them.
+fn add_user_as_kafka_does(site: &Site, name: &str) {
+    let (mechanism, salt) = (ScramMechanism::Sha512, b"a salt of 16 bytes");
+    let upsertion = ScramCredentialUpsertion {
+        name: name.into(),
+        mechanism: mechanism.number(),
+        iterations: 4_096,
+        salt: salt.to_vec().into(),
+        salted_password: Secret(scram::salt_password(mechanism, PASSWORD.as_bytes(), salt, 4_096).into()),
+        keep_old_ms: 0,
+    };
+    let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
+    assert_eq!(site.client(ADMIN).ask(To::Any, &request).expect("it answers").results[0].error_code, 0);
 }
 
 const CERTIFICATE_LOGINS: &str = "console.certificate_logins=true";
@@ -109,7 +130,7 @@ fn without_single_sign_on_its_names_are_ordinary() {
     assert_eq!(status_with_certificate(&site, "sso:ann"), Some(200));
 
     let site = Site::start(&[]);
-    site.add_user("sso:ann");
+    add_user_as_kafka_does(&site, "sso:ann");
     let listed = site.command("sso:ann", &["topic", "list"], "");
     assert!(listed.ok, "{}", listed.stderr);
 }

@@ -188,8 +188,7 @@ fn polling_leaves_no_audit_event_and_the_admin_endpoint_tells_no_rights() {
     assert!(events.is_empty(), "{events:?}");
     assert!(!site.log(1).contains("User:anna"), "{}", site.log(1));
 
-    let log = site.log(1);
-    let key = log.split_once("#key=").and_then(|(_, rest)| rest.get(..32)).expect("the broker prints its link");
+    let key = site.key(1);
     let get = |what: &str| {
         let request = Request::get(&format!("/page/{what}")).headers(&format!("x-chronik-key: {key}"));
         request.send(site.admin_endpoint(1)).expect("it answers")

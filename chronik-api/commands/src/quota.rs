@@ -147,7 +147,7 @@ impl Plan {
         Ok(listed(client)?.iter().any(|(_, quotas)| quotas["entity"] == entity))
     }
 
-    /// Why the quota may limit nobody.
+    /// A warning if the quota's name probably matches no client.
     pub fn doubt(&self, users: &Users) -> Option<String> {
         if let Some((kind, _)) = self.parts().find(|(_, name)| *name == Some("*")) {
             return Some(format!(

@@ -8,7 +8,7 @@ use serde_json::Value;
 const EMAIL: &str = "email";
 const EMAIL_VERIFIED: &str = "email_verified";
 
-/// Why claims admit nobody. The texts are for the log and the audit log.
+/// Why a login is refused because of its claims. The texts are for the log and the audit log.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum BadClaims {
     #[error("the UserInfo endpoint has described another person than the ID token: check the provider")]

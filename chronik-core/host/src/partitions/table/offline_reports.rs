@@ -1,8 +1,8 @@
 //! Which logs the heartbeats report as offline, and which of them the controller is known to treat as such.
 //!
-//! A node may empty a replica that the controller has recorded as offline, since nobody counts on it. But after the node has
-//! reported the log as online, that record is outdated, and the replica may be in sync again. So a report changes only after the
-//! metadata has shown the previous one. Then each record belongs to one report.
+//! A node may empty a replica that the controller has recorded as offline, since that replica cannot join the in-sync replicas.
+//! After the node has reported the log as online, that record is outdated, and the replica may be in sync again. So a heartbeat
+//! changes the report of a log only after the metadata has shown the previous report.
 
 use chronik_core::ids::LogId;
 use chronik_core::metadata::controller::OFFLINE_LOGS_MAX;

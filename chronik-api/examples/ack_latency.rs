@@ -49,7 +49,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let table = PartitionTable::new(Arc::new(engines), context);
     let alone = || [NodeId(1)].into_iter().collect();
     let membership = Membership { replicas: alone(), in_sync: alone(), in_sync_min: 1, partition_epoch: 1 };
-    let part = Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default(), read_only: None };
+    let part = Part::Lead {
+        membership,
+        lag_max: Duration::from_secs(600),
+        floor: Default::default(),
+        read_only: None,
+        unclean_epoch: None,
+    };
     let failures = table
         .assign(vec![Assignment {
             id: LOG,

@@ -14,6 +14,7 @@ use chronik_core::wal::WalEngine;
 use chronik_host::engines::disks::past;
 use chronik_host::engines::disks::{self, Directory, Examined, Folder, IDENTITY_FILE, Setup};
 use chronik_host::engines::notes::{self, Content, DISK_COUNTERS, DISKS, MARKED_LOGS};
+use chronik_host::engines::removed_files::RemovedFiles;
 use chronik_host::metadata::METADATA_LOG;
 use chronik_host::metadata::settings::absolute;
 use chronik_host::runtime::lock;
@@ -118,6 +119,10 @@ impl Directory for HostDirectory {
             }
         }
         Ok(folders)
+    }
+
+    fn removed_files(&self) -> io::Result<Box<dyn RemovedFiles>> {
+        Ok(Box::new(super::pinned::PinnedFiles::open(&self.logs)?))
     }
 
     fn file_system(&self) -> Option<u64> {

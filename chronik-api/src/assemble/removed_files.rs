@@ -1,4 +1,4 @@
-//! The directory `removed-records` in the data directory.
+//! The directory `removed-records` in the data directory, or in the folder `logs` of a further disk.
 
 use super::notes::{NoteFiles, replace};
 use chronik_core::partition::removed::{DIRECTORY, RemovedRange};

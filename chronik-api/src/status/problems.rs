@@ -193,6 +193,7 @@ fn compactions(broker: &Broker) -> Vec<CompactionFacts> {
             partition: format!("{}-{}", partition.topic(), partition.index()),
             due_for: sample.due_for.unwrap_or_default(),
             is_blocked: sample.obstacle.is_some(),
+            has_invalid_batch: sample.obstacle == Some(chronik_host::metrics::CompactionObstacle::UnreadableBatch),
         })
     };
     broker.partitions.all().into_iter().filter_map(of).collect()

@@ -187,6 +187,7 @@ impl Three {
                     lag_max: Duration::from_secs(600),
                     floor: Default::default(),
                     read_only: None,
+                    unclean_epoch: None,
                 },
                 _ => Part::Follow { leader: Some(NodeId(1)), unclean_epoch: None, uncompared_epoch: None },
             };

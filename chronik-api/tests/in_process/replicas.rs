@@ -183,7 +183,13 @@ impl Cluster {
             partition_epoch: self.version,
         };
         let part = if NodeId(facts.leader) == node {
-            Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default(), read_only: None }
+            Part::Lead {
+                membership,
+                lag_max: Duration::from_secs(600),
+                floor: Default::default(),
+                read_only: None,
+                unclean_epoch: None,
+            }
         } else {
             Part::Follow { leader: Some(NodeId(facts.leader)), unclean_epoch: None, uncompared_epoch: None }
         };

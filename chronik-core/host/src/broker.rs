@@ -17,7 +17,7 @@ use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller::Lost;
 use chronik_core::metadata::dynamic_broker_config::DynamicBrokerConfig;
-use chronik_core::metadata::features::LOG_FORMAT;
+use chronik_core::metadata::features::{LOG_FORMAT, RELEASE, RELEASE_0_6};
 use chronik_core::metadata::undo::Undo;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
 use chronik_core::partition::flush::Flush;
@@ -74,7 +74,8 @@ impl ReplicaManager {
                 partition_epoch: facts.partition_epoch,
             };
             let read_only = topic.mirror_state().filter(|state| !state.accepts_writes());
-            Part::Lead { membership, lag_max: self.replica_lag_max, floor: image.floor(id), read_only }
+            let unclean_epoch = facts.unclean_epoch.filter(|_| image.feature_level(RELEASE) >= RELEASE_0_6);
+            Part::Lead { membership, lag_max: self.replica_lag_max, floor: image.floor(id), read_only, unclean_epoch }
         } else {
             Part::Follow {
                 leader: facts.leader_to_follow(self.node),

@@ -387,6 +387,7 @@ impl KafkaError for AppendError {
                     ErrorCode::INVALID_TXN_STATE
                 }
                 producers::Refused::CoordinatorFenced { .. } => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
+                producers::Refused::Reopened => ErrorCode::NOT_ENOUGH_REPLICAS,
             },
             AppendError::Log(Refused::Busy) => ErrorCode::REQUEST_TIMED_OUT,
             AppendError::Log(Refused::TooLarge { .. }) => ErrorCode::RECORD_LIST_TOO_LARGE,

@@ -238,6 +238,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
         }
+        partitions.note_losses_of_start(&metadata.image());
         engines.doubts_are_reported();
         metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
         if own_schemas.is_some_and(|log| partitions.damaged().contains(&log)) {

@@ -101,6 +101,9 @@ pub trait StateMachine: Send + 'static {
     /// Applies a record of the log, before the first command.
     fn replay(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), NotARecord>;
 
+    /// Says whether the next records were written before an unclean election, which may have lost later ones.
+    fn replay_before_loss(&mut self, _is_before_loss: bool) {}
+
     /// Like [`StateMachine::replay`], for a record of a transaction, at this offset.
     fn replay_in_transaction(
         &mut self,

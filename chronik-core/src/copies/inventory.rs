@@ -123,11 +123,23 @@ pub struct Examined {
     pub is_promotable: bool,
     /// It is the copy of a move, and `--serve-copy` can serve it.
     pub is_servable_copy: bool,
+    /// The first offsets and the producers of its open transactions, without those that a mirror has copied. `None` if the log
+    /// is not open.
+    #[serde(default)]
+    pub transactions: Option<Vec<(i64, i64)>>,
 }
 
 impl Examined {
     pub fn new(place: String, kind: Kind, extent: Option<Extent>) -> Self {
-        Self { place, kind, extent, damaged: Vec::new(), is_promotable: false, is_servable_copy: false }
+        Self {
+            place,
+            kind,
+            extent,
+            damaged: Vec::new(),
+            is_promotable: false,
+            is_servable_copy: false,
+            transactions: None,
+        }
     }
 }
 

@@ -140,7 +140,13 @@ fn lead() -> Part {
         in_sync_min: 1,
         partition_epoch: 0,
     };
-    Part::Lead { membership, lag_max: Duration::from_secs(1), floor: Default::default(), read_only: None }
+    Part::Lead {
+        membership,
+        lag_max: Duration::from_secs(1),
+        floor: Default::default(),
+        read_only: None,
+        unclean_epoch: None,
+    }
 }
 
 fn batch() -> CheckedBatch {
@@ -195,9 +201,12 @@ fn a_leader_goes_offline_when_its_log_refuses_an_append() {
 
 #[test]
 fn a_follower_gets_the_new_log_start_after_an_unreported_trim() {
-    let Part::Lead { mut membership, lag_max, floor, read_only } = lead() else { unreachable!("it leads") };
+    let Part::Lead { mut membership, lag_max, floor, read_only, unclean_epoch } = lead() else {
+        unreachable!("it leads")
+    };
     membership.in_sync = BTreeSet::from([ME]);
-    let mut driver = driver_over(accepting_log(), Part::Lead { membership, lag_max, floor, read_only }, 0, NOW);
+    let mut driver =
+        driver_over(accepting_log(), Part::Lead { membership, lag_max, floor, read_only, unclean_epoch }, 0, NOW);
     for _ in 0..2 {
         driver.append(batch(), Acks::Leader, Some(()), NOW).expect("the log accepts all appends");
     }

@@ -211,6 +211,9 @@ pub enum Part {
         floor: Floor,
         /// The state of a mirrored topic, if clients cannot write in it.
         read_only: Option<State>,
+        /// The last epoch that began with an unclean election. `None` before level 3 of `chronik.release`, since nodes could not
+        /// [resolve](crate::txn::resolution) the transactions that were open then.
+        unclean_epoch: Option<LeaderEpoch>,
     },
     Follow {
         /// `None` while the partition has no leader.
@@ -708,9 +711,10 @@ fn role<K>(
 ) -> Role<K> {
     let RoleChange { epoch, durability, flush, throttled, part } = role_change;
     match part {
-        Part::Lead { membership, lag_max, read_only, .. } => {
+        Part::Lead { membership, lag_max, read_only, unclean_epoch, .. } => {
             let replicas = Replicas::new(me, epoch, recovered.log.end, lag_max, membership, now);
-            Role::Leader(Box::new(Leader::new(recovered, replicas, durability, flush).with_read_only(read_only)))
+            let leader = Leader::new(recovered, replicas, durability, flush);
+            Role::Leader(Box::new(leader.with_read_only(read_only).with_unclean_epoch(unclean_epoch)))
         }
         Part::Follow { leader, unclean_epoch, uncompared_epoch } => {
             let mut follower = Follower::new(recovered, epoch, durability, flush, unclean_epoch);

@@ -213,6 +213,7 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
             | producers::Refused::SequenceReused { .. } => GroupError::StaleProducer,
             producers::Refused::NotInTransaction | producers::Refused::OutsideTransaction => GroupError::NoTransaction,
             producers::Refused::CoordinatorFenced { .. } => GroupError::CoordinatorFenced,
+            producers::Refused::Reopened => GroupError::NotAvailable,
         };
         self.not_stored(ticket, error, now);
     }

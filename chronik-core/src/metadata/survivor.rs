@@ -9,6 +9,7 @@ use super::guards::MIN_REPLICAS;
 use super::history::{branch, finalize_marks};
 use super::image::{ConfigResource, Image, Partition};
 use super::moves::{DEFAULT_REPLICAS, DEPARTED, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
+use super::names::TRANSACTION_STATE;
 use super::rebalancing::PLAN;
 use super::records::{BrokerUnregisteredRecord, ProducerIdsRecord, Record};
 use super::schema_ids;
@@ -72,7 +73,8 @@ pub fn continue_alone(image: &Image, survivor: &Survivor) -> Vec<Record> {
     for topic in image.topics().chain(image.kept_topics()) {
         for (number, was) in (0..).zip(&topic.partitions) {
             let leader_epoch = LeaderEpoch(was.leader_epoch.0.saturating_add(EPOCHS_SKIPPED));
-            let is_complete = Holding::of(was, node) == Holding::Complete;
+            // The survivor's metadata may be too old to show that it lacks records, and epochs of producers must not go back.
+            let is_complete = Holding::of(was, node) == Holding::Complete && *topic.name != *TRANSACTION_STATE;
             // The survivor is elected when it has started.
             let alone = Partition {
                 leader_epoch,

@@ -12,6 +12,7 @@
 
 mod invariants;
 mod read_only;
+mod reopened;
 
 use super::checkpoint::Checkpoint;
 use super::epochs::Epochs;
@@ -148,6 +149,7 @@ pub struct Leader<K> {
     failed: bool,
     /// The state of a mirrored topic that clients cannot write to.
     read_only: Option<State>,
+    unclean_epoch: Option<LeaderEpoch>,
     replicas: Replicas,
     producers: Producers,
     /// Producers whose transactions are being verified for their first batch.
@@ -180,6 +182,7 @@ impl<K> Leader<K> {
             flushing: Flushing::new(flush, log.written_end, log.durable_end),
             failed: false,
             read_only: None,
+            unclean_epoch: None,
             replicas,
             producers: checkpoint.producers,
             verifications: Verifications::default(),
@@ -271,6 +274,7 @@ impl<K> Leader<K> {
             self.check_is_retry(batch.header(), state)?;
         }
         self.check_in_sync(acks)?;
+        self.check_not_reopened(batch.header().producer_id)?;
         match self.producers.check_sequence(batch.header())? {
             Verdict::Duplicate(earlier) => Ok(Admitted::Duplicate(earlier)),
             Verdict::Forgotten { before } => Ok(Admitted::Forgotten { before }),
@@ -296,6 +300,9 @@ impl<K> Leader<K> {
         if let Some(skipped) = self.instead_of_marker(request.producer)? {
             return Ok(skipped);
         }
+        if !request.resolves {
+            self.check_not_reopened(request.producer)?;
+        }
         self.producers.check_marker(request)?;
         Ok(Admitted::Append(self.stamp(request.marker.to_batch(request.producer, request.epoch, now))))
     }
@@ -314,8 +321,10 @@ impl<K> Leader<K> {
             |first: Offset| self.epochs.at(first.max(self.log_start)).is_some_and(|epoch| epoch < restored);
         let open = self.producers.transactions().open();
         let mut earlier = open.take_while(|(first, _)| self.ends_transactions() && is_earlier(*first));
-        let (id, commits) = earlier.find_map(|(_, id)| Some((id, outcomes.commits(id)?)))?;
-        let (_, producer) = self.producers.iter().find(|(known, _)| *known == id)?;
+        // The outcome may be that of a later transaction than a reopened one.
+        let outcome = |id| outcomes.commits(id).filter(|_| !self.is_reopened(id));
+        let (id, commits) = earlier.find_map(|(_, id)| Some((id, outcome(id)?)))?;
+        let producer = self.producers.get(id)?;
         let marker = EndMarker { commits, coordinator_epoch: producer.coordinator_epoch.max(0) };
         Some(Admitted::Append(self.stamp(marker.to_batch(id, producer.epoch, now))))
     }
@@ -336,6 +345,7 @@ impl<K> Leader<K> {
     /// [`Leader::admit`] that no marker was written in the meantime.
     pub fn verify(&mut self, batch: Unverified, now: Timestamp) -> Result<Verification, Refused> {
         let Unverified { producer, epoch, .. } = batch;
+        self.check_not_reopened(producer)?;
         if let Some(current) = self.producers.epoch_of(producer).filter(|current| epoch < *current) {
             return Err(producers::Refused::StaleEpoch { sent: epoch, current }.into());
         }

@@ -79,6 +79,9 @@ pub enum Refused {
     )]
     #[doc(hidden)]
     SequenceReused { sent: i32 },
+    /// See [`crate::txn::resolution`].
+    #[error("an unclean election has left a transaction of the producer open: retry when the leader has ended it")]
+    Reopened,
 }
 
 /// All producers of a partition.
@@ -124,6 +127,8 @@ pub struct MarkerRequest {
     /// The level of `transaction.version` of the producer's client. From 2 on, each marker has a new producer epoch, so
     /// that late requests of earlier transactions are recognised.
     pub transaction_version: i8,
+    /// The leader itself writes it, after it has [resolved](crate::txn::resolution) the transaction.
+    pub resolves: bool,
 }
 
 impl Producers {
@@ -420,6 +425,10 @@ impl Producers {
         let is_uncommitted =
             |producer: &Producer| producer.batches.back().is_some_and(|it| it.last_offset >= high_watermark);
         self.by_id.retain(|_, it| it.last_seen >= horizon || it.open.is_some() || is_uncommitted(it));
+    }
+
+    pub fn get(&self, producer: ProducerId) -> Option<&Producer> {
+        self.by_id.get(&producer)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {

@@ -17,9 +17,9 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// In the data directory.
+/// In the data directory, and in the folder `logs` of each further disk.
 pub const DIRECTORY: &str = "removed-records";
-/// The bytes that a node keeps. Nothing deletes them by itself, so they must be a small part of a disk.
+/// The bytes that a node keeps on disks without [room to spare](has_room_to_spare). Nothing deletes them by itself.
 pub const NODE_BYTES_MAX: u64 = 1 << 30;
 /// The bytes that it keeps of one partition, so that a long log leaves room for the others.
 pub const PARTITION_BYTES_MAX: u64 = NODE_BYTES_MAX / 4;
@@ -31,6 +31,11 @@ pub const FILES_MAX: usize = 20_000;
 pub const HEADER_BYTES: usize = 12;
 const MAGIC: [u8; 4] = *b"CKRM";
 const FORMAT: u32 = 1;
+
+/// Whether a fifth of a disk, given by its total and its free bytes, stays free after this file. No limit of bytes applies then.
+pub fn has_room_to_spare((total, free): (u64, u64), bytes: u64) -> bool {
+    free.saturating_sub(bytes) >= total.div_ceil(5).max(1)
+}
 
 /// The records of one file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,9 +108,12 @@ pub fn check(content: &[u8]) -> Result<(), InvalidFile> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OverLimit {
-    #[error("a node keeps at most {} MiB of one partition", PARTITION_BYTES_MAX >> 20)]
+    #[error("beyond {} MiB of one partition, a fifth of the disk must stay free", PARTITION_BYTES_MAX >> 20)]
     Partition,
-    #[error("a node keeps at most {} MiB, and half of that while the object store cannot be examined", NODE_BYTES_MAX >> 20)]
+    #[error(
+        "beyond {} MiB on a node, a fifth of the disk must stay free. While the object store cannot be examined, the limit is \
+         half of that on any disk", NODE_BYTES_MAX >> 20
+    )]
     Node,
     #[error("a node keeps at most {FILES_MAX} files")]
     Files,
@@ -118,21 +126,29 @@ pub struct Inventory(pub BTreeMap<RemovedRange, u64>);
 impl Inventory {
     /// Adds a file if the limits allow it. Earlier files are never given up for it.
     pub fn add(&mut self, range: RemovedRange, bytes: u64) -> Result<(), OverLimit> {
-        self.add_within(range, bytes, NODE_BYTES_MAX)
+        self.add_within(range, bytes, Some(NODE_BYTES_MAX))
     }
 
-    /// Like [`Inventory::add`], with a lower limit for the node.
-    #[doc(hidden)]
-    pub fn add_within(&mut self, range: RemovedRange, bytes: u64, node_bytes_max: u64) -> Result<(), OverLimit> {
-        let of_partition: u64 = self.0.iter().filter(|(it, _)| it.log == range.log).map(|(_, bytes)| bytes).sum();
+    /// Like [`Inventory::add`], with another limit for the node. Without one, only the number of files is limited.
+    pub fn add_within(
+        &mut self,
+        range: RemovedRange,
+        bytes: u64,
+        node_bytes_max: Option<u64>,
+    ) -> Result<(), OverLimit> {
         if self.0.len() >= FILES_MAX {
             return Err(OverLimit::Files);
         }
-        if range.is_kept && of_partition + bytes > PARTITION_BYTES_MAX {
-            return Err(OverLimit::Partition);
-        }
-        if range.is_kept && self.0.values().sum::<u64>() + bytes > node_bytes_max {
-            return Err(OverLimit::Node);
+        if let Some(node_bytes_max) = node_bytes_max.filter(|_| range.is_kept) {
+            let mut of_logs = BTreeMap::<LogId, u64>::new();
+            self.0.iter().for_each(|(it, bytes)| *of_logs.entry(it.log).or_default() += bytes);
+            if of_logs.get(&range.log).unwrap_or(&0) + bytes > PARTITION_BYTES_MAX {
+                return Err(OverLimit::Partition);
+            }
+            // What a partition has kept in spare room takes nothing from the others.
+            if of_logs.values().map(|it| PARTITION_BYTES_MAX.min(*it)).sum::<u64>() + bytes > node_bytes_max {
+                return Err(OverLimit::Node);
+            }
         }
         self.0.insert(range, bytes);
         Ok(())
@@ -164,9 +180,18 @@ mod tests {
     }
 
     #[test]
+    fn records_beyond_the_limits_leave_room_for_other_partitions() {
+        let mut inventory = Inventory::default();
+        assert_eq!(inventory.add_within(range(0, 0), 2 * NODE_BYTES_MAX, None), Ok(()));
+        assert_eq!(inventory.add(range(0, 10), 1), Err(OverLimit::Partition));
+        assert_eq!(inventory.add(range(1, 0), PARTITION_BYTES_MAX), Ok(()));
+    }
+
+    #[test]
     fn unexamined_records_leave_room_for_last_copies() {
         let mut inventory = Inventory::default();
-        let added = [0, 1, 2].map(|it| inventory.add_within(range(it, 0), PARTITION_BYTES_MAX, UNEXAMINED_BYTES_MAX));
+        let added =
+            [0, 1, 2].map(|it| inventory.add_within(range(it, 0), PARTITION_BYTES_MAX, Some(UNEXAMINED_BYTES_MAX)));
         assert_eq!(added, [Ok(()), Ok(()), Err(OverLimit::Node)]);
         assert_eq!(inventory.add(range(2, 0), PARTITION_BYTES_MAX), Ok(()));
     }

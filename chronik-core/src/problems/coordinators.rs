@@ -1,10 +1,11 @@
-//! The problems that the loss of an internal topic leaves.
+//! The problems that a loss leaves for coordinators and their transactions.
 
 use super::words::topic_option;
-use super::{Kind, Problem};
+use super::{Kind, Problem, Remedy};
 use crate::ids::{NodeId, Offset};
 use crate::metadata::names::CONSUMER_OFFSETS;
 use crate::time::Timestamp;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time that a coordinator gets to abort a transaction after its time-out. It covers an election.
@@ -26,6 +27,42 @@ impl MissingTopic {
         let is_urgent = name == CONSUMER_OFFSETS;
         Problem::of(Kind::InternalTopicMissing, is_urgent, what)
     }
+}
+
+/// A transaction that a loss has left open in a partition, and whose outcome no coordinator could prove.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct AbortedTransaction {
+    pub topic: String,
+    pub partition: i32,
+    pub producer: i64,
+    /// The offset of its first record.
+    pub first: i64,
+}
+
+/// One problem for all such transactions of a node. It names at most `count_max`.
+pub(super) fn of_aborted(node: NodeId, all: &[AbortedTransaction], count_max: usize) -> Option<Problem> {
+    all.first()?;
+    let name = |it: &AbortedTransaction| {
+        format!("producer {} in {}-{} from offset {}", it.producer, it.topic, it.partition, it.first)
+    };
+    let mut names = Vec::from_iter(all.iter().take(count_max).map(name));
+    names.extend((all.len() > count_max).then(|| "others, which the node's log names".to_owned()));
+    let what = format!(
+        "Node {node} has aborted transactions whose outcome was lost: {}. They may have been committed, and may be visible in \
+         other partitions.",
+        names.join("; ")
+    );
+    let topics = BTreeSet::from_iter(all.iter().take(count_max).map(|it| &*it.topic));
+    let advise = |topic| match topic {
+        CONSUMER_OFFSETS => Remedy::inspect("Check the offsets of their groups, which may read records again."),
+        _ => Remedy::inspect(format!(
+            "Read their records with `chronik consume {} --from-beginning --isolation-level read_uncommitted --json`, and \
+             produce those of committed transactions again.",
+            super::words::shell_quoted(topic)
+        )),
+    };
+    let remedies = Vec::from_iter(topics.into_iter().map(advise).chain([Remedy::Scrub]));
+    Some(Problem::with_remedies(Kind::RecordsLost, false, what, remedies).with_command("chronik cluster scrub"))
 }
 
 /// The oldest open transaction of a partition, which no coordinator has ended in time.

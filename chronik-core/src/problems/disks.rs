@@ -20,6 +20,8 @@ pub struct DiskFacts {
     pub replicas: usize,
     /// It is offline, and has the only complete copy of a partition.
     pub has_only_copies: bool,
+    /// It was forgotten and has logs, while replicas of this node have neither a log nor a leader.
+    pub has_needed_logs: bool,
     pub is_full: bool,
     /// Why it takes no new replicas, although it is online.
     pub lack: Option<Lack>,
@@ -74,6 +76,10 @@ impl DiskFacts {
             let why = self.why.as_deref().unwrap_or(self.state.word()).trim_end_matches('.');
             let what = format!("The {disk} is offline: {why}. Replicas on it: {}.", self.replicas);
             found.push(Problem::with_remedies(Kind::DiskOffline, self.replicas > 0, what, self.remedies(node)));
+        } else if self.has_needed_logs {
+            let what = format!("The {disk} was forgotten, and may have records of partitions without a leader.");
+            let remedy = Remedy::ReplaceDisk { node, path: self.path.clone(), gives_up: false, keeps_logs: true };
+            found.push(Problem::with_remedies(Kind::DiskOffline, true, what, [remedy]));
         } else if self.lacks_room() {
             let effect = if self.replicas > 0 { "its replicas accept no records" } else { "it takes no replicas" };
             let what = format!("The {disk} is full: {effect}.");
@@ -120,6 +126,7 @@ mod tests {
             why: None,
             replicas: 2,
             has_only_copies: false,
+            has_needed_logs: false,
             is_full: false,
             lack: None,
             ordered: 0,

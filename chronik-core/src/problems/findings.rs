@@ -1,6 +1,6 @@
 //! The problems that only the node itself can find. Each node asks the others for theirs.
 
-use super::coordinators::{HangingTransaction, MissingTopic};
+use super::coordinators::{self, AbortedTransaction, HangingTransaction, MissingTopic};
 use super::data_directory;
 use super::disks::DiskFacts;
 use super::queues::{DeletedJobs, LostLetters, MissingState, WaitingLetters};
@@ -44,13 +44,15 @@ pub enum Unrepaired {
     Refilling,
     #[error("Node {0} may have a copy, and does not send it.")]
     NodeAway(NodeId),
+    #[error("Node {0} runs and may have a copy, but does not send it.")]
+    NodeSilent(NodeId),
     #[error("Node {0} may have a copy, and is not in sync yet.")]
     NotInSyncYet(NodeId),
     #[error("Node {0} may have a copy, and can lead only after an unclean election.")]
     NeedsElection(NodeId),
     #[error("The log must be filled again from node {0}, and too few replicas would be in sync meanwhile.")]
     TooFewInSync(NodeId),
-    #[error("No replica has a usable copy, and the disk {1} of node {0} is offline. It may have a spare log.")]
+    #[error("No replica has a usable copy, and the disk {1} of node {0} is offline. That disk may have one.")]
     DiskOffline(NodeId, String),
     #[error("No replica has a usable copy, and node {0} cannot read or send a spare log that may have one.")]
     SpareUnread(NodeId),
@@ -86,11 +88,13 @@ impl Unrepaired {
         let topics = [topic.to_owned()].into();
         match *self {
             Self::InProgress | Self::Refilling | Self::Failed(_) => vec![Remedy::wait("Wait for its end.")],
-            Self::NodeAway(other) => vec![
-                Remedy::Start { nodes: [other].into(), needed: Needed::AsReplica },
-                Remedy::inspect("If it runs, solve its other problems."),
-                Remedy::Unregister { node: other },
-            ],
+            Self::NodeAway(other) => {
+                vec![
+                    Remedy::Start { nodes: [other].into(), needed: Needed::AsReplica },
+                    Remedy::Unregister { node: other },
+                ]
+            }
+            Self::NodeSilent(other) => vec![Remedy::inspect(format!("Solve the other problems of node {other}."))],
             Self::NotInSyncYet(other) => vec![
                 Remedy::wait("Wait until the partition has a leader and that replica has caught up."),
                 Remedy::inspect(format!("If that does not happen, solve the other problems of node {other} first.")),
@@ -193,11 +197,9 @@ impl RemovedRecords {
         }
         let mut for_markers = "";
         if *has_markers {
-            what += " They include transaction markers. Such a transaction may be open again, and ends like the next one of \
-                     its producer: aborted records can become visible.";
-            for_markers = "Stop the producer of each abort marker at once, and end its open transaction with `chronik \
-                           transaction abort --topic TOPIC --partition N --offset OFFSET`. For a commit marker, let its \
-                           producer commit again in this partition. ";
+            what += " They include transaction markers, which show the outcome of transactions that were open again.";
+            for_markers =
+                "Check at once for transactions that are still open: see the manual's page on removed records. ";
         }
         let files = format!("--log {log} {}", shell_quoted(directory));
         let mut advice = "Produce again what is needed.".to_owned();
@@ -218,17 +220,22 @@ pub struct DivergedReplica {
     pub offsets: Range<Offset>,
     /// An absent replica whose return repeats the election, unless this one gets in sync before.
     pub awaited: Option<NodeId>,
+    /// Its node runs, so only that replica is offline.
+    pub does_awaited_run: bool,
 }
 
 impl DivergedReplica {
     fn problem(&self, node: NodeId) -> Problem {
-        let Self { log, topic, offsets, awaited } = self;
+        let Self { log, topic, offsets, awaited, does_awaited_run } = self;
         let what = format!(
             "Node {node} does not follow the leader of {topic}-{}, which lacks committed records: {}.",
             log.partition,
             in_words(std::slice::from_ref(offsets))
         );
-        let start = |other| Remedy::Start { nodes: [other].into(), needed: Needed::MayHaveRecords };
+        let start = |other| match does_awaited_run {
+            true => Remedy::SolveOther { nodes: [other].into() },
+            false => Remedy::Start { nodes: [other].into(), needed: Needed::MayHaveRecords },
+        };
         let mut remedies = Vec::from_iter(awaited.map(start));
         if awaited.is_some() {
             remedies.push(Remedy::wait("The election is then repeated. Go on only if its disk is lost."));
@@ -259,6 +266,7 @@ pub struct Findings {
     pub queues: Vec<WaitingPartition>,
     pub tasks: Vec<FailingTask>,
     pub missing_topics: Vec<MissingTopic>,
+    pub aborted: Vec<AbortedTransaction>,
     pub hanging: Vec<HangingTransaction>,
     pub missing_states: Vec<MissingState>,
     pub deleted_jobs: Vec<DeletedJobs>,
@@ -329,6 +337,7 @@ impl Findings {
         }
         found.extend(self.data_directory.iter().map(|(path, fault)| data_directory::problem(node, path, fault)));
         found.extend(super::lacking::of_lost_records(node, &self.lost));
+        found.extend(coordinators::of_aborted(node, &self.aborted, NAMED_MAX));
         found.extend(self.files.iter().map(|file| file.problem(node)));
         found.extend(self.diverged.iter().take(NAMED_MAX).map(|replica| replica.problem(node)));
         found.extend(self.removed.iter().take(NAMED_MAX).map(|removed| removed.problem(node)));
@@ -337,7 +346,7 @@ impl Findings {
             let mut what =
                 format!("Node {node} has removed records that may have been acknowledged in {count} partitions.");
             if self.removed.iter().any(|it| it.has_markers) {
-                what += " They include transaction markers, so aborted records can become visible.";
+                what += " They include transaction markers: see the manual's page on removed records.";
             }
             let todo = format!("On that node, `chronik log dump {}` names all offsets.", shell_quoted(&next.directory));
             found.push(Problem::new(Kind::RecordsRemoved, false, what, todo));

@@ -108,8 +108,7 @@ kinds! {
         "See which one it is, and abort it if its producer is gone.";
     CompactionBlocked: "compaction_blocked", Some("ChronikCompactionBlocked"),
         "A log cannot be compacted, and grows.",
-        "The node's log names the reason. For a batch that cannot be read, set cleanup.policy=compact,delete, and remove it and the \
-         records before it with `chronik topic delete-records`. See the manual's page on compaction.";
+        "The node's log names the reason. See the manual's page on compaction.";
     CompactionLate: "compaction_late", Some("ChronikCompactionLate"),
         "A log has been due for compaction for more than an hour.",
         "Raise limits.compaction_bytes_per_second and limits.compaction_memory_bytes, or look at the load of its disk.";
@@ -286,7 +285,8 @@ kinds! {
         "Make room on its disk, or repair that. After errors for 30 s, the node stops.";
     #[doc(hidden)]
     RecordsLost: "records_lost", Some("ChronikRecordsLost"),
-        "The storage of a partition's only copy has lost acknowledged records.",
+        "The storage of a partition's only copy has lost acknowledged records, or a transaction was aborted because its outcome \
+         was lost.",
         "Check the disk, and produce again what is needed. Then check all records with `chronik cluster scrub`, which ends the report.";
     #[doc(hidden)]
     KeytabOutdated: "keytab_outdated", Some("ChronikKeytabOutdated"),

@@ -201,6 +201,8 @@ pub struct CompactionFacts {
     pub due_for: Duration,
     /// It cannot be compacted.
     pub is_blocked: bool,
+    /// The cause is a batch with a right checksum whose records cannot be decoded. No repair changes that.
+    pub has_invalid_batch: bool,
 }
 
 /// A certificate of this node.

@@ -38,6 +38,10 @@ pub fn remedy_in(image: &Image, obstacle: Obstacle) -> &'static str {
     }
 }
 
+/// The obstacle does not say why each disk takes no replicas. A disk that lacks room or inodes has a problem of its own.
+const GIVE_A_DISK: &str = "Give the node a disk that takes replicas: solve the other problems of its disks, take a drain back with \
+    `chronik disk drain --cancel`, or add a disk to storage.disks.";
+
 /// Reports why brokers should not lead, although they run.
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     const EFFECT: &str = "In-sync replicas on other nodes lead its partitions.";
@@ -50,8 +54,11 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
                     let exchange = Remedy::ExchangeDisk { node: Some(*node), defect: Defect::Unreadable };
                     Problem::with_remedies(kind, true, what, [Remedy::inspect("Check the kernel's log."), exchange])
                 }
-                Obstacle::NoDisk => Problem::with_remedies(kind, true, what, [Remedy::MakeDiskUsable { node: *node }])
-                    .with_command(format!("chronik disk list {node}")),
+                Obstacle::NoDisk => {
+                    let problem = Problem::with_remedies(kind, true, what, [Remedy::MakeDiskUsable { node: *node }]);
+                    Problem { todo: GIVE_A_DISK.to_owned(), ..problem }
+                        .with_command(format!("chronik disk list {node}"))
+                }
                 _ => Problem::of(kind, true, what),
             });
         }

@@ -83,7 +83,18 @@ fn compactions(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     let names = |which: fn(&CompactionFacts) -> bool| -> Vec<String> {
         facts.compactions.iter().filter(|log| which(log)).map(|log| log.partition.clone()).collect()
     };
-    let blocked = names(|log| log.is_blocked);
+    let invalid = names(|log| log.has_invalid_batch);
+    if !invalid.is_empty() {
+        let what = format!(
+            "Node {} cannot compact a batch with invalid records, so the log grows: {}.",
+            facts.node,
+            named(&invalid)
+        );
+        let todo = "The node's log names the offset. Set cleanup.policy=compact,delete, and remove that batch with `chronik topic \
+                    delete-records`. That also deletes all records before it.";
+        found.push(Problem::new(Kind::CompactionBlocked, false, what, todo));
+    }
+    let blocked = names(|log| log.is_blocked && !log.has_invalid_batch);
     if !blocked.is_empty() {
         let what = format!("Node {} cannot compact, so the log grows: {}.", facts.node, named(&blocked));
         found.push(Problem::of(Kind::CompactionBlocked, false, what));

@@ -121,11 +121,13 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     }
     if !retaining.is_empty() {
         let what = retained::what(&retaining, &holders);
-        let mut remedies = vec![
-            Remedy::Start { nodes: holders.clone(), needed: Needed::AsReplica },
-            Remedy::wait("Then wait until its replicas are in sync."),
-        ];
-        remedies.extend(holders.into_iter().map(|node| Remedy::Unregister { node }));
+        let stopped = BTreeSet::from_iter(holders.iter().copied().filter(|node| facts.is_down(*node)));
+        let first_step = match stopped.is_empty() {
+            true => Remedy::SolveOther { nodes: holders },
+            false => Remedy::Start { nodes: stopped.clone(), needed: Needed::AsReplica },
+        };
+        let mut remedies = vec![first_step, Remedy::wait("Then wait until its replicas are in sync.")];
+        remedies.extend(stopped.into_iter().map(|node| Remedy::Unregister { node }));
         found.push(Problem::with_remedies(Kind::NotInSync, false, what, remedies).with_command(status));
     }
     let hindered = hindered(facts);

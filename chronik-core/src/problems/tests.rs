@@ -226,7 +226,8 @@ fn each_fact_has_its_problem() {
     let compaction = |minutes: u64, is_blocked| {
         let due_for = Duration::from_secs(minutes * 60);
         move |it: &mut Facts<'_>| {
-            it.compactions = vec![CompactionFacts { partition: "t-0".into(), due_for, is_blocked }]
+            it.compactions =
+                vec![CompactionFacts { partition: "t-0".into(), due_for, is_blocked, has_invalid_batch: false }]
         }
     };
     assert_eq!(of(&compaction(60, false)), []);
@@ -319,7 +320,13 @@ fn an_awaited_replica_is_started_before_a_diverged_one_is_emptied() {
     for (awaited, first_step) in
         [(Some(NodeId(2)), "Start node 2"), (None, "To continue without it, stop node 3, move the log")]
     {
-        let replica = findings::DivergedReplica { log, topic: "t".into(), offsets: Offset(0)..Offset(5), awaited };
+        let replica = findings::DivergedReplica {
+            log,
+            topic: "t".into(),
+            offsets: Offset(0)..Offset(5),
+            awaited,
+            does_awaited_run: false,
+        };
         let found = findings::Findings { diverged: vec![replica], ..Default::default() }.problems(NodeId(3));
         assert!(found[0].todo.starts_with(first_step), "{}", found[0].todo);
     }

@@ -11,6 +11,7 @@
 //! determined from the wall clock.
 
 mod invariants;
+mod losses;
 mod requests;
 
 pub use self::requests::EndRequest;
@@ -19,7 +20,7 @@ use self::requests::Request;
 use super::early_commits::EarlyCommit;
 use super::held::Held;
 use super::records::Change;
-use super::state::{Decision, Partitions, State, Transaction};
+use super::state::{Decision, Partitions, Starts, State, Transaction};
 use super::transitions::{self, Identity, TransactionError};
 use crate::coordinator::journal::{Completed, Journal};
 use crate::coordinator::snapshot::{self, LiveRecords};
@@ -58,6 +59,9 @@ pub struct Markers {
     /// When the transaction began.
     pub started: Timestamp,
     pub partitions: Partitions,
+    /// See [`Transaction::is_outdated`]. Such markers could end a later transaction. So they only wait until the leaders have
+    /// [resolved](super::resolution) what is open.
+    pub is_outdated: bool,
 }
 
 /// The answer to a pending request.
@@ -81,6 +85,9 @@ struct Entry {
     /// The number of the transaction whose markers are being written, and the partitions without one.
     unmarked: Option<(u64, Partitions)>,
     early_commit: EarlyCommit,
+    /// Those of the ongoing transaction, and those of the one before it.
+    starts: Starts,
+    former_starts: Starts,
 }
 
 impl LiveRecords<Change> for BTreeMap<String, Entry> {
@@ -116,6 +123,8 @@ pub struct Coordinator<K> {
     /// Transactions that were aborted because they took too long.
     timed_out: u64,
     stores_last_epochs: bool,
+    /// See [`StateMachine::replay_before_loss`].
+    is_before_loss: bool,
 }
 
 impl<K: Send + 'static> StateMachine for Coordinator<K> {
@@ -124,8 +133,14 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
     type Action = Markers;
 
     fn replay(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), NotARecord> {
-        self.journal.replay(Change::decode(key, value)?, |change| apply(&mut self.entries, change));
+        let mut change = Change::decode(key, value)?;
+        change.next.iter_mut().for_each(|next| next.is_outdated |= self.is_before_loss);
+        self.journal.replay(change, |change| apply(&mut self.entries, change));
         Ok(())
+    }
+
+    fn replay_before_loss(&mut self, is_before_loss: bool) {
+        self.is_before_loss = is_before_loss;
     }
 
     fn poll_effect(&mut self) -> Option<Effect<K>> {
@@ -209,6 +224,7 @@ impl<K> Coordinator<K> {
             effects: VecDeque::new(),
             timed_out: 0,
             stores_last_epochs: false,
+            is_before_loss: false,
         }
     }
 
@@ -255,7 +271,7 @@ impl<K> Coordinator<K> {
 
     /// Whether the next request for this id may need an unused producer id.
     pub fn needs_producer_id(&self, id: &str) -> bool {
-        self.get(id).is_none_or(Transaction::is_exhausted)
+        self.get(id).is_none_or(Transaction::needs_producer_id)
     }
 
     /// Whether a partition belongs to the producer's transaction.
@@ -301,8 +317,15 @@ impl<K> Coordinator<K> {
 
     fn write(&mut self, id: &str, next: Option<Transaction>, on_commit: OnCommit<K>) {
         self.assert_may_write(id, next.as_ref());
-        let next =
+        let mut next =
             next.map(|it| Transaction { is_last_epoch_stored: self.stores_last_epochs && it.last_epoch != -1, ..it });
+        if let (Some(next), Some(entry)) = (&mut next, self.entries.get(id))
+            && (next.state == State::Ongoing || next.state.prepares().is_some())
+        {
+            for (topic, starts) in &entry.starts {
+                next.starts.entry(topic.clone()).or_default().extend(starts);
+            }
+        }
         let change = Change { id: id.to_owned(), next };
         let written = self.journal.write(id, vec![change], on_commit, |change| apply(&mut self.entries, change));
         self.effects.push_back(written);
@@ -339,11 +362,14 @@ impl<K> Coordinator<K> {
                 let partitions = stored.partitions.clone();
                 if let Some(entry) = self.entries.get_mut(id) {
                     entry.unmarked = Some((number, partitions.clone()));
+                    (entry.starts, entry.former_starts) = (Starts::new(), stored.starts.clone());
                 }
                 if let (false, Some(decision)) = (partitions.is_empty(), stored.state.prepares()) {
                     let producer = Identity { producer: stored.producer, epoch: stored.epoch };
                     let (id, client_version, started) = (id.to_owned(), stored.client_version, stored.started);
-                    let markers = Markers { id, number, producer, decision, client_version, started, partitions };
+                    let is_outdated = stored.is_outdated;
+                    let markers =
+                        Markers { id, number, producer, decision, client_version, started, partitions, is_outdated };
                     self.effects.push_back(Effect::Act(markers));
                 }
                 self.complete_if_marked(now, id);

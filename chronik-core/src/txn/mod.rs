@@ -4,6 +4,7 @@
 //! - [`early_commits`]: commits that arrive before their records.
 //! - [`held`]: the requests that wait for a change of their transactional id.
 //! - `late`: requests from connections that their producer has given up. `recent`: its bounded map.
+//! - [`resolution`]: transactions that a loss has left open.
 //! - [`transitions`]: the decisions about a single transactional id, as pure functions.
 //! - [`state`]: the state of a transactional id.
 //! - [`records`]: Kafka's record format in `__transaction_state`, byte for byte.
@@ -25,6 +26,7 @@ pub mod late;
 #[doc(hidden)]
 pub mod recent;
 pub mod records;
+pub mod resolution;
 pub mod state;
 pub mod transitions;
 

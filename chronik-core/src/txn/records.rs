@@ -5,12 +5,14 @@
 //!
 //! ```text
 //! producer id i64, producer epoch i16, time-out i32, state i8, [topic, [partition i32]], last update i64, start i64
-//! tagged: 0 previous producer id i64, 1 next producer id i64, 2 client's transaction version i16, 4 last epoch i16
+//! tagged: 0 previous producer id i64, 1 next producer id i64, 2 client's transaction version i16, 4 last epoch i16,
+//!         5 starts [topic, [partition i32, leader epoch i32, offset i64]], 6 outdated (empty)
 //! ```
 //!
-//! Kafka 4.4 uses tag 3 for two-phase commits. It does not store the last epoch, and its tools skip tag 4.
+//! Kafka 4.4 uses tag 3 for two-phase commits. Its tools skip the tags from 4 on, which need level 3 of `chronik.release`.
 
-use super::state::{State, Transaction};
+use super::resolution::Start;
+use super::state::{Starts, State, Transaction};
 use crate::coordinator::journal;
 use crate::coordinator::{NotARecord, RawRecord};
 use crate::ids::ProducerId;
@@ -78,7 +80,22 @@ pub fn weight_bytes(id: &str, transaction: Option<&Transaction>) -> u64 {
     const FIXED_BYTES: usize = 96;
     let topics = transaction.into_iter().flat_map(|transaction| transaction.partitions.topics());
     let partitions: usize = topics.map(|(topic, partitions)| topic.len() + 4 * partitions.len()).sum();
-    (FIXED_BYTES + id.len() + partitions) as u64
+    let starts = transaction.into_iter().flat_map(|transaction| &transaction.starts);
+    let starts: usize = starts.map(|(topic, starts)| topic.len() + 16 * starts.len()).sum();
+    (FIXED_BYTES + id.len() + partitions + starts) as u64
+}
+
+/// The encoding of [`Starts`].
+type StartList = Vec<(String, Vec<(i32, (i32, i64))>)>;
+
+fn to_list(starts: &Starts) -> StartList {
+    let of_partition = |(partition, start): (&i32, &Start)| (*partition, (start.leader_epoch, start.offset));
+    starts.iter().map(|(topic, starts)| (topic.clone(), starts.iter().map(of_partition).collect())).collect()
+}
+
+fn from_list(list: StartList) -> Starts {
+    let of_partition = |(partition, (leader_epoch, offset))| (partition, Start { leader_epoch, offset });
+    list.into_iter().map(|(topic, starts)| (topic, starts.into_iter().map(of_partition).collect())).collect()
 }
 
 fn state_number(state: State) -> i8 {
@@ -113,6 +130,8 @@ impl Field for Transaction {
             (self.client_version != 0).then_some(&|out| self.client_version.put(out)),
             None,
             self.is_last_epoch_stored.then_some(&|out| self.last_epoch.put(out)),
+            (!self.starts.is_empty()).then_some(&|out| to_list(&self.starts).put(out)),
+            self.is_outdated.then_some(&|_| ()),
         ]);
     }
 
@@ -137,6 +156,8 @@ impl Field for Transaction {
                 1 => transaction.next_producer = Field::take(field)?,
                 2 => transaction.client_version = Field::take(field)?,
                 4 => (transaction.last_epoch, transaction.is_last_epoch_stored) = (Field::take(field)?, true),
+                5 => transaction.starts = from_list(Field::take(field)?),
+                6 => transaction.is_outdated = true,
                 _ => {}
             }
             Ok(())
@@ -165,6 +186,8 @@ mod tests {
             started: Timestamp(10),
             updated: Timestamp(20),
             client_version: 2,
+            starts: Default::default(),
+            is_outdated: false,
         }
     }
 

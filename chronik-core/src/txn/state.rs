@@ -1,5 +1,6 @@
 //! The state of a transactional id.
 
+use super::resolution::Start;
 use crate::ids::ProducerId;
 use crate::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,6 +122,9 @@ impl<'a> FromIterator<(&'a str, i32)> for Partitions {
     }
 }
 
+/// By topic and partition.
+pub type Starts = BTreeMap<String, BTreeMap<i32, Start>>;
+
 /// A transactional id: its producer and its last transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
@@ -143,6 +147,10 @@ pub struct Transaction {
     pub updated: Timestamp,
     /// The client's level of `transaction.version`: from 2 on, each transaction ends with a new epoch.
     pub client_version: i16,
+    /// Where the last transaction began, if its client has V1. An ongoing one may lack some.
+    pub starts: Starts,
+    /// `__transaction_state` may have lost later states of this id. So partitions may know higher epochs of its producer.
+    pub is_outdated: bool,
 }
 
 impl Transaction {
@@ -161,12 +169,19 @@ impl Transaction {
             started: Timestamp::NONE,
             updated: Timestamp::NONE,
             client_version: 0,
+            starts: Starts::new(),
+            is_outdated: false,
         }
     }
 
     /// Whether the producer needs a new id before its epoch can increase.
     pub fn is_exhausted(&self) -> bool {
         is_exhausted(self.epoch)
+    }
+
+    /// Whether the next producer that is initialised needs an unused producer id.
+    pub fn needs_producer_id(&self) -> bool {
+        self.is_outdated || self.is_exhausted()
     }
 }
 

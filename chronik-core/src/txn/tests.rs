@@ -2,6 +2,7 @@
 
 mod early_commits;
 mod holding;
+mod losses;
 mod random;
 
 use super::coordinator::{Coordinator, EndRequest, Markers, Reply, Settings};

@@ -6,7 +6,7 @@
 //! already uses the identity that follows, which may be a new producer id. So requests are found concurrent before
 //! identities are compared, and the coordinator decides them again later.
 
-use super::state::{Decision, EPOCH_MAX, Partitions, State, Transaction, is_exhausted};
+use super::state::{Decision, EPOCH_MAX, Partitions, Starts, State, Transaction, is_exhausted};
 use crate::ids::ProducerId;
 use crate::time::Timestamp;
 
@@ -62,7 +62,7 @@ pub enum Next {
 }
 
 /// Initialises a producer, which fences earlier ones. `fresh` is an unused producer id, which is needed if the epochs are
-/// used up.
+/// used up, or if the state is outdated.
 pub fn initialise(
     current: &Transaction,
     expected: Option<Identity>,
@@ -77,18 +77,24 @@ pub fn initialise(
             // A repeated request whose response was lost. The producer got a new id.
             || (expected.producer == current.previous_producer && is_exhausted(expected.epoch))
     };
-    if !expected.is_none_or(is_expected) {
+    // The lost records may have fenced any producer that still runs.
+    if !expected.is_none_or(|expected| is_expected(expected) && !current.is_outdated) {
         return Err(TransactionError::Fenced);
     }
     if current.state == State::Ongoing {
         // The current transaction is aborted first, with an epoch that no producer gets.
         return Ok(fence(current, fresh, now));
     }
+    if current.is_outdated {
+        let new = Transaction::new(fresh.ok_or(TransactionError::NotAvailable)?, timeout_ms);
+        return initialise(&new, None, timeout_ms, None, now);
+    }
     let next = Transaction {
         previous_producer: current.producer,
         timeout_ms,
         state: State::Empty,
         partitions: Partitions::default(),
+        starts: Starts::new(),
         started: Timestamp::NONE,
         updated: now,
         ..current.clone()
@@ -142,7 +148,7 @@ fn check_completed(current: &Transaction) -> Result<(), TransactionError> {
 fn check_producer(current: &Transaction, sent: Identity) -> Result<(), TransactionError> {
     if sent.producer != current.producer {
         Err(TransactionError::InvalidMapping)
-    } else if sent.epoch != current.epoch {
+    } else if sent.epoch != current.epoch || current.is_outdated {
         Err(TransactionError::Fenced)
     } else {
         Ok(())
@@ -169,6 +175,7 @@ pub fn add(
         state: State::Ongoing,
         previous_producer: current.producer,
         partitions,
+        starts: if is_ongoing { current.starts.clone() } else { Starts::new() },
         started: if is_ongoing { current.started } else { now },
         updated: now,
         client_version,
@@ -182,6 +189,13 @@ pub fn verify(current: &Transaction, sent: Identity, topic: &str, partition: i32
     check_producer(current, sent)?;
     check_completed(current)?;
     if current.partitions.contains(topic, partition) { Ok(()) } else { Err(TransactionError::NotAdded) }
+}
+
+/// The state of the producer's ongoing transaction, to be stored again.
+pub fn repeat(current: &Transaction, sent: Identity) -> Result<Transaction, TransactionError> {
+    check_producer(current, sent)?;
+    check_completed(current)?;
+    if current.state == State::Ongoing { Ok(current.clone()) } else { Err(TransactionError::NotAdded) }
 }
 
 /// Ends the transaction of a client with V1, whose identity stays the same.
@@ -220,6 +234,9 @@ pub fn end_v2(
     fresh: Option<ProducerId>,
     now: Timestamp,
 ) -> Result<Next, TransactionError> {
+    if current.is_outdated {
+        return Err(TransactionError::Fenced);
+    }
     check_completed(current)?;
     let has_new_id = current.previous_producer == sent.producer && sent.epoch == EPOCH_MAX - 1 && current.epoch == 0;
     let follows_sent = has_new_id || (sent.epoch < EPOCH_MAX && current.epoch == sent.epoch + 1);

@@ -210,6 +210,7 @@ pub const PARTS: &[Part] = &[
         "chronik-sim several_disks::tests::an_only_copy_survives",
     ])),
     long("long-tests", Ci, Tests(&[
+        "chronik-sim lost_transactions_tests::",
         "chronik-sim restore::an_interrupted_restore",
         "chronik-sim runs::a_share_group", "chronik-sim runs::one_impaired",
         "chronik disks::",
@@ -253,6 +254,7 @@ pub const PARTS: &[Part] = &[
         "chronik problems::expiry::",
         "chronik problems::internal_topics::",
         "chronik problems::lasting::",
+        "chronik problems::losses::",
         "chronik problems::mirrors::",
         "chronik problems::queues::",
         "chronik problems::racks::",

@@ -58,6 +58,7 @@ pub const SLOW: &[(&str, &[&str])] = &[
     ("chronik-e2e restarts::", &[]),
     ("chronik-e2e transactions::", &["a_transaction_that_takes_too_long"]),
     ("chronik-link-grpc mixed_", &[]),
+    ("chronik-sim lost_transactions_tests::partitions_and_coordinators", &[]),
     ("chronik-sim restore::an_interrupted_restore", &[]),
     ("chronik-sim runs::a_share_group", &[]),
     ("chronik-sim runs::mirrored_topics", &[]),

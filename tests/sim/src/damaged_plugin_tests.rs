@@ -9,7 +9,8 @@ use crate::scenario::Fault;
 use crate::script::{self, TOPIC};
 use crate::simulation::Simulation;
 use bytes::Bytes;
-use chronik_client::operations::{Operation, Scrub};
+use chronik_client::operations::{GiveUpDamage, Operation, Scrub};
+use chronik_core::batch::batches;
 use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::Partition;
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, NewTopic, ResourceAlteration, SuperUsers};
@@ -169,6 +170,29 @@ fn an_intact_batch_between_damaged_ones_is_not_reported() {
     run(1, async |cluster| {
         cluster.damage(&[(1, &[4, 5, 7])]).await;
         assert_eq!(cluster.broker(1).findings().damaged[0].ranges, [Offset(4)..Offset(6), Offset(7)..Offset(8)]);
+    });
+}
+
+/// The former log still has the damage, and a plug-in cannot keep it as remains.
+#[test]
+fn a_log_that_was_rebuilt_without_some_records_moves_back_after_a_crash() {
+    run(1, async |cluster| {
+        let simulation = &cluster.simulation;
+        simulation.rules.borrow_mut().ignore_logs();
+        cluster.damage(&[(1, &[4])]).await;
+        let (client, request) = (Client::new(simulation.clone()), GiveUpDamage { topic: TOPIC.into() }.encode());
+        simulation.sim.spawn(SIMULATION, async move { drop(client.call(NodeId(1), 0, &request, PATIENCE).await) });
+        let engines = cluster.broker(1).partitions.engines().clone();
+        while engines.paired_log(LOG).is_none_or(|log| log.serving().engine != ENGINE) {
+            simulation.sim.sleep(SIMULATION, Duration::from_micros(500)).await;
+        }
+        drop(engines);
+        cluster.kill(1).await;
+        simulation.start(NodeId(1));
+        cluster.seconds(5).await;
+        let stored =
+            batches(&cluster.records(1).await.into()).flatten().filter(|it| it.header.records_count > 0).count();
+        assert_eq!(stored as u64, RECORDS - 1);
     });
 }
 

@@ -89,14 +89,23 @@ fn a_node_that_cannot_write_its_metadata_log_hands_over_before_it_exits() {
 
 #[test]
 fn a_failing_controller_hands_over_although_it_reaches_only_one_voter() {
-    script::run(async |simulation| {
+    is_replaced_with_a_cut_link(|disk| disk.set_fails_syncs(true));
+}
+
+#[test]
+fn a_full_controller_is_replaced_although_it_reaches_only_one_voter() {
+    is_replaced_with_a_cut_link(|disk| disk.set_full(true));
+}
+
+fn is_replaced_with_a_cut_link(break_disk: fn(&crate::disk::SimDisk)) {
+    script::run(async move |simulation| {
         simulation.create_kept(TOPIC, 3, &[]).await;
         simulation.until_all_nodes_have(true).await;
         let failing = simulation.controller().expect("all nodes run");
         let node = failing.context.node;
         let unreached = simulation.ids().into_iter().find(|id| *id != node).expect("there are three");
         // The controller must write when it fences that node.
-        simulation.with_disks(node, |disks| disks.metadata.set_fails_syncs(true));
+        simulation.with_disks(node, |disks| break_disk(&disks.metadata));
         simulation.net.cut(node, unreached);
         simulation.net.cut(unreached, node);
         while simulation.controller().is_none_or(|controller| controller.context.node == node) {

@@ -31,6 +31,8 @@ mod former_leader_tests;
 mod impaired;
 pub mod keyed;
 pub mod logs;
+#[cfg(test)]
+mod lost_transactions_tests;
 mod mirror;
 mod moves;
 mod mutants;

@@ -308,6 +308,7 @@ impl Scenario {
             without_second_engine: Default::default(),
             disk_sizes: None,
             single_fault: None,
+            keeps_all_notes: false,
             several_disks: SeveralDisks::of(rng),
             // Drawn from a copy, so that the rest of the scenario does not depend on it.
             tiers: Tiers::of(&mut rng.clone().fork(), administers),

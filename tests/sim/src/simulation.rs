@@ -71,7 +71,7 @@ pub struct Simulation {
     lives: Cell<u64>,
     clients: Cell<u64>,
     connections: Cell<u64>,
-    is_ending: Cell<bool>,
+    pub(crate) is_ending: Cell<bool>,
     faults: RefCell<BTreeMap<&'static str, u64>>,
     pub(crate) producing: Cell<u64>,
     pub ledger: RefCell<Ledger>,

@@ -201,6 +201,10 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
         }));
     }
     args.client.show(rows.into(), &table)?;
+    // The replicas on offline disks cannot be checked.
+    for node in nodes.iter_mut().filter(|_| args.ignore_offline_disks) {
+        node.unchecked.drain(..).for_each(|what| output::note(&format!("Node {} has not checked {what}", node.id)));
+    }
     if args.dry_run {
         // The damage is expected. Its remedy says whether the order would have to wait.
         nodes.iter().flat_map(Node::failures).for_each(|failure| output::note(&failure));

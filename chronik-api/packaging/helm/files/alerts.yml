@@ -161,7 +161,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions have lost acknowledged records on {{ $labels.instance }}"
+          summary: "{{ $value }} partitions have lost acknowledged records or the outcome of a transaction on {{ $labels.instance }}"
           action: "`chronik cluster status` names the offsets; check the disk, and run `chronik cluster scrub`"
       - alert: ChronikRecordsRemoved
         expr: chronik_partitions_with_removed_records > 0

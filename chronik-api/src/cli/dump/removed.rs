@@ -156,7 +156,7 @@ pub(super) fn discard(args: &DiscardArgs) -> Result<(), Failure> {
     };
     let Some(paths) = paths else {
         return Err(Failure::usage(format!(
-            "{} has no removed records and no remains: name {DIRECTORY} in the data directory, or a folder *.damaged. A spare log \
+            "{} has no removed records and no remains: name a folder {DIRECTORY}, or a folder *.damaged. A spare log \
              becomes such a folder when its disk is needed",
             args.path.display()
         )));

@@ -2,6 +2,7 @@
 
 use super::Families;
 use chronik_host::metrics::Snapshot;
+use std::collections::BTreeSet;
 use std::fmt;
 
 pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Families<'_>) -> fmt::Result {
@@ -22,8 +23,9 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
         ("chronik_damaged_partitions", "Replicas with records that cannot be read", findings.damaged.len()),
         (
             "chronik_partitions_with_lost_records",
-            "Only copies that have lost acknowledged records",
-            findings.lost.len(),
+            "Only copies that have lost acknowledged records, and partitions with a transaction whose outcome was lost",
+            findings.lost.len()
+                + BTreeSet::from_iter(findings.aborted.iter().map(|it| (&it.topic, it.partition))).len(),
         ),
         ("chronik_transactions_stuck", "Transactions whose markers keep failing", findings.markers.len()),
         (

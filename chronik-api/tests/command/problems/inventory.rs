@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A [`Nodes::pair`] whose node 1 is ready, with the disks `a` and `b`.
-fn with_disks() -> (Nodes, [String; 2]) {
+pub(super) fn with_disks() -> (Nodes, [String; 2]) {
     let mut nodes = Nodes::pair("storage.disk_timeout_ms = 4000\nstorage.scrub_bytes_per_second = 0");
     let disks = ["a", "b"].map(|name| nodes.path(1, name).display().to_string());
     nodes.edit(1, "kafka.listen", &format!("storage.disks = {disks:?}\nkafka.listen"));
@@ -21,7 +21,7 @@ fn with_disks() -> (Nodes, [String; 2]) {
 }
 
 /// Creates a topic with one partition, which node 1 does not put on this disk. It gets the records number 0 to 2.
-fn create_beside(nodes: &Nodes, disk: &str, topic: &str, replicas: usize) {
+pub(super) fn create_beside(nodes: &Nodes, disk: &str, topic: &str, replicas: usize) {
     nodes.run(&format!("broker configure --node 1 cordoned.log.dirs={disk}"), "");
     let options = format!("--partitions 1 --replication-factor {replicas} --config min.insync.replicas=1");
     nodes.run(&format!("topic create {topic} {options}"), "");
@@ -29,15 +29,15 @@ fn create_beside(nodes: &Nodes, disk: &str, topic: &str, replicas: usize) {
     nodes.run("broker configure --node 1 --reset cordoned.log.dirs", "");
 }
 
-fn write(nodes: &Nodes, topic: &str, numbers: std::ops::Range<usize>) {
+pub(super) fn write(nodes: &Nodes, topic: &str, numbers: std::ops::Range<usize>) {
     numbers.for_each(|number| _ = nodes.run(&format!("produce {topic}"), &format!("{topic}-record-{number}\n")));
 }
 
-fn records(topic: &str, numbers: &[usize]) -> String {
+pub(super) fn records(topic: &str, numbers: &[usize]) -> String {
     numbers.iter().map(|number| format!("{topic}-record-{number}\n")).collect()
 }
 
-fn place(directory: impl AsRef<Path>, topic: &str, number: usize) -> (PathBuf, usize) {
+pub(super) fn place(directory: impl AsRef<Path>, topic: &str, number: usize) -> (PathBuf, usize) {
     find(directory.as_ref(), &format!("{topic}-record-{number}")).expect("the record is there")
 }
 
@@ -50,7 +50,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Standard output and standard error of a command that succeeds.
-fn outputs(mut command: Command) -> [String; 2] {
+pub(super) fn outputs(mut command: Command) -> [String; 2] {
     let output = command.output().expect("it runs");
     let texts = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     assert!(output.status.success(), "{command:?}: {texts:?}");

@@ -11,6 +11,7 @@ mod expiry;
 mod hanging_disks;
 mod internal_topics;
 mod inventory;
+mod losses;
 // They load a library into the processes, or change their limits.
 #[cfg(target_os = "linux")]
 mod lasting;

@@ -26,6 +26,7 @@ use chronik_core::metadata::mirror::settings::{MirroredSettingRecord, SettingKin
 use chronik_core::metadata::mirror::{MirrorChange, Mirrored, NewMirror, NewSourceEpochs, Seen};
 use chronik_core::metadata::undo::Command;
 use chronik_core::security::Operation::{self as Access, *};
+use chronik_core::txn::resolution::OpenTransaction;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::chronik_operation::{ChronikOperationRequest, ChronikOperationResponse};
 use mirrors::Packed;
@@ -153,6 +154,8 @@ operations! {
     /// Lets the coordinator write the markers that partitions refuse because of its epoch. False if there are none.
     #[doc(hidden)]
     CompleteTransaction { id: String } => bool, Node, [Cluster(ClusterAction)];
+    /// Asks this node's coordinators for the outcomes of transactions that a loss may have left open.
+    ResolveTransactions { open: Vec<OpenTransaction> } => repair::Outcomes, Node, [Cluster(ClusterAction)];
     /// Describes a node for a bug report, like `/bundle`: the one that is asked, or another one. The crate `chronik` has the handler.
     DescribeNode { node: Option<i32> } => NodeFiles, Any, [Cluster(Alter)], takes 20;
     /// Describes this node's disk, and the sizes and the traffic of its replicas.

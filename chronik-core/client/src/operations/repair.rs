@@ -124,3 +124,7 @@ impl Offer {
         STANDARD.decode(&self.records).ok()
     }
 }
+
+/// For each coordinator of a node: its partition of `__transaction_state`, its leader epoch, and the outcomes that it knows, each
+/// with the place of its transaction in the request.
+pub type Outcomes = Vec<(i32, i32, Vec<(usize, chronik_core::txn::resolution::Outcome)>)>;

@@ -34,6 +34,7 @@ pub async fn load<M: StateMachine>(
 ) -> Result<(), LoadError> {
     // After a crash the end of the log must be synced before it can be read.
     let status = all_committed(partition).await?;
+    let unclean_epoch = partition.with_leader(|leader| leader.unclean_epoch()).flatten();
     let mut from = status.log_start;
     while from < status.log_end {
         let range = ReadRange { from, upto: status.log_end, max_bytes: READ_BYTES, min_one: true };
@@ -44,7 +45,10 @@ pub async fn load<M: StateMachine>(
         for batch in batches(&chunk.bytes) {
             let batch = batch?;
             let mut outcome = Ok(());
-            with(&mut |machine| outcome = replay(machine, &batch, partition.id()));
+            with(&mut |machine| {
+                machine.replay_before_loss(Some(batch.header.leader_epoch) < unclean_epoch);
+                outcome = replay(machine, &batch, partition.id());
+            });
             outcome?;
         }
         from = chunk.next_offset;

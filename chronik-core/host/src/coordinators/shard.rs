@@ -282,6 +282,10 @@ impl<K: Kind> Shard<K> {
 
     /// Loads the records, and retries until that succeeds. The task is aborted if another broker becomes the leader.
     async fn load(&self) {
+        if self.partition.has_unrecorded_loss() {
+            // The record of the loss begins another leader epoch, which has another shard.
+            std::future::pending::<()>().await;
+        }
         let mut pause = LOAD_PAUSE_FIRST;
         loop {
             let repaired = self.partition.damage_list().was_repaired.notified();

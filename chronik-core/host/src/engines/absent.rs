@@ -40,6 +40,8 @@ pub(super) struct Absent {
     pub doubtful: Mutex<BTreeMap<LogId, bool>>,
     /// The replicas of [`Orders::serve_copies`] that have not been opened.
     pub given_up: Mutex<BTreeSet<LogId>>,
+    /// The replicas whose logs were given up, until the table has the logs that replace them.
+    pub replaced: Mutex<BTreeSet<LogId>>,
 }
 
 fn is_blank(log: &Found) -> bool {
@@ -192,6 +194,11 @@ impl Engines {
         lock(&self.absent.given_up).contains(&id)
     }
 
+    /// Whether the log that was just opened replaces one that was given up. It says so only once.
+    pub(crate) fn take_replacement(&self, id: LogId) -> bool {
+        lock(&self.absent.replaced).remove(&id)
+    }
+
     /// Takes back [`Orders::serve_copies`] for the other replicas.
     pub fn give_up_only(&self, logs: &[LogId]) {
         lock(&self.absent.given_up).retain(|id| logs.contains(id));
@@ -248,6 +255,7 @@ impl Engines {
             }
             None => Copies::of(self, id).create(name, options, unsynced).await?,
         };
+        lock(&self.absent.replaced).extend(is_given_up.then_some(id));
         let Some((_, image)) = self.metadata() else { return Ok(log) };
         if is_given_up || image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
             mark_as_replacement(id, &mut log, &image).await?;

@@ -362,7 +362,7 @@ impl Engines {
         &self.metadata
     }
 
-    fn engine(&self, place: &Place) -> Result<Arc<dyn WalEngine>, LogError> {
+    pub(crate) fn engine(&self, place: &Place) -> Result<Arc<dyn WalEngine>, LogError> {
         if let Some(engine) = self.engine_of_disk(place) {
             return engine;
         }

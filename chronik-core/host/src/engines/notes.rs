@@ -26,8 +26,11 @@ pub const EXPIRY: &str = "expiry.json";
 pub const LOST_ENDS: &str = "lost-ends.json";
 /// The high watermarks of the replicas.
 pub const WATERMARKS: &str = "watermarks.json";
+/// The transactions that were aborted after a loss, until an operator has seen them.
+pub const ABORTED_TRANSACTIONS: &str = "aborted-transactions.json";
 /// All notes. `storage/segment/README.md` describes them, and the [`OTHER_FILES`].
-pub const NOTES: &[&str] = &[CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK, EXPIRY, LOST_ENDS, WATERMARKS];
+pub const NOTES: &[&str] =
+    &[CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK, EXPIRY, LOST_ENDS, WATERMARKS, ABORTED_TRANSACTIONS];
 
 /// Since when features are not finalized.
 pub const UNFINALIZED: &str = "unfinalized.json";

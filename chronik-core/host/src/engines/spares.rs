@@ -159,8 +159,10 @@ impl Copies<'_> {
         lock(&engines.created.expected).remove(&id);
         if why == Relocation::Refill {
             lock(&engines.absent.given_up).remove(&id);
+            lock(&engines.absent.replaced).remove(&id);
         } else {
             lock(&engines.absent.given_up).insert(id);
+            lock(&engines.absent.replaced).insert(id);
         }
     }
 }

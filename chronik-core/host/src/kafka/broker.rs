@@ -195,7 +195,11 @@ impl Broker {
         Findings {
             clock: self.runtime.clocks().trouble,
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
-            removed: self.partitions.totals().removed.findings(&image, &self.config.node.data_dir),
+            removed: self.partitions.totals().removed.findings(
+                &image,
+                self.partitions.engines(),
+                &self.config.node.data_dir,
+            ),
             remains: self.partitions.kept_remains(&self.config.node.data_dir),
             diverged: self.partitions.all().iter().filter_map(|it| it.diverged(&image)).collect(),
             markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
@@ -205,6 +209,7 @@ impl Broker {
             queues: self.shares.waiting(None),
             tasks: self.runtime.tasks().failing(),
             missing_topics: missing.into_iter().flatten().collect(),
+            aborted: self.partitions.totals().aborted.all(),
             hanging: self.hanging_transactions(&image),
             missing_states: self.shares.missing_states(),
             deleted_jobs: self.shares.deleted_jobs(self.runtime.monotonic()),

@@ -15,7 +15,7 @@ use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::WalEngine;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,6 +25,8 @@ use std::time::Duration;
 const EXAMINE_WITHIN: Duration = Duration::from_secs(5);
 /// Replicas that are examined at a time. Each may open a few files.
 const EXAMINING_MAX: usize = 16;
+/// The open transactions that are named for one replica, the oldest first. An answer has 1,000 replicas.
+const TRANSACTIONS_MAX: usize = 20;
 
 /// The result of [`folders`].
 type AllRemains = (Vec<Folder>, Vec<(Place, String)>);
@@ -55,13 +57,25 @@ impl PartitionTable {
     /// In the order of `logs`.
     pub(crate) async fn holdings(&self, logs: &[LogId]) -> Vec<Holding> {
         let until = self.runtime().monotonic() + EXAMINE_WITHIN;
-        let remains = self.runtime().timeout(EXAMINE_WITHIN / 2, folders(self.engines())).await;
+        let (remains, unused) = join(
+            self.runtime().timeout(EXAMINE_WITHIN / 2, folders(self.engines())),
+            self.runtime().timeout(EXAMINE_WITHIN / 2, self.engines().unused_logs()),
+        )
+        .await;
+        let unused = &unused.unwrap_or_default();
         let late = || (Vec::new(), vec![(Place::of_engine(BUILT_IN), "a disk has not answered in time".to_owned())]);
         let remains = &remains.unwrap_or_else(|_| late());
         let examine = |id| async move {
             let left = until.0.saturating_sub(self.runtime().monotonic().0);
             let holding = self.runtime().timeout(left, self.holding(id, remains)).await;
-            holding.unwrap_or_else(|_| Holding::unknown("its storage has not answered in time"))
+            let mut holding = holding.unwrap_or_else(|_| Holding::unknown("its storage has not answered in time"));
+            for (path, _) in unused.iter().filter(|(_, logs)| logs.as_ref().is_none_or(|logs| logs.contains(&id))) {
+                let command = format!("chronik disk replace {} {path}", self.node());
+                let why =
+                    format!("the disk is not in use, and has a log. To let that take part, first run `{command}`");
+                holding.unexamined.push(Unexamined { place: Some(path.clone()), why, ..Unexamined::default() });
+            }
+            holding
         };
         stream::iter(logs.to_vec()).map(examine).buffered(EXAMINING_MAX).collect().await
     }
@@ -71,9 +85,11 @@ impl PartitionTable {
         let mut holding = Holding::of(&facts, |place| self.name_of(place));
         add_remains(&mut holding, (self.engines(), id), remains, |place| self.name_of(place)).await;
         let replica = self.get(id.topic, id.partition);
-        let high_watermark = replica.map_or(0, |replica| replica.stored_status().high_watermark.0);
+        let high_watermark = replica.as_ref().map_or(0, |replica| replica.stored_status().high_watermark.0);
         if let Some(serving) = holding.copies.iter_mut().find(|copy| copy.kind == Kind::Serving) {
             serving.extent.iter_mut().for_each(|it| it.high_watermark = it.high_watermark.max(high_watermark));
+            serving.transactions =
+                replica.filter(|it| !it.has_failed()).map(|it| it.open_transactions(TRANSACTIONS_MAX));
             let damage = lock(&self.totals().damage.entries);
             let ranges = damage.get(&id).into_iter().flat_map(|entry| &entry.ranges);
             serving.damaged = ranges.map(|range| range.start.0..range.end.0).collect();
@@ -91,11 +107,17 @@ impl PartitionTable {
         holding.is_given_up = state.is_given_up(id) && own.iter().any(|number| !state.is_online(*number));
         for number in state.disks.keys().copied().filter(|number| !state.is_online(*number)) {
             let found = state.row_of(number).map(|row| &row.found);
+            let has_logs = matches!(found, Some(Found::Unidentified | Found::Disk { has_logs: true, .. }));
             holding.unexamined.push(Unexamined {
                 place: state.path(number).map(str::to_owned),
-                why: "the disk is offline".into(),
+                why: if has_logs {
+                    "the disk is offline, and what is mounted there has logs"
+                } else {
+                    "the disk is offline"
+                }
+                .into(),
                 had: had(Place::Disk(number)),
-                has_logs: matches!(found, Some(Found::Unidentified | Found::Disk { has_logs: true, .. })),
+                has_logs,
                 is_awaited: own.contains(&number),
             });
         }

@@ -10,6 +10,7 @@
 //! - `lists`: the replicas that need attention.
 //! - [`recovery`]: recovers a log.
 //! - `removed`: keeps truncated records aside if they may have been acknowledged.
+//! - `unrecorded_losses`: tells the controller of losses of only copies. `aborted`: the transactions whose outcome was lost.
 //! - `watermarks`: stores the high watermarks of all replicas in one file.
 //! - [`second_logs`]: shadows, and moves to another storage engine or disk.
 //! - [`throttle`]: limits the rate of replicas that catch up.
@@ -35,6 +36,7 @@
 //! | the counters of a share group and topic | for each delivery and acknowledgement |
 //! | the timers and the task queue of the runtime (Tokio) | when a request begins or ends a wait, and after a sync |
 
+mod aborted;
 pub mod ack_latency;
 pub mod compaction;
 pub(crate) mod cover;
@@ -64,6 +66,7 @@ pub mod throttle;
 pub mod timer;
 #[doc(hidden)]
 pub mod totals;
+mod unrecorded_losses;
 pub(crate) mod watch;
 pub(crate) mod watermarks;
 

@@ -61,7 +61,7 @@ use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::follower::Phase;
 use chronik_core::partition::leader::{Abandoned, Durability, Leader};
-use chronik_core::partition::mirrored::MirroredLog;
+use chronik_core::partition::mirrored::{MirroredLog, is_copied};
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::replicas::{InSyncRequest, Membership};
 use chronik_core::partition::retention::Retention;
@@ -237,6 +237,10 @@ impl Partition {
 
     pub fn runtime(&self) -> &Runtime {
         &self.context.runtime
+    }
+
+    pub(super) fn totals(&self) -> &Totals {
+        &self.context.totals
     }
 
     pub fn id(&self) -> LogId {
@@ -467,6 +471,13 @@ impl Partition {
     /// The controller has refused the requested in-sync set.
     pub fn in_sync_request_refused(self: &Arc<Self>, request: &InSyncRequest) {
         self.change(|driver, now| driver.in_sync_request_refused(request, now));
+    }
+
+    /// The first offsets and the producers of the oldest open transactions, without those that a mirror has copied.
+    pub(super) fn open_transactions(&self, count_max: usize) -> Vec<(i64, i64)> {
+        let driver = lock(&self.driver);
+        let own = driver.producers().transactions().open().filter(|(_, producer)| !is_copied(*producer));
+        own.take(count_max).map(|(first, producer)| (first.0, producer.0)).collect()
     }
 
     /// The aborted transactions with records in this range, for consumers of committed records.

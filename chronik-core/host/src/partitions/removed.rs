@@ -3,6 +3,9 @@
 //!
 //! The records are read through [`Wal`], so this works for every storage engine. They are durable in their files before the log is
 //! truncated. Records that cannot be kept are named instead, since a replica that never follows again endangers all later records.
+//!
+//! A file goes to the disk of its log. It goes to the data directory if that disk lacks room or refuses it, and if the log is in
+//! another engine.
 
 mod reading;
 mod refills;
@@ -12,12 +15,16 @@ mod tests;
 use super::PartitionTable;
 use crate::engines::Engines;
 use crate::engines::removed_files::RemovedFiles;
+use crate::metadata::settings::absolute;
 use crate::runtime::{Runtime, lock};
+use bytes::Bytes;
 use chronik_core::causes::with_causes;
+use chronik_core::copies::Place;
+use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::partition::removed::{
-    DIRECTORY, Inventory, NODE_BYTES_MAX, OverLimit, RemovedRange, encode, has_markers,
+    DIRECTORY, Inventory, NODE_BYTES_MAX, OverLimit, RemovedRange, encode, has_markers, has_room_to_spare,
 };
 use chronik_core::problems::findings::RemovedRecords;
 use chronik_core::repair::{in_words, joined};
@@ -44,6 +51,10 @@ const LIST_EVERY: Duration = Duration::from_secs(3);
 pub(crate) struct Removed {
     /// Includes the files that are being written, and `unwritten`.
     inventory: Mutex<Inventory>,
+    /// The files of `inventory` that are on further disks.
+    disks: Mutex<BTreeMap<RemovedRange, Number>>,
+    /// The further disks that were listed since they came online. One without files is not listed again, since it may hang.
+    listed_disks: Mutex<BTreeSet<Number>>,
     /// Ranges that were not kept, and whose empty files the disk has refused so far.
     unwritten: Mutex<BTreeSet<RemovedRange>>,
     /// At most one for each replica.
@@ -63,7 +74,7 @@ pub(crate) struct Removed {
 enum KeepError {
     #[error("the log cannot be read")]
     Log(#[from] WalError),
-    #[error("{DIRECTORY} in the data directory cannot be written")]
+    #[error("the folder {DIRECTORY} cannot be written")]
     File(#[from] io::Error),
     #[error(transparent)]
     Limit(#[from] OverLimit),
@@ -73,6 +84,8 @@ impl Removed {
     pub(super) fn new(free_bytes_min: u64) -> Self {
         Self {
             inventory: Mutex::default(),
+            disks: Mutex::default(),
+            listed_disks: Mutex::default(),
             unwritten: Mutex::default(),
             refills: Mutex::default(),
             known_topics: Mutex::default(),
@@ -83,28 +96,37 @@ impl Removed {
         }
     }
 
-    /// One entry for each partition.
-    pub fn findings(&self, image: &Image, data_dir: &Path) -> Vec<RemovedRecords> {
-        let all = Vec::from_iter(lock(&self.inventory).0.keys().copied());
-        if all.is_empty() {
-            return Vec::new();
+    fn disk_of(&self, file: &RemovedRange) -> Number {
+        lock(&self.disks).get(file).copied().unwrap_or(DATA_DIRECTORY)
+    }
+
+    pub fn has_files_on(&self, further_disk: Number) -> bool {
+        lock(&self.disks).values().any(|disk| *disk == further_disk)
+    }
+
+    /// One entry for each partition and online disk.
+    pub fn findings(&self, image: &Image, engines: &Engines, data_dir: &Path) -> Vec<RemovedRecords> {
+        let mut all = BTreeMap::<(LogId, Number), Vec<RemovedRange>>::new();
+        for file in Vec::from_iter(lock(&self.inventory).0.keys().copied()) {
+            all.entry((file.log, self.disk_of(&file))).or_default().push(file);
         }
-        let directory = data_dir.join(DIRECTORY);
-        let directory = std::path::absolute(&directory).unwrap_or(directory);
-        let of_log = |files: &[RemovedRange]| {
-            let log = files[0].log;
+        let of_log = |((log, disk), files): ((LogId, Number), Vec<RemovedRange>)| {
+            let directory = match disk {
+                DATA_DIRECTORY => absolute(&data_dir.join(DIRECTORY)),
+                _ => format!("{}/logs/{DIRECTORY}", engines.disk_state().filter(|it| it.is_online(disk))?.path(disk)?),
+            };
             let ranges =
                 |is_kept| joined(files.iter().filter(|it| it.is_kept == is_kept).map(RemovedRange::offsets).collect());
-            RemovedRecords {
+            Some(RemovedRecords {
                 log,
                 topic: image.topic_by_id(log.topic).map(|topic| topic.name.to_string()),
                 kept: ranges(true),
                 lost: ranges(false),
                 has_markers: files.iter().any(|it| it.has_markers),
-                directory: directory.display().to_string(),
-            }
+                directory,
+            })
         };
-        all.chunk_by(|one, next| one.log == next.log).map(of_log).collect()
+        all.into_iter().filter_map(of_log).collect()
     }
 }
 
@@ -129,7 +151,7 @@ impl<'a> Keeper<'a> {
         })
     }
 
-    /// Keeps records only while all files of the node have at most this size.
+    /// Keeps records only while all files of the node have at most this size. A lower limit than the default holds on any disk.
     pub fn within(self, node_bytes_max: u64) -> Self {
         Self { node_bytes_max, ..self }
     }
@@ -170,14 +192,16 @@ impl<'a> Keeper<'a> {
 
     /// Writes one file for the first of these records. Returns its end.
     async fn keep_first(&self, log: &dyn Wal, left: RemovedRange) -> Result<Offset, KeepError> {
+        let own_disk = self.engines.serving_disk(left.log).filter(|disk| *disk != DATA_DIRECTORY);
         if !self.removed.is_listed.load(Ordering::Acquire) {
             self.list().await?;
         }
         let _permit = self.removed.writing.acquire().await;
         let kept_upto = lock(&self.removed.inventory).kept_upto(left);
         if let Some(upto) = kept_upto {
-            let files = self.files.clone();
-            self.runtime.blocking(move || files.sync_names()).await?;
+            let found = [false, true].map(|has_markers| RemovedRange { upto, has_markers, ..left });
+            let disk = found.iter().map(|file| self.removed.disk_of(file)).max().unwrap_or(DATA_DIRECTORY);
+            self.on_disk(disk, |files| files.sync_names()).await?;
             return Ok(upto);
         }
         let (upto, batches) = match read_portion(log, left.offsets()).await? {
@@ -187,21 +211,58 @@ impl<'a> Keeper<'a> {
                 return Ok(upto);
             }
         };
-        let content = encode(&batches);
+        let content = Bytes::from(encode(&batches));
         let file = RemovedRange { upto, has_markers: has_markers(batches.into()), ..left };
-        let bytes = content.len() as u64;
-        let engine = self.engines.for_metadata().clone();
-        let free_bytes = self.runtime.blocking(move || engine.usage().device_free_bytes).await;
-        if free_bytes.is_some_and(|free| free < self.removed.free_bytes_min + bytes) {
-            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
-        }
-        lock(&self.removed.inventory).add_within(file, bytes, self.node_bytes_max)?;
-        if let Err(why) = self.write(file, content).await {
-            lock(&self.removed.inventory).0.remove(&file);
-            return Err(why.into());
+        let is_on_own_disk = match own_disk {
+            Some(disk) => self.store(disk, file, content.clone()).await.is_ok(),
+            None => false,
+        };
+        if !is_on_own_disk {
+            self.store(DATA_DIRECTORY, file, content).await?;
         }
         self.removed.added.notify_one();
         Ok(upto)
+    }
+
+    /// Writes a file with records, if the room and the limits allow that.
+    async fn store(&self, disk: Number, file: RemovedRange, content: Bytes) -> Result<(), KeepError> {
+        let engine = match disk {
+            DATA_DIRECTORY => self.engines.for_metadata().clone(),
+            _ => self.engines.engine(&Place::Disk(disk)).map_err(|why| io::Error::other(with_causes(&why)))?,
+        };
+        let usage = self.on_disk(disk, move |_| Ok(engine.usage())).await?;
+        let bytes = content.len() as u64;
+        if usage.device_free_bytes.is_some_and(|free| free < self.removed.free_bytes_min + bytes) {
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        }
+        let device = usage.device_total_bytes.zip(usage.device_free_bytes);
+        let is_unlimited =
+            self.node_bytes_max == NODE_BYTES_MAX && device.is_some_and(|it| has_room_to_spare(it, bytes));
+        lock(&self.removed.inventory).add_within(file, bytes, (!is_unlimited).then_some(self.node_bytes_max))?;
+        lock(&self.removed.disks).extend((disk != DATA_DIRECTORY).then_some((file, disk)));
+        let written = self.on_disk(disk, move |files| files.write(&file.file_name(), &content)).await;
+        if written.is_err() {
+            self.forget(&file);
+        }
+        Ok(written?)
+    }
+
+    fn forget(&self, file: &RemovedRange) {
+        lock(&self.removed.inventory).0.remove(file);
+        lock(&self.removed.disks).remove(file);
+        lock(&self.removed.unwritten).remove(file);
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        disk: Number,
+        job: impl FnOnce(&dyn RemovedFiles) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        if disk != DATA_DIRECTORY {
+            return self.engines.with_removed_files(disk, job).await;
+        }
+        let files = self.files.clone();
+        self.runtime.blocking(move || job(&*files)).await
     }
 
     /// The caller has a permit.
@@ -210,15 +271,14 @@ impl<'a> Keeper<'a> {
         let offsets = in_words(&[file.offsets()]);
         tracing::error!(log = %file.log, "{offsets} may have been acknowledged, and cannot be kept aside: {why}");
         let is_added = lock(&self.removed.inventory).add(file, 0).is_ok();
-        if is_added && self.write(file, Vec::new()).await.is_err() {
+        if is_added && self.write_name(file).await.is_err() {
             lock(&self.removed.unwritten).insert(file);
         }
         self.removed.added.notify_one();
     }
 
-    async fn write(&self, file: RemovedRange, content: Vec<u8>) -> io::Result<()> {
-        let files = self.files.clone();
-        self.runtime.blocking(move || files.write(&file.file_name(), &content)).await
+    async fn write_name(&self, file: RemovedRange) -> io::Result<()> {
+        self.on_disk(DATA_DIRECTORY, move |files| files.write(&file.file_name(), &[])).await
     }
 
     /// Deletes the files of topics that were erased.
@@ -230,29 +290,39 @@ impl<'a> Keeper<'a> {
         lock(&self.removed.known_topics).extend(all.iter().map(|file| file.log.topic).filter(is_known));
         for file in all {
             if !exists(&file.log.topic) && lock(&self.removed.known_topics).contains(&file.log.topic) {
-                let files = self.files.clone();
-                self.runtime.blocking(move || files.remove(&file.file_name())).await?;
-                lock(&self.removed.unwritten).remove(&file);
-                lock(&self.removed.inventory).0.remove(&file);
+                self.on_disk(self.removed.disk_of(&file), move |files| files.remove(&file.file_name())).await?;
+                self.forget(&file);
             }
         }
         Ok(())
     }
 
-    /// Makes the inventory match the directory.
+    /// Makes the inventory match the directories. It lacks the files of a further disk while that cannot be listed.
     async fn list(&self) -> io::Result<()> {
         let _permits = self.removed.writing.acquire_many(WRITING_MAX).await;
         let unwritten = lock(&self.removed.unwritten).clone();
         for file in unwritten {
-            if self.write(file, Vec::new()).await.is_err() {
+            if self.write_name(file).await.is_err() {
                 break;
             }
             lock(&self.removed.unwritten).remove(&file);
         }
-        let files = self.files.clone();
-        let listed = self.runtime.blocking(move || files.list()).await?;
-        let known = listed.into_iter().filter_map(|(name, bytes)| Some((RemovedRange::of_file(&name)?, bytes)));
-        let mut inventory = Inventory(known.collect());
+        let list = |files: &dyn RemovedFiles| {
+            let known =
+                files.list()?.into_iter().filter_map(|(name, bytes)| Some((RemovedRange::of_file(&name)?, bytes)));
+            Ok(Vec::from_iter(known))
+        };
+        let mut inventory = Inventory(self.on_disk(DATA_DIRECTORY, list).await?.into_iter().collect());
+        let (mut disks, mut listed_disks) = (BTreeMap::new(), BTreeSet::new());
+        for disk in self.engines.further_places().0.iter().filter_map(Place::disk) {
+            let is_empty = !self.removed.has_files_on(disk) && lock(&self.removed.listed_disks).contains(&disk);
+            let Ok(listed) = (if is_empty { Ok(Vec::new()) } else { self.on_disk(disk, list).await }) else { continue };
+            listed_disks.insert(disk);
+            disks.extend(listed.iter().map(|(file, _)| (*file, disk)));
+            inventory.0.extend(listed);
+        }
+        *lock(&self.removed.disks) = disks;
+        *lock(&self.removed.listed_disks) = listed_disks;
         inventory.0.extend(lock(&self.removed.unwritten).iter().map(|file| (*file, 0)));
         *lock(&self.removed.inventory) = inventory;
         self.removed.is_listed.store(true, Ordering::Release);
@@ -261,7 +331,7 @@ impl<'a> Keeper<'a> {
 }
 
 /// Finds the files of earlier processes, notices deleted ones, deletes those of erased topics, and checks [`refills`]. It sleeps
-/// while there are none of these.
+/// while there are none of these, unless a further disk can return with files.
 pub(crate) async fn run(table: Arc<PartitionTable>) {
     let removed = &table.totals().removed;
     let Some(keeper) = Keeper::new(removed, table.engines()) else { return };
@@ -274,11 +344,12 @@ pub(crate) async fn run(table: Arc<PartitionTable>) {
         if let Err(why) = &listed
             && !has_failed
         {
-            tracing::warn!("{DIRECTORY} in the data directory cannot be listed or changed; retrying: {why}");
+            tracing::warn!("a folder {DIRECTORY} cannot be listed or changed; retrying: {why}");
         }
         has_failed = listed.is_err();
         keeper.check_refills(&table).await;
-        if !has_failed && lock(&removed.inventory).0.is_empty() && lock(&removed.refills).is_empty() {
+        let has_disks = table.engines().disk_state().is_some();
+        if !has_failed && !has_disks && lock(&removed.inventory).0.is_empty() && lock(&removed.refills).is_empty() {
             removed.added.notified().await;
         }
         table.runtime().sleep(LIST_EVERY).await;

@@ -36,11 +36,13 @@ use crate::runtime::{Runtime, lock};
 use chronik_core::batch;
 use chronik_core::driver::reopening::OfflineUntil;
 use chronik_core::driver::{Part, RoleChange};
-use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, ProducerId, TopicId};
+use chronik_core::metadata::names::TRANSACTION_STATE;
 use chronik_core::metadata::second_engine::SecondEngine;
 use chronik_core::metadata::undo::{Marks, Outcomes};
 use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::problems::Unusable;
+use chronik_core::problems::coordinators::AbortedTransaction;
 use chronik_core::remote::Pointer;
 use chronik_core::replication::Event;
 use chronik_core::wal::{EngineError, Survives, WalError};
@@ -352,6 +354,25 @@ impl PartitionTable {
         }
     }
 
+    /// Adds the transactions that the lost end of an only copy has aborted to the status.
+    fn report_aborted(&self, wanted: &Assignment, all: &[(Offset, ProducerId)]) {
+        let report = |(first, producer): &(Offset, ProducerId)| AbortedTransaction {
+            topic: wanted.topic.clone(),
+            partition: wanted.id.partition,
+            producer: producer.0,
+            first: first.0,
+        };
+        let (all, totals, engines) = (Vec::from_iter(all.iter().map(report)), &self.context.totals, &self.engines);
+        if !all.is_empty() {
+            let (totals, engines) = (totals.clone(), engines.clone());
+            self.runtime().spawn(async move { totals.aborted.add(&engines, all).await });
+        }
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.context.node
+    }
+
     /// Adds a replica with its opened log, and closes the replica whose log had failed.
     fn add_opened(&self, id: LogId, opened: Opened) {
         let Opened { wanted, log, mut recovered, replayed_bytes, skipped, mut offline_until, lost, former_end, .. } =
@@ -362,6 +383,17 @@ impl PartitionTable {
             offline_until = Some(OfflineUntil::Attached);
         }
         self.totals().watermarks.apply(id, &mut recovered);
+        self.report_aborted(&wanted, &opened.aborted);
+        let has_lost =
+            self.engines.take_replacement(id) || recovered.is_damaged() || recovered.log.end < opened.confirmed_end;
+        // A log that reaches its former end aborts its open transactions itself.
+        let has_open = former_end.is_none() && recovered.checkpoint.producers.transactions().any_open();
+        if has_lost
+            && (has_open || wanted.topic == TRANSACTION_STATE)
+            && let Some((_, image)) = self.engines.metadata()
+        {
+            self.note_loss(id, &image);
+        }
         if matches!(offline_until, Some(OfflineUntil::Attached)) && !opened.replaces_stale {
             self.note_refill(&wanted, recovered.log.end);
         }

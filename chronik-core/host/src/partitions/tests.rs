@@ -57,7 +57,13 @@ pub(super) fn single_replica() -> RoleChange {
         in_sync_min: 1,
         partition_epoch: 0,
     };
-    let part = Part::Lead { membership, lag_max: Duration::from_secs(1), floor: Default::default(), read_only: None };
+    let part = Part::Lead {
+        membership,
+        lag_max: Duration::from_secs(1),
+        floor: Default::default(),
+        read_only: None,
+        unclean_epoch: None,
+    };
     RoleChange {
         epoch: LeaderEpoch(0),
         durability: Durability::Replicated,

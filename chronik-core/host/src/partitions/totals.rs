@@ -40,6 +40,8 @@ pub struct Totals {
     pub(crate) damage: DamageList,
     /// See [`super::lost_records`].
     pub(super) lost_records: Mutex<BTreeMap<LogId, Range<Offset>>>,
+    pub(super) unrecorded_losses: super::unrecorded_losses::UnrecordedLosses,
+    pub(crate) aborted: super::aborted::Aborted,
     pub(super) logged_loss: Mutex<Option<Loss>>,
     pub(crate) removed: Removed,
     pub(super) watermarks: Watermarks,
@@ -71,6 +73,8 @@ impl Totals {
             failures: Failures::default(),
             damage: DamageList::default(),
             lost_records: Mutex::default(),
+            unrecorded_losses: Default::default(),
+            aborted: Default::default(),
             logged_loss: Mutex::default(),
             // Half, so that a disk that takes no more records can still keep some.
             removed: Removed::new(config.storage.segment.free_bytes_min.as_u64() / 2),

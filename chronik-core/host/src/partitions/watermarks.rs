@@ -150,7 +150,7 @@ impl PartitionTable {
     }
 
     /// Whether the log ends before this high watermark. `None` if it is not open.
-    fn is_short(&self, id: LogId, stored: StoredWatermark) -> Option<bool> {
+    pub(super) fn is_short(&self, id: LogId, stored: StoredWatermark) -> Option<bool> {
         let partition = self.get(id.topic, id.partition)?;
         let end = partition.with_epochs(|epochs, offset| LogEnd { last_epoch: epochs.latest(), offset });
         // The records below the start were deleted on purpose.

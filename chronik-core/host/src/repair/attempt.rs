@@ -54,6 +54,11 @@ pub(super) async fn run(repairs: &Repairs, id: LogId, known: Entry) {
         },
         Err(why) => Some(Unrepaired::Failed(with_causes(&why))),
     };
+    let runs = |node| repairs.metadata.image().broker(node).is_some_and(|broker| !broker.fenced);
+    let state = match state {
+        Some(Unrepaired::NodeAway(node)) if runs(node) => Some(Unrepaired::NodeSilent(node)),
+        state => state,
+    };
     {
         let (now, mut entries) = (repairs.runtime.monotonic(), lock(&list.entries));
         let Some(entry) = entries.get_mut(&id) else { return };

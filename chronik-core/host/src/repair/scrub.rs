@@ -126,6 +126,7 @@ impl Check<'_> {
             if self.rate.is_none() {
                 table.engines().forget_replaced_notes();
                 table.forget_lost_records().await;
+                table.totals().aborted.change(table.engines(), Vec::clear).await;
             }
         }
         step

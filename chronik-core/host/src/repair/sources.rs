@@ -9,6 +9,7 @@ use chronik_client::operations::{ReadCopy, ReadSpare};
 use chronik_core::batch::{Batch, batches};
 use chronik_core::copies::{Kind, Place};
 use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::metadata::features::RELEASE_0_5;
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::payload::Payload;
@@ -27,6 +28,13 @@ pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
 
 pub(crate) async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) -> Result<Offer, WalError> {
+    let engines = repairs.partitions.engines();
+    // The asker learns of the disk when it asks for spares, and then waits for it unless the operator has said otherwise.
+    if engines.waits_for_disk(from.log()) && engines.has_release(RELEASE_0_5) {
+        let image = repairs.metadata.image();
+        let compacts = image.topic_by_id(from.log().topic).is_some_and(|topic| topic.config.cleanup_policy.compact);
+        return Ok(Offer { is_damaged: true, compacted_to: compacts.then_some(i64::MAX), ..Offer::default() });
+    }
     let stored = Stored::of(repairs, from.log()).ok_or(WalError::Closed)?;
     offer_from(repairs, &stored, Offset(from.offset), upto.map(Offset), RECORDS_BYTES_MAX).await
 }

@@ -12,6 +12,7 @@ use crate::partitions::{compaction, maintenance, removed, watermarks};
 use crate::remote::stream;
 use crate::repair::{self, scrub};
 use crate::runtime::TaskHandle;
+use crate::transactions::resolving;
 use chronik_config::{Config, Engine};
 use chronik_core::ids::Offset;
 use chronik_core::metadata::obstacles::Obstacle;
@@ -80,6 +81,9 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
             it.groups.clone().run_expiry(expiry_every, it.metrics.clone())
         }),
         restarting(broker, "expiry of transactional ids", |it| it.transactions.clone().run_expiry()),
+        restarting(broker, "transactions after a loss", |it| {
+            resolving::run(it.transactions.clone(), it.partitions.clone())
+        }),
         restarting(broker, "expiry of share states", move |it| it.share_states.clone().run_cleanup(expiry_every)),
         restarting(broker, "time of expiry", |it| super::downtime::store(it.partitions.clone())),
         restarting(broker, "expiry of tokens", expiry::run),

@@ -18,9 +18,11 @@ use crate::partitions::Partition;
 use crate::runtime::Runtime;
 use chronik_core::coordinator::coordinator_partition;
 use chronik_core::ids::NodeId;
+use chronik_core::metadata::features::{RELEASE, RELEASE_0_6};
 use chronik_core::metadata::names::TRANSACTION_STATE;
 use chronik_core::txn::held::HOLD_MAX;
-use chronik_core::txn::{Identity, Partitions, transitions};
+use chronik_core::txn::resolution::Start;
+use chronik_core::txn::{Identity, Partitions, TransactionError, transitions};
 use chronik_proto_kafka::api::add_partitions_to_txn::*;
 use chronik_proto_kafka::{ErrorCode, Str};
 use std::sync::Arc;
@@ -121,9 +123,9 @@ impl Adder {
         loop {
             let node = self.coordinator(&asked.id).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
             if node == self.peers.own {
-                return Ok(self.carry_out(transaction(asked)).await);
+                return Ok(self.carry_out(self.transaction(asked)).await);
             }
-            let result = self.send(node, transaction(asked)).await?;
+            let result = self.send(node, self.transaction(asked)).await?;
             let is_refused = asked.enlists && codes(&result).any(|code| code == ErrorCode::CONCURRENT_TRANSACTIONS);
             // If the coordinator has held the addition, the deadline has passed.
             if !is_refused || self.runtime.monotonic() + pause > deadline {
@@ -131,6 +133,25 @@ impl Adder {
             }
             self.runtime.sleep(pause).await;
             pause = (2 * pause).min(CONCURRENT_PAUSE_MAX);
+        }
+    }
+
+    fn transaction(&self, asked: &PartitionsOfTransaction) -> AddPartitionsToTxnTransaction {
+        let topics = asked.partitions.chunk_by(|one, next| one.topic() == next.topic()).filter_map(|partitions| {
+            let name = partitions.first()?.topic().into();
+            Some(AddPartitionsToTxnTopic { name, partitions: partitions.iter().map(|one| one.index()).collect() })
+        });
+        let names_starts = !asked.enlists && self.metadata.image().feature_level(RELEASE) >= RELEASE_0_6;
+        let ends = asked.partitions.iter().filter(|_| names_starts).map(|partition| partition.stored_status());
+        let (leader_epochs, log_ends) = ends.map(|status| (status.epoch.0, status.log_end.0)).unzip();
+        AddPartitionsToTxnTransaction {
+            transactional_id: asked.id.clone(),
+            producer_id: asked.producer.producer.0,
+            producer_epoch: asked.producer.epoch,
+            verify_only: !asked.enlists,
+            topics: topics.collect(),
+            leader_epochs,
+            log_ends,
         }
     }
 
@@ -180,24 +201,57 @@ impl Adder {
 
     /// Adds or checks the partitions of one transaction whose coordinator is on this broker.
     pub async fn carry_out(&self, transaction: AddPartitionsToTxnTransaction) -> AddPartitionsToTxnResult {
-        let AddPartitionsToTxnTransaction { transactional_id, producer_id, producer_epoch, verify_only, topics } =
-            transaction;
+        let AddPartitionsToTxnTransaction {
+            transactional_id, producer_id, producer_epoch, verify_only, topics, ..
+        } = transaction;
+        let ends = transaction.leader_epochs.into_iter().zip(transaction.log_ends);
+        let starts = Vec::from_iter(ends.map(|(leader_epoch, offset)| Start { leader_epoch, offset }));
         let producer = Identity { producer: chronik_core::ids::ProducerId(producer_id), epoch: producer_epoch };
         let topic_results = if verify_only {
-            match find_loaded(&self.coordinators, &transactional_id) {
-                Err(code) => results(&topics, |_, _| code),
-                Ok(shard) => results(&topics, |topic, partition| {
-                    match shard.read(|coordinator| coordinator.verify(&transactional_id, producer, topic, partition)) {
-                        Err(_) if may_be_replaced(&shard) => ErrorCode::NOT_COORDINATOR,
-                        verified => code_of(&verified),
-                    }
-                }),
-            }
+            self.verify(&transactional_id, producer, &topics, starts).await
         } else {
             let added = self.enlist(&transactional_id, producer, &topics).await;
             added.err().unwrap_or_else(|| results(&topics, |_, _| ErrorCode::NONE))
         };
         AddPartitionsToTxnResult { transactional_id, topic_results }
+    }
+
+    /// Checks the partitions of a client with V1. `starts` are empty, or have their order.
+    async fn verify(
+        &self,
+        id: &str,
+        producer: Identity,
+        topics: &[AddPartitionsToTxnTopic],
+        starts: Vec<Start>,
+    ) -> Vec<AddPartitionsToTxnTopicResult> {
+        let shard = match find_loaded(&self.coordinators, id) {
+            Ok(shard) => shard,
+            Err(code) => return results(topics, |_, _| code),
+        };
+        let (image, mut starts, mut must_store) = (self.metadata.image(), starts.into_iter(), false);
+        let verified = results(topics, |topic, partition| {
+            let start = starts.next();
+            let verified = shard.with(|coordinator, _| {
+                coordinator.verify(id, producer, topic, partition)?;
+                start.into_iter().for_each(|it| coordinator.note_start(id, topic, partition, it));
+                Ok::<_, TransactionError>(())
+            });
+            // Without syncs, a crash of all nodes counts as a loss. The coordinator would forget the start in that crash.
+            let is_unsynced =
+                || image.topic(topic).and_then(|it| it.partition(partition)).is_some_and(|it| it.unsynced);
+            must_store |= start.is_some() && verified.is_ok() && is_unsynced();
+            match verified {
+                Err(_) if may_be_replaced(&shard) => ErrorCode::NOT_COORDINATOR,
+                verified => code_of(&verified),
+            }
+        });
+        if must_store
+            && let Err(code) =
+                ask(shard, |coordinator, now, key| coordinator.store_starts(now, id, producer, key)).await
+        {
+            return results(topics, |_, _| code);
+        }
+        verified
     }
 
     /// Adds partitions for a client with V2. If one of them does not exist, none is added.
@@ -222,20 +276,6 @@ impl Adder {
     }
 }
 
-fn transaction(asked: &PartitionsOfTransaction) -> AddPartitionsToTxnTransaction {
-    let topics = asked.partitions.chunk_by(|one, next| one.topic() == next.topic()).filter_map(|partitions| {
-        let name = partitions.first()?.topic().into();
-        Some(AddPartitionsToTxnTopic { name, partitions: partitions.iter().map(|one| one.index()).collect() })
-    });
-    AddPartitionsToTxnTransaction {
-        transactional_id: asked.id.clone(),
-        producer_id: asked.producer.producer.0,
-        producer_epoch: asked.producer.epoch,
-        verify_only: !asked.enlists,
-        topics: topics.collect(),
-    }
-}
-
 /// The results of the partitions. They have the order of the request.
 fn codes(result: &AddPartitionsToTxnResult) -> impl Iterator<Item = ErrorCode> + Send + '_ {
     let partitions = result.topic_results.iter().flat_map(|topic| &topic.results_by_partition);
@@ -245,7 +285,7 @@ fn codes(result: &AddPartitionsToTxnResult) -> impl Iterator<Item = ErrorCode> +
 /// A result for each of these partitions.
 pub fn results(
     topics: &[AddPartitionsToTxnTopic],
-    code: impl Fn(&str, i32) -> ErrorCode,
+    mut code: impl FnMut(&str, i32) -> ErrorCode,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let topic = |topic: &AddPartitionsToTxnTopic| AddPartitionsToTxnTopicResult {
         name: topic.name.clone(),

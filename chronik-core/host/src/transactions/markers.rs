@@ -18,17 +18,17 @@ use super::{Peers, TransactionShard};
 use crate::error_codes::KafkaError;
 use crate::groups::{self, Groups};
 use crate::metadata::MetadataLog;
-use crate::partitions::PartitionTable;
 use crate::partitions::partition::AckReceiver;
+use crate::partitions::{Partition, PartitionTable};
 use crate::runtime::Runtime;
 use chronik_core::batch::EndMarker;
 use chronik_core::group::Reply;
-use chronik_core::ids::{LeaderEpoch, NodeId, ProducerId};
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, ProducerId};
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::metadata::{Image, Topic};
-use chronik_core::partition::leader::Abandoned;
-use chronik_core::partition::producers::MarkerRequest;
+use chronik_core::partition::leader::{Abandoned, Leader};
+use chronik_core::partition::producers::{AppendedBatch, MarkerRequest, Producer};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::txn::transitions::EPOCH_PER_TRANSACTION;
 use chronik_core::txn::{Decision, Identity, Markers, Partitions};
@@ -83,6 +83,7 @@ impl MarkerWriter {
                 epoch: marker.producer_epoch,
                 marker: EndMarker { commits: marker.transaction_result, coordinator_epoch: marker.coordinator_epoch },
                 transaction_version: marker.transaction_version,
+                resolves: false,
             };
             let mut topics = Vec::with_capacity(marker.topics.len());
             for topic in marker.topics {
@@ -92,23 +93,10 @@ impl MarkerWriter {
                     let epoch = topic.leader_epochs.get(nth).copied().map(LeaderEpoch);
                     let written = match known {
                         None => Written::Done(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-                        Some(known) if &*known.name == CONSUMER_OFFSETS => {
-                            self.end_in_groups(known, index, request, epoch)
+                        Some(known) if marker.only_waits => {
+                            Written::Done(self.check_ended(known, index, request.producer, epoch))
                         }
-                        Some(known) => match self.partitions.get(known.id, index) {
-                            None => Written::Done(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-                            Some(partition) => {
-                                let now = partition.runtime().now();
-                                match partition.append_marker(&request, epoch, now) {
-                                    Ok((_, Some(ack))) => {
-                                        appended.insert(partition.id(), partition);
-                                        Written::Partition(ack)
-                                    }
-                                    Ok((_, None)) => Written::Done(ErrorCode::NONE),
-                                    Err(error) => Written::Done(error.code()),
-                                }
-                            }
-                        },
+                        Some(known) => self.append(known, index, request, epoch, &mut appended),
                     };
                     partitions.push((index, written));
                 }
@@ -135,6 +123,63 @@ impl MarkerWriter {
             results.push(WritableTxnMarkerResult { producer_id, topics: topic_results });
         }
         results
+    }
+
+    /// Writes one marker in this leader epoch. Returns whether it is committed.
+    pub(super) async fn write_one(
+        &self,
+        topic: &Topic,
+        index: i32,
+        request: MarkerRequest,
+        epoch: LeaderEpoch,
+    ) -> bool {
+        let mut appended = BTreeMap::new();
+        let written = self.append(topic, index, request, Some(epoch), &mut appended);
+        appended.into_values().for_each(|partition| partition.write());
+        self.partitions
+            .runtime()
+            .timeout(WRITE_TIMEOUT, written.committed())
+            .await
+            .is_ok_and(|it| it == ErrorCode::NONE)
+    }
+
+    /// The caller must write the `appended` partitions.
+    fn append(
+        &self,
+        topic: &Topic,
+        index: i32,
+        request: MarkerRequest,
+        epoch: Option<LeaderEpoch>,
+        appended: &mut BTreeMap<LogId, Arc<Partition>>,
+    ) -> Written {
+        if &*topic.name == CONSUMER_OFFSETS {
+            return self.end_in_groups(topic, index, request, epoch);
+        }
+        let Some(partition) = self.partitions.get(topic.id, index) else {
+            return Written::Done(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        };
+        match partition.append_marker(&request, epoch, partition.runtime().now()) {
+            Ok((_, Some(ack))) => {
+                appended.insert(partition.id(), partition);
+                Written::Partition(ack)
+            }
+            Ok((_, None)) => Written::Done(ErrorCode::NONE),
+            Err(error) => Written::Done(error.code()),
+        }
+    }
+
+    /// Whether the last transaction of a producer has a committed marker here.
+    fn check_ended(&self, topic: &Topic, index: i32, producer: ProducerId, epoch: Option<LeaderEpoch>) -> ErrorCode {
+        let has_ended = |leader: &Leader<_>| {
+            let is_committed = |last: &AppendedBatch| last.last_offset < leader.high_watermark();
+            let has_ended = |known: &Producer| known.open.is_none() && known.batches.back().is_none_or(is_committed);
+            (epoch == Some(leader.epoch())).then(|| leader.producers().get(producer).is_none_or(has_ended))
+        };
+        match self.partitions.get(topic.id, index).and_then(|partition| partition.with_leader(has_ended)?) {
+            Some(true) => ErrorCode::NONE,
+            Some(false) => ErrorCode::CONCURRENT_TRANSACTIONS,
+            None => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        }
     }
 
     fn end_in_groups(&self, topic: &Topic, index: i32, request: MarkerRequest, epoch: Option<LeaderEpoch>) -> Written {
@@ -179,6 +224,8 @@ struct Entry {
     /// When the transaction began.
     started: Timestamp,
     partitions: Partitions,
+    /// See [`Markers::is_outdated`].
+    is_outdated: bool,
     /// When they were first sent.
     since: Monotonic,
 }
@@ -220,7 +267,7 @@ impl MarkerSender {
 
     /// Sends markers until they are written, and reports them to their coordinator.
     pub fn send(&self, shard: &Arc<TransactionShard>, markers: Markers) {
-        let Markers { id, number, producer, decision, client_version, started, partitions } = markers;
+        let Markers { id, number, producer, decision, client_version, started, partitions, is_outdated } = markers;
         let coordinator_epoch = shard.epoch().0;
         let (shard, id) = (Arc::downgrade(shard), id.into());
         let since = self.runtime.monotonic();
@@ -234,6 +281,7 @@ impl MarkerSender {
             coordinator_epoch,
             started,
             partitions,
+            is_outdated,
             since,
         });
     }
@@ -282,7 +330,8 @@ impl MarkerSender {
             let log = shard.partition().id();
             image.partition(log.topic, log.partition).is_some_and(|state| state.leader_epoch == shard.epoch())
         });
-        let commits = entry.decision == Decision::Commit;
+        // An outdated commit may be that of an earlier transaction, too.
+        let commits = entry.decision == Decision::Commit && !entry.is_outdated;
         for topic in awaiting.iter().filter(|_| is_current) {
             self.outcomes.add(topic, entry.producer.producer, commits);
         }
@@ -417,7 +466,8 @@ fn leader_epochs(image: &Image, topic: &str, partitions: &BTreeSet<i32>) -> Vec<
 }
 
 fn marker(entry: &Entry, image: &Image) -> WritableTxnMarker {
-    let names_epochs = entry.client_version < EPOCH_PER_TRANSACTION && image.feature_level(RELEASE) >= RELEASE_0_5;
+    let names_epochs = entry.is_outdated
+        || entry.client_version < EPOCH_PER_TRANSACTION && image.feature_level(RELEASE) >= RELEASE_0_5;
     let topics = entry.partitions.topics().map(|(name, partitions)| WritableTxnMarkerTopic {
         name: name.into(),
         partition_indexes: partitions.iter().copied().collect(),
@@ -430,6 +480,7 @@ fn marker(entry: &Entry, image: &Image) -> WritableTxnMarker {
         topics: topics.collect(),
         coordinator_epoch: entry.coordinator_epoch,
         transaction_version: i8::try_from(entry.client_version).unwrap_or(i8::MAX),
+        only_waits: entry.is_outdated,
     }
 }
 
@@ -476,6 +527,7 @@ mod tests {
                 coordinator_epoch: 0,
                 started: Timestamp::NONE,
                 partitions: [("t", 0), ("t", 1), ("t", 2)].into_iter().collect(),
+                is_outdated: false,
                 since: Monotonic::default(),
             };
             marker(&entry, &image(release)).topics.remove(0).leader_epochs

@@ -7,11 +7,13 @@
 //! - [`markers`]: writes the markers that end transactions, on this broker and on others.
 //! - [`outbox`]: combines requests to other brokers.
 //! - `outcomes`: stand for the markers of deleted topics that can be restored.
+//! - `resolving`: ends the transactions that a loss has left open.
 
 pub mod adding;
 pub mod markers;
 mod outbox;
 mod outcomes;
+pub(crate) mod resolving;
 mod stuck;
 
 use self::adding::Adder;
@@ -108,6 +110,7 @@ pub struct Transactions {
     runtime: Runtime,
     ids_max: usize,
     refused_ids: Count,
+    peers: Peers,
     pub(crate) sender: Arc<MarkerSender>,
 }
 
@@ -155,10 +158,10 @@ impl Transactions {
         };
         let coordinators = Coordinators::start(kind, context.node, metadata.clone(), partitions);
         let coordinators = Arc::new(coordinators);
-        let adder = Adder::new(runtime.clone(), metadata.clone(), peers, coordinators.clone());
+        let adder = Adder::new(runtime.clone(), metadata.clone(), peers.clone(), coordinators.clone());
         let lookup = CoordinatorLookup::new(context, coordinators.clone(), topic, replicas);
         let (ids_max, refused_ids) = (transactions.max_ids as usize, Count::default());
-        Arc::new(Self { coordinators, lookup, adder, writer, metadata, runtime, ids_max, refused_ids, sender })
+        Arc::new(Self { coordinators, lookup, adder, writer, metadata, runtime, ids_max, refused_ids, peers, sender })
     }
 
     /// Whether all brokers support transactions. Earlier releases cannot join a cluster with this `metadata.version`. Their

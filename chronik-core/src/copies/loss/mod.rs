@@ -10,7 +10,7 @@ use super::inventory::{Examined, Extent, Holding, Holdings, Inventory, Order};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::controller::forecast::{Candidate, after_order};
 use crate::metadata::features::{RELEASE, RELEASE_0_5};
-use crate::metadata::names::is_indispensable;
+use crate::metadata::names::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_indispensable};
 use crate::metadata::{Image, Partition, Topic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,6 +39,12 @@ pub struct PartitionLoss {
     pub doubtful: Vec<Range<i64>>,
     pub reuses_offsets: bool,
     pub deleted_can_return: bool,
+    /// The first offsets and the producers of the transactions that are open in the log that continues.
+    #[serde(default)]
+    pub transactions: Vec<(i64, i64)>,
+    /// That log is not open, so its transactions are unknown.
+    #[serde(default)]
+    pub may_have_transactions: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +60,8 @@ pub enum Continues {
     Empty {
         node: i32,
     },
+    /// No log is left, and any of the nodes may lead.
+    EmptyOnAnyNode,
     /// With the log of a node that was not examined.
     Unexamined {
         node: i32,
@@ -149,8 +157,6 @@ impl Case<'_> {
             }
             Order::Restore { .. } if self.resumes_without_disk(node) => holding.serving().or_else(promotable),
             Order::Unregister { node: own } if node.0 == *own => None,
-            // The controller does not count on the logs of a new data directory, even if further disks have kept them.
-            Order::ReplaceNode { node: own } if node.0 == *own && !self.state.is_only_copy(node) => None,
             Order::ServeCopy { .. } => {
                 let copies = holding.copies.iter().filter(|copy| copy.is_servable_copy);
                 // The order lets a log with a damaged end be opened, so it may be the one that continues.
@@ -214,6 +220,9 @@ impl Case<'_> {
             continues: leader.map(|node| self.continues(node)).unwrap_or_default(),
             ..PartitionLoss::default()
         };
+        if leader.is_none() && self.has_no_log_left(state) {
+            loss.continues = Continues::EmptyOnAnyNode;
+        }
         match order {
             Order::GiveUpDamage { found, .. } => self.add_damage(&mut loss, found),
             Order::AdoptStore { lacking } => {
@@ -241,6 +250,19 @@ impl Case<'_> {
             None if self.holdings.get(&node).is_none_or(Holding::is_unknown) => Continues::Unexamined { node: node.0 },
             None => Continues::Empty { node: node.0 },
         }
+    }
+
+    /// Whether no replica is eligible after the order, and none has a log or waits for one.
+    fn has_no_log_left(&self, after: &Partition) -> bool {
+        let has_no_log = |(node, holding): (&NodeId, &Holding)| {
+            !holding.is_unknown()
+                && !after.elr.contains(node)
+                && self.log_of(*node).is_none()
+                && self.awaited_disk(*node).is_none()
+        };
+        matches!(self.inventory.order, Order::GiveUpDisk { .. })
+            && !self.has_mounted_logs()
+            && self.holdings.iter().all(has_no_log)
     }
 
     /// Whether the order may take the serving log of this node away.
@@ -331,6 +353,15 @@ impl Case<'_> {
         let fills = is_only_copy && is_end_known && uploaded_end <= own.end && fills_lost_end(self.topic);
         loss.reuses_offsets = !loss.is_harmless() && !fills;
         loss.deleted_can_return = has_mounted_logs || log.is_some_and(|log| log.kind == Kind::Spare);
+
+        let is_copy = self.topic.mirror_state().is_some_and(|state| !state.accepts_writes());
+        if self.inventory.image.topic(TRANSACTION_STATE).is_some() && !is_copy && !loss.is_harmless() {
+            let known = log.and_then(|log| log.transactions.clone());
+            let is_empty = matches!(loss.continues, Continues::Empty { .. } | Continues::EmptyOnAnyNode);
+            let takes_transactions = !self.topic.internal || *self.topic.name == *CONSUMER_OFFSETS;
+            loss.may_have_transactions = known.is_none() && !is_empty && takes_transactions;
+            loss.transactions = known.unwrap_or_default();
+        }
     }
 
     /// Whether the disk that replaces a lost one brings logs.

@@ -4,6 +4,7 @@ use super::{Continues, Loss, OPEN, PartitionLoss};
 use crate::copies::Kind;
 use crate::copies::inventory::Extent;
 use crate::ids::NodeId;
+use crate::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::problems::words;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -20,6 +21,7 @@ impl Loss {
         let harmed = Vec::from_iter(self.partitions.iter().filter(|it| !it.is_harmless()));
         let summary = if harmed.is_empty() { "no partition loses records".into() } else { total(&harmed) };
         let mut lines = vec![format!("Inventory: {summary}.")];
+        lines.extend(transactions(&harmed));
         let (detailed, rest) = harmed.split_at(harmed.len().min(DETAILED_MAX));
         let (brief, rest) = rest.split_at(rest.len().min(BRIEF_MAX));
         for partition in detailed {
@@ -43,6 +45,38 @@ impl Loss {
         }
         lines
     }
+}
+
+/// They come first, because their records lie before the lost offsets.
+fn transactions(partitions: &[&PartitionLoss]) -> Vec<String> {
+    let mut open = Vec::new();
+    for PartitionLoss { name, transactions, may_have_transactions, .. } in partitions {
+        open.extend(
+            transactions.iter().map(|(first, producer)| format!("  {name}: producer {producer}, from offset {first}")),
+        );
+        open.extend(may_have_transactions.then(|| format!("  {name}: not known")));
+    }
+    if open.len() > BRIEF_MAX {
+        let others = open.drain(BRIEF_MAX..).count();
+        open.push(format!("  and {others} more"));
+    }
+    let heading = "Open transactions, which may be aborted:";
+    (!open.is_empty()).then(|| heading.to_owned()).into_iter().chain(open).collect()
+}
+
+/// What the loss of records means in a partition of an internal topic.
+fn effect(partition: &str) -> Option<&'static str> {
+    Some(match partition.rsplit_once('-')?.0 {
+        TRANSACTION_STATE => {
+            "its running producers are fenced. Their open transactions are aborted in all topics, even if a lost record has \
+             committed them"
+        }
+        CONSUMER_OFFSETS => "its groups read records again. One without an offset follows auto.offset.reset",
+        SHARE_GROUP_STATE => {
+            "its share groups get finished records again. One without a state waits for `chronik group reset-offsets`"
+        }
+        _ => return None,
+    })
 }
 
 fn total(partitions: &[&PartitionLoss]) -> String {
@@ -121,6 +155,7 @@ impl PartitionLoss {
             Continues::Undecided => "no copy yet: a later election decides".to_owned(),
             Continues::Copy { node, place, kind } => format!("the {} on node {node}, {place}", word(*kind)),
             Continues::Empty { node } => format!("an empty log on node {node}"),
+            Continues::EmptyOnAnyNode => "an empty log".to_owned(),
             Continues::Unexamined { node } => format!("the log of node {node}"),
             Continues::Unknown => "not known: a log that could not be examined may continue".to_owned(),
             Continues::Waits { node, place } => format!("not known: the replica on node {node} may wait for {place}"),
@@ -132,7 +167,9 @@ impl PartitionLoss {
         if !self.doubtful.is_empty() {
             lines.push(("may be lost", offsets(&self.doubtful)));
         }
-        if self.reuses_offsets {
+        if let Some(effect) = effect(&self.name) {
+            lines.push(("warning", effect.into()));
+        } else if self.reuses_offsets {
             let get = if self.lost.is_empty() { "may get" } else { "get" };
             lines.push(("warning", format!("new records {get} offsets that were used before")));
         }

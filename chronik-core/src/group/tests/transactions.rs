@@ -7,7 +7,7 @@ use crate::partition::producers::{MarkerRequest, Refused};
 
 pub(super) fn marker(producer: ProducerId, commits: bool) -> MarkerRequest {
     let marker = EndMarker { commits, coordinator_epoch: 0 };
-    MarkerRequest { producer, epoch: 0, marker, transaction_version: 2 }
+    MarkerRequest { producer, epoch: 0, marker, transaction_version: 2, resolves: false }
 }
 
 impl Simulation {

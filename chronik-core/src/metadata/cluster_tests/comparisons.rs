@@ -186,7 +186,31 @@ fn unclean_elections_compare_the_running_replicas() {
 fn the_best_log_follows_a_last_leader_whose_disk_is_replaced() {
     let (mut cluster, log) = finalized(&[]);
     [2, 3, 1].into_iter().for_each(|id| cluster.fence(&[id]));
-    cluster.up(1, Start { directory: 77, ..CLEAN });
+    cluster.up_with_new_directory(1, &[log]);
+    cluster.up(2, CLEAN);
+    cluster.up(3, CLEAN);
+    assert_eq!(cluster.compare(log, &[(2, 0, 330), (3, 0, 600)], START), Some(3));
+}
+
+#[test]
+fn a_log_that_has_outlived_its_data_directory_is_compared() {
+    for (end, leader) in [(700, 1), (500, 3)] {
+        let (mut cluster, log) = finalized(&[]);
+        [2, 3, 1].into_iter().for_each(|id| cluster.fence(&[id]));
+        cluster.up_with_new_directory(1, &[]);
+        cluster.up(2, CLEAN);
+        cluster.up(3, CLEAN);
+        assert_eq!(cluster.compare(log, &[(1, 0, end), (2, 0, 330), (3, 0, 600)], START), Some(leader));
+    }
+}
+
+#[test]
+fn an_older_replica_leads_if_the_only_fallback_has_a_new_directory_without_the_log() {
+    let (mut cluster, log) = finalized(&[("min.insync.replicas", "1")]);
+    [2, 3, 1].into_iter().for_each(|id| cluster.fence(&[id]));
+    cluster.start(1, Start { lost: Lost { damaged: vec![log], ..Lost::NOTHING }, ..CRASHED }).expect("admitted");
+    cluster.up_with_new_directory(1, &[log]);
+    assert_eq!(cluster.state(log).leader, None);
     cluster.up(2, CLEAN);
     cluster.up(3, CLEAN);
     assert_eq!(cluster.compare(log, &[(2, 0, 330), (3, 0, 600)], START), Some(3));

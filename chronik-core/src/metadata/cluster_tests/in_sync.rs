@@ -124,7 +124,7 @@ fn a_replica_without_its_log_does_not_lead_those_that_have_one() {
         cluster.fence(&[2]);
         assert_eq!((cluster.state(log).leader, holders(cluster.state(log))), (None, [NodeId(2)].into()));
         let epoch = cluster.state(log).leader_epoch;
-        cluster.up(2, Start { directory: 77, ..CLEAN });
+        cluster.up_with_new_directory(2, &[log]);
         assert_eq!(cluster.state(log).leader, None, "{durability}: the others are not back yet");
         cluster.unfence(&[1, 3]);
         let state = cluster.state(log);

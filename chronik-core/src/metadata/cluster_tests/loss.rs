@@ -209,10 +209,35 @@ fn a_node_that_was_not_examined_hides_no_loss() {
 }
 
 #[test]
-fn a_new_data_directory_gives_up_the_logs_on_further_disks() {
+fn a_new_data_directory_keeps_the_logs_on_further_disks() {
     let cluster = Cluster::after_failed_disk(&[1, 2], &[], 0);
     let found = cluster.loss(&Order::ReplaceNode { node: 1 }, &[logs(&[(Serving, 12, 0)])]);
-    assert_eq!(bounds(&found.doubtful), [(0, 12)]);
+    assert!(found.is_harmless(), "{found:?}");
+}
+
+#[test]
+fn a_partition_without_any_log_continues_empty() {
+    let mut cluster = Cluster::after_failed_disk(&[1, 2], &[], RELEASE_0_5);
+    let log = LogId { topic: cluster.image.topic("t0").expect("created").id, partition: 0 };
+    let verdict = Verdict { offline: vec![(cluster.at(2), vec![log])], ..Verdict::default() };
+    cluster.carry_out(update_broker_states(&cluster.image, &verdict));
+    let epoch = cluster.image.partition(log.topic, 0).expect("created").leader_epoch;
+    cluster.carry_out(crate::metadata::controller::give_up_logs(&cluster.image, NodeId(2), &[(log, epoch)]));
+    let last = || without_disk(Some(extent(50, 0)), logs(&[]));
+    let found = cluster.loss(&give_up(), &[last(), logs(&[])]);
+    assert_eq!((&found.continues, bounds(&found.lost)), (&Continues::EmptyOnAnyNode, vec![(0, 50)]));
+    assert_eq!(cluster.loss(&give_up(), &[last(), last()]).continues, Continues::Undecided);
+}
+
+#[test]
+fn open_transactions_are_named_first() {
+    let name = "t-0".to_owned();
+    let open = PartitionLoss { name, lost: vec![5..6, 8..9], transactions: vec![(3, 7)], ..PartitionLoss::default() };
+    let state = PartitionLoss { name: "__transaction_state-4".into(), transactions: Vec::new(), ..open.clone() };
+    let lines = Loss { partitions: vec![open, state] }.lines();
+    let first = ["Open transactions, which may be aborted:", "  t-0: producer 7, from offset 3", "t-0"];
+    assert_eq!(lines[1..4], first);
+    assert!(lines.last().is_some_and(|line| line.contains("producers are fenced")), "{lines:?}");
 }
 
 #[test]

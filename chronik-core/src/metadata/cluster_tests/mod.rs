@@ -128,6 +128,12 @@ impl Cluster {
         self.unfence(&[id]);
     }
 
+    /// Starts a broker with a new data directory. It names the logs that it lacks when it has the metadata.
+    fn up_with_new_directory(&mut self, id: i32, missing: &[LogId]) {
+        self.start(id, Start { directory: 77, ..CLEAN }).expect("admitted");
+        self.up(id, Start { directory: 77, lost: Lost { missing: missing.to_vec(), ..Lost::NOTHING }, ..CLEAN });
+    }
+
     fn at(&self, id: i32) -> (NodeId, Offset) {
         (NodeId(id), self.image.broker(NodeId(id)).expect("registered").epoch)
     }

@@ -87,6 +87,10 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
         }
         target
     };
+    // A directory that the controller does not know may be the former one of an unregistered broker.
+    let is_replaced = !same_directory && directory.is_some();
+    // A new directory may not know its replicas yet. It then registers again with the missing logs, before it is unfenced.
+    let lead = |whole: bool| if is_replaced && !whole { Lead::WithFormerLog } else { Lead::Keep };
     for log in draft.partitions_on(&BTreeSet::from([node])) {
         // Without syncs on all replicas, a process that was not shut down cleanly may have lost acknowledged records.
         let unsynced = !registration.clean && is_unsynced(draft.image(), log);
@@ -94,25 +98,24 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
         // A missing log may never have been created before the process ended, or it was removed; this cannot be
         // distinguished here. It counts as lost if another replica may have records. Otherwise no replica would be left
         // to recover the partition.
-        let missing = all_missing.contains(&log) && (damaged || others_may_have_records(draft.image(), log, node));
-        // A directory that the controller does not know may be the former one of an unregistered broker.
-        let loss = Loss { node, whole: missing || !same_directory && directory.is_some() };
-        let loss = (loss.whole || !same_directory || unsynced || damaged).then_some(loss);
+        let whole =
+            all_missing.contains(&log) && (damaged || is_replaced || others_may_have_records(draft.image(), log, node));
+        let loss = (whole || !same_directory || unsynced || damaged).then_some(Loss { node, whole });
         if loss.is_none() && all_missing.contains(&log) {
             draft.note_lost_records(log);
         }
         let Some(state) = draft.image().partition(log.topic, log.partition) else { continue };
         let target = after_start(log, state);
-        draft.update_from(log, target, loss, Lead::Keep);
+        draft.update_from(log, target, loss, lead(whole));
     }
     // The same for deleted topics that can be restored. Their missing logs always count as lost: nothing is offline meanwhile,
     // and the operator decides at the restore.
     for topic in image.kept_topics() {
         for (partition, state) in (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&node)) {
             let log = LogId { topic: topic.id, partition };
-            let whole = all_missing.contains(&log) || !same_directory && directory.is_some();
+            let whole = all_missing.contains(&log);
             if whole || !same_directory || all_damaged.contains(&log) || !registration.clean && state.unsynced {
-                draft.update_from(log, state.clone(), Some(Loss { node, whole }), Lead::Keep);
+                draft.update_from(log, state.clone(), Some(Loss { node, whole }), lead(whole));
             } else if may_lack_ends {
                 draft.update_from(log, after_start(log, state), None, Lead::Keep);
             }

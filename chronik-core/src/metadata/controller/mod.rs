@@ -106,8 +106,7 @@ pub use scram_credentials::{
 pub use sessions::{
     OpenSessionError, SESSIONS_MAX, SESSIONS_PER_USER_MAX, end_sessions, open_session, remove_expired_sessions,
 };
-pub use shortened_logs::ShortenedLog;
-pub(crate) use shortened_logs::note_shortened_logs;
+pub use shortened_logs::{ShortenedLog, note_shortened_logs};
 #[doc(hidden)]
 pub use topic_restore::{begin_restore, end_restore};
 pub use undo::{

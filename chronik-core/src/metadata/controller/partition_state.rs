@@ -56,6 +56,9 @@ pub(super) enum Lead<'a> {
     WithSpare,
     /// The node of the [`Loss`] has given its log up, and stays without one.
     WithoutSpare,
+    /// The node of the [`Loss`] has a new data directory, and its log on a further disk. That log is not eligible, and the node does
+    /// not count as the last leader. The log takes part in an unclean election.
+    WithFormerLog,
     /// Complete a comparison with the answers of these candidates.
     Best(&'a BTreeMap<NodeId, LogEnd>),
 }
@@ -139,7 +142,9 @@ pub(super) fn next_state(
     let preferred = match lead {
         Lead::Prefer => config.leader_racks.preferred(image, &is).next(),
         Lead::To(wanted) => is.staying().find(|node| *node == wanted),
-        Lead::Keep | Lead::AnyReplica | Lead::WithSpare | Lead::WithoutSpare | Lead::Best(_) => None,
+        Lead::Keep | Lead::AnyReplica | Lead::WithSpare | Lead::WithoutSpare | Lead::WithFormerLog | Lead::Best(_) => {
+            None
+        }
     };
     let preferred = preferred.filter(|node| is.isr.contains(node) && fit(node));
     let stays = was.leader.filter(|leader| is.isr.contains(leader));
@@ -166,11 +171,12 @@ pub(super) fn next_state(
         .or_else(|| first(&is.isr).filter(active))
         .or(stays)
         .or_else(|| first(&is.isr));
-    let last_leader = was.leader.or(was.last_known_leader).filter(has_log);
+    let replaced = loss.filter(|_| lead == Lead::WithFormerLog).map(|loss| loss.node);
+    let last_leader = was.leader.or(was.last_known_leader).filter(|node| has_log(node) && Some(*node) != replaced);
     // A replica that is being added may still be empty.
     let is_older = |node: &NodeId| !is.adding.contains(node) && has_log(node);
     let mut fallbacks = was.last_known_elr.clone();
-    fallbacks.retain(|node| is.replicas.contains(node) && has_log(node));
+    fallbacks.retain(|node| is.replicas.contains(node) && has_log(node) && Some(*node) != replaced);
     let with_spare = loss.filter(|_| lead == Lead::WithSpare).map(|loss| loss.node);
     let was_first = loss.is_some_and(|loss| was.elr.contains(&loss.node) || was.last_known_leader == Some(loss.node));
     // Otherwise replicas that were given up would make each other fallbacks again and again.
@@ -183,7 +189,7 @@ pub(super) fn next_state(
         let is_offline = |node: &NodeId| image.broker(*node).is_some_and(|it| !it.fenced && !it.serves(log));
         fallbacks.extend(is.replicas.iter().copied().filter(|node| is_older(node) && is_offline(node)));
     }
-    fallbacks.extend(with_spare);
+    fallbacks.extend(with_spare.or(replaced.filter(|node| was.depends_on(*node))));
     let mut elected = Elected::default();
     if leader.is_none() {
         let older: Vec<NodeId> = is.replicas.iter().copied().filter(is_older).collect();

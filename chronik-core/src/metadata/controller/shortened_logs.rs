@@ -8,7 +8,8 @@ use super::Decision;
 use super::draft::Draft;
 use super::partition_state::{Lead, Loss};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
-use crate::metadata::image::Image;
+use crate::metadata::image::{Image, Partition};
+use crate::metadata::snapshot::partition_record;
 use crate::partition::watermark::StoredWatermark;
 
 /// An offline log that lacks records which its replica had confirmed.
@@ -24,13 +25,9 @@ pub struct ShortenedLog {
     pub stored: Option<StoredWatermark>,
 }
 
-/// Removes `node` from the eligible replicas of these partitions. The request of a former process is ignored.
-pub(crate) fn note_shortened_logs(
-    image: &Image,
-    node: NodeId,
-    broker_epoch: Offset,
-    logs: &[ShortenedLog],
-) -> Decision<()> {
+/// Removes `node` from the eligible replicas of these partitions. One that it leads begins an unclean epoch instead:
+/// it has the only copy. The request of a former process is ignored.
+pub fn note_shortened_logs(image: &Image, node: NodeId, broker_epoch: Offset, logs: &[ShortenedLog]) -> Decision<()> {
     let mut draft = Draft::new(image);
     let Some(broker) = image.broker(node).filter(|broker| broker.epoch == broker_epoch) else {
         return draft.decide(());
@@ -38,6 +35,13 @@ pub(crate) fn note_shortened_logs(
     for &ShortenedLog { log, leader_epoch, is_whole, stored } in logs {
         let Some(state) = draft.image().partition(log.topic, log.partition) else { continue };
         let is_offline = broker.offline.binary_search(&log).is_ok();
+        if state.leader == Some(node) && state.leader_epoch == leader_epoch {
+            let leader_epoch = LeaderEpoch(leader_epoch.0.saturating_add(1));
+            let partition_epoch = state.partition_epoch.saturating_add(1);
+            let next = Partition { leader_epoch, partition_epoch, unclean_epoch: Some(leader_epoch), ..state.clone() };
+            draft.push(partition_record(log.topic, log.partition, &next));
+            continue;
+        }
         if !is_offline || state.leader_epoch != leader_epoch || !state.elr.contains(&node) {
             continue;
         }

@@ -16,7 +16,7 @@ use crate::time::Monotonic;
 use bytes::Bytes;
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole, eraftpb};
 use slog::Logger;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum size of a leader's uncommitted entries. Further proposals are refused.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
@@ -28,6 +28,9 @@ const INFLIGHT_MAX: usize = 256;
 const APPLY_BYTES_MAX: u64 = 16 << 20;
 /// Number of ticks after which a failed snapshot is requested again.
 const SNAPSHOT_RETRY_TICKS: u32 = 100;
+
+/// A leader is stalled if it commits none of its entries for so many election time-outs.
+const STALLED_TIMEOUTS: u64 = 4;
 
 /// Why a node cannot start from its disk. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,6 +86,10 @@ pub struct MetadataRaft {
     /// The number of ticks since a snapshot was sent, by member.
     snapshots_sent: BTreeMap<u64, u32>,
     ticks: u64,
+    /// The term and the commit index, and the tick since which this node has waited for them to advance.
+    stalled_since: ((u64, u64), u64),
+    /// The voters that have asked for a pre-vote since then.
+    without_leader: BTreeSet<RaftId>,
     heard: BTreeMap<RaftId, Heard>,
     pub(super) snapshot_hold_ticks: u32,
     pub(super) dropped: BTreeMap<Dropped, u64>,
@@ -145,6 +152,8 @@ impl MetadataRaft {
             next_read: 0,
             snapshots_sent: BTreeMap::new(),
             ticks: 0,
+            stalled_since: ((0, 0), 0),
+            without_leader: BTreeSet::new(),
             heard: BTreeMap::new(),
             snapshot_hold_ticks: 0,
             dropped: BTreeMap::new(),
@@ -301,6 +310,10 @@ impl MetadataRaft {
         let next = self.next_tick + self.settings.tick;
         self.next_tick = if next > now { next } else { now + self.settings.tick };
         self.ticks += 1;
+        if !self.waits_for_commit() {
+            self.stalled_since = ((self.raft.raft.term, self.committed()), self.ticks);
+            self.without_leader.clear();
+        }
         if self.ticks.is_multiple_of(self.settings.election_ticks as u64) {
             self.out.forget_requested_identities();
         }
@@ -357,12 +370,44 @@ impl MetadataRaft {
             may_campaign: self.may_campaign(),
             is_full: self.out.unpersisted_bytes >= self.settings.unpersisted_bytes_max,
         };
-        match check::check(&view, &message) {
+        let lacks_leader = message.get_msg_type() == eraftpb::MessageType::MsgRequestPreVote
+            && self.membership.configuration.is_voter(sender);
+        let checked = check::check(&view, &message);
+        let lacks_leader = lacks_leader && checked.is_ok();
+        match checked {
             // Raft itself only refuses messages of nodes that are no longer members.
             Ok(()) => drop(self.raft.step(message)),
             Err(why) => self.count(why),
         }
         self.note_heard(now, sender);
+        if lacks_leader {
+            self.without_leader.insert(sender);
+            self.replace_stalled_leader();
+        }
+    }
+
+    /// Whether this follower has entries that its leader has not committed since [`Self::stalled_since`].
+    fn waits_for_commit(&self) -> bool {
+        let raft = &self.raft.raft;
+        let is_led = raft.state == StateRole::Follower && raft.leader_id != 0;
+        is_led && self.stalled_since.0 == (raft.term, self.committed()) && self.committed() < self.last_index()
+    }
+
+    /// A leader with a full disk commits nothing if it is cut off from one of two other voters. Its heartbeats keep this node
+    /// from an election. The leader cannot tell that from a voter that is down, but this node has just heard from that voter.
+    fn replace_stalled_leader(&mut self) {
+        let is_overdue = self.ticks - self.stalled_since.1 >= STALLED_TIMEOUTS * self.settings.election_ticks as u64;
+        // If fewer lack the leader, its other followers are a majority without it.
+        let voters = self.membership.configuration.voters.len();
+        let is_blocked = self.without_leader.len() >= voters.saturating_sub(1) / 2;
+        if is_overdue && is_blocked && self.waits_for_commit() && self.may_campaign() {
+            // As in a transfer of the leadership, voters then vote although they have a leader.
+            let raft = &self.raft.raft;
+            let mut order =
+                eraftpb::Message { from: raft.leader_id, to: raft.id, term: raft.term, ..Default::default() };
+            order.set_msg_type(eraftpb::MessageType::MsgTimeoutNow);
+            let _ = self.raft.step(order);
+        }
     }
 
     fn note_heard(&mut self, now: Monotonic, sender: RaftId) {

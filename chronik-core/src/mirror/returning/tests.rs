@@ -102,7 +102,7 @@ impl World {
                 _ => Answer::Failed,
             },
             Write::Marker { producer, epoch, .. } => {
-                let request = MarkerRequest { producer, epoch, marker: ABORT, transaction_version: 0 };
+                let request = MarkerRequest { producer, epoch, marker: ABORT, transaction_version: 0, resolves: false };
                 if self.producers.check_marker(&request).is_err() {
                     return Answer::Failed;
                 }

@@ -182,7 +182,7 @@ fn mark_by(producers: &mut Producers, coordinator_epoch: i32, epoch: i16, at: i6
 
 fn request(epoch: i16, coordinator_epoch: i32, transaction_version: i8) -> MarkerRequest {
     let marker = EndMarker { commits: true, coordinator_epoch };
-    MarkerRequest { producer: ProducerId(7), epoch, marker, transaction_version }
+    MarkerRequest { producer: ProducerId(7), epoch, marker, transaction_version, resolves: false }
 }
 
 fn stable(producers: &Producers, high_watermark: i64) -> i64 {

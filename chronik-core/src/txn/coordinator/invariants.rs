@@ -37,7 +37,7 @@ impl<K> Coordinator<K> {
             debug_assert!(before <= after, "the transaction of {id:?} keeps {after} of its {before} partitions");
             debug_assert_eq!(next.producer, was.producer, "the transaction of {id:?} changes its producer id");
         }
-        let gets_new_id = next.epoch == 0 && (was.is_exhausted() || was.next_producer != ProducerId::NONE);
+        let gets_new_id = next.epoch == 0 && (was.needs_producer_id() || was.next_producer != ProducerId::NONE);
         debug_assert!(
             gets_new_id || (next.producer == was.producer && next.epoch >= was.epoch),
             "{id:?} changes from producer {} in epoch {} to producer {} in epoch {}",

@@ -28,6 +28,7 @@ pub(super) enum Request {
     Initialise { timeout_ms: i32, expected: Option<Identity>, fresh: Option<ProducerId> },
     Add { producer: Identity, partitions: Partitions, client_version: i16 },
     End { request: EndRequest, fresh: Option<ProducerId> },
+    StoreStarts { producer: Identity },
 }
 
 /// What is done with a request now.
@@ -60,6 +61,7 @@ impl Request {
             Request::Add { producer, ref partitions, client_version } => {
                 transitions::add(existing?, producer, partitions, client_version, now)
             }
+            Request::StoreStarts { producer } => transitions::repeat(existing?, producer).map(Next::Store),
             Request::End { request: EndRequest { producer, decision, client_version }, fresh } => {
                 match client_version >= EPOCH_PER_TRANSACTION {
                     true => transitions::end_v2(existing?, producer, decision, fresh, now),
@@ -73,7 +75,7 @@ impl Request {
     fn answer(&self, next: &Transaction, now: Timestamp) -> Identity {
         match self {
             Request::Initialise { .. } => transitions::answer_to_initialise(next),
-            Request::Add { producer, .. } => *producer,
+            Request::Add { producer, .. } | Request::StoreStarts { producer } => *producer,
             Request::End { .. } => transitions::answer_to_end(next, now),
         }
     }
@@ -105,6 +107,11 @@ impl<K> Coordinator<K> {
     /// Ends the transaction of a producer (EndTxn). `fresh`: see [`Coordinator::needs_producer_id`].
     pub fn end(&mut self, now: Now, id: &str, request: EndRequest, fresh: Option<ProducerId>, key: K) {
         self.submit(now, id, Request::End { request, fresh }, key);
+    }
+
+    /// Stores the [noted starts](Coordinator::note_start) of the ongoing transaction now.
+    pub fn store_starts(&mut self, now: Now, id: &str, producer: Identity, key: K) {
+        self.submit(now, id, Request::StoreStarts { producer }, key);
     }
 
     fn submit(&mut self, now: Now, id: &str, request: Request, key: K) {
@@ -179,7 +186,9 @@ impl<K> Coordinator<K> {
                 matches!(latest.state, State::Ongoing | State::CompleteCommit | State::CompleteAbort)
             };
             return match (request, next) {
-                (Request::Add { producer, .. }, Ok(Next::Store(next))) if latest.is_some_and(can_follow) => {
+                (Request::Add { producer, .. } | Request::StoreStarts { producer }, Ok(Next::Store(next)))
+                    if latest.is_some_and(can_follow) =>
+                {
                     Step::Store(next, *producer)
                 }
                 // The pending record may fail, and the producer may already use an identity that is still being stored.

@@ -26,6 +26,9 @@ message! {
     /// Adds nothing, and reports whether the partitions belong to the transaction.
     verify_only: bool [since(4)];
     topics: Vec<AddPartitionsToTxnTopic> [since(4)];
+    /// Not in Kafka: the leader epoch and the log end of each partition, in their order. They may be empty.
+    leader_epochs: Vec<i32> [since(5).tag(10_000)];
+    log_ends: Vec<i64> [since(5).tag(10_001)];
 }
 
 message! {

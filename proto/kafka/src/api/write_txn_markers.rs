@@ -18,6 +18,8 @@ message! {
     coordinator_epoch: i32 [since(0)];
     /// The client's level of `transaction.version` (KIP-1228).
     transaction_version: i8 [since(2)];
+    /// Not in Kafka: nothing is written, and the marker is refused while its producer has an open transaction.
+    only_waits: bool [since(2).tag(10_000)];
 }
 
 message! {

@@ -309,7 +309,13 @@ fn role_change(choice: u8, epoch: LeaderEpoch) -> RoleChange {
             uncompared_epoch: None,
         }
     } else {
-        Part::Lead { membership, lag_max: Duration::from_secs(10), floor: Default::default(), read_only: None }
+        Part::Lead {
+            membership,
+            lag_max: Duration::from_secs(10),
+            floor: Default::default(),
+            read_only: None,
+            unclean_epoch: None,
+        }
     };
     let durability = if choice & 2 == 0 { Durability::Fsync } else { Durability::Replicated };
     // The topic's flush settings have different effects with each durability.

@@ -1,7 +1,8 @@
 //! What producers have written to the ledger, and what its consumers have read.
 //!
 //! **Checked:** consumers get all records of a transaction or none, and none twice. They get those of each transaction whose
-//! commit was confirmed, and of none whose abort was. An idempotent batch counts as a transaction of its own.
+//! commit was confirmed, and of none whose abort was. An idempotent batch counts as a transaction of its own. After an accepted
+//! loss, they may lack records of the transactions that began before it.
 
 use chronik_core::ids::Offset;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,9 @@ pub(super) struct Entry {
     pub outcome: Option<bool>,
     /// Its producer has sent it with two different numbers, for a reason that no broker can see.
     pub may_repeat: bool,
+    /// Its producer has sent no commit for it.
+    pub is_unfinished: bool,
+    may_be_lost: bool,
 }
 
 /// All entries, and what the consumers have read.
@@ -30,9 +34,11 @@ pub struct Ledger {
     pub(super) read: BTreeMap<Record, u64>,
     /// The partitions and offsets of these records.
     pub(super) offsets: BTreeSet<(i32, i64)>,
-    pub(super) positions: BTreeMap<i32, Offset>,
+    pub(crate) positions: BTreeMap<i32, Offset>,
     /// The number of producers that have not finished.
-    pub(super) writing: usize,
+    pub(crate) writing: usize,
+    /// Java's producers abort each transaction that they end.
+    pub(crate) aborts_all: bool,
 }
 
 impl Ledger {
@@ -54,6 +60,19 @@ impl Ledger {
         entry.records - count..entry.records
     }
 
+    /// An operator accepts a loss now. Returns the number of entries so far.
+    #[cfg(test)]
+    pub(crate) fn accept_loss(&mut self) -> u64 {
+        self.entries.values_mut().for_each(|entry| entry.may_be_lost = true);
+        self.entries.len() as u64
+    }
+
+    /// The number of confirmed commits after this entry.
+    #[cfg(test)]
+    pub(crate) fn commits_after(&self, number: u64) -> usize {
+        self.entries.range(number + 1..).filter(|(_, entry)| entry.outcome == Some(true)).count()
+    }
+
     /// The places of the transactional ids that have begun a transaction.
     pub(super) fn ids(&self) -> BTreeSet<usize> {
         self.entries.values().filter_map(|entry| entry.id).collect()
@@ -66,7 +85,7 @@ impl Ledger {
         committed.next().and_then(|(number, _)| i64::try_from(*number).ok())
     }
 
-    pub(super) fn wrong(&self) -> Option<String> {
+    pub(crate) fn wrong(&self) -> Option<String> {
         let may_repeat = |(number, _): &Record| self.entries.get(number).is_some_and(|entry| entry.may_repeat);
         if let Some((record, count)) = self.read.iter().find(|(record, count)| **count > 1 && !may_repeat(record)) {
             return Some(format!("consumers of committed records got {record:?} {count} times"));
@@ -75,6 +94,8 @@ impl Ledger {
             let read = self.read.range((*number, 0)..(number + 1, 0)).count() as u64;
             let (all, outcome) = (entry.records, entry.outcome);
             let is_right = match outcome {
+                None if entry.is_unfinished && entry.may_be_lost => read == 0,
+                Some(true) | None if entry.may_be_lost => true,
                 Some(true) => read == all,
                 Some(false) => read == 0,
                 None => read == 0 || read == all,

@@ -82,14 +82,14 @@ impl Simulation {
         }
     }
 
-    pub(super) fn begin_reading_ledger(self: &Rc<Self>, topic: TopicId) {
+    pub(crate) fn begin_reading_ledger(self: &Rc<Self>, topic: TopicId) {
         for partition in 0..PARTITIONS {
             self.sim.spawn(SIMULATION, self.clone().read_committed(LogId { topic, partition }, Self::take_committed));
         }
     }
 
     /// Writes transactions with new producers until the run ends.
-    async fn transact(self: Rc<Self>, number: usize, log: LogId) {
+    pub(crate) async fn transact(self: Rc<Self>, number: usize, log: LogId) {
         loop {
             // The former producer may still be writing.
             let runs_on = self.sim.roll(|rng| rng.once_in(3));
@@ -357,6 +357,7 @@ impl Writer {
             let mut ledger = self.simulation.ledger.borrow_mut();
             let number = ledger.begin(Some(self.number));
             ledger.entry(number).commits_offset = with_offset;
+            ledger.entry(number).is_unfinished = true;
             number
         };
         if !self.is_v2 && !self.add_partitions(producer, &partitions).await {
@@ -374,12 +375,14 @@ impl Writer {
         if with_offset && !self.commit_offset(producer, number).await {
             return false;
         }
+        let commits = commits && !self.simulation.ledger.borrow().aborts_all;
         let request = EndTxnRequest {
             transactional_id: self.name.clone(),
             producer_id: producer.id,
             producer_epoch: producer.epoch,
             committed: commits,
         };
+        self.simulation.ledger.borrow_mut().entry(number).is_unfinished = !commits;
         let version = if self.is_v2 { 5 } else { 4 };
         let Ok(ended) = self.ask(TRANSACTION, version, &request, |answer| answer.error_code).await else {
             return false;

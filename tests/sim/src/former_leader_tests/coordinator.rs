@@ -56,6 +56,7 @@ impl Cluster {
             producer_epoch: sent.epoch,
             verify_only: true,
             topics: self.topics(),
+            ..Default::default()
         };
         let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
         let result = self.ask(node, 5, &request).await.results_by_transaction.remove(0);

@@ -148,6 +148,8 @@ pub struct NodeSettings {
     /// The scale of the node's budgets, if they are so small that a run reaches them.
     pub tiny_bytes: Option<i64>,
     pub single_fault: Option<Setup>,
+    /// See [`replica_files::OnlyKeptNotes`]. A run with a single fault always keeps all.
+    pub keeps_all_notes: bool,
 }
 
 impl NodeSettings {
@@ -391,10 +393,12 @@ impl Node {
         if let Some(bytes) = settings.tiny_bytes {
             engines.set_whole_checkpoint_bytes_max(bytes as usize / 4);
         }
-        if let Some(setup) = &settings.single_fault {
+        if settings.keeps_all_notes || settings.single_fault.is_some() {
             let notes = notes::DiskNotes(drive);
             chronik_host::engines::notes::check_formats(&notes)?;
             engines.notes = Some(Arc::new(notes));
+        }
+        if let Some(setup) = &settings.single_fault {
             setup.configure_engines(context.node, &mut engines);
         }
         if let Some(setup) = disks.for_host(context, settings) {

@@ -8,6 +8,7 @@ use crate::rt::Lanes;
 use crate::single_faults::Setup;
 use chronik_core::wal::WalEngine;
 use chronik_host::engines::disks::{Directory, Folder, IDENTITY_FILE};
+use chronik_host::engines::removed_files::RemovedFiles;
 use chronik_host::runtime::lock;
 use chronik_storage_segment::disk::{self, Disk, Durable};
 use chronik_storage_segment::threads::{Job, Lane, Threads};
@@ -272,6 +273,10 @@ impl Directory for SimDirectory {
     fn folders(&self) -> io::Result<Vec<String>> {
         let Some(disk) = self.mounted() else { return Ok(Vec::new()) };
         Ok(disk.entries(Path::new(""))?.into_iter().filter(|entry| entry.is_dir).map(|entry| entry.name).collect())
+    }
+
+    fn removed_files(&self) -> io::Result<Box<dyn RemovedFiles>> {
+        Ok(Box::new(super::notes::DiskNotes(self.mounted().ok_or(io::ErrorKind::NotFound)?)))
     }
 
     /// Each mount has another number, as on Linux while files of the former one are open.

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 /// What a test makes the plug-ins of all nodes do.
 #[derive(Debug, Default)]
 pub struct Faults {
-    /// The offsets that cannot be read until their log is deleted. Each must be a batch of its own.
+    /// The offsets that cannot be read until they or their log are deleted. Each must be a batch of its own.
     pub damaged: BTreeMap<(NodeId, LogId), Vec<Offset>>,
     /// The reads of this node wait in `held_reads` until the test answers them.
     pub slow_node: Option<NodeId>,
@@ -114,6 +114,7 @@ impl Wal for PluginLog {
     }
 
     fn truncate_suffix(&self, from: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {
+        lock(&self.faults).damaged.entry(self.replica).and_modify(|offsets| offsets.retain(|offset| *offset < from));
         self.inner.truncate_suffix(from, done)
     }
 
@@ -122,6 +123,7 @@ impl Wal for PluginLog {
     }
 
     fn reset(&self, start: Offset, done: Done<Answer<()>>) -> Started<Answer<()>> {
+        lock(&self.faults).damaged.remove(&self.replica);
         self.inner.reset(start, done)
     }
 

@@ -106,6 +106,10 @@ impl Directory for Mount {
         Ok(entries.filter(|it| it.path().is_dir()).filter_map(|it| it.file_name().into_string().ok()).collect())
     }
 
+    fn removed_files(&self) -> io::Result<Box<dyn crate::engines::removed_files::RemovedFiles>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     fn file_system(&self) -> Option<u64> {
         None
     }

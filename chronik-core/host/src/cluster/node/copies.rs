@@ -134,6 +134,7 @@ pub(super) mod tests {
             topics: Vec::new(),
             coordinator_epoch: 0,
             transaction_version,
+            only_waits: false,
         };
         forward::frame(&WriteTxnMarkersRequest { markers: producers.iter().map(marker).collect() }, 2)
     }

@@ -11,6 +11,7 @@
 //! - `watch`: tests the disks, takes them offline, and takes them into use. `replace`: puts a new disk in the place of one.
 //! - `jobs`: the calls to a directory, which may hang.
 //! - `replicas`: the disk of each replica, and the logs that a replica has left behind.
+//! - `unused`: the logs on forgotten disks that are mounted.
 //! - `fitness`: which disks can take new replicas. `takeover`: the end of a move from a full disk.
 
 mod fitness;
@@ -22,6 +23,7 @@ mod replicas;
 mod start;
 pub(crate) mod state;
 pub(crate) mod takeover;
+mod unused;
 mod watch;
 
 pub use list::{decode_identity, lists_replicas, recorded_counters};
@@ -29,15 +31,17 @@ pub(crate) use start::is_loss_reported;
 pub use start::{Examined, examine};
 pub(crate) use watch::is_shortage;
 
+use super::removed_files::RemovedFiles;
 use super::{Engines, LogError};
 use crate::runtime::lock;
 use chronik_core::copies::Place;
-use chronik_core::disks::DATA_DIRECTORY;
+use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::{Usage, WalEngine};
 use state::State;
 use std::collections::BTreeSet;
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The file with the identity of a further disk, in the directory of its engine.
@@ -56,6 +60,8 @@ pub trait Directory: Send + Sync {
     fn create(&self) -> io::Result<Box<dyn Folder>>;
     /// The names of the directories in that of the engine. Empty if that is missing.
     fn folders(&self) -> io::Result<Vec<String>>;
+    /// The removed records in the directory of the engine. On an empty mount point, it returns [`io::ErrorKind::NotFound`].
+    fn removed_files(&self) -> io::Result<Box<dyn RemovedFiles>>;
     /// Equal for two directories on one file system.
     fn file_system(&self) -> Option<u64>;
     /// Changes if something else is mounted at the path, even another part of the same file system.
@@ -134,8 +140,29 @@ impl Engines {
         Some(engine.ok_or_else(|| LogError::DiskOffline(state.why_offline(number))))
     }
 
+    /// Runs a job with the removed records of a further disk. It fails when that goes offline.
+    pub(crate) async fn with_removed_files<T: Send + 'static>(
+        &self,
+        number: Number,
+        job: impl FnOnce(&dyn RemovedFiles) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let offline = || io::Error::other("the disk is offline");
+        let disks = self.disks.as_ref().ok_or_else(offline)?;
+        let row = || lock(&disks.state).online().find(|disk| disk.known.number == number)?.row;
+        let mut running = pin!(disks.run(row().ok_or_else(offline)?, move |it| job(&*it.removed_files()?)));
+        loop {
+            let went_offline = disks.went_offline.notified();
+            row().ok_or_else(offline)?;
+            tokio::select! {
+                biased;
+                result = &mut running => return result.map_err(io::Error::other)?,
+                () = went_offline => {}
+            }
+        }
+    }
+
     /// The places of the further disks that are online, and whether those are all.
-    pub(super) fn further_places(&self) -> (Vec<Place>, bool) {
+    pub(crate) fn further_places(&self) -> (Vec<Place>, bool) {
         let Some(state) = self.disk_state() else { return (Vec::new(), true) };
         let further = state.online().filter(|disk| disk.known.number != DATA_DIRECTORY);
         (further.map(|disk| Place::Disk(disk.known.number)).collect(), state.online().count() == state.disks.len())

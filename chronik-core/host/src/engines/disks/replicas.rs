@@ -123,7 +123,7 @@ impl Engines {
         Some(disk.room.is_full() || disk.device().is_some_and(|(_, free)| free / 2 < state.reserved_bytes))
     }
 
-    fn serving_disk(&self, id: LogId) -> Option<Number> {
+    pub(crate) fn serving_disk(&self, id: LogId) -> Option<Number> {
         self.disks.as_ref()?;
         self.paired_log(id)?.serving().place.disk()
     }

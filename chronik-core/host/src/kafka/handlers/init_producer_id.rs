@@ -67,7 +67,7 @@ async fn initialise(call: &Call, id: &Str, request: &InitProducerIdRequest) -> R
     if shard.read(|coordinator| coordinator.get(id).is_none()) {
         call.broker.transactions.check_room()?;
     }
-    let is_needed = |current: Option<&Transaction>| current.is_none_or(Transaction::is_exhausted);
+    let is_needed = |current: Option<&Transaction>| current.is_none_or(Transaction::needs_producer_id);
     let fresh = fresh_producer_id(call, &shard, id, is_needed).await?;
     if expected.is_some_and(|sent| late_requests::is_late(call, Kind::Initialise, id, sent)) {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);

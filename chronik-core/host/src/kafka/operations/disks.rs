@@ -8,7 +8,7 @@ use crate::partitions::disks::DiskReport;
 use chronik_client::operations::disks::{Disk, NodeDisks};
 use chronik_client::operations::{DescribeDisks, DrainDisk, ForgetDisk, ReplaceDisk};
 use chronik_core::disks::fitness::Lack;
-use chronik_core::ids::NodeId;
+use chronik_core::ids::{LogId, NodeId};
 use chronik_core::problems::disks::DiskFacts;
 use chronik_core::security::{Operation, Resource};
 use std::time::Duration;
@@ -65,7 +65,11 @@ impl Broker {
             only.is_full = false;
             only.total_bytes = None;
         }
+        let image = self.metadata.image();
+        let lacks_leader = |log: LogId| image.partition(log.topic, log.partition).is_some_and(|it| it.leader.is_none());
         let facts = |disk: DiskReport| DiskFacts {
+            has_needed_logs: self.partitions.engines().disk_state().is_some_and(|it| it.has_unused_logs(&disk.path))
+                && self.disks.awaiting_refill().into_iter().any(lacks_leader),
             has_only_copies: disk.state != chronik_core::disks::DiskState::Online
                 && self.disks.only_copies(&disk.path).is_ok_and(|partitions| !partitions.is_empty()),
             path: disk.path,

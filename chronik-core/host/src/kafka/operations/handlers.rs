@@ -70,6 +70,7 @@ impl Default for Operations {
         all.serve(|call, CompleteTransaction { id }| async move {
             Ok(call.broker.transactions.sender.stuck.force(&id, call.broker.runtime.monotonic()))
         });
+        all.serve(|call, ResolveTransactions { open }| async move { Ok(call.broker.transactions.outcomes(&open)) });
         all.serve(registry::handle);
         all.serve(mirrors::describe);
         all.serve(mirrors::create);

@@ -418,14 +418,19 @@ impl Compactions {
             }
             CompactError::Log(_) | CompactError::Truncated => None,
         };
+        // The repair reports the damage for as long as it lasts.
+        let awaits_repair =
+            matches!(why, CompactError::Log(WalError::Corrupt { .. })) && partition.damage_list().is_served();
         let obstacle =
             if unreadable.is_some() { CompactionObstacle::UnreadableBatch } else { CompactionObstacle::Storage };
         let is_new = self.with(partition.id(), |state| {
             (state.unreadable, state.retry_at, state.overdue_at) = (unreadable, Some(now + RETRY_DELAY), None);
             // A request begins again.
             (state.progress, state.requested) = (None, None);
-            // A truncation is no obstacle.
-            !matches!(why, CompactError::Truncated) && state.sample.obstacle.replace(obstacle) != Some(obstacle)
+            // A truncation is no obstacle either.
+            !awaits_repair
+                && !matches!(why, CompactError::Truncated)
+                && state.sample.obstacle.replace(obstacle) != Some(obstacle)
         });
         if is_new {
             let what = match obstacle {

@@ -202,7 +202,7 @@ async fn markers_of_a_truncated_log_are_not_forgotten() {
     builder.push(&RecordOut { key: Some(b"a"), ..RecordOut::default() });
     log.append(builder, AppendOptions { acks: Acks::All, verified, epoch: None }).await;
     let marker = EndMarker { commits: false, coordinator_epoch: 0 };
-    let request = MarkerRequest { producer, epoch: 0, marker, transaction_version: 1 };
+    let request = MarkerRequest { producer, epoch: 0, marker, transaction_version: 1, resolves: false };
     let (_, ack) = log.partition.append_marker(&request, None, log.clock.now()).expect("appended");
     log.partition.write();
     ack.expect("a receiver").await.expect("a result").expect("stored");
@@ -236,6 +236,11 @@ async fn damaged_batches_are_found_and_not_copied() {
         "{outcome:?}"
     );
     assert_eq!(log.keys().await, "aab");
+
+    // The repair reports the damage, and its report ends with it.
+    log.table.totals().damage.serve();
+    log.compact_all().await;
+    assert_eq!((log.obstacle(), log.table.totals().damage.holds(log.partition.id())), (None, true));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use chronik_core::copies::Place;
 use chronik_core::disks::fitness::Lack;
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::LogId;
+use chronik_core::partition::removed;
 use chronik_core::time::Timestamp;
 
 /// A disk, or a configured directory without one.
@@ -227,6 +228,7 @@ impl Disks {
         let strays = self.engines().strays().into_iter().map(|(id, _)| id);
         let here = strays.filter(|id| Copies::of(self.engines(), *id).listed().contains(&Place::Disk(number)));
         folders.extend(here.map(|id| id.to_string()));
+        folders.extend(self.table.totals().removed.has_files_on(number).then(|| removed::DIRECTORY.to_owned()));
         folders
     }
 

@@ -61,7 +61,9 @@ impl Partition {
             return None;
         }
         let awaited = state.comparison.awaited.first().copied();
-        Some(DivergedReplica { log: self.id, topic: self.topic.clone(), offsets: from..high_watermark, awaited })
+        let does_awaited_run = awaited.and_then(|node| image.broker(node)).is_some_and(|broker| !broker.fenced);
+        let offsets = from..high_watermark;
+        Some(DivergedReplica { log: self.id, topic: self.topic.clone(), offsets, awaited, does_awaited_run })
     }
 
     /// The epoch of this follower, if its leader lacks records that are committed here.

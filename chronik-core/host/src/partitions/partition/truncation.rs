@@ -111,7 +111,7 @@ impl Partition {
         let engines = self.engines().filter(|engines| engines.has_release(RELEASE_0_4));
         let keeper = engines.as_ref().and_then(|engines| Keeper::new(&self.context.totals.removed, engines));
         let copy = match keeper {
-            Some(_) => format!("they are copied to {DIRECTORY} in the data directory first"),
+            Some(_) => format!("they are copied to a folder {DIRECTORY} first"),
             None => "no copy is kept, which needs a data directory and a finalized upgrade".to_owned(),
         };
         tracing::warn!(

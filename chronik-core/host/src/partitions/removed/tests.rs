@@ -117,7 +117,7 @@ async fn a_long_range_takes_several_files_which_are_not_written_again_after_a_re
 async fn removed_markers_are_reported_also_after_a_restart() {
     let mut node = Node::with_runs_of(1).await;
     let names_markers = |node: &Node| {
-        let removed = node.removed.findings(&Image::empty(Default::default()), Path::new("data"));
+        let removed = node.removed.findings(&Image::empty(Default::default()), &node.engines, Path::new("data"));
         let problems = Findings { removed, ..Findings::default() }.problems(NodeId(1));
         problems[0].what.contains("transaction markers")
     };
@@ -170,10 +170,28 @@ async fn a_disk_that_stays_full_does_not_block_the_replica_and_the_offsets_stay_
 #[tokio::test(start_paused = true)]
 async fn the_first_records_are_kept_up_to_the_limit() {
     let node = Node::with_runs_of(1 << 20).await;
+    // The first file leaves less than a fifth of it free.
+    node.engine.failures.device_bytes.store(16 << 20, Ordering::Relaxed);
     node.keeper().list().await.expect("listed");
-    let other = RemovedRange { log: LogId { partition: 1, ..LogId::default() }, ..range(0) };
-    lock(&node.removed.inventory).0.insert(other, NODE_BYTES_MAX - (5 << 20));
+    for partition in 1..=4 {
+        let other = RemovedRange { log: LogId { partition, ..LogId::default() }, ..range(0) };
+        lock(&node.removed.inventory).0.insert(other, (NODE_BYTES_MAX - (5 << 20)) / 4);
+    }
     assert_eq!(node.keep(0).await[..2], ["0_3.kept", "4_9.lost"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limits_of_bytes_do_not_apply_while_a_fifth_of_the_disk_stays_free() {
+    for (node_bytes_max, last) in [(NODE_BYTES_MAX, "8_9.kept"), (NODE_BYTES_MAX / 2, "0_9.lost")] {
+        let node = Node::with_runs_of(1 << 20).await;
+        node.engine.failures.device_bytes.store(1 << 40, Ordering::Relaxed);
+        node.keeper().list().await.expect("listed");
+        let earlier = RemovedRange { epoch: LeaderEpoch(-1), ..range(0) };
+        lock(&node.removed.inventory).0.insert(earlier, NODE_BYTES_MAX);
+        node.keeper().within(node_bytes_max).keep(&*node.log, range(0)).await.expect("the log works");
+        assert_eq!(node.named().last().map(String::as_str), Some(last));
+    }
+    assert!(has_room_to_spare((100, 30), 10) && !has_room_to_spare((100, 30), 11));
 }
 
 #[tokio::test(start_paused = true)]

@@ -103,7 +103,8 @@ impl PartitionTable {
         }
     }
 
-    /// A promoted log may lead, but follows no leader: it may have missed the deletion of keys.
+    /// The role with what only this node knows. A promoted log may lead, but follows no leader: it may have missed the deletion
+    /// of keys.
     pub(super) fn unless_promoted(&self, id: LogId, mut role: RoleChange) -> RoleChange {
         if self.engines.disk_state().is_some_and(|state| state.places.promoted_from(id).is_some()) {
             match &mut role.part {
@@ -111,7 +112,7 @@ impl PartitionTable {
                 Part::Lead { .. } => self.confirm_promotion(id),
             }
         }
-        role
+        self.with_unrecorded_loss(id, role)
     }
 
     /// Closes the replica, and lets it be opened on these disks. `choose` may refuse that for its latest assignment.

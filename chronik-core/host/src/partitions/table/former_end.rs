@@ -75,6 +75,7 @@ impl KnownEnd {
              Transactions that were open before them are aborted",
             offset + -1
         );
+        opened.aborted.extend(recovered.checkpoint.producers.transactions().open());
         let mut recovering = Recovering::new(log.state(), Some(&recovered.checkpoint.encode()));
         batches.iter().for_each(|batch| recovering.replay(batch));
         Ok(Opened { recovered: recovering.finish(now), ..opened })

@@ -16,7 +16,7 @@ use chronik_core::batch::{Batch, batches};
 use chronik_core::compaction::gaps::is_filler;
 use chronik_core::driver::RoleChange;
 use chronik_core::driver::reopening::OfflineUntil;
-use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::ids::{LeaderEpoch, Offset, ProducerId};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::names::is_indispensable;
 use chronik_core::metadata::second_engine::SecondEngine;
@@ -63,6 +63,8 @@ pub(super) struct Opened {
     pub former_end: Option<FormerEnd>,
     /// The log replaces a stale one, all of whose records the leader has or has compacted.
     pub replaces_stale: bool,
+    /// The first offsets and the producers of the transactions that were aborted for a lost end.
+    pub aborted: Vec<(Offset, ProducerId)>,
 }
 
 /// What the table knows about a replica beyond its assignment.
@@ -313,12 +315,14 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
     let has_no_transactions = !engines.may_have_transactions() && wanted.mirrored.is_none();
     let mut skipping = recovery::Skipping { is_blind: is_ordered || has_no_transactions, ..Default::default() };
     let (saved, skips) = (|| Saved { log: &*log, of: Some((engines, wanted.id)) }, is_final || is_ordered);
+    let mut aborted = Vec::new();
     let recover = async {
         let mut recovering = recovery::recover_skipping(saved(), skips.then_some(&mut skipping)).await?;
         // A log that ends below its uploads begins again after them.
         let is_uploaded = wanted.tier.is_some_and(|tier| tier.head.end > log.state().end);
         if has_lost_end && !is_uploaded {
             let truncated = recovering.finish(now);
+            aborted.extend(truncated.checkpoint.producers.transactions().open());
             lost_records::with_stored(&*log, truncated.log.end..truncated.checkpoint.high_watermark).await;
             append_durably(&*log, &after_truncation(&truncated, now)).await.map_err(RecoverError::Log)?;
             recovering = recovery::recover_skipping(saved(), Some(&mut skipping)).await?;
@@ -352,5 +356,6 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
         confirmed_end,
         former_end: None,
         replaces_stale,
+        aborted,
     })
 }

@@ -331,13 +331,15 @@ pub async fn run(table: Arc<PartitionTable>, alone: Option<MetadataLog>) {
             );
         }
         let Some(metadata) = &alone else { continue };
-        let awaiting = table.awaiting_epochs();
-        if awaiting.is_empty() || runtime.monotonic() < epochs_at {
+        let (awaiting, shortened) = (table.awaiting_epochs(), table.unrecorded_losses(&metadata.image()));
+        if awaiting.is_empty() && shortened.is_empty() || runtime.monotonic() < epochs_at {
             continue;
         }
         let node = metadata.node();
-        let begun = metadata
-            .propose_infallible::<_, Infallible>(move |image| controller::start_leader_epochs(image, node, &awaiting));
+        let begun = metadata.propose_infallible::<_, Infallible>(move |image| match image.broker(node) {
+            Some(own) if !shortened.is_empty() => controller::note_shortened_logs(image, node, own.epoch, &shortened),
+            _ => controller::start_leader_epochs(image, node, &awaiting),
+        });
         if let Err(why) = begun.await {
             tracing::warn!(%why, "no new leader epochs can be written: reopened partitions wait for them");
             epochs_at = runtime.monotonic() + EPOCHS_PAUSE;

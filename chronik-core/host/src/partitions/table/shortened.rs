@@ -36,7 +36,8 @@ impl PartitionTable {
         if image.feature_level(RELEASE) < RELEASE_0_5 {
             return Vec::new();
         }
-        let mut logs = self.eligible_shortened(image);
+        let mut logs = self.unrecorded_losses(image);
+        logs.extend(self.eligible_shortened(image));
         logs.truncate(REPORTED_MAX);
         logs
     }

@@ -71,7 +71,8 @@ impl Log {
 
     fn end(&self, producer: ProducerId) -> Result<Admitted, Refused> {
         let marker = EndMarker { commits: true, coordinator_epoch: 0 };
-        self.leader.admit_marker(&MarkerRequest { producer, epoch: 0, marker, transaction_version: 1 }, NOW)
+        self.leader
+            .admit_marker(&MarkerRequest { producer, epoch: 0, marker, transaction_version: 1, resolves: false }, NOW)
     }
 
     /// What a replica knows that reads the log from its start.

@@ -118,6 +118,30 @@ fn a_log_that_cannot_be_opened_is_filled_beside_one_leader_once_that_is_intact()
 }
 
 #[test]
+fn removed_records_stay_on_the_disk_of_their_log_and_are_named_while_it_is_online() {
+    run(async |script| {
+        let log = script.create_on(0, "t", &[NODE, OTHER]).await;
+        script.write_alone(log).await;
+        script.simulation.end(NODE, false, false, true);
+        script.simulation.start(OTHER);
+        script.until("the other node leads", || script.state(log).leader == Some(OTHER)).await;
+        script.simulation.start(NODE);
+        script.until_in_sync(log).await;
+        let directory = format!("{}/logs/removed-records", path_of(0));
+        let discard = Remedy::Discard { node: NODE, log: log.to_string(), directory };
+        let is_named = || script.problem(Kind::RecordsRemoved).is_some_and(|it| it.remedies.contains(&discard));
+        script.until("they are named", is_named).await;
+        let reports = script.simulation.disk_reports(NODE);
+        assert!(reports.iter().any(|disk| disk.path == path_of(0) && disk.set_aside == ["removed-records"]));
+
+        script.simulation.pull_disk(NODE, 0);
+        script.until("no remedy names the disk", || script.problem(Kind::RecordsRemoved).is_none()).await;
+        script.simulation.mount_point(NODE, 0).put_back();
+        script.until("they are named again", is_named).await;
+    });
+}
+
+#[test]
 fn uncovered_remains_outlive_a_second_repair_and_their_replica() {
     run(async |script| {
         let log = script.create_on(0, "t", &[NODE, OTHER]).await;

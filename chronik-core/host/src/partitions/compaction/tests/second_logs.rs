@@ -123,7 +123,7 @@ impl Node {
         builder.push(&RecordOut { key: Some(key), value: Some(b"v"), ..RecordOut::default() });
         self.log.append(builder, AppendOptions { acks: Acks::All, verified, epoch: None }).await;
         let marker = EndMarker { commits, coordinator_epoch: 0 };
-        let request = MarkerRequest { producer: PRODUCER, epoch: 0, marker, transaction_version: 1 };
+        let request = MarkerRequest { producer: PRODUCER, epoch: 0, marker, transaction_version: 1, resolves: false };
         let (_, ack) = partition.append_marker(&request, None, clock.now()).expect("appended");
         partition.write();
         ack.expect("a receiver").await.expect("a result").expect("stored");

@@ -366,6 +366,9 @@ impl MetadataListener for ReplicaManager {
                 | Change::ProducerIds => {}
             }
         }
+        if let Some(transactions) = self.transactions.get() {
+            transactions.note_elections(image, &changed);
+        }
         let mut awaited = Vec::new();
         self.partitions.assign_soon(changed.into_iter().filter_map(|log| {
             let topic = image.topic_by_id(log.topic)?;

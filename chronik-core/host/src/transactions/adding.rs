@@ -237,8 +237,11 @@ impl Adder {
                 Ok::<_, TransactionError>(())
             });
             // Without syncs, a crash of all nodes counts as a loss. The coordinator would forget the start in that crash.
-            let is_unsynced =
-                || image.topic(topic).and_then(|it| it.partition(partition)).is_some_and(|it| it.unsynced);
+            let is_unsynced = || {
+                image
+                    .topic(topic)
+                    .is_some_and(|of| of.partition(partition).is_some_and(|it| it.is_unsynced(&of.config)))
+            };
             must_store |= start.is_some() && verified.is_ok() && is_unsynced();
             match verified {
                 Err(_) if may_be_replaced(&shard) => ErrorCode::NOT_COORDINATOR,

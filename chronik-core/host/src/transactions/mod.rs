@@ -33,7 +33,7 @@ use crate::runtime::Runtime;
 use bytes::Bytes;
 use chronik_config::{ByteSize, Config};
 use chronik_core::coordinator::snapshot;
-use chronik_core::ids::{NodeId, TopicId};
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::NewTopic;
 use chronik_core::metadata::features::RELEASE;
@@ -43,7 +43,8 @@ use chronik_core::time::{Monotonic, Now};
 use chronik_core::txn::{Coordinator, Identity, Markers, Settings, State, TransactionError};
 use chronik_proto_kafka::api::describe_transactions::DescribeTransactionsRequest;
 use chronik_proto_kafka::{ErrorCode, decode_response};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -112,6 +113,8 @@ pub struct Transactions {
     refused_ids: Count,
     peers: Peers,
     pub(crate) sender: Arc<MarkerSender>,
+    /// The last unclean epoch of each partition that has had one.
+    unclean_epochs: Mutex<BTreeMap<LogId, LeaderEpoch>>,
 }
 
 impl Transactions {
@@ -161,7 +164,20 @@ impl Transactions {
         let adder = Adder::new(runtime.clone(), metadata.clone(), peers.clone(), coordinators.clone());
         let lookup = CoordinatorLookup::new(context, coordinators.clone(), topic, replicas);
         let (ids_max, refused_ids) = (transactions.max_ids as usize, Count::default());
-        Arc::new(Self { coordinators, lookup, adder, writer, metadata, runtime, ids_max, refused_ids, peers, sender })
+        let unclean_epochs = Mutex::new(resolving::unclean_epochs(&metadata.image()));
+        Arc::new(Self {
+            coordinators,
+            lookup,
+            adder,
+            writer,
+            metadata,
+            runtime,
+            ids_max,
+            refused_ids,
+            peers,
+            sender,
+            unclean_epochs,
+        })
     }
 
     /// Whether all brokers support transactions. Earlier releases cannot join a cluster with this `metadata.version`. Their

@@ -9,6 +9,7 @@
 
 use super::Transactions;
 use crate::partitions::{Partition, PartitionTable};
+use crate::runtime::lock;
 use chronik_client::operations::ResolveTransactions;
 use chronik_client::operations::repair::Outcomes;
 use chronik_core::batch::{EndMarker, batches};
@@ -18,6 +19,7 @@ use chronik_core::metadata::features::{RELEASE, RELEASE_0_6};
 use chronik_core::metadata::names::TRANSACTION_STATE;
 use chronik_core::partition::producers::MarkerRequest;
 use chronik_core::problems::coordinators::AbortedTransaction;
+use chronik_core::txn::Partitions;
 use chronik_core::txn::resolution::{OpenTransaction, Outcome, Start};
 use chronik_core::wal::{ReadRange, WalError};
 use futures_util::future::join_all;
@@ -97,7 +99,38 @@ impl Open {
     }
 }
 
+pub(super) fn unclean_epochs(image: &Image) -> BTreeMap<LogId, LeaderEpoch> {
+    let mut all = BTreeMap::new();
+    for topic in image.topics() {
+        for (partition, state) in (0..).zip(&topic.partitions) {
+            all.extend(state.unclean_epoch.map(|epoch| (LogId { topic: topic.id, partition }, epoch)));
+        }
+    }
+    all
+}
+
 impl Transactions {
+    /// Aborts the ongoing transactions with those of these partitions that have begun an unclean epoch. Call it before the image
+    /// is published, so that no client of this node commits after it has seen the election.
+    pub(crate) fn note_elections(&self, image: &Image, changed: &BTreeSet<LogId>) {
+        let (mut known, mut lost) = (lock(&self.unclean_epochs), Partitions::default());
+        for log in changed {
+            let Some(topic) = image.topic_by_id(log.topic) else { continue };
+            let Some(epoch) = topic.partition(log.partition).and_then(|state| state.unclean_epoch) else { continue };
+            if known.insert(*log, epoch) != Some(epoch) {
+                lost.insert(&topic.name, log.partition);
+            }
+        }
+        if lost.is_empty() {
+            return;
+        }
+        known.retain(|log, _| image.existing_or_kept(log.topic).is_some());
+        drop(known);
+        for shard in self.shards().iter().filter(|_| image.feature_level(RELEASE) >= RELEASE_0_6) {
+            shard.if_loaded(|coordinator, now| coordinator.abort_after_loss(now, &lost));
+        }
+    }
+
     /// The answer of this node's coordinators to [`ResolveTransactions`].
     pub(crate) fn outcomes(&self, open: &[OpenTransaction]) -> Outcomes {
         let mut answer = Outcomes::default();

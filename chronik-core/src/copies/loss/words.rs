@@ -83,7 +83,10 @@ fn total(partitions: &[&PartitionLoss]) -> String {
     let count = |holds: fn(&PartitionLoss) -> bool| partitions.iter().filter(|it| holds(it)).count();
     let offsets = partitions.iter().map(|it| it.lost_offsets()).fold(0, i64::saturating_add);
     let counts = [
-        (count(|it| !it.lost.is_empty()), format!("{offsets} offsets are lost")),
+        (
+            count(|it| !it.lost.is_empty()),
+            if offsets == 1 { "1 offset is lost".into() } else { format!("{offsets} offsets are lost") },
+        ),
         (count(|it| !it.doubtful.is_empty()), "unknown records may be lost".to_owned()),
         (count(|it| it.deleted_can_return), "deleted records can return".to_owned()),
     ];

@@ -4,7 +4,7 @@ use super::{Coordinator, OnCommit};
 use crate::ids::ProducerId;
 use crate::time::Now;
 use crate::txn::resolution::{OpenTransaction, Outcome, Start};
-use crate::txn::state::Starts;
+use crate::txn::state::{Partitions, Starts, State, Transaction};
 use crate::txn::transitions;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,23 @@ impl<K> Coordinator<K> {
         let is_lower = |known: &Starts| known.get(topic).and_then(|it| it.get(&partition)) < Some(&start);
         if [&entry.starts, &entry.former_starts].into_iter().chain(stored).all(is_lower) {
             entry.starts.entry(topic.to_owned()).or_default().insert(partition, start);
+        }
+    }
+
+    /// Aborts the ongoing transactions with one of these partitions, which may have lost their records. Its leader knows nothing of
+    /// a transaction whose records are all lost.
+    pub fn abort_after_loss(&mut self, now: Now, lost: &Partitions) {
+        let is_concerned = |stored: &Transaction| {
+            stored.state == State::Ongoing && stored.partitions.iter().any(|(topic, index)| lost.contains(topic, index))
+        };
+        let concerned = self.iter().filter(|(_, stored)| is_concerned(stored));
+        for (id, stored) in Vec::from_iter(concerned.map(|(id, stored)| (id.to_owned(), stored.clone()))) {
+            if self.journal.is_busy(&id) {
+                // Like a time-out, the abort follows the pending record.
+                self.timers.set(&id, now.monotonic);
+            } else {
+                self.write(&id, Some(transitions::fence(&stored, None, now.wall)), OnCommit::Nothing);
+            }
         }
     }
 

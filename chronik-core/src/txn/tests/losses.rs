@@ -87,6 +87,16 @@ fn a_stored_start_proves_a_commit_at_the_next_coordinator() {
 }
 
 #[test]
+fn a_loss_in_one_of_its_partitions_aborts_an_ongoing_transaction() {
+    for (lost, error) in [(("t", 1), None), (("t", 0), Some(TransactionError::Fenced))] {
+        let mut sim = Simulation::with_transaction(0);
+        sim.coordinator.abort_after_loss(sim.now(), &partitions(&[lost]));
+        sim.commit_writes();
+        assert_eq!(sim.end(identity(7, 0), 0, Decision::Commit).err(), error);
+    }
+}
+
+#[test]
 fn with_v2_only_the_outcome_of_the_last_epoch_is_known() {
     let mut sim = Simulation::with_transaction(2);
     for (epoch, decision) in [(0, Decision::Abort), (1, Decision::Commit)] {

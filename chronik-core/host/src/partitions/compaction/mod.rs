@@ -94,6 +94,8 @@ struct State {
     overdue_at: Option<Timestamp>,
     /// The unreadable batch. The log is tried again when it was deleted.
     unreadable: Option<Offset>,
+    /// The last attempt has met damage, which is an obstacle only until it is repaired.
+    awaits_repair: bool,
     retry_at: Option<Monotonic>,
     /// The current request, and the end of the log when it was received.
     requested: Option<(i64, Offset)>,
@@ -323,8 +325,11 @@ impl Compactions {
         if partition.handovers() != handovers {
             return Ok(None);
         }
-        let is_paused = partition.is_compaction_paused();
+        let (is_paused, is_damaged) = (partition.is_compaction_paused(), partition.damage_list().holds(id));
         let may_try = self.with(id, |state| {
+            if !is_damaged && std::mem::take(&mut state.awaits_repair) {
+                (state.retry_at, state.sample.obstacle) = (None, None);
+            }
             state.progress = Some(progress);
             state.sample.dirty_ratio = extent.dirty_ratio();
             if state.unreadable.is_some_and(|at| at < status.log_start) {
@@ -418,7 +423,6 @@ impl Compactions {
             }
             CompactError::Log(_) | CompactError::Truncated => None,
         };
-        // The repair reports the damage for as long as it lasts.
         let awaits_repair =
             matches!(why, CompactError::Log(WalError::Corrupt { .. })) && partition.damage_list().is_served();
         let obstacle =
@@ -427,10 +431,9 @@ impl Compactions {
             (state.unreadable, state.retry_at, state.overdue_at) = (unreadable, Some(now + RETRY_DELAY), None);
             // A request begins again.
             (state.progress, state.requested) = (None, None);
-            // A truncation is no obstacle either.
-            !awaits_repair
-                && !matches!(why, CompactError::Truncated)
-                && state.sample.obstacle.replace(obstacle) != Some(obstacle)
+            state.awaits_repair = awaits_repair;
+            // A truncation is no obstacle.
+            !matches!(why, CompactError::Truncated) && state.sample.obstacle.replace(obstacle) != Some(obstacle)
         });
         if is_new {
             let what = match obstacle {

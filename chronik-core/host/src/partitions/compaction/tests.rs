@@ -237,10 +237,13 @@ async fn damaged_batches_are_found_and_not_copied() {
     );
     assert_eq!(log.keys().await, "aab");
 
-    // The repair reports the damage, and its report ends with it.
+    // The obstacle ends with the damage, and not only with the next attempt.
     log.table.totals().damage.serve();
     log.compact_all().await;
-    assert_eq!((log.obstacle(), log.table.totals().damage.holds(log.partition.id())), (None, true));
+    assert_eq!(log.obstacle(), Some(CompactionObstacle::Storage));
+    log.table.totals().damage.forget(log.partition.id());
+    assert!(log.choose().await.is_some(), "it is tried again at once");
+    assert_eq!(log.obstacle(), None);
 }
 
 #[tokio::test]

@@ -309,6 +309,7 @@ async fn the_epoch_of_finalized_features_never_decreases() {
         assert!(epoch >= 0, "a client takes a negative epoch for none at all");
         assert!(epoch >= before.0, "round {round}: {epoch} after {}", before.0);
         assert!(round == 0 || levels == before.1, "levels do not change by themselves");
+        assert!(levels.contains(&("eligible.leader.replicas.version".into(), 1)), "{levels:?}");
         // Finalized levels must be supported.
         for finalized in &answer.finalized_features {
             let supported = answer.supported_features.iter().find(|it| it.name == finalized.name);

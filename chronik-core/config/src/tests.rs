@@ -680,6 +680,15 @@ fn settings_of_consumer_groups_fit_together() {
 }
 
 #[test]
+fn the_smallest_segment_of_a_topic_works_with_the_default_size_of_batches() {
+    let is_valid =
+        |keys: &str| crate::load_text("c.toml", &format!("[topics]\n{keys}"), &crate::Sources::default()).is_ok();
+    let all =
+        ["segment_bytes = '1MiB'", "segment_bytes = '1KiB'", "segment_bytes = '1MiB'\nmax_message_bytes = '2MiB'"];
+    assert_eq!(all.map(is_valid), [true, false, false]);
+}
+
+#[test]
 fn a_capital_m_is_refused_in_times() {
     let load = |text: &str| crate::load_text("c.toml", text, &crate::Sources::default());
     let loaded = load("[topics]\nretention_ms = '6m'\nsegment_bytes = '6M'").expect("valid");

@@ -201,7 +201,10 @@ impl Config {
             ));
         }
         self.engine_conflicts(found);
-        if topics.max_message_bytes > topics.segment_bytes {
+        // As in Kafka, the smallest segment of a topic works with the default, which is 12 bytes more.
+        let is_usual = topics.max_message_bytes == Config::default().topics.max_message_bytes
+            && topics.segment_bytes >= super::ByteSize::mib(1);
+        if topics.max_message_bytes > topics.segment_bytes && !is_usual {
             found.push(Conflict::new(
                 &["topics.max_message_bytes", "topics.segment_bytes"],
                 format!("is {}, more than a segment holds ({})", topics.max_message_bytes, topics.segment_bytes),

@@ -26,6 +26,8 @@ pub const SHARE_VERSION: &str = "share.version";
 pub const DEAD_LETTERS_SINCE: i16 = 2;
 /// The feature that enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
+/// Kafka's feature for eligible leader replicas (KIP-966). They are always on, so it is listed at level 1, and never stored.
+pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";
 /// The highest format that the logs of partitions may have. Levels 0 and 1 both mean format 1.
 pub const LOG_FORMAT: &str = "chronik.log.format";
 /// The feature that lets nodes send each other the API ChronikOperation.

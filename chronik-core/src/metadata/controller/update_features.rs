@@ -6,7 +6,7 @@
 use super::Decision;
 use super::bootstrap::{feature_level, levels, supported_features};
 use crate::ids::NodeId;
-use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT, SCHEMAS, feature};
+use crate::metadata::features::{ELIGIBLE_LEADER_REPLICAS, FEATURES, Feature, LOG_FORMAT, SCHEMAS, feature};
 use crate::metadata::history::MARKS;
 use crate::metadata::image::Image;
 use crate::metadata::mirror::MIRROR;
@@ -132,7 +132,13 @@ pub fn update_features(
             return Err(UpdateFeaturesError::Repeated(update.name.clone()));
         }
         let (name, level) = (update.name.clone(), update.level);
-        check(image, members, update)?;
+        match level {
+            1 if name == ELIGIBLE_LEADER_REPLICAS => continue,
+            _ if name == ELIGIBLE_LEADER_REPLICAS => {
+                return Err(UpdateFeaturesError::OutOfRange { name, level, min: 1, max: 1 });
+            }
+            _ => check(image, members, update)?,
+        }
         let was = image.features().get(&name).copied().unwrap_or(0);
         match update.kind {
             UpdateKind::Upgrade if level < was => return Err(UpdateFeaturesError::IsDowngrade { name, level }),

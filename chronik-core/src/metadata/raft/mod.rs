@@ -275,7 +275,9 @@ pub struct Membership {
 pub enum RaftError {
     #[error("another node is the leader")]
     NotLeader { leader: Option<NodeId> },
-    /// There are too many uncommitted entries, or the leadership is being transferred. Retry later.
+    #[error("the controller is handing over to another node")]
+    HandingOver,
+    /// There are too many uncommitted entries. Retry later.
     #[error("too many bytes wait to be committed")]
     Busy,
     #[error("a proposal has {bytes} bytes; the maximum is {max}")]

@@ -454,7 +454,7 @@ fn invalid_proposals_are_refused() {
         "uncommitted entries must be limited"
     );
     test.input(Input::TransferLeader { to: NodeId(2) });
-    assert_eq!(refusal(&mut test, small), Some(RaftError::Busy), "during a transfer of the leadership");
+    assert_eq!(refusal(&mut test, small), Some(RaftError::HandingOver));
 }
 
 #[test]

@@ -21,6 +21,7 @@ impl MetadataRaft {
         let refusal = match data.len() {
             _ if !self.is_leader() => Some(RaftError::NotLeader { leader: self.leader() }),
             0 => Some(RaftError::Empty),
+            _ if self.raft.raft.lead_transferee.is_some() => Some(RaftError::HandingOver),
             bytes if bytes > self.settings.entry_bytes_max => {
                 Some(RaftError::TooLarge { bytes, max: self.settings.entry_bytes_max })
             }

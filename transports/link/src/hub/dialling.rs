@@ -213,7 +213,8 @@ impl Hub {
         let (peer, first) = greeted(0).await?;
         let mut made = vec![first];
         for (other, lane) in futures_util::future::try_join_all((1..self.settings.lanes).map(greeted)).await? {
-            if other != peer {
+            // A node may have registered, or learnt its cluster, between two greetings.
+            if (other.node, other.directory_id, other.process) != (peer.node, peer.directory_id, peer.process) {
                 return Err(HandshakeError::Refused("its lanes lead to different nodes".into()));
             }
             made.push(lane);

@@ -6,6 +6,7 @@
 use super::APIS;
 use crate::kafka::handler::{Call, Handler, Reply};
 use chronik_core::metadata::controller;
+use chronik_core::metadata::features::ELIGIBLE_LEADER_REPLICAS;
 use chronik_proto_kafka::api::api_versions::*;
 use chronik_proto_kafka::{ErrorCode, Request};
 
@@ -60,18 +61,17 @@ impl Handler for ApiVersionsRequest {
         {
             return Reply::Now(refused(ErrorCode::REBOOTSTRAP_REQUIRED));
         }
-        let finalized = image.features().iter().map(|(name, level)| FinalizedFeatureKey {
-            name: name.as_str().into(),
-            max_version_level: *level,
-            min_version_level: *level,
+        let finalized = image.features().iter().map(|(name, level)| (name.as_str(), *level));
+        let finalized = finalized.chain([(ELIGIBLE_LEADER_REPLICAS, 1)]).map(|(name, level)| FinalizedFeatureKey {
+            name: name.into(),
+            max_version_level: level,
+            min_version_level: level,
         });
         // Earlier clients cannot read a feature whose lowest level is 0.
         let is_readable = |min: i16| min > 0 || call.version() >= LEVEL_ZERO_SINCE;
         let supported = controller::supported_features().into_iter().filter(|(_, levels)| is_readable(*levels.start()));
-        let supported = supported.map(|(name, levels)| SupportedFeatureKey {
-            name: name.into(),
-            min_version: *levels.start(),
-            max_version: *levels.end(),
+        let supported = supported.chain([(ELIGIBLE_LEADER_REPLICAS.to_owned(), 1..=1)]).map(|(name, levels)| {
+            SupportedFeatureKey { name: name.into(), min_version: *levels.start(), max_version: *levels.end() }
         });
         Reply::Now(ApiVersionsResponse {
             error_code: ErrorCode::NONE.0,

@@ -82,6 +82,8 @@ pub enum ServeError {
     #[error("the admin endpoint has no usable token")]
     Token(#[from] TokenError),
     #[error(transparent)]
+    Webhook(#[from] crate::records::write::signature::SecretError),
+    #[error(transparent)]
     NoSuperUser(#[from] NoSuperUser),
     #[error(transparent)]
     IgnoredAcls(#[from] stored_acls::IgnoredAcls),

@@ -40,7 +40,8 @@ pub fn note_secrets(config: &Config) {
     let files = [&config.admin.token_file, &config.admin.metrics_token_file, &config.remote.credentials_file];
     let read = |path: PathBuf| std::fs::File::open(path).and_then(chronik_core::text::read_file).ok();
     let named = std::env::vars_os().filter(|(name, _)| FILE_VARIABLES.iter().any(|known| name == known));
-    let files = files.into_iter().flatten().cloned().chain(named.map(|(_, path)| PathBuf::from(path)));
+    let files = files.into_iter().chain(config.http.webhooks.iter().map(|webhook| &webhook.secret_file));
+    let files = files.flatten().cloned().chain(named.map(|(_, path)| PathBuf::from(path)));
     // A pipe can be read only once.
     let files = files.filter(|path| path.is_file()).filter_map(read);
     let mut values = config.shareable().hidden;

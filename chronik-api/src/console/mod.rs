@@ -134,7 +134,9 @@ impl Service for Console {
     type Callers = Callers;
 
     /// The page has its own form.
-    const ASKS_FOR_BASIC: bool = false;
+    fn challenges(&self, _: Callers) -> &[&'static str] {
+        &[]
+    }
 
     async fn admit(&self, callers: Callers, request: &Request) -> Result<Identity, Error> {
         if *self.broker.turns_away.borrow() {
@@ -155,7 +157,7 @@ impl Service for Console {
         if path.starts_with(DATA) { error.into_json() } else { error.into_text() }
     }
 
-    fn memory(&self) -> Option<&MemoryBudget> {
+    fn memory(&self, _: Callers) -> Option<&MemoryBudget> {
         Some(&self.memory)
     }
 

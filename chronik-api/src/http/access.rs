@@ -2,9 +2,9 @@
 
 use super::listener::Names;
 use super::origin::Origins;
-use super::router::Request;
+use super::router::{BASIC, BEARER, Request};
 use super::{Error, refuse};
-use crate::config::{Config, Listener, host_name};
+use crate::config::{Config, Listener, SaslMechanism, host_name};
 use chronik_host::identity::Identity;
 use chronik_host::kafka::authentication::http::HttpLogins;
 use chronik_host::kafka::broker::Broker;
@@ -22,6 +22,7 @@ pub struct Access {
     names: Option<Origins>,
     /// `None` if clients need no login, or only a certificate.
     logins: Option<HttpLogins>,
+    pub challenges: Vec<&'static str>,
 }
 
 impl Access {
@@ -34,7 +35,16 @@ impl Access {
             names.extend(kafka.advertise.map(|advertised| advertised.host));
         }
         let names = listener.is_plain().then(|| Origins::new(names, false));
-        Self { port, names, logins: HttpLogins::new(port.section, listener) }
+        let taken = [
+            listener.sasl.has_passwords().then_some(BASIC),
+            listener.sasl.has(SaslMechanism::OAuthBearer).then_some(BEARER),
+        ];
+        Self {
+            port,
+            names,
+            logins: HttpLogins::new(port.section, listener),
+            challenges: taken.into_iter().flatten().collect(),
+        }
     }
 
     pub async fn admit(&self, broker: &Broker, request: &Request) -> Result<Identity, Error> {
@@ -52,7 +62,12 @@ impl Access {
     }
 
     fn check_site(&self, headers: &HeaderMap) -> Result<(), Error> {
-        if headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
+        // A sender of CloudEvents names its host there. The origin of a web page has a scheme, or is null.
+        let is_host =
+            |origin: &HeaderValue| origin != "null" && !origin.is_empty() && !origin.as_bytes().contains(&b':');
+        if !headers.get_all(ORIGIN).iter().all(is_host)
+            || headers.get("sec-fetch-site").is_some_and(|site| site != "none")
+        {
             let why = format!("Web pages may not use {}. Send the request from a program.", self.port.title);
             return refuse(StatusCode::FORBIDDEN, why);
         }

@@ -23,6 +23,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+pub const BASIC: &str = "Basic realm=\"chronik\"";
+pub const BEARER: &str = "Bearer realm=\"chronik\"";
+
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// A response whose body is complete or a stream.
 type AnyResponse = Response<UnsyncBoxBody<Bytes, io::Error>>;
@@ -58,8 +61,12 @@ pub trait Service: Send + Sync + 'static {
     type Callers: Copy + Send + Sync;
 
     const TIMEOUTS: Timeouts = Timeouts::USUAL;
-    /// Whether status 401 lets browsers ask for a password.
-    const ASKS_FOR_BASIC: bool = true;
+    const HEAD_BYTES_MAX: usize = super::server::HEAD_BYTES_MAX;
+
+    /// The values of `WWW-Authenticate` with status 401. Browsers ask for a password only after [`BASIC`].
+    fn challenges(&self, _: Self::Callers) -> &[&'static str] {
+        &[BASIC]
+    }
 
     /// Authorizes a request and returns the client's identity. The request has no body yet, and carries the identity of its
     /// connection.
@@ -74,7 +81,7 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// The budget for the bodies of requests. Without one, the number of connections bounds their memory.
-    fn memory(&self) -> Option<&MemoryBudget> {
+    fn memory(&self, _: Self::Callers) -> Option<&MemoryBudget> {
         None
     }
 
@@ -215,18 +222,19 @@ impl<S: Service> Router<S> {
             }
             request.parameters = path::parameters(route.path, path)?;
             if let Some(takes) = route.takes {
-                request.body = takes.read_with(&request.headers, body, self.service.memory(), S::TIMEOUTS.body).await?;
+                request.body = takes
+                    .read_with(&request.headers, body, self.service.memory(route.callers), S::TIMEOUTS.body)
+                    .await?;
                 self.service.metrics().inspect(|metrics| metrics.received_bytes.add(request.body.len() as u64));
             }
             (route.handler)(self.service.clone(), request).await
         };
-        answer.await.unwrap_or_else(|error| {
-            let mut refused = S::error(path, error);
-            if S::ASKS_FOR_BASIC && refused.status() == StatusCode::UNAUTHORIZED {
-                // Browsers ask for a password only if the scheme is Basic.
-                refused.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"chronik\""));
+        let mut response = answer.await.unwrap_or_else(|error| boxed(S::error(path, error)));
+        if response.status() == StatusCode::UNAUTHORIZED && !response.headers().contains_key(WWW_AUTHENTICATE) {
+            for challenge in self.service.challenges(route.callers) {
+                response.headers_mut().append(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
             }
-            boxed(refused)
-        })
+        }
+        response
     }
 }

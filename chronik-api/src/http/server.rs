@@ -30,6 +30,9 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 const HEAD_WITHIN: Duration = Duration::from_secs(75);
 /// The maximum size of a request's head: several times what browsers send.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;
+/// The bytes of an answer that may wait unsent in the kernel. Without a limit, a client that does not read holds several MB.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// The maximum number of header lines.
 pub const HEADERS_MAX: usize = 64;
 
@@ -121,6 +124,8 @@ pub async fn serve<S: Service>(
     let own = socket.local_addr().ok().map(|own| own.ip());
     // Without it, the end of a response may wait for the client's acknowledgement.
     let _ = socket.set_nodelay(true);
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     let handshake = async {
         let Some(credentials) = credentials else {
             return Ok((Box::new(socket) as Box<dyn Stream>, Identity::anonymous()));
@@ -155,7 +160,7 @@ pub async fn serve<S: Service>(
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_WITHIN)
-        .max_buf_size(HEAD_BYTES_MAX)
+        .max_buf_size(S::HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX);
     // The stream is borrowed, so it is closed after an abandoned request is dropped. A client that then sends the request again
     // finds the memory and the producer of the first one free.

@@ -70,6 +70,10 @@ impl Decoding {
         self.decoder.message(&self.topic, part, record)
     }
 
+    pub fn has_unknown_fields(&self, record: &Record<'_>, part: Part) -> bool {
+        self.decoder.has_unknown_fields(&self.topic, part, record)
+    }
+
     /// `paths` are those of the search.
     pub fn decode(&mut self, record: &Record<'_>, part: Part, paths: &[String]) -> Decoded {
         if Instant::now() > self.deadline {

@@ -99,6 +99,9 @@ impl Reading {
             if let Some(message) = self.decoding.as_ref().and_then(|decoding| decoding.message(record, part)) {
                 schema["message"] = message.into();
             }
+            if self.decoding.as_ref().is_some_and(|decoding| decoding.has_unknown_fields(record, part)) {
+                schema["has_unknown_fields"] = true.into();
+            }
             let text = &json[..json.floor_char_boundary(TEXT_BYTES_MAX)];
             *shown = json!({ "text": text, "bytes": json.len(), "schema": schema });
             return self

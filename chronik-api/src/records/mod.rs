@@ -4,8 +4,9 @@
 //! log apply as for any client. Any node answers any request.
 //!
 //! [`write`] has the routes that store records, and [`read`] the others. `topic` finds the leaders of a topic.
-//! `refusal` has the errors, and `pieces` sends large answers.
+//! `refusal` has the errors, `pieces` sends large answers, and `json` takes JSON apart.
 
+mod json;
 pub(crate) mod pieces;
 pub mod read;
 mod refusal;
@@ -43,13 +44,23 @@ const V2: &str = "application/vnd.kafka.v2+json";
 /// Bodies and answers may use this part of `limits.memory_bytes` in addition, and at least enough for the largest request.
 const MEMORY_PART: usize = 4;
 
+/// Who may call a route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Callers {
+    Users,
+    /// Everyone may send a body. The route then checks its signature.
+    Webhooks,
+}
+
 /// What the routes share.
 pub(crate) struct Records {
     broker: Arc<Broker>,
     access: Access,
-    /// The name of the Kafka listener whose logins apply.
-    kafka_listener: String,
+    /// With the name of the Kafka listener whose logins apply.
+    listener: Listener,
     memory: MemoryBudget,
+    /// For bodies whose signature is not checked yet, so that strangers take nothing from users.
+    unproven: MemoryBudget,
     metrics: Arc<HttpMetrics>,
     /// Turns true when the broker stops.
     stopping: watch::Receiver<bool>,
@@ -64,7 +75,8 @@ pub(crate) fn router(broker: Arc<Broker>, listener: &Listener, stopping: watch::
     routes.extend(read::routes());
     let service = Records {
         access: Access::new(NAMES, &config.http.hosts.0, config, listener),
-        kafka_listener: listener.name.clone(),
+        listener: listener.clone(),
+        unproven: MemoryBudget::new((config.http_body_bytes() + body::SMALL_BYTES) * MEMORY_PER_BYTE),
         memory: MemoryBudget::new(largest_request.max(config.limits.memory_bytes.as_usize() / MEMORY_PART)),
         metrics: broker.metrics.http.get_or_init(Arc::default).clone(),
         stopping,
@@ -85,7 +97,7 @@ where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     F: Future<Output = Result<Response<B>, Refusal>> + Send + 'static,
 {
-    Route::new(methods, path, (), move |records, request| {
+    Route::new(methods, path, Callers::Users, move |records, request| {
         handler(records, request).map(|answer| match answer {
             Ok(response) => Ok(response.map(Either::Left)),
             Err(refusal) => Ok(refusal.into_response().map(Either::Right)),
@@ -102,12 +114,12 @@ impl Records {
             listener: NAMES.section.into(),
             client_id: Some(CLIENT_ID.into()),
         };
-        CallerRequests::new(self.broker.clone(), caller, &self.kafka_listener)
+        CallerRequests::new(self.broker.clone(), caller, &self.listener.name)
     }
 
     /// Fails if the request's token has expired since its admission, its password is no longer valid, or this node turns clients away.
     async fn check_login(&self, request: &Request) -> Result<(), Refusal> {
-        self.admit((), request).await?;
+        self.admit(Callers::Users, request).await?;
         Ok(())
     }
 
@@ -119,8 +131,10 @@ impl Records {
 }
 
 impl Service for Records {
-    /// All routes have the same clients.
-    type Callers = ();
+    type Callers = Callers;
+
+    /// `EventSource` sends one cursor in the URL, and another one in a header.
+    const HEAD_BYTES_MAX: usize = 2 * read::cursor::TEXT_BYTES_MAX + 8 * 1024;
 
     /// Log shippers send several MiB. Writes, polls and streams have shorter limits of their own than `finish`.
     const TIMEOUTS: Timeouts = Timeouts {
@@ -130,12 +144,19 @@ impl Service for Records {
         ..Timeouts::USUAL
     };
 
-    async fn admit(&self, (): (), request: &Request) -> Result<Identity, Error> {
+    async fn admit(&self, callers: Callers, request: &Request) -> Result<Identity, Error> {
         if *self.broker.turns_away.borrow() {
             let why = "This node gets no new metadata, so its users, rights and leaders may be old. Use another node.";
             return http::refuse(StatusCode::SERVICE_UNAVAILABLE, why);
         }
-        self.access.admit(&self.broker, request).await
+        match callers {
+            Callers::Users => self.access.admit(&self.broker, request).await,
+            Callers::Webhooks => Ok(Identity::anonymous()),
+        }
+    }
+
+    fn challenges(&self, callers: Callers) -> &[&'static str] {
+        if callers == Callers::Users { &self.access.challenges } else { &[] }
     }
 
     fn error(path: &str, Error(status, why): Error) -> Response {
@@ -153,8 +174,8 @@ impl Service for Records {
         refusal.into_response()
     }
 
-    fn memory(&self) -> Option<&MemoryBudget> {
-        Some(&self.memory)
+    fn memory(&self, callers: Callers) -> Option<&MemoryBudget> {
+        Some(if callers == Callers::Users { &self.memory } else { &self.unproven })
     }
 
     fn metrics(&self) -> Option<&Arc<HttpMetrics>> {

@@ -12,6 +12,7 @@ use std::time::Duration;
 /// A code begins with its status, except for [`code::RETRY`]. Other statuses have the code that ends in 01.
 pub mod code {
     pub const BAD_REQUEST: u32 = 40001;
+    pub const UNAUTHORIZED: u32 = 40101;
     pub const FORBIDDEN: u32 = 40301;
     pub const NO_TOPIC: u32 = 40401;
     pub const NO_PARTITION: u32 = 40402;

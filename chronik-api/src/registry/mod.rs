@@ -216,7 +216,11 @@ impl Service for Registry {
         query::split_context(uri.path()).1
     }
 
-    fn memory(&self) -> Option<&MemoryBudget> {
+    fn challenges(&self, (): ()) -> &[&'static str] {
+        &self.access.challenges
+    }
+
+    fn memory(&self, (): ()) -> Option<&MemoryBudget> {
         Some(&self.memory)
     }
 

@@ -59,6 +59,7 @@ pub async fn bind(config: &Config, options: StartOptions) -> Result<Bound, Serve
     let mut http = None;
     if let Some(own) = config.http_listener() {
         let port = clients::bind_http(config, records::NAMES, &own, &config.http.tls, &listeners).await?;
+        records::write::signature::check_secrets(config)?;
         let ending = stopping.clone();
         let router = move |broker| records::router(broker, &own, ending);
         http = Some(listener::Bound::new(port, runtime.tasks().clone(), stopping.clone(), router));

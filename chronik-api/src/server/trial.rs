@@ -72,6 +72,9 @@ pub async fn run(config: &Config, ignores_acls: bool) -> Vec<Finding> {
     trial.found.extend(authorities::check(config));
     trial.http(registry::NAMES, config.registry_listener(), &config.registry.tls).await;
     trial.http(records::NAMES, config.http_listener(), &config.http.tls).await;
+    if let Err(why) = records::write::signature::check_secrets(config) {
+        trial.unusable("http.webhooks", &why);
+    }
     trial.http(console::NAMES, config.console_listener(), &config.console.tls).await;
     if let Err(why) = sso_provider::check(&config.console.sso).await {
         // A broker starts while its provider is away.

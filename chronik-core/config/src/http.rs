@@ -3,11 +3,12 @@
 use super::address::ListenAddress;
 use super::http_listeners::HttpKeys;
 use super::sasl::Names;
-use super::setting::{I32_MAX, section};
+use super::setting::{I32_MAX, choice, section};
 use super::tls::{ClientAuth, HostCertificate};
 use super::units::{ByteSize, Millis};
 use super::validate::Conflict;
 use super::{Config, Listener};
+use std::path::PathBuf;
 
 /// Headers with the caller's credentials. Everyone who may read the topic would get them.
 const SECRET_HEADERS: [&str; 3] = ["authorization", "proxy-authorization", "cookie"];
@@ -38,8 +39,37 @@ section! {
         body_bytes: ByteSize = ByteSize::mib(16), ByteSize::KIB..=I32_MAX;
         /// Further headers of a request that `POST /topics/TOPIC/records` stores with the record, like "x-github-event".
         stored_headers: Names = Names::default();
+        /// Parameters that senders add to the URL of a webhook, like Twilio's "bodySHA256". Other unknown ones are refused.
+        ignored_parameters: Names = Names::default();
         /// The longest time that a read may wait for records.
         wait_ms: Millis = Millis::seconds(60), 0..=300_000;
+        /// Routes for senders that sign their requests instead of logging in.
+        webhooks: Vec<Webhook> = Vec::new();
+    }
+}
+
+choice! {
+    /// How a sender signs its requests.
+    pub enum SignatureScheme {
+        GitHub = "github",
+        Stripe = "stripe",
+        Standard = "standard",
+    }
+}
+
+section! {
+    /// The route `POST /webhooks/NAME`.
+    pub struct Webhook {
+        /// The last part of the route: letters, digits, hyphens and underscores.
+        name: String = String::new();
+        /// The topic that gets the body of each request.
+        topic: String = String::new();
+        /// The user whose rights and quotas a signed request has. It needs no password.
+        user: String = String::new();
+        /// How the sender signs: as GitHub, as Stripe, or by the specification Standard Webhooks.
+        scheme: Option<SignatureScheme> = None;
+        /// A file with the secret, as the sender shows it. It is read for each request.
+        secret_file: Option<PathBuf> = None;
     }
 }
 
@@ -75,8 +105,48 @@ impl Config {
         self.http.body_bytes.min(self.limits.request_bytes).as_usize()
     }
 
+    fn webhook_conflicts(&self, found: &mut Vec<Conflict>) {
+        let all = &self.http.webhooks;
+        for (index, Webhook { name, topic, user, scheme, secret_file }) in all.iter().enumerate() {
+            let is_name = |text: &str, others: &str| {
+                !text.is_empty() && text.chars().all(|char| char.is_ascii_alphanumeric() || others.contains(char))
+            };
+            let is_user = !user.is_empty() && user.trim() == user && !user.starts_with("User:") && user != "*";
+            let checks = [
+                (
+                    is_name(name, "-_"),
+                    "name",
+                    "is missing or invalid",
+                    "Write letters, digits, hyphens and underscores.",
+                ),
+                (
+                    all[..index].iter().all(|it| it.name != *name),
+                    "name",
+                    "names a second webhook",
+                    "Choose another name.",
+                ),
+                (
+                    is_name(topic, "-_."),
+                    "topic",
+                    "is missing, or is no name of a topic",
+                    "Write the name of one topic.",
+                ),
+                (is_user, "user", "is missing, or is no name of a user", "Write the name alone, like \"github\"."),
+                (scheme.is_some(), "scheme", "is missing", "Write \"github\", \"stripe\" or \"standard\"."),
+                (secret_file.is_some(), "secret_file", "is missing", "Write the path of a file with the secret."),
+            ];
+            for (_, key, what, suggestion) in checks.into_iter().filter(|(holds, ..)| !holds) {
+                found.push(Conflict::new(&[&format!("http.webhooks[{index}].{key}")], what, suggestion));
+            }
+        }
+    }
+
     pub(super) fn http_conflicts(&self, found: &mut Vec<Conflict>) {
         let http = &self.http;
+        if http.listen.is_none() && !http.webhooks.is_empty() {
+            let keys = ["http.webhooks[0].name", "http.listen"];
+            found.push(Conflict::new(&keys, "has no effect without http.listen", "Set that, or remove the webhooks."));
+        }
         let (Some(keys), Some(own)) = (http.keys(), self.http_listener()) else { return };
         if let Some(conflict) = keys.unusable(self, &own) {
             return found.push(conflict);
@@ -95,6 +165,7 @@ impl Config {
         }
         let registry = self.registry.listen.as_ref().map(|listen| ("registry", listen));
         keys.conflicts(self, &own, http.unsafe_login_without_tls, registry, found);
+        self.webhook_conflicts(found);
         for name in &http.stored_headers.0 {
             let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
             let (what, suggestion) = if SECRET_HEADERS.iter().any(|secret| name.eq_ignore_ascii_case(secret)) {
@@ -155,6 +226,12 @@ mod tests {
             ("listen = '127.0.0.1:9'\nhosts = ['a.example:1']", OPEN, "no host name"),
             ("listen = '127.0.0.1:9'\nstored_headers = ['Cookie']", OPEN, "credentials of writers"),
             ("listen = '127.0.0.1:9'\nstored_headers = ['a: b']", OPEN, "not the name of a header"),
+            ("webhooks = [{ name = 'a' }]", OPEN, "has no effect without http.listen"),
+            (
+                "listen = '127.0.0.1:9'\nwebhooks = [{ name = 'a', topic = 't', user = 'User:a', scheme = 'github', secret_file = '/a' }]",
+                OPEN,
+                "is no name of a user",
+            ),
         ] {
             let refusal = read(http, rest).expect_err(http);
             assert!(refusal.contains(said), "{http} {rest}: {refusal}");

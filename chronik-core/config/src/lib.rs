@@ -65,7 +65,7 @@ pub use delegation_tokens::*;
 pub use disks::Disks;
 pub use group_times::{Bounded, GroupTimes};
 #[doc(hidden)]
-pub use http::Http;
+pub use http::{Http, SignatureScheme, Webhook};
 #[doc(hidden)]
 pub use kafka_names::applies_acls;
 #[doc(hidden)]
@@ -219,6 +219,7 @@ pub fn reference() -> Vec<Entry> {
     listener.tls.certificates.push(HostCertificate::default());
     config.kafka.listeners.push(listener);
     config.storage.plugins.push(NamedPlugin::default());
+    config.http.webhooks.push(Webhook::default());
     config.entries(|_| "default".into())
 }
 

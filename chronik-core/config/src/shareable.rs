@@ -11,7 +11,7 @@ pub const HIDDEN: &str = "(hidden)";
 /// How the descriptions of types begin whose values are shown: choices, lists of them, paths and addresses.
 const TYPES: [&str; 5] = ["\"", "a list of \"", "a path", "a list of paths", "an address like"];
 /// How the keys end whose texts are shown.
-const TEXTS: [&str; 27] = [
+const TEXTS: [&str; 28] = [
     "audit.except_users",
     "audit.topic",
     "authorization.super_users",
@@ -23,6 +23,7 @@ const TEXTS: [&str; 27] = [
     "groups.share.dead_letter_prefix",
     "gssapi.principal_to_local_rules",
     "gssapi.service",
+    "http.ignored_parameters",
     "http.listener",
     "http.stored_headers",
     "log.level",

@@ -25,10 +25,12 @@ pub enum AuthenticationMethod {
     Node,
     /// With a Kerberos ticket.
     Gssapi,
+    /// With the signature of a webhook.
+    Signature,
 }
 
 impl AuthenticationMethod {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::None,
         Self::Certificate,
         Self::Token,
@@ -38,6 +40,7 @@ impl AuthenticationMethod {
         Self::DelegationToken,
         Self::Node,
         Self::Gssapi,
+        Self::Signature,
     ];
 
     pub const fn name(self) -> &'static str {
@@ -51,6 +54,7 @@ impl AuthenticationMethod {
             Self::DelegationToken => "delegation-token",
             Self::Node => "node",
             Self::Gssapi => "gssapi",
+            Self::Signature => "signature",
         }
     }
 

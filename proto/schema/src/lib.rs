@@ -15,6 +15,8 @@ mod json_schema;
 pub mod limits;
 mod md5;
 mod protobuf;
+#[cfg(test)]
+mod round_trips;
 pub mod text;
 
 use std::fmt;
@@ -196,6 +198,20 @@ impl Schema {
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, RecordError> {
         let json = text::without_byte_order_mark(json);
         by_format!(self.encode(json, message))
+    }
+
+    /// Like [`encode`](Self::encode), for Avro's own JSON. There a string for a decimal holds its bytes. Other formats have only one
+    /// kind of JSON.
+    pub fn encode_avro_json(&self, json: &str) -> Result<Vec<u8>, RecordError> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.encode_from(text::without_byte_order_mark(json), true),
+            Parsed::Protobuf(_) | Parsed::Json(_) => self.encode(json, None),
+        }
+    }
+
+    /// Whether a record has fields that [`decode`](Self::decode) leaves out. Only Protobuf allows them.
+    pub fn has_unknown_fields(&self, payload: &[u8]) -> bool {
+        matches!(&self.0, Parsed::Protobuf(schema) if schema.has_unknown_fields(payload))
     }
 
     /// An estimate of the memory that the schema holds, for caches.

@@ -8,6 +8,7 @@ use crate::schema::address::{AddressArgs, REGISTRY};
 use crate::schema::registry::{Registry, failure};
 use crate::schema::{contexts, version};
 use chronik_client::schemas::decoder::{self, Format, Part, SchemaId};
+use chronik_client::schemas::encoder::Edit;
 use chronik_client::schemas::{self, Answer, LATEST, Request, Source, code, encoder, subject};
 use chronik_core::batch::RecordOut;
 use clap::Args;
@@ -38,6 +39,9 @@ pub(super) struct SchemaArgs {
     /// Name the schema in a header, by its guid, instead of before the key or value
     #[arg(long)]
     id_in_header: bool,
+    /// The input is Avro's own JSON, as Avro's libraries write it: a text for a decimal holds its bytes, and no number
+    #[arg(long)]
+    avro_json: bool,
     /// Write keys as this type of Java's serializers
     #[arg(long, value_name = "TYPE", value_enum, ignore_case = true, conflicts_with = "key_schema")]
     key_type: Option<JavaType>,
@@ -66,8 +70,9 @@ impl SchemaArgs {
     /// Loads the schemas of the key and of the value.
     fn schemas(&self, topic: &str, client: &ClientArgs) -> Result<[Option<Encoder>; 2], Failure> {
         if self.schema.is_none() && self.key_schema.is_none() {
-            if self.id_in_header {
-                return Err(Failure::usage("--id-in-header needs --schema or --key-schema"));
+            if self.id_in_header || self.avro_json {
+                let option = if self.avro_json { "--avro-json" } else { "--id-in-header" };
+                return Err(Failure::usage(format!("{option} needs --schema or --key-schema")));
             }
             return self.registry.0.refuse_without("--schema or --key-schema").map(|()| [None, None]);
         }
@@ -81,14 +86,24 @@ impl SchemaArgs {
         let mut load =
             |part: Part, subject: &Option<Option<String>>, version: Option<i32>, message: &Option<String>| {
                 let Some(subject) = subject.clone() else { return Ok(None) };
-                let choice =
-                    SchemaChoice { subject, version, message: message.clone(), id_in_header: self.id_in_header };
+                let choice = SchemaChoice {
+                    subject,
+                    version,
+                    message: message.clone(),
+                    id_in_header: self.id_in_header,
+                    avro_json: self.avro_json,
+                };
                 choice.load(&mut registry, &context, topic, part).map(Some).map_err(with_hint_for_files)
             };
-        Ok([
+        let encoders = [
             load(Part::Key, &self.key_schema, self.key_schema_version, &self.key_message)?,
             load(Part::Value, &self.schema, self.schema_version, &self.message)?,
-        ])
+        ];
+        let is_avro = |it: &Encoder| matches!(it, Encoder::Schema(it) if it.encoder.schema.format() == Format::Avro);
+        if self.avro_json && !encoders.iter().flatten().any(is_avro) {
+            return Err(Failure::usage("--avro-json needs an Avro schema. Leave it out"));
+        }
+        Ok(encoders)
     }
 }
 
@@ -117,6 +132,8 @@ pub struct SchemaChoice {
     /// Of a Protobuf schema. The default is its first.
     message: Option<String>,
     id_in_header: bool,
+    #[serde(skip)]
+    avro_json: bool,
 }
 
 /// Why a [`SchemaChoice`] has no encoder.
@@ -155,7 +172,8 @@ impl SchemaChoice {
         // Some registries have no guids.
         let guid = stored.guid.filter(|_| self.id_in_header).and_then(|guid| guid.parse().ok());
         let id = guid.map_or(SchemaId::Number(number), SchemaId::Guid);
-        let encoder = encoder::Encoder { part, name, id, schema, message: self.message.clone() };
+        let encoder =
+            encoder::Encoder { part, name, id, schema, message: self.message.clone(), takes_avro_json: self.avro_json };
         Ok(Encoder::Schema(Box::new(SchemaEncoder { encoder, is_in_header: self.id_in_header })))
     }
 }
@@ -163,6 +181,17 @@ impl SchemaChoice {
 pub enum Encoder {
     Schema(Box<SchemaEncoder>),
     Type(JavaType),
+}
+
+impl Encoder {
+    /// See [`encoder::Encoder::edit`]. An id that moves to or from the header counts as another schema.
+    pub(super) fn edit(&self, stored: &[u8], header: Option<&[u8]>, edited: &[u8]) -> Edit {
+        match self {
+            Self::Schema(it) if it.is_in_header == header.is_some() => it.encoder.edit(stored, header, edited),
+            Self::Schema(_) => Edit::OtherSchema,
+            Self::Type(_) => Edit::Changed { drops_unknown_fields: false },
+        }
+    }
 }
 
 pub struct SchemaEncoder {
@@ -205,11 +234,11 @@ impl Encoded<'_> {
 }
 
 /// Encodes the key and the value, if they have an encoder. Null stays null. The error is a message for users.
-pub(super) fn record<'r>(encoders: &[Option<Encoder>; 2], record: &RecordOut<'r>) -> Result<Encoded<'r>, String> {
+pub(super) fn record<'r>(encoders: [Option<&Encoder>; 2], record: &RecordOut<'r>) -> Result<Encoded<'r>, String> {
     let mut parts = [record.key, record.value].map(|part| part.map(Cow::Borrowed));
     let mut headers: Vec<_> = record.headers.iter().map(|(name, value)| (*name, value.map(Cow::Borrowed))).collect();
     for part in [Part::Key, Part::Value] {
-        let Some(encoder) = &encoders[part as usize] else { continue };
+        let Some(encoder) = encoders[part as usize] else { continue };
         // The header of a record that was read before would win over the new id.
         let name = part.header().as_bytes();
         headers.retain(|(other, _)| *other != name);

@@ -3,7 +3,10 @@
 //! Unknown fields and a missing value are errors. Otherwise any other JSON document would become a null value, which
 //! deletes a key from a compacted topic. The field `transaction` is an error, too: the copy would be a committed record.
 
+use super::encode::Encoder;
 use chronik_client::printable;
+use chronik_client::schemas::decoder;
+use chronik_client::schemas::encoder::Edit;
 use chronik_core::time::Timestamp;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
@@ -25,6 +28,8 @@ pub(super) struct Record<'l> {
     pub headers: Vec<(Field<'l>, Option<Field<'l>>)>,
     /// Whether the line has `key_decoded` and `value_decoded`.
     has_decoded: [bool; 2],
+    /// For the key and the value, if the line has both their bytes and their decoded form.
+    pub edits: [Option<Edit>; 2],
 }
 
 #[derive(Deserialize)]
@@ -141,30 +146,43 @@ impl<'l> Record<'l> {
             value: field("value", text("value", line.value.flatten())?, line.value_hex)?,
             headers: line.headers.into_iter().flatten().map(header).collect::<Result<_, String>>()?,
             has_decoded: [line.key_decoded.is_some(), line.value_decoded.is_some()],
+            edits: [None; 2],
         };
         Ok((record, line.transaction))
     }
 
-    /// Replaces the key and the value by the JSON text of their decoded forms. Without an encoder, these would be ignored.
-    pub fn with_decoded(mut self, line: &[u8], has_schemas: [bool; 2]) -> Result<Self, String> {
+    /// The encoders of the parts that do not keep their bytes.
+    pub fn needed<'e>(&self, encoders: &'e [Option<Encoder>; 2]) -> [Option<&'e Encoder>; 2] {
+        [0, 1].map(|part| encoders[part].as_ref().filter(|_| self.edits[part] != Some(Edit::None)))
+    }
+
+    /// Replaces the key and the value by the JSON text of their decoded forms, if those were edited. Without an encoder, they would
+    /// be ignored.
+    pub fn with_decoded(mut self, line: &[u8], encoders: &[Option<Encoder>; 2]) -> Result<Self, String> {
         if self.has_decoded == [false; 2] {
             return Ok(self);
         }
         let object = exact(line)?;
         let parts = [
-            (&mut self.key, "key_decoded", "--key-schema or --key-type"),
-            (&mut self.value, "value_decoded", "--schema or --value-type"),
+            (decoder::Part::Key, &mut self.key, "key_decoded", "--key-schema or --key-type"),
+            (decoder::Part::Value, &mut self.value, "value_decoded", "--schema or --value-type"),
         ];
-        for ((part, name, option), has_schema) in parts.into_iter().zip(has_schemas) {
+        for (which, part, name, option) in parts {
             let Some(decoded) = object.get(name) else { continue };
-            if !has_schema {
+            let Some(encoder) = &encoders[which as usize] else {
                 return Err(format!(
                     "it has {name}. Add {option} to encode that, or remove the field to copy the bytes"
                 ));
-            }
+            };
             let mut text = String::new();
             decoded.write(&mut text);
-            *part = Some(text.into_bytes().into());
+            let header = self.headers.iter().rfind(|(name, _)| **name == *which.header().as_bytes());
+            let header = header.and_then(|(_, value)| value.as_deref());
+            let edit = part.as_deref().map(|stored| encoder.edit(stored, header, text.as_bytes()));
+            self.edits[which as usize] = edit;
+            if edit != Some(Edit::None) {
+                *part = Some(text.into_bytes().into());
+            }
         }
         Ok(self)
     }
@@ -203,6 +221,7 @@ mod tests {
             value: Some(bytes(b"\xff\0")),
             headers: vec![(bytes(b"a\n"), None), (bytes(b"\xff"), Some(bytes(b"x")))],
             has_decoded: [false; 2],
+            edits: [None; 2],
         };
         assert_eq!(Record::parse(line), Ok(expected));
         let null = Record {
@@ -213,6 +232,7 @@ mod tests {
             value: None,
             headers: Vec::new(),
             has_decoded: [false; 2],
+            edits: [None; 2],
         };
         assert_eq!(Record::parse(br#"{"value":null}"#), Ok(null));
     }

@@ -25,6 +25,7 @@ use super::output::{self, Failure};
 use super::{ClientArgs, unescaped, values};
 use chronik_client::Client;
 use chronik_client::producer::{Acks, Origin, Producer, Unwritten};
+use chronik_client::schemas::encoder::Edit;
 use chronik_core::batch::{Compression, RecordOut};
 use chronik_core::text::is_utf16;
 use chronik_core::time::Timestamp;
@@ -36,6 +37,7 @@ use serde_json::json;
 use source::Source;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::PathBuf;
+use std::rc::Rc;
 
 /// The maximum length of a line or of a whole input, larger than brokers accept by default.
 const LINE_BYTES_MAX: u64 = 64 << 20;
@@ -167,7 +169,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let fixed =
         RecordOut { timestamp, key: args.record_key.as_deref().map(str::as_bytes), value: None, headers: &headers };
     let input = Source::open(args.file.as_deref())?;
-    let encoders = args.schemas.encoders(&args.topic, &args.client)?;
+    let encoders = Rc::new(args.schemas.encoders(&args.topic, &args.client)?);
     let mut client = args.client.connect_current_or_any()?;
     let is_whole = args.input == Input::Whole;
     if args.file.is_none() && io::stdin().is_terminal() {
@@ -179,7 +181,17 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let whole = is_whole.then(|| input.whole(LINE_BYTES_MAX)).transpose()?;
     let producer = args.producer(&mut client)?;
     let (topic_id, source) = (producer.topic().id, input.name.clone());
-    let mut lines = Lines { args: &args, fixed, encoders, client, producer, source, topic_id, has_warned: false };
+    let mut lines = Lines {
+        args: &args,
+        fixed,
+        encoders,
+        client,
+        producer,
+        source,
+        topic_id,
+        has_warned: false,
+        has_new_key: false,
+    };
     input.stop_at_signals()?;
     let done = match whole {
         Some(value) => lines.whole(&value),
@@ -216,7 +228,7 @@ struct Lines<'a> {
     /// The key, the time and the headers that the options give to every record.
     fixed: RecordOut<'a>,
     /// Of the key and of the value.
-    encoders: [Option<Encoder>; 2],
+    encoders: Rc<[Option<Encoder>; 2]>,
     client: Client,
     producer: Producer,
     /// Where the lines come from, for errors.
@@ -224,6 +236,8 @@ struct Lines<'a> {
     topic_id: Uuid,
     /// A line without the separator, or in JSON with an unlikely time, was reported.
     has_warned: bool,
+    /// A key that gets another schema was reported.
+    has_new_key: bool,
 }
 
 impl Lines<'_> {
@@ -302,15 +316,17 @@ impl Lines<'_> {
         let is_null = |field: &&[u8]| self.args.null_marker.as_deref().map(str::as_bytes) == Some(field);
         let (key, value) = (key.filter(|key| !is_null(key)), Some(value).filter(|value| !is_null(value)));
         let record = RecordOut { key: self.fixed.key.or(key), value, ..self.fixed };
-        self.push(self.args.partition, &record, Origin { number, bytes: line.len() })
+        let encoders = self.encoders.clone();
+        let origin = Origin { number, bytes: line.len() };
+        self.push(self.args.partition, &record, encoders.each_ref().map(Option::as_ref), origin)
     }
 
     fn json_record(&mut self, number: u64, line: &[u8]) -> Result<(), Failure> {
         if line.trim_ascii().is_empty() {
             return Ok(());
         }
-        let has_schemas = self.encoders.each_ref().map(Option::is_some);
-        let mut read = json::Record::parse(line).and_then(|read| read.with_decoded(line, has_schemas));
+        let encoders = self.encoders.clone();
+        let mut read = json::Record::parse(line).and_then(|read| read.with_decoded(line, &encoders));
         if !self.args.keep_dead_letters {
             let state_of = |original: &letters::Original| original.state(&mut self.client, self.producer.topic());
             read = read.and_then(|read| letters::replayed(read, &self.args.topic, state_of));
@@ -319,9 +335,21 @@ impl Lines<'_> {
             Ok(read) if self.args.keep_partitions && read.partition.is_none() => {
                 return self.refuse(number, "it lacks the field partition, which --keep-partitions needs");
             }
+            Ok(read) if read.edits.contains(&Some(Edit::Changed { drops_unknown_fields: true })) => {
+                let why = "it has fields that its schema lacks, and the edited copy would lose them. To accept that, remove \
+                           the stored bytes from the line: value or value_hex, or key or key_hex";
+                return self.refuse(number, why);
+            }
             Ok(read) => read,
             Err(why) => return self.refuse(number, &why),
         };
+        if read.edits[0] == Some(Edit::OtherSchema) && !std::mem::replace(&mut self.has_new_key, true) {
+            let source = &self.source;
+            output::note(&format!(
+                "chronik: warning: line {number} of {source}: the key gets another schema id, so it is another key. Further \
+                 such lines are not reported.\n  To keep its bytes, remove key_decoded, and leave out --key-schema."
+            ));
+        }
         if let (None, Some(Timestamp(time))) = (self.fixed.timestamp, read.timestamp)
             && let Some(doubt) = values::doubt_about_time(time)
             && !std::mem::replace(&mut self.has_warned, true)
@@ -342,14 +370,24 @@ impl Lines<'_> {
             headers: &headers,
         };
         let partition = if self.args.keep_partitions { read.partition } else { self.args.partition };
-        self.push(partition, &record, Origin { number, bytes: line.len() })
+        let mut needed = read.needed(&encoders);
+        if self.fixed.key.is_some() {
+            needed[0] = encoders[0].as_ref();
+        }
+        self.push(partition, &record, needed, Origin { number, bytes: line.len() })
     }
 
-    fn push(&mut self, partition: Option<i32>, record: &RecordOut<'_>, origin: Origin) -> Result<(), Failure> {
-        let pushed = if self.encoders.iter().all(Option::is_none) {
+    fn push(
+        &mut self,
+        partition: Option<i32>,
+        record: &RecordOut<'_>,
+        encoders: [Option<&Encoder>; 2],
+        origin: Origin,
+    ) -> Result<(), Failure> {
+        let pushed = if encoders.iter().all(Option::is_none) {
             self.producer.push(&mut self.client, partition, record, origin)
         } else {
-            let encoded = match encode::record(&self.encoders, record) {
+            let encoded = match encode::record(encoders, record) {
                 Ok(encoded) => encoded,
                 Err(why) => return self.refuse(origin.number, &why),
             };

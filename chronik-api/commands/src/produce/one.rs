@@ -30,14 +30,14 @@ impl Content {
 
     /// `encoders` are those of the key and of the value. The error is a message for users, and may quote the line.
     pub fn of_line(line: &[u8], encoders: &[Option<Encoder>; 2]) -> Result<Self, String> {
-        let read = json::Record::parse(line)?.with_decoded(line, encoders.each_ref().map(Option::is_some))?;
+        let read = json::Record::parse(line)?.with_decoded(line, encoders)?;
         if read.timestamp.is_some() || read.partition.is_some() {
             return Err("it has timestamp_ms or partition, which only `chronik produce` takes".into());
         }
         let headers = Vec::from_iter(read.headers.iter().map(|(name, value)| (&name[..], value.as_deref())));
         let record =
             RecordOut { timestamp: None, key: read.key.as_deref(), value: read.value.as_deref(), headers: &headers };
-        let encoded = encode::record(encoders, &record)?;
+        let encoded = encode::record(read.needed(encoders), &record)?;
         Ok(Self::new(encoded.parts(), encoded.headers()))
     }
 

@@ -65,7 +65,7 @@ function searchCommand({ decode }, hasUncommitted) {
   const hasSchemas = search.found.some(at => at.key?.schema || at.value?.schema)
   return commandLine('consume', visit.topic, {
     'from-beginning': true, 'exit-at-end': true, json: true, partition, where, grep: expressions,
-    'until-offset': offset && String(Number(offset) + 1), 'until-time': !offset && until && new Date(until).toJSON(),
+    'until-offset': offset && String(Number(offset) + 1), 'until-time': !offset && until,
     decode: hasSchemas && !!(decode || text || grep), 'key-type': hasTypes && keyType, 'value-type': hasTypes && valueType,
     'isolation-level': hasUncommitted && 'read_uncommitted',
   })

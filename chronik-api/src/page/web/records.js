@@ -132,7 +132,7 @@ function searchForm(detail) {
   const submit = event => {
     event.preventDefault()
     const form = new FormData(event.currentTarget)
-    const asked = { ...Object.fromEntries(form), where: form.getAll('where').filter(Boolean) }
+    const asked = { ...Object.fromEntries(form), where: form.getAll('where').filter(Boolean), until: instantOf(String(form.get('until')), search.asked.until) }
     // The browser's Back button returns to the previous search.
     const address = `#/topic/${encodeURIComponent(visit.topic)}${queryOf(asked)}`
     if (address !== location.hash) window.history.pushState(null, '', address)
@@ -161,7 +161,7 @@ function searchForm(detail) {
       field('Regular expression', input('grep', { type: 'search', value: first.grep })),
       partitionField('Partition', 'all', detail.partitions, first.partition),
       field('Up to offset', input('offset', { inputmode: 'numeric', pattern: '[0-9]{1,15}', title: 'A whole number', value: first.offset })),
-      field('Before', input('until', { type: 'datetime-local', step: 1, value: first.until })),
+      field('Before', input('until', { type: 'datetime-local', step: 1, value: localTime(first.until) })),
       typeField('Type of keys', 'key_type', 'automatic', first.key_type),
       typeField('Type of values', 'value_type', 'automatic', first.value_type)))
 }

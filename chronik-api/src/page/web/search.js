@@ -42,10 +42,9 @@ function endVisit() {
   visit = search = null
 }
 
-// The query of the address that stands for a search. The time is in UTC, so that a link means the same in every time zone.
+// The query of the address that stands for a search. Its time `until` is in UTC, so that it means the same in every time zone.
 function queryOf(asked) {
-  const fields = { ...asked, until: asked.until && new Date(asked.until).toJSON() }
-  const pairs = Object.entries(fields).flatMap(([name, values]) => [values].flat().map(value => [name, value]))
+  const pairs = Object.entries(asked).flatMap(([name, values]) => [values].flat().map(value => [name, value]))
   const query = String(new URLSearchParams(pairs.filter(([, value]) => value)))
   return query && `?${query}`
 }
@@ -62,11 +61,17 @@ function askedIn(query) {
     where: fields.getAll('where').filter(Boolean),
     partition: checked('partition', text => /^(0|[1-9]\d{0,8})$/.test(text)),
     offset: checked('offset', text => /^\d{1,15}$/.test(text)),
-    until: until >= 0 ? dateAndTime(until).replace(' ', 'T').slice(0, 19) : '',
+    until: until >= 0 ? new Date(until).toJSON() : '',
     key_type: checked('key_type', isType),
     value_type: checked('value_type', isType),
   }
 }
+
+/** A time as a field of the type `datetime-local` has it. @param {string} [instant] */
+const localTime = instant => instant && dateAndTime(Date.parse(instant)).replace(' ', 'T').slice(0, 19)
+
+/** The time in such a field. It stays `before` if the field shows that, since a time zone can repeat an hour. @type {(local: string, before?: string) => string} */
+const instantOf = (local, before) => local && (Date.parse(local) === Date.parse(localTime(before)) ? before : new Date(local).toJSON())
 
 // The number of fields in use, besides the text.
 const filtersIn = ({ text, ...filters }) => Object.values(filters).flat().filter(Boolean).length

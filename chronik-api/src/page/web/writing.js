@@ -8,7 +8,7 @@
  * @typedef {object} DraftPart
  * @property {string} form `text`, `hex`, `null`, `schema`, or a key of `JAVA_TYPES`.
  * @property {string} [text]
- * @property {{ subject: string, version: number, message?: string }} [schema]
+ * @property {{ subject: string, version: number, message?: string, has_unknown_fields?: boolean }} [schema]
  */
 /** @typedef {DraftPart & { id: number, name: string }} DraftHeader */
 /** @typedef {{ key: DraftPart, value: DraftPart, headers: DraftHeader[], hasIdInHeader?: boolean }} Draft */
@@ -26,31 +26,54 @@ function lineField(name, form, text = '') {
   return { [name]: form === 'null' ? null : text }
 }
 
-/** The record in the fields, as a line of `chronik produce --input json`. @type {(values: Values, rows: DraftHeader[]) => any} */
-function enteredRecord(values, rows) {
+/**
+ * The record in the fields, as a line of `chronik produce --input json`.
+ * @type {(values: Values, rows: DraftHeader[], kept: Kept) => any}
+ */
+function enteredRecord(values, rows, { names, stored }) {
   const headers = rows.map(({ id }) => ({ key: values[`name${id}`] ?? '', ...lineField('value', values[`form${id}`], values[`value${id}`]) }))
-  return {
+  headers.push(...(stored?.headers ?? []).filter(header => names.some(name => header.key === `__${name}_schema_id`)))
+  const part = name => (names.includes(name) && stored
+    ? { [name]: stored[name], [`${name}_hex`]: stored[`${name}_hex`] }
+    : lineField(name, values[`${name}Form`], values[name]))
+  // Without the fields that are undefined.
+  return JSON.parse(JSON.stringify({
     // An empty key, unlike none, is written in hexadecimal.
-    ...(values.key || values.keyForm === 'hex' ? lineField('key', values.keyForm, values.key) : {}),
-    ...lineField('value', values.valueForm, values.value),
+    ...(values.key || values.keyForm === 'hex' ? part('key') : {}),
+    ...part('value'),
     ...(headers.length ? { headers } : {}),
-  }
+  }))
 }
 
-/** How the broker encodes the text of the key or the value. @type {(values: Values, name: 'key' | 'value') => { type?: string, schema?: any } | null} */
-function encodingOf(values, name) {
+/**
+ * The parts with a schema that keep their bytes, and the stored record as a line, once it has arrived. Encoded again, they could
+ * get other bytes.
+ * @typedef {{ names: string[], stored?: any }} Kept
+ */
+
+/** Whether the fields of the key or the value are as they began. @type {(first: Draft, values: Values, name: 'key' | 'value') => boolean} */
+function isUntouched(first, values, name) {
+  const { form, text = '', schema } = first[name]
+  const began = { '': text, Form: form, ...(schema && { Subject: schema.subject, Version: schema.version, Message: schema.message }) }
+  return Object.entries(began).every(([field, was]) => values[name + field] === undefined || values[name + field] === String(was ?? '')) &&
+    (!schema || values.keyForm === undefined || !!values.idInHeader === !!first.hasIdInHeader)
+}
+
+/** How the broker encodes the text of the key or the value. @type {(values: Values, name: 'key' | 'value', kept: Kept) => { type?: string, schema?: any } | null} */
+function encodingOf(values, name, kept) {
   const form = values[`${name}Form`]
-  if (name === 'key' && !values.key) return null
+  if (name === 'key' && !values.key || kept.names.includes(name)) return null
   if (form !== 'schema') return Object.hasOwn(JAVA_TYPES, form) ? { type: form } : null
   const [subject, version, message] = ['Subject', 'Version', 'Message'].map(field => values[name + field] || undefined)
   return { schema: { subject, version: version && Number(version), message, id_in_header: !!values.idInHeader } }
 }
 
-/** @type {(topic: string, partition: string, values: Values, rows: DraftHeader[]) => string} */
-function writeCommand(topic, partition, values, rows) {
-  const record = enteredRecord(values, rows)
-  const key = encodingOf(values, 'key') ?? {}
-  const value = encodingOf(values, 'value') ?? {}
+/** @type {(topic: string, partition: string, values: Values, rows: DraftHeader[], kept: Kept) => string} */
+function writeCommand(topic, partition, values, rows, kept) {
+  if (kept.names.length && !kept.stored) return ''
+  const record = enteredRecord(values, rows, kept)
+  const key = encodingOf(values, 'key', kept) ?? {}
+  const value = encodingOf(values, 'value', kept) ?? {}
   const options = {
     partition, 'key-type': key.type, 'value-type': value.type,
     'key-schema': key.schema && (key.schema.subject ?? true), 'key-schema-version': key.schema?.version?.toString(), 'key-message': key.schema?.message,
@@ -151,15 +174,19 @@ function headerFields(rows, values) {
     button('Add a header', append, { class: 'small', 'data-key': 'add' }))
 }
 
-/** A record stays in its partition, unless it goes to another topic. @type {(at: any, values: Values) => { topic: string, partition: string }} */
-const targetOf = (at, { topic = at.topic, partition }) => ({ topic, partition: partition || (topic === at.topic ? String(at.partition) : '') })
+/**
+ * A record stays in its partition, unless it gets another topic or another key.
+ * @type {(at: any, values: Values, hasSameKey?: boolean) => { topic: string, partition: string }}
+ */
+const targetOf = (at, { topic = at.topic, partition }, hasSameKey = true) =>
+  ({ topic, partition: partition || (topic === at.topic && hasSameKey ? String(at.partition) : '') })
 
 const numberOrNull = text => (text ? Number(text) : null)
 
-/** @type {(at: any, values: Values) => Element} */
-const targetFields = (at, { topic = at.topic }) => el('div', { class: 'fields pair' },
+/** @type {(at: any, values: Values, hasSameKey?: boolean) => Element} */
+const targetFields = (at, { topic = at.topic }, hasSameKey = true) => el('div', { class: 'fields pair' },
   field('To topic', input('topic', { value: at.topic, required: true, list: 'topic-names' })),
-  field('To partition', input('partition', { type: 'number', min: 0, placeholder: topic === at.topic ? `${at.partition}, as before` : 'by key' })),
+  field('To partition', input('partition', { type: 'number', min: 0, placeholder: topic === at.topic && hasSameKey ? `${at.partition}, as before` : 'by key' })),
   el('datalist', { id: 'topic-names' }, state.topics.filter(other => !other.internal).map(other => el('option', { value: other.topic }))))
 
 /**
@@ -171,7 +198,13 @@ function writeForm(first, place) {
   const rows = [...first.headers]
   const isNew = 'partitions' in place
   const [loadKeySchema, loadValueSchema] = [schemaLoader(), schemaLoader()]
-  const target = values => (isNew ? { topic: place.topic, partition: values.partition } : targetOf(place, values))
+  const target = values => (isNew ? { topic: place.topic, partition: values.partition } : targetOf(place, values, isUntouched(first, values, 'key')))
+  const withSchemas = /** @type {('key' | 'value')[]} */ (['key', 'value']).filter(name => !isNew && first[name].schema)
+  let stored
+  const reading = withSchemas.length ? uncutLine(place).then(line => { stored = JSON.parse(line) }) : null
+  // The action repeats a failure.
+  reading?.then(drawDialog, () => {})
+  const kept = values => ({ names: withSchemas.filter(name => isUntouched(first, values, name)), stored })
   return {
     title: isNew ? ['Write a record to ', untrusted(place.topic)] : `Edit and send record ${recordKey(place)}`,
     action: 'Write the record',
@@ -194,15 +227,19 @@ function writeForm(first, place) {
         el('label', { class: 'check', hidden: keyForm !== 'schema' && valueForm !== 'schema' },
           el('input', { name: 'idInHeader', type: 'checkbox', checked: first.hasIdInHeader }), 'Name the schema in a header, instead of before the bytes'),
         headerFields(rows, values),
-        !isNew && targetFields(place, values),
+        !isNew && targetFields(place, values, isUntouched(first, values, 'key')),
+        withSchemas.filter(name => first[name].schema.has_unknown_fields && !isUntouched(first, values, name))
+          .map(name => warning(`The ${name} has fields that its schema lacks. They are not shown, and the edited copy loses them.`)),
         'transaction' in place && place.transaction && warning(`The transaction of this record is ${place.transaction}, but the new record is committed.`),
       ]
     },
-    command: values => writeCommand(target(values).topic || 'TOPIC', target(values).partition, values, rows),
-    run(values) {
+    command: values => writeCommand(target(values).topic || 'TOPIC', target(values).partition, values, rows, kept(values)),
+    async run(values) {
+      if (kept(values).names.length) await reading
       const { topic, partition } = target(values)
-      const line = JSON.stringify(enteredRecord(values, rows))
-      return change({ change: 'write_record', topic, partition: numberOrNull(partition), line, key: encodingOf(values, 'key'), value: encodingOf(values, 'value') })
+      const line = JSON.stringify(enteredRecord(values, rows, kept(values)))
+      const [key, value] = [encodingOf(values, 'key', kept(values)), encodingOf(values, 'value', kept(values))]
+      return change({ change: 'write_record', topic, partition: numberOrNull(partition), line, key, value })
     },
   }
 }

@@ -35,6 +35,8 @@ const EVENTS: &str = "text/event-stream";
 const STREAM_LIFE: Duration = Duration::from_secs(540);
 /// An idle stream has a comment this often. Proxies close connections after 30 to 60 s of silence.
 const COMMENT_EVERY: Duration = Duration::from_secs(15);
+/// How long a poll waits for its first record while other readers keep the node busy, also without the parameter `wait`.
+const SHORTAGE_WITHIN: Duration = Duration::from_secs(20);
 /// A stream frees its memory if its client needs longer for a page.
 const PAGE_KEPT_FOR: Duration = Duration::from_millis(200);
 
@@ -70,6 +72,7 @@ pub async fn records(
         response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
         records.broker.runtime.spawn(Box::pin(stream(reader, pieces, cut, records.stopping.clone())));
     } else {
+        let until = if reader.progress.has_met_shortage { until.max(Instant::now() + SHORTAGE_WITHIN) } else { until };
         reader.wait(end(until, &mut records.stopping.clone())).await?;
         let page = finish(reader)?;
         response.headers_mut().insert(CONTENT_LENGTH, page.text.len().into());

@@ -20,7 +20,7 @@ pub(super) const PREFIX: char = 'c';
 /// A cursor must fit into the head of a request. A partition takes up to 15 characters while its offsets are below 2⁴¹, and its
 /// epochs below 2²⁰.
 pub(super) const PARTITIONS_MAX: usize = 1_000;
-const _: () = assert!(PARTITIONS_MAX * 15 + 1024 < crate::http::server::HEAD_BYTES_MAX);
+pub(crate) const TEXT_BYTES_MAX: usize = PARTITIONS_MAX * 15 + 64;
 pub(super) const NO_OFFSET: i64 = -1;
 pub(super) const NO_EPOCH: i32 = -1;
 

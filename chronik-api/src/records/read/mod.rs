@@ -47,7 +47,7 @@ impl Readers {
 }
 
 pub(super) fn routes() -> Vec<Route<Records>> {
-    const GET: &[&str] = &["GET"];
+    const GET: &[&str] = &["GET", "HEAD"];
     vec![
         route(GET, "/topics/{}/records", answer::records),
         route(GET, "/topics", topics::names),

@@ -15,7 +15,7 @@ use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use chronik_proto_kafka::api::fetch::PartitionData;
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::io::{BufRead, ErrorKind, Write};
+use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -137,11 +137,12 @@ impl Page {
 /// Why a record is not added.
 enum Stop {
     Full,
+    NoMemory,
     /// Another attempt may succeed.
     NotNow(String),
     Unreadable(Box<dyn Error>),
-    /// The text of the record at this offset is too long.
-    TooLong(i64),
+    /// The record at this offset, or its text, is too large.
+    TooLarge(i64, String),
 }
 
 impl<E: Into<Box<dyn Error>>> From<E> for Stop {
@@ -151,9 +152,18 @@ impl<E: Into<Box<dyn Error>>> From<E> for Stop {
 }
 
 fn take(budget: &MemoryBudget, bytes: usize) -> Result<MemoryPermit, Stop> {
-    budget
-        .try_take(bytes)
-        .ok_or_else(|| Stop::NotNow("the memory for large records is in use. Raise limits.memory_bytes".into()))
+    budget.try_take(bytes).ok_or(Stop::NoMemory)
+}
+
+/// Passes a record of this size without keeping it. Returns its offset within the batch.
+fn skip_record(input: &mut impl BufRead, bytes: usize) -> io::Result<i64> {
+    let mut record = input.take(bytes as u64);
+    // Its attributes, and the bytes of its timestamp.
+    let mut byte = [0];
+    record.read_exact(&mut byte)?;
+    while record.read_exact(&mut byte).map(|()| byte[0] >= 0x80)? {}
+    let delta = read_length(&mut record)?;
+    io::copy(&mut record, &mut io::sink()).map(|_| delta)
 }
 
 /// What a reader has read.
@@ -165,6 +175,8 @@ pub struct Progress {
     pub behind: BTreeSet<i32>,
     pub is_stream: bool,
     pub bytes_max: usize,
+    /// A record was not added, because other readers hold the memory or the processors.
+    pub has_met_shortage: bool,
 }
 
 impl Progress {
@@ -243,13 +255,17 @@ impl Progress {
                         self.page.is_full = true;
                         return Ok(());
                     }
+                    Err(Stop::NoMemory) => {
+                        self.has_met_shortage = true;
+                        let why = "the memory for large records is in use. Raise limits.memory_bytes";
+                        return Err(Refusal::new(code::RETRY, format!("{} now: {why}.", reading(offset))));
+                    }
                     Err(Stop::NotNow(why)) => {
                         return Err(Refusal::new(code::RETRY, format!("{} now: {why}.", reading(offset))));
                     }
                     Err(Stop::Unreadable(why)) => return Err(unreadable(&why.to_string(), offset, next, &self.cursor)),
-                    Err(Stop::TooLong(offset)) => {
-                        let limit = memory.text_bytes_max();
-                        let why = format!("its text has more than {limit} bytes. {LARGE_RECORD_REMEDY}");
+                    Err(Stop::TooLarge(offset, why)) => {
+                        let why = format!("{why}. {LARGE_RECORD_REMEDY}");
                         return Err(unreadable(&why, offset, offset.saturating_add(1), &self.cursor));
                     }
                 }
@@ -294,8 +310,15 @@ impl Progress {
             let length = read_length(input)?;
             let bytes = usize::try_from(length)?;
             if bytes > memory.record_bytes_max {
-                let limit = memory.record_bytes_max;
-                Err(format!("a record has {bytes} bytes, and HTTP readers get {limit}. {LARGE_RECORD_REMEDY}"))?;
+                let (limit, offset) =
+                    (memory.record_bytes_max, batch.header.base_offset.0.saturating_add(skip_record(input, bytes)?));
+                if offset < self.cursor.positions[place].offset {
+                    continue;
+                }
+                return Err(Stop::TooLarge(
+                    offset,
+                    format!("a record has {bytes} bytes, and HTTP readers get {limit}"),
+                ));
             }
             let working = (bytes > SMALL_BYTES).then(|| take(&memory.first, bytes * MEMORY_PER_BYTE)).transpose()?;
             record.clear();
@@ -315,7 +338,9 @@ impl Progress {
             let shown = self.frame(|text| show.record(text, memory.text_bytes_max(), position.partition, &stamped));
             drop(working);
             let shown = shown.map_err(|why| match why.kind() {
-                ErrorKind::FileTooLarge => Stop::TooLong(stamped.offset),
+                ErrorKind::FileTooLarge => {
+                    Stop::TooLarge(stamped.offset, format!("its text has more than {} bytes", memory.text_bytes_max()))
+                }
                 _ => Stop::NotNow(why.to_string()),
             });
             if let Err(stop) = shown.and_then(|()| self.reserve(before, memory)) {

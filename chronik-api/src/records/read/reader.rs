@@ -304,6 +304,7 @@ impl Reader {
         let result = match response {
             Ok(response) => self.add(response, room).await,
             Err(why) => {
+                self.progress.has_met_shortage |= matches!(why, CallerError::Busy(_));
                 let partitions = self.progress.cursor.positions.iter().map(|position| position.partition);
                 self.progress
                     .behind
@@ -353,6 +354,7 @@ impl Reader {
         }
         let turns = if has_schemas { &readers.decodings } else { &readers.computations };
         let Ok(Ok(turn)) = timeout(ANSWER_WITHIN, turns.clone().acquire_owned()).await else {
+            self.progress.has_met_shortage = true;
             return Err(Refusal::new(code::RETRY, "This node is busy with the records of other readers. Try again."));
         };
         let memory = readers.memory.clone();

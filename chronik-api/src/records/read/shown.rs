@@ -1,6 +1,7 @@
 //! A record as one line of JSON. Bytes that do not fit the requested format are shown as base64, and marked.
 
 use super::query::Format;
+use crate::records::json::{tokens, units};
 use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
 use chronik_client::compression::records::StampedRecord;
@@ -77,8 +78,8 @@ impl Show {
             let name = part.name();
             if format == Format::Schema {
                 match self.decoder.decode(&mut self.registry, &self.topic, part, record) {
-                    Decoded::Json { json, .. } if is_too_deep(&json) => {
-                        write!(out, r#","{name}_error":"its JSON has more than {DEPTH_MAX} levels""#)?;
+                    Decoded::Json { json, .. } if let Some(why) = refused_by_parsers(&json) => {
+                        write!(out, r#","{name}_error":"its JSON has {why}""#)?;
                     }
                     Decoded::Json { id, json, .. } => {
                         let quote = if matches!(id, SchemaId::Guid(_)) { "\"" } else { "" };
@@ -130,26 +131,36 @@ fn member(out: &mut impl Write, name: &str, bytes: Option<&[u8]>, format: Format
 
 fn fits_as_json(text: &str) -> bool {
     // The text `null` would look like a tombstone.
-    text.trim() != "null" && serde_json::from_str::<IgnoredAny>(text).is_ok() && !is_too_deep(text)
+    text.trim() != "null" && serde_json::from_str::<IgnoredAny>(text).is_ok() && refused_by_parsers(text).is_none()
 }
 
-/// `json` is valid.
-fn is_too_deep(json: &str) -> bool {
+/// What strict parsers refuse in valid JSON. They would refuse the whole page.
+fn refused_by_parsers(json: &str) -> Option<&'static str> {
     let mut depth = 0_usize;
-    let mut is_in_string = false;
-    let mut bytes = json.bytes();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => is_in_string = !is_in_string,
-            b'\\' => _ = bytes.next(),
-            _ if is_in_string => {}
-            b'[' | b'{' if depth == DEPTH_MAX => return true,
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' => depth = depth.saturating_sub(1),
+    for token in tokens(json) {
+        match token.as_bytes() {
+            [b'[' | b'{'] if depth == DEPTH_MAX => return Some("more than 100 levels"),
+            [b'[' | b'{'] => depth += 1,
+            [b']' | b'}'] => depth = depth.saturating_sub(1),
+            // PHP refuses it in the name of a member.
+            [b'"', ..] if token.starts_with(r#""\u0000"#) && is_name(json, token) => {
+                return Some("a name that begins with U+0000");
+            }
+            [b'"', ..] if token.contains("\\u") && char::decode_utf16(units(token)).any(|char| char.is_err()) => {
+                return Some("half a surrogate pair");
+            }
+            [b'-' | b'0'..=b'9', ..] if token.parse().is_ok_and(f64::is_infinite) => {
+                return Some("a number beyond 1e308");
+            }
             _ => {}
         }
     }
-    false
+    None
+}
+
+/// Whether a colon follows this part of the text.
+fn is_name(json: &str, string: &str) -> bool {
+    json.substr_range(string).is_some_and(|range| json[range.end..].trim_ascii_start().starts_with(':'))
 }
 
 #[cfg(test)]

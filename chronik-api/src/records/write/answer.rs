@@ -39,8 +39,13 @@ struct Placed<'a> {
     result: &'static str,
 }
 
-/// The body, and the refusal that gives the status. `outcomes` cover all `records`.
-pub fn of(outcomes: &[Outcome], records: usize, schema_ids: [Option<i32>; 2]) -> (Vec<u8>, Option<&Refusal>) {
+/// The body, and the refusal that gives the status. `outcomes` cover all `records`. A short answer has no offsets if all are stored.
+pub fn of(
+    outcomes: &[Outcome],
+    records: usize,
+    schema_ids: [Option<i32>; 2],
+    is_short: bool,
+) -> (Vec<u8>, Option<&Refusal>) {
     let mut offsets = vec![Placed::default(); records];
     let mut worst: Option<&Refusal> = None;
     for Outcome { partition, positions, fate } in outcomes {
@@ -64,6 +69,9 @@ pub fn of(outcomes: &[Outcome], records: usize, schema_ids: [Option<i32>; 2]) ->
         .filter(|placed| placed.error.is_some())
         .skip(MESSAGES_MAX)
         .for_each(|placed| placed.error = None);
+    if is_short && worst.is_none() {
+        offsets.clear();
+    }
     let (error_code, message) = worst.map(|refusal| (refusal.code, &*refusal.message)).unzip();
     let [key_schema_id, value_schema_id] = schema_ids;
     let answer = Answer { error_code, message, offsets, key_schema_id, value_schema_id };

@@ -3,11 +3,12 @@
 //! Keys and values are parts of the body, unless they are base64 or have escapes. Unknown fields and a missing value are errors.
 //! Otherwise any other JSON document would become a tombstone.
 
+use crate::records::json::as_jackson_writes;
 use crate::records::refusal::{Refusal, code};
 use base64::Engine;
 use base64::engine::general_purpose;
 use bytes::Bytes;
-use chronik_client::schemas::decoder;
+use chronik_client::schemas::{decoder, optional_integer};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
@@ -80,7 +81,8 @@ pub struct Written {
 pub fn parse(body: &Bytes, format: Format) -> Result<Written, Refusal> {
     const FIELDS: [&str; 5] = ["records", "key_schema", "key_schema_id", "value_schema", "value_schema_id"];
     let text = std::str::from_utf8(body).map_err(|why| broken(why.valid_up_to(), "this is not UTF-8"))?;
-    let mut input = Input { body, text, at: 0, format, elements: 0 };
+    let at = body.len() - chronik_core::text::without_mark(body).len();
+    let mut input = Input { body, text, at, format, elements: 0 };
     let mut written = Written::default();
     let [key, value] = &mut written.schemas;
     let fields = if matches!(format, Format::Schema(_)) { &FIELDS[..] } else { &FIELDS[..1] };
@@ -92,9 +94,9 @@ pub fn parse(body: &Bytes, format: Format) -> Result<Written, Refusal> {
                 return Err(invalid(input.at, format!("{name} needs the media type of Avro, Protobuf or JSON Schema")));
             }
             "key_schema" => key.text = input.next()?,
-            "key_schema_id" => key.id = input.next()?,
+            "key_schema_id" => key.id = input.integer()?,
             "value_schema" => value.text = input.next()?,
-            _ => value.id = input.next()?,
+            _ => value.id = input.integer()?,
         }
         Ok(())
     })?;
@@ -118,6 +120,10 @@ fn invalid(at: usize, why: impl std::fmt::Display) -> Refusal {
 
 #[derive(Deserialize)]
 struct Text<'b>(#[serde(borrow)] Cow<'b, str>);
+
+#[derive(Deserialize)]
+#[serde(bound = "T: TryFrom<i64>")]
+struct Integer<T>(#[serde(deserialize_with = "optional_integer")] Option<T>);
 
 /// Reads the objects and lists around keys and values. serde_json reads all the rest, but cannot tell where a value stands.
 struct Input<'b> {
@@ -155,6 +161,14 @@ impl<'b> Input<'b> {
         })?;
         self.at += values.byte_offset();
         Ok(value)
+    }
+
+    fn integer<T: TryFrom<i64>>(&mut self) -> Result<Option<T>, Refusal> {
+        // A list or an object would be held in memory first.
+        if self.rest().starts_with(['[', '{']) {
+            return Err(invalid(self.at, "expected an integer"));
+        }
+        self.next().map(|Integer(integer)| integer)
     }
 
     /// Calls `each` for the members of an object or a list.
@@ -226,11 +240,11 @@ impl<'b> Input<'b> {
         self.object(&["key", "value", "partition", "timestamp", "headers"], "value", |input, name| {
             match name {
                 _ if input.take("null") => {}
-                "key" if input.format == Format::Json => record.key = Some(compact(input.field(input.format)?)),
+                "key" if input.format == Format::Json => record.key = Some(json_key(input.field(input.format)?)),
                 "key" => record.key = Some(input.field(input.format)?),
                 "value" => record.value = Some(input.field(input.format)?),
-                "partition" => record.partition = input.next()?,
-                "timestamp" => record.timestamp = input.next()?,
+                "partition" => record.partition = input.integer()?,
+                "timestamp" => record.timestamp = input.integer()?,
                 _ => record.headers = input.list(Self::header)?,
             }
             Ok(())
@@ -274,20 +288,7 @@ impl<'b> Input<'b> {
     }
 }
 
-/// Removes the white space between the tokens of JSON, so that it does not change a key's partition.
-fn compact(json: Bytes) -> Bytes {
-    if !matches!(json.first(), Some(b'{' | b'[')) {
-        return json;
-    }
-    let mut is_in_string = false;
-    let mut is_escaped = false;
-    let mut compact = Vec::with_capacity(json.len());
-    for byte in json {
-        is_in_string ^= byte == b'"' && !is_escaped;
-        is_escaped = byte == b'\\' && !is_escaped;
-        if is_in_string || !byte.is_ascii_whitespace() {
-            compact.push(byte);
-        }
-    }
-    compact.into()
+/// The spaces and escapes that a sender has chosen must not change a key's partition.
+fn json_key(json: Bytes) -> Bytes {
+    std::str::from_utf8(&json).ok().and_then(as_jackson_writes).map_or(json, Bytes::from)
 }

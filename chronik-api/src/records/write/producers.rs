@@ -12,21 +12,23 @@ use chronik_host::kafka::callers::CallerRequests;
 use chronik_host::runtime::lock;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::{ErrorCode, Uuid};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// The requests that write to the same leader at the same time, and those that write to several leaders. With 5 ms for each,
-/// that is 12,800 in a second.
-const OF_LEADER_MAX: usize = 64;
-/// All requests that write at the same time. A leader that does not answer leaves 16 producers for the others.
-const PRODUCERS_MAX: usize = 2 * OF_LEADER_MAX + 16;
+/// The requests that write to the same leaders at the same time. With 5 ms for each, that is 12,800 in a second.
+const OF_LEADERS_MAX: usize = 64;
+/// The requests that write at the same time, without those that use the reserve.
+const SHARED_MAX: usize = 2 * OF_LEADERS_MAX;
+/// Requests to the same leaders take only a part of the reserve. So leaders that do not answer leave producers for the others.
+const RESERVE_MAX: usize = 64;
+const RESERVE_OF_LEADERS_MAX: usize = 4;
 /// Those that may repeat their batches. The others fail at once, so partitions without a leader cannot occupy all producers.
 const REPEATING_MAX: usize = 48;
 /// How long a request waits for a producer, and for a new id.
 const PRODUCER_WITHIN: Duration = Duration::from_secs(10);
-/// A producer that has written to more partitions begins a new epoch, and forgets them. All producers then have 30 MiB.
+/// A producer that has written to more partitions begins a new epoch, and forgets them. All producers then have 40 MiB.
 const SEQUENCES_MAX: usize = 4_096;
 const INIT_VERSION: i16 = 4;
 
@@ -37,10 +39,20 @@ struct Producer {
     sequences: HashMap<(Uuid, i32), i32>,
 }
 
+/// The leaders of a request. `None` stands for a partition without one.
+pub type Leaders = BTreeSet<Option<NodeId>>;
+
+/// The turns of the requests to the same leaders, and their part of the reserve.
+type OwnTurns = [Arc<Semaphore>; 2];
+
+/// A request's right to use a producer.
+type Turn<'p> = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>, SemaphorePermit<'p>);
+
 pub struct Producers {
-    turns: Semaphore,
-    /// Taken before one of `turns`, by the only leader of a request. The lock is held to find an entry.
-    turns_of_leaders: Mutex<HashMap<Option<NodeId>, Arc<Semaphore>>>,
+    shared: Semaphore,
+    reserve: Semaphore,
+    /// For the leaders of the present requests. The lock is held to find an entry.
+    turns_of_leaders: Mutex<HashMap<Leaders, OwnTurns>>,
     repeating: Semaphore,
     /// The last one is used first, so a node with few requests needs few ids. The lock is held to take or add one.
     idle: Mutex<Vec<Producer>>,
@@ -49,7 +61,8 @@ pub struct Producers {
 impl Default for Producers {
     fn default() -> Self {
         Self {
-            turns: Semaphore::new(PRODUCERS_MAX),
+            shared: Semaphore::new(SHARED_MAX),
+            reserve: Semaphore::new(RESERVE_MAX),
             turns_of_leaders: Mutex::default(),
             repeating: Semaphore::new(REPEATING_MAX),
             idle: Mutex::default(),
@@ -65,23 +78,33 @@ pub struct Lease<'p> {
     is_fenced: bool,
     pool: &'p Producers,
     repeating: Option<SemaphorePermit<'p>>,
-    _turns: (OwnedSemaphorePermit, SemaphorePermit<'p>),
+    _turn: Turn<'p>,
 }
 
 impl Producers {
-    /// `topic` is for errors. `only_leader` is `None` for a request with several leaders.
-    pub async fn lease(
-        &self,
-        requests: &CallerRequests,
-        topic: &str,
-        only_leader: Option<NodeId>,
-    ) -> Result<Lease<'_>, Refusal> {
-        let new = || Arc::new(Semaphore::new(OF_LEADER_MAX));
-        let of_leader = lock(&self.turns_of_leaders).entry(only_leader).or_insert_with(new).clone();
-        let waiting = async { Some((of_leader.acquire_owned().await.ok()?, self.turns.acquire().await.ok()?)) };
-        let Ok(Some(turns)) = tokio::time::timeout(PRODUCER_WITHIN, waiting).await else {
+    async fn turn(&self, leaders: Leaders) -> Option<Turn<'_>> {
+        let [own, own_reserve] = {
+            let mut all = lock(&self.turns_of_leaders);
+            if !all.contains_key(&leaders) {
+                all.retain(|_, [turns, _]| Arc::strong_count(turns) > 1);
+            }
+            let new = || [OF_LEADERS_MAX, RESERVE_OF_LEADERS_MAX].map(|count| Arc::new(Semaphore::new(count)));
+            all.entry(leaders).or_insert_with(new).clone()
+        };
+        let own = own.acquire_owned().await.ok()?;
+        let of_reserve = async { Some((own_reserve.acquire_owned().await.ok()?, self.reserve.acquire().await.ok()?)) };
+        tokio::select! {
+            biased;
+            shared = self.shared.acquire() => Some((own, None, shared.ok()?)),
+            reserved = of_reserve => reserved.map(|(own_reserve, reserve)| (own, Some(own_reserve), reserve)),
+        }
+    }
+
+    /// `topic` is for errors.
+    pub async fn lease(&self, requests: &CallerRequests, topic: &str, leaders: Leaders) -> Result<Lease<'_>, Refusal> {
+        let Ok(Some(turn)) = tokio::time::timeout(PRODUCER_WITHIN, self.turn(leaders)).await else {
             let why = format!(
-                "Nothing is stored: at least {OF_LEADER_MAX} other writes of this node wait for their leaders."
+                "Nothing is stored: at least {OF_LEADERS_MAX} other writes of this node wait for their leaders."
             );
             return Err(Refusal::new(code::RETRY, format!("{why} Try again, and see `chronik cluster status`.")));
         };
@@ -97,7 +120,7 @@ impl Producers {
                 Producer { id: ProducerId(given.producer_id), epoch: given.producer_epoch, sequences: HashMap::new() }
             }
         };
-        Ok(Lease { producer, unconfirmed: 0, is_fenced: false, pool: self, repeating: None, _turns: turns })
+        Ok(Lease { producer, unconfirmed: 0, is_fenced: false, pool: self, repeating: None, _turn: turn })
     }
 }
 
@@ -140,5 +163,22 @@ impl Drop for Lease<'_> {
         if !self.is_fenced && epoch < i16::MAX {
             lock(&self.pool.idle).push(Producer { id, epoch, sequences });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn leaders_that_hang_leave_turns_for_the_others() {
+        let producers = Producers::default();
+        let turn =
+            |leaders: &[i32]| producers.turn(leaders.iter().map(|id| Some(NodeId(*id))).collect()).now_or_never();
+        let with_hung: [&[i32]; 6] = [&[1], &[2], &[1, 2], &[1, 3], &[2, 3], &[1, 2, 3]];
+        let held = Vec::from_iter(with_hung.iter().flat_map(|leaders| (0..200).filter_map(|_| turn(leaders))));
+        assert_eq!(held.len(), SHARED_MAX + 4 * RESERVE_OF_LEADERS_MAX);
+        assert!(turn(&[3]).is_some() && turn(&[3, 4]).is_some() && turn(&[1]).is_none());
     }
 }

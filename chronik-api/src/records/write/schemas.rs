@@ -4,7 +4,7 @@ use super::body::{NamedSchema, Record};
 use crate::records::refusal::{Refusal, code};
 use chronik_client::schemas::decoder::{self, Format, Part, SchemaId};
 use chronik_client::schemas::encoder::Encoder;
-use chronik_client::schemas::{self, Answer, Request, Resolved, Schema};
+use chronik_client::schemas::{self, Answer, LATEST, Request, Resolved, Schema};
 use chronik_host::kafka::callers::CallerRequests;
 use chronik_host::kafka::registry;
 
@@ -16,12 +16,13 @@ pub struct Found {
 }
 
 /// Finds the schema with this id. A text is registered, unless the subject has it. `None` if the request names no schema.
+/// Without a `format`, it finds the subject's latest schema.
 pub async fn find(
     requests: &CallerRequests,
     part: Part,
     subject: String,
     named: NamedSchema,
-    format: Format,
+    format: Option<Format>,
 ) -> Result<Option<Found>, Refusal> {
     let ask = |request| registry::ask(&requests.broker, requests.caller.clone(), request);
     let refuse = |why: schemas::Error| {
@@ -33,10 +34,18 @@ pub async fn find(
         Refusal::new(code, format!("The schema of the {}s cannot be used: {why}", part.name()))
     };
     let unexpected = || Refusal::new(code::KAFKA, "The answer of the schema registry has no schema.");
-    let id = match (named.id, named.text) {
-        (Some(id), _) => id,
-        (None, None) => return Ok(None),
-        (None, Some(text)) => {
+    let id = match (named.id, named.text, format) {
+        (_, _, None) => {
+            let latest =
+                Request::Version { subject: subject.clone(), version: LATEST, deleted: false, serialized: false };
+            let Answer::Schema(Schema { id: Some(id), .. }) = ask(latest).await.map_err(refuse)? else {
+                return Err(unexpected());
+            };
+            id
+        }
+        (Some(id), ..) => id,
+        (None, None, _) => return Ok(None),
+        (None, Some(text), Some(format)) => {
             let schema = Schema { schema: text, schema_type: Some(format.name().into()), ..Schema::default() };
             let (normalize, serialized) = (false, false);
             let subject = subject.clone();
@@ -65,25 +74,26 @@ pub async fn find(
 }
 
 impl Found {
-    /// It may take long.
-    pub fn encoder(self, format: Format) -> Result<Encoder, Refusal> {
+    /// `format` is that of a body in the v2 format, which has Avro's own JSON. It may take long.
+    pub fn encoder(self, format: Option<Format>) -> Result<Encoder, Refusal> {
         let Self { part, id, resolved: Resolved { schema, references, .. } } = self;
         let refuse = |why| Refusal::new(code::INVALID, format!("Schema {id} cannot be used: {why}."));
         let schema = references.and_then(|references| decoder::parse(&schema, &references)).map_err(refuse)?;
-        if schema.format() != format {
+        if let Some(format) = format.filter(|format| *format != schema.format()) {
             return Err(refuse(format!(
                 "it is {}, and the media type of the request is for {format}",
                 schema.format()
             )));
         }
-        Ok(Encoder { part, name: format!("schema {id}"), id: SchemaId::Number(id), schema, message: None })
+        let (name, takes_avro_json) = (format!("schema {id}"), format.is_some());
+        Ok(Encoder { part, name, id: SchemaId::Number(id), schema, message: None, takes_avro_json })
     }
 }
 
-/// `encoders` are for keys and for values. Null stays null. The error continues a sentence about the record.
-pub fn encode(encoders: &[Option<Encoder>; 2], record: &mut Record) -> Result<(), String> {
-    for (part, field) in [(Part::Key, &mut record.key), (Part::Value, &mut record.value)] {
-        let Some(json) = field else { continue };
+/// Encodes these parts. `encoders` are for keys and for values. Null stays null. The error continues a sentence about the record.
+pub fn encode(encoders: &[Option<Encoder>; 2], parts: &[Part], record: &mut Record) -> Result<(), String> {
+    for &part in parts {
+        let Some(json) = (if part == Part::Key { &mut record.key } else { &mut record.value }) else { continue };
         let Some(encoder) = &encoders[part as usize] else {
             return Err(format!("its {0} needs a schema. Add {0}_schema_id or {0}_schema to the body", part.name()));
         };

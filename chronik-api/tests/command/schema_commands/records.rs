@@ -91,6 +91,43 @@ fn json_keeps_its_fields_and_can_be_written_with_another_schema() {
 }
 
 #[test]
+fn an_edited_copy_keeps_the_bytes_of_its_untouched_parts() {
+    let site = Site::start();
+    site.pipe("schema register t-key - --format json", "{}").ok();
+    site.pipe("schema register t-value - --format protobuf", PROTO).ok();
+    // The key has a space, and the value has the unknown field 2.
+    site.pipe(
+        "produce t --input json",
+        r#"{"key":"\u0000\u0000\u0000\u0000\u0001[1, 2]","value_hex":"00000000020008011001"}"#,
+    )
+    .ok();
+    let (line, write) = (as_json(&site, "t --decode").remove(0), "produce t --input json --schema --key-schema");
+    site.pipe(write, line.to_string()).ok();
+    let mut edited = line.clone();
+    edited["value_decoded"] = json!({});
+    site.pipe(write, edited.to_string()).ends(1, "fields that its schema lacks");
+    for name in ["value", "value_hex"] {
+        edited.as_object_mut().expect("an object").remove(name);
+    }
+    site.pipe(write, edited.to_string()).ok();
+    let parts = |it: &Value| ["key", "key_hex", "value", "value_hex"].map(|name| it[name].clone());
+    let [first, copy, changed] = &Vec::from_iter(as_json(&site, "t").iter().map(parts))[..] else {
+        panic!("three records")
+    };
+    assert_eq!((copy, &changed[..2]), (first, &first[..2]));
+    assert_ne!(changed, first);
+}
+
+#[test]
+fn a_text_for_a_decimal_holds_bytes_only_with_an_option() {
+    let site = Site::start();
+    site.register("t-value", r#"{"type":"bytes","logicalType":"decimal","precision":12,"scale":2}"#);
+    site.pipe("produce t --schema", "\"1.5\"\n\"12,50\"").ends(1, "--avro-json");
+    site.pipe("produce t --schema --avro-json", "\"1.5\"").ok();
+    assert_eq!(consume(&site, "t --decode"), "1.50\n32230.93\n");
+}
+
+#[test]
 fn a_line_that_does_not_match_ends_the_command_with_its_number_and_its_field() {
     let site = Site::start();
     site.write("t.avsc", order(""));

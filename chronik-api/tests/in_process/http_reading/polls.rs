@@ -12,6 +12,7 @@ use chronik_host::compression::deflate;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::{alter_client_quotas, create_topics};
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 
 pub(super) fn compressed(codec: Compression, values: &[&str]) -> Bytes {
     let batch = batch(values);
@@ -150,6 +151,35 @@ async fn a_record_beyond_the_memory_is_refused_with_a_cursor_after_it() {
     let (status, refusal) = get(&broker, &format!("/topics/t/records?{}", after(&first))).await;
     assert!(status == 500 && refusal.to_string().contains("limits.memory_bytes"), "{refusal}");
     assert_eq!(all(&page(&broker, remedy(&refusal)).await, "value"), json!([3]));
+}
+
+#[tokio::test]
+async fn the_cursor_after_such_a_record_skips_no_other_one_of_its_batch() {
+    let (broker, mut client) = broker_with_little_memory().await;
+    let large = "x".repeat(5 << 20);
+    assert_eq!(try_write(&mut client, 0, compressed(Compression::Gzip, &[&large, "2"])).await, 0);
+    let (status, refusal) = get(&broker, "/topics/t/records").await;
+    assert_eq!((status, all(&page(&broker, remedy(&refusal)).await, "value")), (500, json!([2])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn simultaneous_pages_wait_for_the_memory_of_their_first_record() {
+    let (broker, mut client) = broker_with_little_memory().await;
+    write(&mut client, 0, &[&"x".repeat(900_000)]).await;
+    let path = "/topics/t/records?format=binary";
+    // They read nothing, so their pages hold all of the memory.
+    let mut others = Vec::new();
+    for _ in 0..30 {
+        let mut other = tokio::net::TcpStream::connect(broker.http.expect("it is on")).await.expect("connected");
+        other.write_all(format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes()).await.expect("sent");
+        others.push(other);
+    }
+    let leave = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        drop(others);
+    };
+    let (pages, ()) = tokio::join!(futures_util::future::join_all((0..10).map(|_| get(&broker, path))), leave);
+    assert_eq!(pages.iter().find(|(status, _)| *status != 200), None);
 }
 
 #[tokio::test]

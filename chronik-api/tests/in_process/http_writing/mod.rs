@@ -3,6 +3,7 @@
 mod limits;
 mod refusals;
 mod schemas;
+mod senders;
 
 use crate::broker::{Client, NAMED_FETCH, Running, fetch_from, now_ms, start, until};
 use chronik_api::config::Config;
@@ -183,7 +184,7 @@ async fn a_request_with_a_mistake_stores_nothing() {
         ("json", second(r#"{"Key":1,"value":1}"#), 422, 42201, "Key is repeated, or none of the fields key, value"),
         ("json", second(r#"{"key":1,"value":1,"value":null}"#), 422, 42201, "value is repeated"),
         ("json", second(r#"{"key":1,"value":1,"timestamp":-1}"#), 422, 42201, "timestamp is -1"),
-        ("json", second(r#"{"key":1,"value":1,"partition":"0"}"#), 422, 42201, "expected i32"),
+        ("json", second(r#"{"key":1,"value":1,"partition":"a"}"#), 422, 42201, "expected an integer of 32 bits"),
         ("json", second(r#"{"key":1,"value":1,"headers":[{"value":""}]}"#), 422, 42201, "key is missing"),
         ("binary", second(r#"{"key":"","value":"a b"}"#), 422, 42201, "not base64"),
         ("text", second(r#"{"key":"","value":{}}"#), 422, 42201, "expected a string"),

@@ -261,7 +261,11 @@ async fn without_a_login_each_route_refuses_other_sites_and_foreign_hosts() {
         for method in ["get", "post", "put", "delete"].into_iter().filter(|method| methods.get(method).is_some()) {
             let line = format!("{} {path}", method.to_uppercase());
             let is_tried = ROUTES.iter().any(|(route, _)| route.split('?').next() == Some(&line));
-            assert!(is_tried || path.starts_with("/consumers"), "the table lacks {line}");
+            // Webhooks have no logins, and tests of their own.
+            assert!(
+                is_tried || path.starts_with("/consumers") || path.starts_with("/webhooks"),
+                "the table lacks {line}"
+            );
         }
     }
     drop(both);

@@ -9,15 +9,40 @@ fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(input: D
     Ok(Option::deserialize(input)?.unwrap_or_default())
 }
 
+/// An integer, also in quotes. Confluent's servers take both, and scripts rely on that.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "an integer")]
+enum Integer {
+    Plain(i64),
+    Quoted(String),
+}
+
+/// Reads an [`Integer`] or `null`.
+pub fn optional_integer<'de, D: Deserializer<'de>, T: TryFrom<i64>>(input: D) -> Result<Option<T>, D::Error> {
+    let read = |integer| {
+        let number = match integer {
+            Integer::Plain(number) => Some(number),
+            Integer::Quoted(text) => text.parse().ok(),
+        };
+        let unfit = || serde::de::Error::custom(format_args!("expected an integer of {} bits", 8 * size_of::<T>()));
+        number.and_then(|number| T::try_from(number).ok()).ok_or_else(unfit)
+    };
+    Option::deserialize(input)?.map(read).transpose()
+}
+
+fn integer<'de, D: Deserializer<'de>>(input: D) -> Result<i32, D::Error> {
+    optional_integer(input).map(Option::unwrap_or_default)
+}
+
 /// A schema in a request or an answer. An answer about a guid has no subject and no version.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Schema {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "optional_integer")]
     pub version: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "optional_integer")]
     pub id: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guid: Option<String>,
@@ -58,6 +83,7 @@ pub struct Reference {
     /// What the text calls it: the name of a type, of a file, or a URL.
     pub name: String,
     pub subject: String,
+    #[serde(deserialize_with = "integer")]
     pub version: i32,
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub use chronik_schema::framing::SchemaId;
-pub use chronik_schema::{Format, Numbers};
+pub use chronik_schema::{Format, Numbers, json};
 
 /// The schemas and failures in the cache. A topic rarely has more than a few dozen schemas.
 const CACHED_MAX: usize = 1_000;
@@ -158,6 +158,13 @@ impl Decoder {
         let framed = framed(record, part)?.ok()?;
         let (schema, origin) = self.cache.get(&(part.subject(topic), framed.id))?.found.as_ref().ok()?;
         if origin.format == Format::Protobuf { schema.name(&framed.payload()) } else { None }
+    }
+
+    /// Whether a key or value that was just decoded has fields that its JSON lacks.
+    pub fn has_unknown_fields(&self, topic: &str, part: Part, record: &Record<'_>) -> bool {
+        let Some(Ok(framed)) = framed(record, part) else { return false };
+        let found = self.cache.get(&(part.subject(topic), framed.id)).and_then(|cached| cached.found.as_ref().ok());
+        found.is_some_and(|(schema, _)| schema.has_unknown_fields(&framed.payload()))
     }
 
     /// The error is not cached for the id.

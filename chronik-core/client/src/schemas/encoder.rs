@@ -2,7 +2,8 @@
 
 use super::decoder::{Format, Part, SchemaId};
 use crate::printable;
-use chronik_schema::Schema;
+use chronik_schema::framing::Framed;
+use chronik_schema::{Numbers, Schema, json};
 
 pub struct Encoder {
     pub part: Part,
@@ -12,6 +13,19 @@ pub struct Encoder {
     pub schema: Schema,
     /// The message of a Protobuf schema. `None` is the first one.
     pub message: Option<String>,
+    /// See [`Schema::encode_avro_json`].
+    pub takes_avro_json: bool,
+}
+
+/// How JSON differs from the stored key or value that it was decoded from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Edit {
+    None,
+    Changed {
+        drops_unknown_fields: bool,
+    },
+    /// The stored one has another schema, or none.
+    OtherSchema,
 }
 
 impl Encoder {
@@ -28,10 +42,26 @@ impl Encoder {
         Ok((body.to_vec(), [&self.id.prefix(), path].concat()))
     }
 
+    /// `header` is the value of the header with the id.
+    pub fn edit(&self, stored: &[u8], header: Option<&[u8]>, edited: &[u8]) -> Edit {
+        let Some(framed) = Framed::new(header, stored).ok().filter(|it| it.id == self.id) else {
+            return Edit::OtherSchema;
+        };
+        let payload = framed.payload();
+        let before = self.schema.decode(&payload, Numbers::Plain).ok().and_then(|text| json::parse(&text).ok());
+        if before.is_some() && before == std::str::from_utf8(edited).ok().and_then(|text| json::parse(text).ok()) {
+            return Edit::None;
+        }
+        Edit::Changed { drops_unknown_fields: self.schema.has_unknown_fields(&payload) }
+    }
+
     fn payload(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         let part = self.part.name();
         let json = std::str::from_utf8(json).map_err(|_| format!("its {part} is not JSON in UTF-8"))?;
-        let payload = self.schema.encode(json, self.message.as_deref());
+        let payload = match self.takes_avro_json && self.schema.format() == Format::Avro {
+            true => self.schema.encode_avro_json(json),
+            false => self.schema.encode(json, self.message.as_deref()),
+        };
         payload.map_err(|why| format!("its {part} does not match {}: {}", self.name, printable(&why.to_string())))
     }
 }

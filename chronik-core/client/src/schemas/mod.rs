@@ -13,7 +13,9 @@ mod error;
 mod request;
 mod rules;
 
-pub use answer::{Answer, Config, Metadata, Mode, Reference, Resolved, RuleSet, Schema, SubjectVersion, Verdict};
+pub use answer::{
+    Answer, Config, Metadata, Mode, Reference, Resolved, RuleSet, Schema, SubjectVersion, Verdict, optional_integer,
+};
 pub use chronik_core::schemas::subject;
 pub use error::{Error, code};
 pub use request::{Deleted, LATEST, Page, Request, parse_version};

@@ -1,6 +1,6 @@
 //! Decimals: an integer in two's complement, with the high byte first, that is divided by 10 to the power of the scale.
 
-use crate::json::Object;
+use crate::json::{self, Number, Object, Value};
 use crate::limits::AVRO_DECIMAL_DIGITS_MAX;
 
 #[derive(Clone, Copy)]
@@ -9,25 +9,11 @@ pub struct Decimal {
     scale: usize,
 }
 
-/// What a string means where a decimal is expected. In Avro's own JSON it holds the bytes, but people put numbers in quotes.
-#[derive(PartialEq, Eq)]
-pub enum Quoted {
-    Number,
-    Bytes,
-    /// A short whole number. The bytes of many small decimals look like that.
-    Unclear,
-}
-
-impl Quoted {
-    pub fn of(text: &str) -> Self {
-        let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-        let unsigned = text.strip_prefix('-').unwrap_or(text);
-        match unsigned.split_once('.') {
-            Some((whole, fraction)) if is_digits(whole) && is_digits(fraction) => Self::Number,
-            None if is_digits(unsigned) && text.len() < 6 => Self::Unclear,
-            None if is_digits(unsigned) => Self::Number,
-            _ => Self::Bytes,
-        }
+/// The number in a text, as JSON has it without the quotes.
+pub fn quoted_number(text: &str) -> Option<Number> {
+    match json::parse(text) {
+        Ok(Value::Number(number)) if number.as_str() == text => Some(number),
+        _ => None,
     }
 }
 
@@ -42,19 +28,19 @@ impl Decimal {
         (is_valid && scale <= precision).then_some(Self { precision, scale })
     }
 
-    /// The number, unless there are no bytes or it has more digits than the type allows.
+    /// The number, also beyond the precision. `None` without bytes, and beyond [`AVRO_DECIMAL_DIGITS_MAX`].
     pub fn text(self, bytes: &[u8]) -> Option<String> {
         let is_negative = *bytes.first()? >= 0x80;
         // The lowest first. The magnitude of a negative number is its complement plus one.
         let mut digits = Vec::new();
         for &byte in bytes {
             multiply_add(&mut digits, 10, 256, if is_negative { !byte } else { byte });
-            if digits.len() > self.precision {
+            if digits.len() > AVRO_DECIMAL_DIGITS_MAX {
                 return None;
             }
         }
         multiply_add(&mut digits, 10, 1, is_negative.into());
-        if digits.len() > self.precision {
+        if digits.len() > AVRO_DECIMAL_DIGITS_MAX {
             return None;
         }
         digits.resize(digits.len().max(self.scale + 1), 0);

@@ -8,7 +8,6 @@ use std::fmt::Write;
 
 use super::Schema;
 use super::binary::{Input, Read, fault};
-use super::decimal::Quoted;
 use super::logical::{Logical, Shape, not_finite};
 use super::types::{Id, Kind, Type, Union};
 use crate::limits::DECODED_BYTES_MAX;
@@ -148,14 +147,13 @@ impl Decoder<'_> {
         if let Some(Logical::Decimal(decimal)) = logical
             && let Some(text) = decimal.text(bytes)
         {
-            let is_quoted = self.numbers == Numbers::WideAsText && Quoted::of(&text) == Quoted::Number;
+            let is_quoted = self.numbers == Numbers::WideAsText;
             _ = write!(self.out, "{0}{text}{0}", if is_quoted { "\"" } else { "" });
         } else if let (Some(Logical::Uuid), Ok(bytes)) = (logical, bytes.try_into()) {
             _ = write!(self.out, "\"{}\"", Guid::from_bytes(bytes));
         } else {
             // The bytes of a decimal with too many digits must not look like a number. A leading zero keeps their value.
-            let is_padded = matches!(logical, Some(Logical::Decimal(_)))
-                && str::from_utf8(bytes).is_ok_and(|text| Quoted::of(text) != Quoted::Bytes);
+            let is_padded = matches!(logical, Some(Logical::Decimal(_))) && matches!(bytes, [1..0x80, ..]);
             self.out.push_str(if is_padded { "\"\\u0000" } else { "\"" });
             for &byte in bytes {
                 self.has_room(0)?;

@@ -1,10 +1,11 @@
-//! From JSON to a record. It accepts what `decode` writes, Avro's own JSON, and what people write: a union's value without the
-//! name of its branch, and no value for a field that has a default or can be null.
+//! From JSON to a record. It accepts what `decode` writes, and what people write: a union's value without the name of its
+//! branch, and no value for a field that has a default or can be null. Avro's own JSON differs only in its decimals, so the caller
+//! must say which one it has: `"1.5"` is 1.5, or the bytes of 3223093.
 //!
 //! Nothing is dropped or cut: an unknown field or a number that does not fit is an error.
 
 use super::binary::write_long;
-use super::decimal::{Decimal, Quoted};
+use super::decimal::{Decimal, quoted_number};
 use super::logical::{Logical, Shape};
 use super::types::{Field, Id, Kind, Record, Type, Union, listed};
 use super::{Schema, check};
@@ -18,11 +19,12 @@ const STEP_BYTES: usize = 64;
 
 type Encoded = Result<(), RecordError>;
 
-pub fn record(schema: &Schema, text: &str) -> Result<Vec<u8>, RecordError> {
+pub fn record(schema: &Schema, text: &str, is_avro_json: bool) -> Result<Vec<u8>, RecordError> {
     let value = json::parse(text)?;
     // Defaults can contain defaults, and the search for branches can be exponential.
     let steps_max = RECORD_ITEMS_MAX + 4 * text.len();
-    let mut encoder = Encoder { types: &schema.types, steps_left: Some(steps_max), is_default: false, out: Vec::new() };
+    let mut encoder =
+        Encoder { types: &schema.types, steps_left: Some(steps_max), is_avro_json, is_default: false, out: Vec::new() };
     if schema.is_bare_bytes() {
         return encoder.bytes(&value, &schema.types[schema.root]);
     }
@@ -40,6 +42,8 @@ struct Encoder<'a> {
     types: &'a [Type],
     /// `None` once a limit is reached.
     steps_left: Option<usize>,
+    /// A string for a decimal holds its bytes.
+    is_avro_json: bool,
     /// The value is part of a default. There a string always holds bytes, and a union's value has no name.
     is_default: bool,
     out: Vec<u8>,
@@ -161,11 +165,14 @@ impl Encoder<'_> {
         }
         let mut errors = Vec::new();
         for rank in 0..=LAST_RANK {
-            for &(_, position) in candidates.iter().filter(|candidate| candidate.0 == rank) {
-                let Err(error) = self.branch(value, union, position, depth) else { return Ok(()) };
-                self.spend(0)?;
-                errors.truncate(1);
-                errors.push(error);
+            let of_rank = Vec::from_iter(candidates.iter().filter(|it| it.0 == rank).map(|it| it.1));
+            let is_written = if rank == 0 && value.as_object().is_some() && of_rank.len() > 1 && !self.is_default {
+                self.only_record(value, union, of_rank, depth, &mut errors)?
+            } else {
+                self.first_branch(value, union, &of_rank, depth, &mut errors)?
+            };
+            if is_written {
+                return Ok(());
             }
             // If only one branch usually takes such a value, its error is the one that helps.
             if rank + 1 == LAST_RANK && errors.len() == 1 {
@@ -180,6 +187,58 @@ impl Encoder<'_> {
             }
             None => self.mismatch(value, &types[id]),
         }))
+    }
+
+    /// Writes the first of these branches that fits, and returns whether one does. `errors` keeps the first and the last failure.
+    fn first_branch(
+        &mut self,
+        value: &Value,
+        union: &Union,
+        positions: &[usize],
+        depth: usize,
+        errors: &mut Vec<RecordError>,
+    ) -> Result<bool, RecordError> {
+        for &position in positions {
+            let Err(error) = self.branch(value, union, position, depth) else { return Ok(true) };
+            self.spend(0)?;
+            errors.truncate(1);
+            errors.push(error);
+        }
+        Ok(false)
+    }
+
+    /// Like [`Self::first_branch`], for records. Those whose fields the value spells in full come before those that need defaults.
+    /// It fails if several fit equally.
+    fn only_record(
+        &mut self,
+        value: &Value,
+        union: &Union,
+        positions: Vec<usize>,
+        depth: usize,
+        errors: &mut Vec<RecordError>,
+    ) -> Result<bool, RecordError> {
+        let (types, start, members) = (self.types, self.out.len(), value.as_object().map_or(0, Object::len));
+        let of = |position: usize| &types[union.branches[position]];
+        let is_spelled = |at: &usize| matches!(&of(*at).kind, Kind::Record(record) if record.fields.len() == members);
+        let (spelled, others): (Vec<_>, Vec<_>) = positions.into_iter().partition(is_spelled);
+        for group in [spelled, others] {
+            let (mut fitting, mut written) = (Vec::new(), Vec::new());
+            for position in group {
+                if self.first_branch(value, union, &[position], depth, errors)? {
+                    fitting.push(of(position).name());
+                    written = self.out.split_off(start);
+                }
+            }
+            if let [first, _, ..] = fitting[..] {
+                let (all, first) = (listed(fitting.into_iter()), excerpt(first));
+                return Err(refused(value, &format!("fits the records {all}; name one, as in {{\"{first}\": value}}")));
+            }
+            if !fitting.is_empty() {
+                self.out.extend(written);
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Writes a branch of a union, or nothing.
@@ -259,18 +318,12 @@ impl Encoder<'_> {
             _ => return Err(self.mismatch(value, expected)),
         };
         match expected.logical {
-            Some(Logical::Decimal(decimal)) if !self.is_default => match Quoted::of(text) {
-                Quoted::Bytes => {}
-                Quoted::Unclear
-                    if size.is_none_or(|size| size == text.len()) && decimal.text(text.as_bytes()).is_some() =>
-                {
-                    let as_bytes = decimal.text(text.as_bytes()).unwrap_or_default();
-                    let cause =
-                        format!("means {as_bytes} in Avro's own JSON; write {text} or {as_bytes}, without quotes");
-                    return Err(refused(value, &cause));
-                }
-                Quoted::Number | Quoted::Unclear => return self.decimal(text, decimal, size),
-            },
+            Some(Logical::Decimal(decimal)) if !self.is_default && !self.is_avro_json => {
+                let cause = "is no decimal; write it like 12.50. If it holds bytes, as in Avro's own JSON, use `chronik \
+                             produce --avro-json`";
+                let number = quoted_number(text).ok_or_else(|| refused(value, cause))?;
+                return self.decimal(number.as_str(), decimal, size);
+            }
             Some(Logical::Uuid) => {
                 if let Ok(uuid) = text.parse::<Guid>() {
                     return Ok(uuid.as_bytes().to_vec());

@@ -86,7 +86,11 @@ impl Schema {
         if message.is_some() {
             return Err(RecordError::new("only a Protobuf schema has messages, and this one is Avro; name no message"));
         }
-        let payload = encode::record(self, json)?;
+        self.encode_from(json, false)
+    }
+
+    pub fn encode_from(&self, json: &str, is_avro_json: bool) -> Result<Vec<u8>, RecordError> {
+        let payload = encode::record(self, json, is_avro_json)?;
         self.check(&payload)?;
         Ok(payload)
     }

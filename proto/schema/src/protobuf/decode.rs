@@ -25,14 +25,15 @@ type Result<T> = std::result::Result<T, RecordError>;
 /// The fields of a larger message are not listed for a suggestion. The work grows with the square of their number.
 const LISTED_FIELDS_MAX: usize = 200;
 
-pub fn decode(types: &Types, id: u32, bytes: &[u8], paths: &[String]) -> Result<String> {
+/// Also returns whether it has left out unknown fields.
+pub fn decode(types: &Types, id: u32, bytes: &[u8], paths: &[String]) -> Result<(String, bool)> {
     // The check also bounds the depth of the recursion here.
     check(types, id, bytes)?;
     let paths = paths.iter().map(String::as_str).collect();
     let mut decoder = Decoder { types, values: Values::default(), out: String::new(), paths, has_listed_fields: false };
     decoder.message(id, &[Raw::Bytes(bytes)], 1)?;
     decoder.make_room(0)?;
-    Ok(decoder.out)
+    Ok((decoder.out, decoder.values.has_unknown))
 }
 
 struct Decoder<'a> {

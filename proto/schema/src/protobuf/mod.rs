@@ -110,7 +110,13 @@ impl Schema {
 
     pub fn decode_for_paths(&self, payload: &[u8], paths: &[String]) -> Result<String, RecordError> {
         let (id, bytes) = path::split(&self.types, payload)?;
-        decode::decode(&self.types, id, bytes, paths)
+        decode::decode(&self.types, id, bytes, paths).map(|(json, _)| json)
+    }
+
+    pub fn has_unknown_fields(&self, payload: &[u8]) -> bool {
+        let decoded =
+            path::split(&self.types, payload).and_then(|(id, bytes)| decode::decode(&self.types, id, bytes, &[]));
+        decoded.is_ok_and(|(_, has_unknown)| has_unknown)
     }
 
     /// `message` is a name with or without the package. The default is the first message.

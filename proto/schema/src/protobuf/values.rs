@@ -19,12 +19,16 @@ pub struct Present<'a> {
 
 /// Counts the values of one record, because they are held in memory.
 #[derive(Default)]
-pub struct Values(usize);
+pub struct Values {
+    count: usize,
+    /// A field was left out.
+    pub has_unknown: bool,
+}
 
 impl Values {
     fn count(&mut self) -> Result<()> {
-        self.0 += 1;
-        if self.0 <= RECORD_ITEMS_MAX {
+        self.count += 1;
+        if self.count <= RECORD_ITEMS_MAX {
             return Ok(());
         }
         Err(RecordError::new(format!("the record has more than {RECORD_ITEMS_MAX} values, too many to decode")))
@@ -37,18 +41,19 @@ impl Values {
         for part in parts {
             let mut reader = Reader(part.bytes());
             while let Some((number, wire_type, value)) = reader.field()? {
-                let Some(field) = message.field(number) else { continue };
-                let is_packed = wire_type == WireType::Bytes && field.is_repeated() && field.kind.is_number();
-                if wire_type != field.wire_type && !is_packed {
+                let is_packed =
+                    |field: &FieldType| wire_type == WireType::Bytes && field.is_repeated() && field.kind.is_number();
+                let Some(field) = message.field(number).filter(|it| wire_type == it.wire_type || is_packed(it)) else {
+                    self.has_unknown = true;
                     continue;
-                }
+                };
                 if let Some(other) =
                     field.oneof.and_then(|oneof| chosen.insert(oneof, number)).filter(|it| *it != number)
                 {
                     found.remove(&other);
                 }
                 let values = &mut found.entry(number).or_insert(Present { field, values: Vec::new() }).values;
-                if is_packed {
+                if is_packed(field) {
                     let mut items = Reader(value.bytes());
                     while !items.is_empty() {
                         self.count()?;

@@ -152,6 +152,39 @@ run({
     await doBoth(page, 'Write the record')
   },
 
+  async edits(browser) {
+    chronik('topic create prices accounts --partitions 6 --config retention.ms=-1')
+    register('prices-key', 'json', '{}')
+    register('prices-value', 'protobuf', 'syntax = "proto3"; message Price { string item = 1; }')
+    // The key has a space, and the value has the unknown field 2.
+    chronik('produce prices -p 0 --input json', lines([{ key: '\0\0\0\0\x01[1, 2]', value_hex: '0000000002000a01611001' }]))
+    const stored = topic => chronik(`consume ${topic} --from-beginning -e --json`).trimEnd().split('\n').map(line => JSON.parse(line))
+    const page = await logIn(browser, 'admin', { ...DESKTOP, timezoneId: 'Europe/Berlin' })
+    for (const item of ['a', 'b']) {
+      await press(await openRecord(page, 'prices', 0, 0), 'Edit and send')
+      await valueField(page).fill((await valueField(page).inputValue()).replace('"a"', `"${item}"`))
+      await page.getByRole('dialog').getByText('has fields that its schema lacks').waitFor({ state: item === 'a' ? 'detached' : 'visible' })
+      await doBoth(page, 'Write the record')
+    }
+    const [first, ...copies] = stored('prices').map(({ key, key_hex: keyHex, value, value_hex: valueHex }) => [key ?? keyHex, value ?? valueHex])
+    assert.deepEqual(copies.map(([key, value]) => [key, value === first[1]]), [true, true, false, false].map(isSame => [first[0], isSame]))
+
+    // Berlin repeats the hour that began at 00:00 UTC on this day.
+    const at = minutes => Date.UTC(2025, 9, 26, 1, minutes)
+    chronik('produce accounts --input json', lines([-50, 20, 40].map((minutes, nth) => ({ key: `a-${nth}`, value: `at ${minutes}`, timestamp_ms: at(minutes) }))))
+    await page.evaluate(() => { location.hash = '#/topic/accounts?until=2025-10-26T01:30:00.000Z' })
+    await see(page, 'at 20')
+    await press(page, 'Search')
+    assert.match(await page.evaluate(() => decodeURIComponent(location.hash)), /until=2025-10-26T01:30:00/)
+
+    const [one, ...others] = stored('accounts')
+    const other = others.find(({ partition }) => partition !== one.partition)
+    await press(await openRecord(page, 'accounts', one.partition, one.offset), 'Edit and send')
+    await field(page, 'Key').fill(other.key)
+    await doBoth(page, 'Write the record')
+    assert.deepEqual(stored('accounts').filter(({ key }) => key === other.key).map(({ partition }) => partition), Array(3).fill(other.partition))
+  },
+
   // `jobs` has one record.
   async letters(browser) {
     chronik('topic create old')

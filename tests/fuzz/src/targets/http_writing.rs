@@ -108,8 +108,10 @@ impl Target for Webhooks {
             let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
             Some((std::str::from_utf8(name).ok()?, &value[1..]))
         });
-        match webhook::parse(&query, headers, &["x-kept".into()], Bytes::from_static(b"body")) {
-            Ok(record) => {
+        let mut config = chronik_api::config::Http::default();
+        config.stored_headers.0.push("x-kept".into());
+        match webhook::parse(&query, headers, &config, Bytes::from_static(b"body")) {
+            Ok((record, _)) => {
                 assert_eq!(record.value.as_deref(), Some(&b"body"[..]));
                 assert!(record.headers.iter().all(|(name, _)| name != "authorization" && name != "cookie"));
                 Seen::taken((record.key.map(|key| about(key.len())), record.partition.is_some(), record.headers.len()))

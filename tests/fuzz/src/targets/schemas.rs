@@ -146,7 +146,13 @@ fn from_payload(schema: &Schema, payload: &[u8]) -> Result<usize, RecordError> {
         let [value, _] = [&line, &wide].map(|it| json::parse(it).unwrap_or_else(|error| panic!("{error}: {it}")));
         // The payload's path may name any message of a Protobuf file.
         let message = schema.name(payload).filter(|_| schema.format() == Format::Protobuf);
-        let encoded = schema.encode(&line, message).unwrap_or_else(|error| panic!("{error}: {line}"));
+        let encoded = match schema.encode(&line, message) {
+            // An invalid decimal is printed, and is not written again.
+            Err(error) if ["digits before the point", "is no decimal"].iter().any(|it| error.cause.contains(it)) => {
+                return Err(error);
+            }
+            encoded => encoded.unwrap_or_else(|error| panic!("{error}: {line}")),
+        };
         let again = schema.decode(&encoded, Numbers::Plain).unwrap_or_else(|error| panic!("{error}: {line}"));
         // Parsing drops the repeated keys of a map.
         assert_eq!(json::parse(&again), Ok(value), "a record changes when it is encoded again: {line} and {again}");

@@ -185,6 +185,13 @@ impl HttpLogins {
     }
 }
 
+/// Counts, logs and audits a request to a webhook that its signature does not prove.
+pub fn refuse_signature(broker: &Broker, listener: Listener, peer: SocketAddr, claimed: &Identity, why: String) {
+    let listener = Arc::new(ListenerContext { config: listener, advertised_host: String::new(), advertised_port: 0 });
+    let (connection, why) = (ConnectionContext::new(listener, peer, 0), AuthenticationError::BadMessage(why));
+    failure::record(broker, &connection, claimed, API, claimed.method.name(), &why);
+}
+
 fn plain(user: &str, password: &str) -> Message {
     (AuthenticationMethod::Plain, Exchange::Plain, format!("\0{user}\0{password}").into())
 }

@@ -88,7 +88,7 @@ fn check_client(call: &Call) -> Result<(), TokenRequestError> {
     use AuthenticationMethod as By;
     match call.context.identity.method {
         By::Certificate | By::Plain | By::Scram | By::OAuthBearer | By::Gssapi => Ok(()),
-        By::None | By::DelegationToken | By::Token | By::Node => Err(TokenRequestError::Client),
+        By::None | By::DelegationToken | By::Token | By::Node | By::Signature => Err(TokenRequestError::Client),
     }
 }
 

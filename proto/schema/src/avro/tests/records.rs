@@ -164,19 +164,46 @@ fn decimals_are_exact_numbers() {
     assert_both_ways(PRICE, &[2, 4, 0, 0x80], "1.28");
     assert_both_ways(PRICE, &[2, 4, 0xff, 0], "-2.56");
     assert_both_ways(PRICE, &[2, 2, b'5'], "0.53");
-    // Too many digits for the type.
-    assert_both_ways(PRICE, b"\x02\x06abc", "'abc'");
-    let narrow = "{'type':'fixed','name':'F','size':3,'logicalType':'decimal','precision':2,'scale':1}";
-    assert_both_ways(narrow, b"1.5", "'\\u00001.5'");
+    // Too many digits for the type, and for any.
+    let decoded = |payload: &[u8]| schema(PRICE).decode(payload, Numbers::Plain).unwrap();
+    assert_eq!(decoded(b"\x02\x06abc"), "63821.79");
+    assert_eq!(decoded(&[&[2, 100], &[b'1'; 50][..]].concat()), format!("\"\\u0000{}\"", "1".repeat(50)));
     let wide = "{'type':'fixed','name':'F','size':16,'logicalType':'decimal','precision':38}";
     assert_both_ways(wide, &(1 - 10_i128.pow(38)).to_be_bytes(), &format!("-{}", "9".repeat(38)));
     assert_both_ways(wide, &12_i128.to_be_bytes(), "12");
-    for same in ["12.5", "'12.500'", "1250e-2", "{'bytes':'\\u0004\\u00e2'}"] {
+    for same in ["12.5", "'12.500'", "1250e-2", "'1.25E+1'", "{'bytes':'12.5'}"] {
         assert_eq!(encoded(PRICE, same), [2, 4, 4, 0xe2]);
     }
     assert_refused(PRICE, "0.001", "0.001 has more than 2 digits after the point");
     assert_refused(PRICE, "1e999999999", "has more than 4 digits before the point");
-    assert_refused(PRICE, "'5'", "write 5 or 0.53, without quotes");
+}
+
+#[test]
+fn a_text_for_a_decimal_is_a_number_except_in_avros_own_json() {
+    for (text, number, bytes) in [("'5'", "5.00", "0.53"), ("'1.5'", "1.50", "32230.93"), ("'0E1'", "0.00", "31634.41")]
+    {
+        let parsed = schema(PRICE);
+        let decoded = |payload: Vec<u8>| parsed.decode(&payload, Numbers::Plain).unwrap();
+        assert_eq!(decoded(encoded(PRICE, text)), number);
+        assert_eq!(decoded(parsed.encode_avro_json(&json(text)).unwrap()), bytes);
+    }
+    assert_eq!(schema(PRICE).encode_avro_json("1.5").unwrap(), encoded(PRICE, "1.5"));
+    for no_number in ["'12,50'", "''", "' 1'", "'1 000'", "{'bytes':'\\u0004\\u00e2'}"] {
+        assert_refused(PRICE, no_number, "is no decimal; write it like 12.50");
+    }
+}
+
+#[test]
+fn a_value_gets_the_only_record_that_it_spells() {
+    let (order, reason) = ("{'name':'order','type':'int'}", "{'name':'reason','type':['null','string']}");
+    let (refunded, shipped) = (record("Refunded", &format!("{order},{reason}")), record("Shipped", order));
+    assert_eq!(encoded(&format!("[{refunded},{shipped}]"), "{'order':1}"), [2, 2]);
+    assert_eq!(encoded(&format!("[{shipped},{refunded}]"), "{'order':1,'reason':null}"), [2, 2, 0]);
+    assert_eq!(encoded(&format!("[{},{refunded}]", record("Empty", "")), "{'order':1}"), [2, 2, 0]);
+    let twins = format!("[{shipped},{}]", record("Packed", order));
+    assert_refused(&twins, "{'order':1}", "fits the records Shipped, Packed; name one");
+    assert_eq!(encoded(&twins, "{'Packed':{'order':1}}"), [2, 2]);
+    assert_eq!(encoded(&with_field(&format!("{twins},'default':{{'order':1}}")), "{}"), [0, 2]);
 }
 
 #[test]

@@ -133,6 +133,14 @@ fn records_are_written_with_headers_null_and_schemas() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn an_edit_changes_only_what_was_edited_and_a_link_keeps_its_time() {
+    if !is_missing("browser") {
+        Site::start(&[]).browse("browser_records.js", "edits");
+    }
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn dead_letters_are_returned() {
     if is_missing("browser") {
         return;

@@ -144,7 +144,7 @@ fn records_equal_those_of_fastavro() {
         }
     }
 
-    let (mut lines, mut unclear) = (Vec::new(), 0);
+    let mut lines = Vec::new();
     for (text, records) in texts.iter().zip(fastavro(&["write", &rng.draw().to_string()], &texts)) {
         let schema = Schema::parse(Format::Avro, text, &[]).unwrap();
         for &[written, avro_json] in records.split('\t').collect::<Vec<_>>().as_chunks().0 {
@@ -155,13 +155,13 @@ fn records_equal_those_of_fastavro() {
                 |numbers| schema.decode(&payload, numbers).unwrap_or_else(|error| panic!("{error}\n{context}"));
             let (plain, wide) = (decode(Numbers::Plain), decode(Numbers::WideAsText));
             let mut line = format!("{text}\t{written}\t{plain}");
-            for json in [&plain, &wide, avro_json] {
-                match schema.encode(json, None) {
+            let of_ours = [&plain, &wide].map(|json| (&json[..], schema.encode(json, None)));
+            for (json, encoded) in of_ours.into_iter().chain([(avro_json, schema.encode_avro_json(avro_json))]) {
+                match encoded {
                     // Only a decimal can have another encoding, with more bytes.
                     Ok(encoded) if encoded == payload || text.contains("decimal") => {
                         line += &format!("\t{}", hex(&encoded))
                     }
-                    Err(error) if json == avro_json && error.cause.contains("in Avro's own JSON") => unclear += 1,
                     other => panic!("{other:02x?}\n{json}\n{context}"),
                 }
             }
@@ -175,6 +175,4 @@ fn records_equal_those_of_fastavro() {
     for (line, verdict) in lines.iter().zip(fastavro(&["judge"], &lines)) {
         assert_eq!(verdict, "ok", "{}", line.replace('\t', "\n"));
     }
-    println!("{} records; {unclear} have a decimal whose bytes look like digits", lines.len());
-    assert!(unclear < lines.len() / 50);
 }

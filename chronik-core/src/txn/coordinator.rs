@@ -88,6 +88,8 @@ struct Entry {
     /// Those of the ongoing transaction, and those of the one before it.
     starts: Starts,
     former_starts: Starts,
+    /// The ongoing transaction may have lost records. It cannot commit, even if the record of its abort must wait or fails.
+    has_lost_records: bool,
 }
 
 impl LiveRecords<Change> for BTreeMap<String, Entry> {
@@ -362,6 +364,7 @@ impl<K> Coordinator<K> {
                 let partitions = stored.partitions.clone();
                 if let Some(entry) = self.entries.get_mut(id) {
                     entry.unmarked = Some((number, partitions.clone()));
+                    entry.has_lost_records = false;
                     (entry.starts, entry.former_starts) = (Starts::new(), stored.starts.clone());
                 }
                 if let (false, Some(decision)) = (partitions.is_empty(), stored.state.prepares()) {

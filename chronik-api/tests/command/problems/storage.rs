@@ -134,7 +134,7 @@ async fn a_batch_that_blocks_compaction_is_named_until_it_is_deleted() {
     nodes.run("topic configure t cleanup.policy=compact", "");
     nodes.run("topic compact t", "");
     nodes.join(OTHER);
-    nodes.shows(OTHER, Kind::CompactionBlocked, "set cleanup.policy=compact,delete");
+    nodes.shows(OTHER, Kind::CompactionBlocked, "Set cleanup.policy=compact,delete");
     nodes.run("topic configure t cleanup.policy=compact,delete", "");
     nodes.run("topic delete-records t --partition 0 --before-offset 1", "");
     nodes.ends(Kind::CompactionBlocked);

@@ -47,7 +47,8 @@ impl PartitionTable {
                 ..PartitionLoss::default()
             })
         };
-        all.into_iter().filter_map(describe).collect()
+        // No scrub can end the report of a log on an offline disk. The report returns with the disk.
+        all.into_iter().filter(|(id, _)| !self.engines().waits_for_disk(*id)).filter_map(describe).collect()
     }
 
     /// Ends the reports. That of a log which refuses the change stays.

@@ -28,6 +28,7 @@ impl<K> Coordinator<K> {
         };
         let concerned = self.iter().filter(|(_, stored)| is_concerned(stored));
         for (id, stored) in Vec::from_iter(concerned.map(|(id, stored)| (id.to_owned(), stored.clone()))) {
+            self.entries.entry(id.clone()).or_default().has_lost_records = true;
             if self.journal.is_busy(&id) {
                 // Like a time-out, the abort follows the pending record.
                 self.timers.set(&id, now.monotonic);

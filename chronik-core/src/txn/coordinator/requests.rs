@@ -179,7 +179,8 @@ impl<K> Coordinator<K> {
     }
 
     fn decide(&self, now: Timestamp, id: &str, request: &Request) -> Step {
-        let latest = self.entries.get(id).and_then(|entry| entry.decided.as_ref());
+        let entry = self.entries.get(id);
+        let latest = entry.and_then(|entry| entry.decided.as_ref());
         let next = request.next(latest, now);
         if self.journal.is_busy(id) {
             let can_follow = |latest: &Transaction| {
@@ -194,6 +195,9 @@ impl<K> Coordinator<K> {
                 // The pending record may fail, and the producer may already use an identity that is still being stored.
                 _ => Step::Wait,
             };
+        }
+        if let Some(lost) = latest.filter(|_| entry.is_some_and(|entry| entry.has_lost_records)) {
+            return Step::Abort(transitions::fence(lost, None, now));
         }
         match (request, next) {
             (_, Err(TransactionError::Concurrent)) => Step::Wait,

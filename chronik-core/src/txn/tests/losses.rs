@@ -97,6 +97,19 @@ fn a_loss_in_one_of_its_partitions_aborts_an_ongoing_transaction() {
 }
 
 #[test]
+fn a_loss_aborts_a_transaction_whose_record_is_pending() {
+    let mut sim = Simulation::with_transaction(0);
+    sim.coordinator.add(sim.now(), ID, identity(7, 0), partitions(&[("t", 1)]), 0, "add");
+    sim.coordinator.abort_after_loss(sim.now(), &partitions(T0));
+    sim.commit_writes();
+    assert_eq!(sim.end(identity(7, 0), 0, Decision::Commit), Err(TransactionError::Fenced));
+    sim.write_markers();
+    let next = sim.initialise(None, 8).expect("a new epoch");
+    sim.add(next, 0, T0).expect("added");
+    sim.end(next, 0, Decision::Commit).expect("committed");
+}
+
+#[test]
 fn with_v2_only_the_outcome_of_the_last_epoch_is_known() {
     let mut sim = Simulation::with_transaction(2);
     for (epoch, decision) in [(0, Decision::Abort), (1, Decision::Commit)] {

@@ -171,6 +171,8 @@ pub const KINDS: &[FileKind] = &[
     kind("scrub", Root, notes::SCRUB, WithSync).needs(Needs::BackgroundCheck),
     kind("clock", Root, notes::CLOCK, Never).needs(Needs::Content(r#"{"format":1,"content":1000}"#)),
     kind("lost-ends", Root, notes::LOST_ENDS, Never).needs(Needs::Content(r#"{"format":1,"content":[]}"#)),
+    kind("aborted-transactions", Root, notes::ABORTED_TRANSACTIONS, Never)
+        .needs(Needs::Content(r#"{"format":1,"content":[]}"#)),
     kind("disks", Root, notes::DISKS, WithSync).on(OnDisk::DataDirectory).needs(Needs::NewTopic),
     kind("disk-counters", Root, notes::DISK_COUNTERS, WithSync).on(OnDisk::DataDirectory),
     kind("disk-identity", Root, IDENTITY_FILE, WithSync).on(OnDisk::Further),

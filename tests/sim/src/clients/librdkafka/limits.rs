@@ -7,17 +7,19 @@
 //! | An InitProducerId arrives after a later one. It has no identity, or the process has no later one with that identity | The producer may be fenced |
 //! | An InitProducerId with an identity is repeated after a lost answer. A coordinator that has loaded its state since cannot recognise it | The producer may be fenced |
 //! | A transaction reaches its time limit, also by a wrong clock | The producer may be fenced |
+//! | A partition has had an unclean election, which aborts its transactions | The producer may be fenced |
 
 use super::coordinators::{HasCode, Kind};
 use super::partition::Batch;
 use crate::rt::{Process, Sim};
 use crate::scenario::Fault;
 use crate::simulation::Simulation;
+use chronik_core::ids::{LeaderEpoch, TopicId};
 use chronik_core::txn::Identity;
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::ErrorCode;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -53,6 +55,8 @@ struct History {
     /// No open transaction is older. A late request may begin the next one as soon as the previous one has ended.
     open_since: Duration,
     ending_since: Duration,
+    /// The unclean elections that have explained an error, by topic, partition and epoch.
+    used_elections: BTreeSet<(TopicId, usize, LeaderEpoch)>,
 }
 
 impl History {
@@ -96,6 +100,7 @@ impl Limits {
             initialises_arrived: 0,
             open_since: now,
             ending_since: now,
+            used_elections: BTreeSet::new(),
         };
         Self { simulation, history: Rc::new(RefCell::new(history)) }
     }
@@ -184,7 +189,7 @@ impl Limits {
         waiting.filter(|batch| batch.was_sent).for_each(|batch| ledger.entry(batch.entry).may_repeat = true);
     }
 
-    /// The cause of a fatal error, if it has one. Each late InitProducerId explains one error.
+    /// The cause of a fatal error, if it has one. Each late InitProducerId and each unclean election explains one error.
     pub fn cause_of(&self, code: ErrorCode) -> Option<&'static str> {
         if !matches!(code, ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH) {
             return None;
@@ -195,6 +200,13 @@ impl Limits {
         }
         if history.initialises_arrived > 1 {
             return Some("librdkafka: fenced by its repeated InitProducerId");
+        }
+        for topic in self.simulation.image().iter().flat_map(|image| image.topics()) {
+            let epochs = topic.partitions.iter().map(|state| state.unclean_epoch).enumerate();
+            let mut elections = epochs.filter_map(|(index, epoch)| Some((topic.id, index, epoch?)));
+            if elections.any(|election| history.used_elections.insert(election)) {
+                return Some("librdkafka: fenced after an unclean election");
+            }
         }
         let is_old = self.sim().elapsed() + CLOCKS_APART_MAX >= history.open_since + TRANSACTION_TIMEOUT;
         let clocks_jump = self.simulation.scenario.faults.contains(&Fault::JumpClock);

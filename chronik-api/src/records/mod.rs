@@ -71,13 +71,15 @@ pub(crate) struct Records {
 pub(crate) fn router(broker: Arc<Broker>, listener: &Listener, stopping: watch::Receiver<bool>) -> Router<Records> {
     let config = &broker.config;
     let largest_request = config.http_body_bytes() * MEMORY_PER_BYTE + write::PARSED_BYTES_MAX;
+    let largest_body = (config.http_body_bytes() + body::SMALL_BYTES) * MEMORY_PER_BYTE;
+    let share = config.limits.memory_bytes.as_usize() / MEMORY_PART;
     let mut routes = write::routes(config.http_body_bytes());
     routes.extend(read::routes());
     let service = Records {
         access: Access::new(NAMES, &config.http.hosts.0, config, listener),
         listener: listener.clone(),
-        unproven: MemoryBudget::new((config.http_body_bytes() + body::SMALL_BYTES) * MEMORY_PER_BYTE),
-        memory: MemoryBudget::new(largest_request.max(config.limits.memory_bytes.as_usize() / MEMORY_PART)),
+        unproven: MemoryBudget::new(largest_body.max(share / 2)),
+        memory: MemoryBudget::new(largest_request.max(share)),
         metrics: broker.metrics.http.get_or_init(Arc::default).clone(),
         stopping,
         writers: write::Writers::default(),

@@ -54,13 +54,16 @@ const JOBS_MAX: usize = 2;
 pub(super) struct Writers {
     producers: Producers,
     jobs: Arc<Semaphore>,
+    /// Strangers can cause these jobs, so they have their own turns.
+    signature_jobs: Arc<Semaphore>,
     /// Selects the partition of records without a key.
     requests: AtomicUsize,
 }
 
 impl Default for Writers {
     fn default() -> Self {
-        Self { producers: Producers::default(), jobs: Arc::new(Semaphore::new(JOBS_MAX)), requests: 0.into() }
+        let [jobs, signature_jobs] = [JOBS_MAX; 2].map(Semaphore::new).map(Arc::new);
+        Self { producers: Producers::default(), jobs, signature_jobs, requests: 0.into() }
     }
 }
 
@@ -122,9 +125,8 @@ async fn write_signed(records: Arc<Records>, mut request: Request) -> Result<Ans
     let identity = Identity { principal: Principal::user(&webhook.user), method: AuthenticationMethod::Signature };
     request.parameters[0].clone_from(&webhook.topic);
     let (headers, body, now) = (request.headers.clone(), request.body.clone(), broker.runtime.wall().0 / 1000);
-    // It reads a file. `Records::unproven` and the number of connections bound these jobs.
     let verify = move || Verifier::read(&webhook).map(|verifier| verifier.verify(&headers, &body, now));
-    let verified = broker.runtime.blocking(verify).await.map_err(|why| {
+    let verified = blocking(&records, &records.writers.signature_jobs, verify).await.map_err(|why| {
         tracing::error!("{why}");
         Refusal::new(code::RETRY, "This node cannot read the secret of the webhook. Its log has the cause.")
     })?;
@@ -194,11 +196,16 @@ async fn write_v2(records: Arc<Records>, request: Request) -> Result<Answered, R
 
 /// Runs a job in place, or in the blocking pool if it `is_long`.
 async fn compute<T: Send + 'static>(records: &Records, is_long: bool, job: impl FnOnce() -> T + Send + 'static) -> T {
-    if !is_long {
-        return job();
-    }
+    if is_long { blocking(records, &records.writers.jobs, job).await } else { job() }
+}
+
+async fn blocking<T: Send + 'static>(
+    records: &Records,
+    turns: &Arc<Semaphore>,
+    job: impl FnOnce() -> T + Send + 'static,
+) -> T {
     // The job keeps its turn if its client leaves.
-    let turn = records.writers.jobs.clone().acquire_owned().await;
+    let turn = turns.clone().acquire_owned().await;
     records.broker.runtime.blocking(move || (job(), drop(turn)).0).await
 }
 

@@ -22,7 +22,8 @@ const OF_LEADERS_MAX: usize = 64;
 /// The requests that write at the same time, without those that use the reserve.
 const SHARED_MAX: usize = 2 * OF_LEADERS_MAX;
 /// Requests to the same leaders take only a part of the reserve. So leaders that do not answer leave producers for the others.
-const RESERVE_MAX: usize = 64;
+/// One such leader is in many sets, so the requests for a single leader have a reserve of their own.
+const RESERVE_MAX: usize = 32;
 const RESERVE_OF_LEADERS_MAX: usize = 4;
 /// Those that may repeat their batches. The others fail at once, so partitions without a leader cannot occupy all producers.
 const REPEATING_MAX: usize = 48;
@@ -50,7 +51,8 @@ type Turn<'p> = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>, SemaphorePe
 
 pub struct Producers {
     shared: Semaphore,
-    reserve: Semaphore,
+    /// For one leader, and for several.
+    reserves: [Semaphore; 2],
     /// For the leaders of the present requests. The lock is held to find an entry.
     turns_of_leaders: Mutex<HashMap<Leaders, OwnTurns>>,
     repeating: Semaphore,
@@ -62,7 +64,7 @@ impl Default for Producers {
     fn default() -> Self {
         Self {
             shared: Semaphore::new(SHARED_MAX),
-            reserve: Semaphore::new(RESERVE_MAX),
+            reserves: [RESERVE_MAX; 2].map(Semaphore::new),
             turns_of_leaders: Mutex::default(),
             repeating: Semaphore::new(REPEATING_MAX),
             idle: Mutex::default(),
@@ -83,6 +85,7 @@ pub struct Lease<'p> {
 
 impl Producers {
     async fn turn(&self, leaders: Leaders) -> Option<Turn<'_>> {
+        let reserve = &self.reserves[usize::from(leaders.len() > 1)];
         let [own, own_reserve] = {
             let mut all = lock(&self.turns_of_leaders);
             if !all.contains_key(&leaders) {
@@ -92,7 +95,7 @@ impl Producers {
             all.entry(leaders).or_insert_with(new).clone()
         };
         let own = own.acquire_owned().await.ok()?;
-        let of_reserve = async { Some((own_reserve.acquire_owned().await.ok()?, self.reserve.acquire().await.ok()?)) };
+        let of_reserve = async { Some((own_reserve.acquire_owned().await.ok()?, reserve.acquire().await.ok()?)) };
         tokio::select! {
             biased;
             shared = self.shared.acquire() => Some((own, None, shared.ok()?)),
@@ -180,5 +183,7 @@ mod tests {
         let held = Vec::from_iter(with_hung.iter().flat_map(|leaders| (0..200).filter_map(|_| turn(leaders))));
         assert_eq!(held.len(), SHARED_MAX + 4 * RESERVE_OF_LEADERS_MAX);
         assert!(turn(&[3]).is_some() && turn(&[3, 4]).is_some() && turn(&[1]).is_none());
+        let _more = Vec::from_iter((5..50).flat_map(|other| (0..10).filter_map(move |_| turn(&[1, other]))));
+        assert!(turn(&[3]).is_some());
     }
 }

@@ -48,8 +48,18 @@ impl Encoder {
             return Edit::OtherSchema;
         };
         let payload = framed.payload();
-        let before = self.schema.decode(&payload, Numbers::Plain).ok().and_then(|text| json::parse(&text).ok());
-        if before.is_some() && before == std::str::from_utf8(edited).ok().and_then(|text| json::parse(text).ok()) {
+        if self.message.is_some() && self.payload(edited).is_ok_and(|new| split_path(&new).0 != split_path(&payload).0)
+        {
+            return Edit::OtherSchema;
+        }
+        // Tools that rewrite JSON may sort members, or write 1.50 as 1.5.
+        let canonical = |text: &str| {
+            let mut out = String::new();
+            json::parse(text).ok()?.write_canonical(&mut out);
+            Some(out)
+        };
+        let before = self.schema.decode(&payload, Numbers::Plain).ok().and_then(|text| canonical(&text));
+        if before.is_some() && before == std::str::from_utf8(edited).ok().and_then(canonical) {
             return Edit::None;
         }
         Edit::Changed { drops_unknown_fields: self.schema.has_unknown_fields(&payload) }
@@ -77,6 +87,20 @@ fn split_path(payload: &[u8]) -> (&[u8], &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn another_order_and_spelling_are_no_edit() {
+        let text =
+            "syntax = 'proto3'; message A { double a = 1; int32 b = 2; } message B { double a = 1; int32 b = 2; }";
+        let schema = Schema::parse(Format::Protobuf, text, &[]).unwrap();
+        let (part, name, id) = (Part::Value, String::new(), SchemaId::Number(1));
+        let mut encoder = Encoder { part, name, id, schema, message: None, takes_avro_json: false };
+        let stored = encoder.encode(br#"{"a":1.5,"b":2}"#).unwrap();
+        assert_eq!(encoder.edit(&stored, None, br#"{"b":2,"a":1.50}"#), Edit::None);
+        assert_eq!(encoder.edit(&stored, None, br#"{"b":2,"a":1.51}"#), Edit::Changed { drops_unknown_fields: false });
+        encoder.message = Some("B".into());
+        assert_eq!(encoder.edit(&stored, None, br#"{"a":1.5,"b":2}"#), Edit::OtherSchema);
+    }
 
     #[test]
     fn the_path_of_a_message_ends_after_its_numbers() {

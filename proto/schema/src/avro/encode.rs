@@ -10,7 +10,7 @@ use super::logical::{Logical, Shape};
 use super::types::{Field, Id, Kind, Record, Type, Union, listed};
 use super::{Schema, check};
 use crate::json::{self, Object, Value};
-use crate::limits::{DECODED_BYTES_MAX, RECORD_DEPTH_MAX, RECORD_ITEMS_MAX};
+use crate::limits::{AVRO_DECIMAL_DIGITS_MAX, DECODED_BYTES_MAX, RECORD_DEPTH_MAX, RECORD_ITEMS_MAX};
 use crate::text::excerpt;
 use crate::{Guid, RecordError};
 
@@ -207,8 +207,8 @@ impl Encoder<'_> {
         Ok(false)
     }
 
-    /// Like [`Self::first_branch`], for records. Those whose fields the value spells in full come before those that need defaults.
-    /// It fails if several fit equally.
+    /// Like [`Self::first_branch`], for records. Those that need defaults count only if the value has the fields of no record.
+    /// It fails if several fit.
     fn only_record(
         &mut self,
         value: &Value,
@@ -219,26 +219,25 @@ impl Encoder<'_> {
     ) -> Result<bool, RecordError> {
         let (types, start, members) = (self.types, self.out.len(), value.as_object().map_or(0, Object::len));
         let of = |position: usize| &types[union.branches[position]];
-        let is_spelled = |at: &usize| matches!(&of(*at).kind, Kind::Record(record) if record.fields.len() == members);
+        let is_spelled = |at: &usize| {
+            matches!(&of(*at).kind, Kind::Record(Record { fields, .. })
+                if fields.len() == members && fields.iter().all(|field| value.get(&field.name).is_some()))
+        };
+        self.spend(positions.len() * members)?;
         let (spelled, others): (Vec<_>, Vec<_>) = positions.into_iter().partition(is_spelled);
-        for group in [spelled, others] {
-            let (mut fitting, mut written) = (Vec::new(), Vec::new());
-            for position in group {
-                if self.first_branch(value, union, &[position], depth, errors)? {
-                    fitting.push(of(position).name());
-                    written = self.out.split_off(start);
-                }
-            }
-            if let [first, _, ..] = fitting[..] {
-                let (all, first) = (listed(fitting.into_iter()), excerpt(first));
-                return Err(refused(value, &format!("fits the records {all}; name one, as in {{\"{first}\": value}}")));
-            }
-            if !fitting.is_empty() {
-                self.out.extend(written);
-                return Ok(true);
+        let (mut fitting, mut written) = (Vec::new(), Vec::new());
+        for position in if spelled.is_empty() { others } else { spelled } {
+            if self.first_branch(value, union, &[position], depth, errors)? {
+                fitting.push(of(position).name());
+                written = self.out.split_off(start);
             }
         }
-        Ok(false)
+        if let [first, _, ..] = fitting[..] {
+            let (all, first) = (listed(fitting.into_iter()), excerpt(first));
+            return Err(refused(value, &format!("fits the records {all}; name one, as in {{\"{first}\": value}}")));
+        }
+        self.out.extend(written);
+        Ok(!fitting.is_empty())
     }
 
     /// Writes a branch of a union, or nothing.
@@ -291,13 +290,8 @@ impl Encoder<'_> {
 
     fn bytes_or_fixed(&mut self, value: &Value, expected: &Type) -> Encoded {
         let bytes = self.bytes(value, expected)?;
-        let is_decimal = matches!(expected.logical, Some(Logical::Decimal(_)));
         match expected.kind {
             Kind::Fixed(size) if bytes.len() == size => self.out.extend(bytes),
-            // `decode` can put a zero before the bytes of a decimal.
-            Kind::Fixed(size) if is_decimal && bytes.len() == size + 1 && matches!(bytes[..], [0, ..0x80, ..]) => {
-                self.out.extend(&bytes[1..]);
-            }
             Kind::Fixed(size) => {
                 let or_uuid = if matches!(expected.logical, Some(Logical::Uuid)) { ", or a UUID" } else { "" };
                 let (length, expected) = (bytes.len(), expected.describe(self.types));
@@ -320,7 +314,7 @@ impl Encoder<'_> {
         match expected.logical {
             Some(Logical::Decimal(decimal)) if !self.is_default && !self.is_avro_json => {
                 let cause = "is no decimal; write it like 12.50. If it holds bytes, as in Avro's own JSON, use `chronik \
-                             produce --avro-json`";
+                             produce --avro-json`, or the HTTP format avro";
                 let number = quoted_number(text).ok_or_else(|| refused(value, cause))?;
                 return self.decimal(number.as_str(), decimal, size);
             }
@@ -332,9 +326,18 @@ impl Encoder<'_> {
             _ => {}
         }
         let bytes: Option<Vec<u8>> = text.chars().map(|char| u8::try_from(char).ok()).collect();
-        bytes.ok_or_else(|| {
+        let bytes = bytes.ok_or_else(|| {
             refused(value, "does not stand for bytes; write each byte as a character from \\u0000 to \\u00FF")
-        })
+        })?;
+        if let (Some(Logical::Decimal(decimal)), false) = (expected.logical, self.is_default) {
+            self.spend(bytes.len() * bytes.len().min(AVRO_DECIMAL_DIGITS_MAX))?;
+            if decimal.text(&bytes).is_none_or(|number| decimal.bytes(&number).is_err()) {
+                let cause =
+                    "stands for bytes, and they are no decimal of this precision; write a number without quotes";
+                return Err(refused(value, cause));
+            }
+        }
+        Ok(bytes)
     }
 
     fn decimal(&mut self, number: &str, decimal: Decimal, size: Option<usize>) -> Result<Vec<u8>, RecordError> {

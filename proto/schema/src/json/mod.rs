@@ -103,6 +103,11 @@ impl Value {
         }
     }
 
+    /// Appends a text that is equal for equal values: `1.0` equals `1`, and the order of members does not count.
+    pub fn write_canonical(&self, out: &mut String) {
+        self.write_with(out, true, |number, out| _ = write!(out, "{}", number.decimal()));
+    }
+
     /// An estimate of the memory that the value holds.
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()

@@ -9,7 +9,7 @@ use std::ptr;
 use super::failure::{Cause, Failure};
 use super::model::{
     Alternatives, Applied, ArrayRules, Counted, Counts, Graph, Node, NodeId, NumberRules, ObjectRules, ResourceId,
-    StringRules, Types, named, write_canonical,
+    StringRules, Types, named,
 };
 use super::selector::Branches;
 use super::steps::{Steps, Stop};
@@ -351,7 +351,7 @@ impl<'g: 'v, 'v> Checker<'g, '_> {
 
     fn write_canonical(&mut self, at: At<'v>) -> Verdict<'v> {
         self.text.clear();
-        write_canonical(at.value, &mut self.text);
+        at.value.write_canonical(&mut self.text);
         // Writing a string only copies it. A number can be much longer than its canonical text.
         let bytes = if at.value.as_str().is_some() { self.text.len() / 4 } else { at.value.memory_bytes() / 4 };
         at.unless_stopped(self.steps.take(bytes))

@@ -9,7 +9,7 @@ use std::ptr;
 use super::documents::{Documents, Draft, Place, check_memory, dynamic_anchor};
 use super::model::{
     ANY, Alternatives, Applied, ArrayRules, Bound, Contains, Counts, Graph, NEVER, Node, NodeId, NumberRules,
-    ObjectRules, ResourceId, StringRules, Types, write_canonical,
+    ObjectRules, ResourceId, StringRules, Types,
 };
 use super::pattern::{Pattern, PatternError, Patterns};
 use super::selector::add_selectors;
@@ -189,7 +189,7 @@ impl<'a> Compiler<'a> {
     fn values(&mut self, at: Place<'a>) -> Result<Option<Vec<(String, Value)>>> {
         let with_text = |value: &Value| {
             let mut text = String::new();
-            write_canonical(value, &mut text);
+            value.write_canonical(&mut text);
             (text, value.clone())
         };
         let constant = self.keyword(at, "const", Draft::V6).map(|place| with_text(place.value));

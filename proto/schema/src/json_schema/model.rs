@@ -1,6 +1,6 @@
 //! A compiled JSON Schema. The differences between the drafts, and all annotations but `default`, are gone.
 
-use std::fmt::{self, Write};
+use std::fmt;
 
 use super::pattern::Pattern;
 use super::selector::Selector;
@@ -189,11 +189,6 @@ pub struct ObjectRules {
 /// The entry of a list that is sorted by names.
 pub fn named<'a, T>(list: &'a [(String, T)], name: &str) -> Option<&'a T> {
     list.binary_search_by(|entry| entry.0.as_str().cmp(name)).ok().map(|index| &list[index].1)
-}
-
-/// Appends a text that is equal for equal values: `1.0` equals `1`, and the order of members does not count.
-pub fn write_canonical(value: &Value, out: &mut String) {
-    value.write_with(out, true, |number, out| _ = write!(out, "{}", number.decimal()));
 }
 
 /// A set of the types of JSON values. A number is either an integer or a fraction.

@@ -70,6 +70,14 @@ impl Target for Bodies {
                     match format {
                         Format::Text => assert_eq!(sent.as_str(), Some(&*read)),
                         Format::Binary => assert!(sent.as_str().is_some()),
+                        Format::Json if name == "key" => {
+                            let written = |value: &json::Value| {
+                                let mut out = String::new();
+                                value.write_with(&mut out, false, json::Number::write_as_java_double);
+                                out
+                            };
+                            assert_eq!(json::parse(&read).ok().map(|read| read.to_string()), Some(written(sent)));
+                        }
                         _ => assert_eq!(json::parse(&read).ok().map(|read| read.to_string()), Some(sent.to_string())),
                     }
                 }

@@ -182,12 +182,16 @@ fn decimals_are_exact_numbers() {
 fn a_text_for_a_decimal_is_a_number_except_in_avros_own_json() {
     for (text, number, bytes) in [("'5'", "5.00", "0.53"), ("'1.5'", "1.50", "32230.93"), ("'0E1'", "0.00", "31634.41")]
     {
-        let parsed = schema(PRICE);
+        let parsed = schema(&PRICE.replace('6', "7"));
         let decoded = |payload: Vec<u8>| parsed.decode(&payload, Numbers::Plain).unwrap();
         assert_eq!(decoded(encoded(PRICE, text)), number);
         assert_eq!(decoded(parsed.encode_avro_json(&json(text)).unwrap()), bytes);
     }
     assert_eq!(schema(PRICE).encode_avro_json("1.5").unwrap(), encoded(PRICE, "1.5"));
+    for beyond in ["''", "'1.5'"] {
+        let error = schema(PRICE).encode_avro_json(&json(beyond)).unwrap_err();
+        assert!(error.to_string().contains("no decimal of this precision"), "{error}");
+    }
     for no_number in ["'12,50'", "''", "' 1'", "'1 000'", "{'bytes':'\\u0004\\u00e2'}"] {
         assert_refused(PRICE, no_number, "is no decimal; write it like 12.50");
     }
@@ -200,6 +204,8 @@ fn a_value_gets_the_only_record_that_it_spells() {
     assert_eq!(encoded(&format!("[{refunded},{shipped}]"), "{'order':1}"), [2, 2]);
     assert_eq!(encoded(&format!("[{shipped},{refunded}]"), "{'order':1,'reason':null}"), [2, 2, 0]);
     assert_eq!(encoded(&format!("[{},{refunded}]", record("Empty", "")), "{'order':1}"), [2, 2, 0]);
+    let noted = record("Noted", &format!("{{'name':'order','type':'string'}},{reason}"));
+    assert_refused(&format!("[{noted},{shipped}]"), "{'order':'one'}", "field order");
     let twins = format!("[{shipped},{}]", record("Packed", order));
     assert_refused(&twins, "{'order':1}", "fits the records Shipped, Packed; name one");
     assert_eq!(encoded(&twins, "{'Packed':{'order':1}}"), [2, 2]);

@@ -147,8 +147,9 @@ impl Producer {
     /// Reports a fatal error that has no cause.
     fn check_cause(&self, failure: Failure) {
         let Failure::Fatal { request, code } = failure else { return };
+        let cause = self.limits.cause_of(code);
         let mut rules = self.simulation.rules.borrow_mut();
-        match self.limits.cause_of(code) {
+        match cause {
             Some(cause) => rules.count(cause),
             None => {
                 let what = format!("{} ends after {code} for {request}", self.describe());

@@ -121,6 +121,8 @@ pub struct Up {
     pub registry: Option<SocketAddr>,
     /// The part of the web page's address that contains the key for records; `None` if browsers need no key.
     pub page_key: Option<String>,
+    /// Whether `--development` would let the web page change topics and groups.
+    pub changes_need_development: bool,
     /// The storage engines.
     pub engines: Arc<Engines>,
     /// The faults and the copies of a broker for tests.

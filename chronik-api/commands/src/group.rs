@@ -208,6 +208,11 @@ impl Position {
         })
     }
 
+    /// The topic, the partition and the offset, if the partition's leader answers.
+    fn committed(&self) -> Option<(&str, i32, i64)> {
+        self.end.and(Some((&self.topic, self.partition, self.progress?.offset)))
+    }
+
     fn lag(&self) -> Option<i64> {
         Some(self.progress?.lag_to(self.end?))
     }
@@ -290,6 +295,9 @@ fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Fai
     }
     if !without_offset.is_empty() {
         note_without_offset(offsets, &without_offset);
+    }
+    if offsets == Offsets::Committed {
+        losses::note_deleted_unread(&mut client, positions.iter().filter_map(Position::committed));
     }
     Ok(())
 }

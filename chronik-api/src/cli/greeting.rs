@@ -92,6 +92,9 @@ fn greeting(config: &Config, up: &Up) -> String {
         (Some(url), None) => line("admin", format!("{url}  (for your browser; also healthz, readyz, metrics)")),
         (None, _) => line("admin", "off".to_owned()),
     }
+    if up.changes_need_development {
+        line("", "start with --development to create topics and write records on that page".to_owned());
+    }
     let with_http = up.listeners.iter().find(|(listener, ..)| up.control.is_some() && listener.is_plain());
     if let Some((_, _, advertised)) = with_http {
         line("faults", format!("http://{advertised}/faults"));
@@ -161,6 +164,7 @@ mod tests {
             admin: Some(([127, 0, 0, 1], 9644).into()),
             registry: None,
             page_key: None,
+            changes_need_development: false,
             engines,
             control: None,
         }
@@ -191,6 +195,8 @@ mod tests {
         with_http.http.listen = "127.0.0.1:8082".parse().ok();
         let is_its_row = |line: &str| line.split_whitespace().eq(["http", "http://127.0.0.1:8082"]);
         assert!(greeting(&with_http, &started(&config, 9092)).lines().any(is_its_row));
+        let read_only = Up { changes_need_development: true, ..started(&config, 9092) };
+        assert!(greeting(&config, &read_only).contains("--development") && !text.contains("--development"));
         let with_key = Up { page_key: Some("#key=0123".into()), ..started(&config, 9092) };
         assert!(greeting(&config, &with_key).contains("  http://127.0.0.1:9644/#key=0123  "));
     }

@@ -5,7 +5,7 @@ use super::view::{Described, View};
 use crate::cluster::status::numbers;
 use crate::status::cluster_snapshot::Group;
 use crate::status::history::SAMPLE_EVERY;
-use crate::status::shares::{GROUPS_MAX, group_summary};
+use crate::status::shares::GROUPS_MAX;
 use crate::status::uncommitted;
 use chronik_client::groups::GroupMember;
 use chronik_core::ids::LogId;
@@ -24,7 +24,7 @@ impl View {
         let snapshot = &self.recent.now.cluster;
         let topic = snapshot.image.topic(name).filter(|_| self.sight.shows_topic(name))?;
         let groups = snapshot.groups().filter_map(|(_, group)| self.reader(group, name));
-        let mut shown = json!({ "history": self.throughput.of(name) });
+        let mut shown = json!({ "id": topic.id.to_string(), "history": self.throughput.of(name) });
         shown["summary"] = self.topic_summary(topic, &self.recent.totals(topic));
         shown["partitions"] = self.partitions(topic).into();
         shown["groups"] = groups.take(GROUPS_MAX).collect();
@@ -74,6 +74,7 @@ impl View {
             "state": group.state,
             "lag": known.iter().sum::<i64>(),
             "unknown": of_topic.len() - known.len(),
+            "deleted": of_topic.iter().map(|(at, progress)| snapshot.deleted_unread(at, progress)).sum::<i64>(),
         });
         uncommitted::add_to_summary(&mut shown, &uncommitted::find(snapshot, group, [topic]));
         Some(shown)
@@ -109,7 +110,7 @@ impl View {
         let assigned = members.flat_map(|member| &member.partitions).map(|(topic, _)| topic.as_str());
         let assigned = BTreeSet::from_iter(assigned.filter(|topic| self.sight.shows_topic(topic)));
         let without_offset = uncommitted::find(snapshot, group, &uncommitted::topics_of(group) | &assigned);
-        let partitions = group.progress.iter().filter_map(|((topic, partition), progress)| {
+        let partitions = group.progress.iter().filter_map(|(at @ (topic, partition), progress)| {
             let end = snapshot.end(topic, *partition)?;
             Some(json!({
                 "topic": topic,
@@ -117,12 +118,12 @@ impl View {
                 "committed": progress.offset,
                 "end": end,
                 "lag": end.map(|end| progress.lag_to(end)),
+                "deleted": snapshot.deleted_unread(at, progress),
             }))
         });
         let mut rows: Vec<Value> = partitions.chain(without_offset.iter().map(|it| it.to_json())).collect();
         rows.sort_by_cached_key(|row| (row["topic"].as_str().map(str::to_owned), row["partition"].as_i64()));
-        let mut shown = group_summary(&snapshot.lag(coordinator, group), &self.shares());
-        uncommitted::add_to_summary(&mut shown, &without_offset);
+        let mut shown = self.summary_of(&snapshot.lag(coordinator, group), &self.shares(), &without_offset);
         shown["partitions"] = rows.into();
         shown["sample_seconds"] = SAMPLE_EVERY.as_secs().into();
         if seen.is_whole() {

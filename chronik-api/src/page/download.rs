@@ -58,6 +58,8 @@ pub(crate) type PageBody = UnsyncBoxBody<Bytes, Infallible>;
 /// The parameters of a request.
 #[derive(Default)]
 struct Asked {
+    /// The id of the topic in which the offsets were found.
+    id: Option<String>,
     partition: i32,
     offsets: BTreeSet<i64>,
     decodes: bool,
@@ -70,6 +72,7 @@ impl Asked {
         let mut asked = Self::default();
         asked.types = query::read(query, |parameter| {
             match parameter.name {
+                "id" => asked.id = Some(parameter.value.to_owned()),
                 "partition" => asked.partition = parameter.parse("a number")?,
                 "offsets" => {
                     let offsets: Result<_, _> = parameter.value.split(',').map(str::parse).collect();
@@ -180,8 +183,12 @@ impl Page {
     pub(super) async fn download(&self, broker: &Arc<Broker>, asker: Asker<'_>, name: &str, query: &str) -> Answer {
         let image = broker.metadata.image();
         let Some(topic) = image.topic(name) else { return no_topic(name, matches!(asker, Asker::Person(_))) };
-        let Asked { partition, mut offsets, decodes, has_uncommitted, types } =
+        let Asked { id, partition, mut offsets, decodes, has_uncommitted, types } =
             Asked::parse(query).map_err(|why| query::impossible("download", why))?;
+        if id.is_some_and(|id| id != topic.id.to_string()) {
+            let why = format!("Topic {name} was deleted and created again, so the list is outdated. Search again.");
+            return refuse(StatusCode::CONFLICT, why);
+        }
         let Some(facts) = topic.partition(partition) else {
             return refuse(StatusCode::NOT_FOUND, format!("Topic {name} has no partition {partition}."));
         };

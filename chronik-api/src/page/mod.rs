@@ -49,6 +49,7 @@ mod throughput;
 mod turns;
 mod view;
 
+pub(crate) use changes::is_open;
 pub(crate) use download::PageBody;
 pub(crate) use person::{Asker, Person};
 

@@ -7,7 +7,7 @@ use crate::status::Recent;
 use crate::status::cluster_snapshot::{ClusterSnapshot, Lag, Log};
 use crate::status::history::Point;
 use crate::status::shares::{GROUPS_MAX, Shares, greatest_lag_first, group_summary};
-use crate::status::uncommitted;
+use crate::status::uncommitted::{self, Uncommitted};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Topic;
 use chronik_core::remote::Pointer;
@@ -107,6 +107,8 @@ impl View {
         state["now"] = broker.runtime.wall().0.into();
         state["node"] = broker.node.0.into();
         state["changes"] = may_change.into();
+        state["changes_need_development"] =
+            (!may_change && self.sight.person.is_none() && super::is_open(&broker.config)).into();
         state["version"] = env!("CARGO_PKG_VERSION").into();
         state["cluster_id"] = json!(self.recent.now.cluster.image.cluster_id());
         self.sight.add_person(&mut state);
@@ -242,10 +244,19 @@ impl View {
     }
 
     fn group_row(&self, lag: &Lag<'_>, shares: &Shares<'_>, chart: &[Point]) -> Value {
-        let mut shown = group_summary(lag, shares);
         let partitions = uncommitted::find(&self.recent.now.cluster, lag.group, uncommitted::topics_of(lag.group));
-        uncommitted::add_to_summary(&mut shown, &partitions);
+        let mut shown = self.summary_of(lag, shares, &partitions);
         shown["history"] = json!(chart);
+        shown
+    }
+
+    /// What the list of groups and the view of one group both show.
+    pub(super) fn summary_of(&self, lag: &Lag<'_>, shares: &Shares<'_>, without_offset: &[Uncommitted<'_>]) -> Value {
+        let mut shown = group_summary(lag, shares);
+        uncommitted::add_to_summary(&mut shown, without_offset);
+        let deleted = lag.group.progress.iter().map(|(at, it)| self.recent.now.cluster.deleted_unread(at, it));
+        shown["deleted"] = deleted.fold(0, i64::saturating_add).into();
+        shown["has_no_commit"] = lag.group.has_no_commit.into();
         shown
     }
 

@@ -35,10 +35,17 @@ pub(super) const INFLATED_BYTES_MAX: usize = 32 << 20;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Step {
     pub is_forwards: bool,
-    /// By partition. Reading backwards begins before this offset. The default is the end.
+    /// By partition. Reading backwards begins before this offset. Without one, or with a negative one, it begins at the first
+    /// record that `until_ms` excludes, or else at the end.
     pub offsets: BTreeMap<i32, i64>,
-    /// It begins no later than at the first record with this timestamp or a later one, in milliseconds since 1970.
+    /// Only older records match. In milliseconds since 1970.
     pub until_ms: Option<i64>,
+}
+
+impl Step {
+    fn offset(&self, partition: i32) -> Option<i64> {
+        self.offsets.get(&partition).copied().filter(|offset| *offset >= 0)
+    }
 }
 
 /// One record as JSON.
@@ -85,6 +92,7 @@ pub(super) fn fetch(client: &mut Client, led: &Led, offset: i64, stable: i64) ->
 pub(super) struct PartitionRecords {
     partition: i32,
     is_forwards: bool,
+    until_ms: Option<i64>,
     start: i64,
     /// All transactions before this offset are decided.
     stable: i64,
@@ -118,16 +126,18 @@ pub(super) fn read(
     let starts = offsets(EARLIEST, Isolation::ReadUncommitted)?;
     let ends = offsets(LATEST, Isolation::ReadUncommitted)?;
     let stables = offsets(LATEST, Isolation::ReadCommitted)?;
-    let limits = step.until_ms.map(|at| offsets(at, Isolation::ReadUncommitted)).transpose()?.unwrap_or_default();
+    let time = step.until_ms.filter(|_| partitions.iter().any(|led| step.offset(led.id.partition).is_none()));
+    let limits = time.map(|at| offsets(at, Isolation::ReadUncommitted)).transpose()?.unwrap_or_default();
     let (deadline, is_forwards) = (Instant::now() + read_for, step.is_forwards);
     let mut all = Vec::new();
     for (place, led) in partitions.iter().enumerate() {
         let (partition, start, stable, end) = (led.id.partition, starts[place], stables[place], ends[place]);
         // −1 means that all records are older.
-        let limit = limits.get(place).copied().filter(|offset| *offset >= 0).unwrap_or(end).min(end);
-        let began = step.offsets.get(&partition).copied().unwrap_or(limit).min(limit).max(start);
+        let limit = limits.get(place).copied().filter(|offset| *offset >= 0);
+        let began = step.offset(partition).or(limit).unwrap_or(end).min(end).max(start);
         let mut records =
             PartitionRecords { partition, is_forwards, start, stable, end, began, next: began, ..Default::default() };
+        records.until_ms = step.until_ms;
         records.is_postponed = Instant::now() >= deadline;
         if !records.is_postponed {
             match records.scan(client, led, reading, READ_BYTES_MAX / partitions.len(), deadline) {
@@ -233,7 +243,7 @@ impl PartitionRecords {
                 continue;
             }
             self.read += 1;
-            if reading.matches(&stamped.record) {
+            if self.until_ms.is_none_or(|until| stamped.timestamp_ms < until) && reading.matches(&stamped.record) {
                 if self.is_forwards {
                     matches.push_back(stamped)
                 } else {

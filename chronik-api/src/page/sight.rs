@@ -104,7 +104,8 @@ impl Sight {
         }
         let shown = group.progress.iter().filter(|((topic, _), _)| self.shows_topic(topic));
         let progress = shown.map(|(partition, progress)| (partition.clone(), *progress)).collect();
-        let part = Group { name: group.name.clone(), kind: group.kind.clone(), state: group.state.clone(), progress };
+        let (name, kind, state) = (group.name.clone(), group.kind.clone(), group.state.clone());
+        let part = Group { name, kind, state, progress, has_no_commit: group.has_no_commit };
         Some(SeenGroup { coordinator, group: Cow::Owned(part) })
     }
 

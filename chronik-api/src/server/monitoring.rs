@@ -117,6 +117,10 @@ impl Monitoring {
         self.address.and(self.page.as_ref())?.open_key(config)
     }
 
+    pub fn changes_need_development(&self, config: &Config) -> bool {
+        self.address.and(self.page.as_ref()).is_some_and(|page| !page.allows_changes) && crate::page::is_open(config)
+    }
+
     /// Waits until the endpoint has stopped.
     pub async fn ended(self) {
         if let Some(task) = self.task {

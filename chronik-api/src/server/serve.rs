@@ -124,6 +124,7 @@ pub async fn serve(
         admin: monitoring.address,
         registry: bound.registry.as_ref().map(|registry| registry.address),
         page_key: monitoring.open_page_key(config),
+        changes_need_development: monitoring.changes_need_development(config),
         engines: broker.partitions.engines().clone(),
         control,
     };

@@ -63,9 +63,17 @@ pub struct Group {
     pub kind: String,
     pub state: String,
     pub progress: ProgressByPartition,
+    /// It has members, but has committed no offset. They may hang, and its lag is not known.
+    pub has_no_commit: bool,
 }
 
 impl Group {
+    fn new(name: String, kind: String, state: String, progress: ProgressByPartition) -> Self {
+        let commits = Offsets::of(&kind) == Offsets::Committed;
+        let has_no_commit = commits && progress.is_empty() && !matches!(state.as_str(), "Empty" | "Dead");
+        Self { name, kind, state, progress, has_no_commit }
+    }
+
     pub fn is_share(&self) -> bool {
         Offsets::of(&self.kind) == Offsets::Start
     }
@@ -240,6 +248,12 @@ impl ClusterSnapshot {
         Some(self.log(LogId { topic: topic.id, partition }).map(|log| log.end))
     }
 
+    /// The part of a lag that was deleted before the group read it. A share group's lag has no such part.
+    pub fn deleted_unread(&self, (topic, partition): &(String, i32), progress: &Progress) -> i64 {
+        let log = self.image.topic(topic).and_then(|it| self.log(LogId { topic: it.id, partition: *partition }));
+        log.filter(|_| progress.lag.is_none()).map_or(0, |log| progress.lag_to(log.start))
+    }
+
     /// All groups whose coordinators answer, each with its coordinator.
     pub fn groups(&self) -> impl Iterator<Item = (NodeId, &Group)> {
         let answered = self.nodes.iter().filter_map(|(id, node)| Some((*id, node.data.as_ref().ok()?)));
@@ -282,15 +296,10 @@ fn data_of_this_broker(broker: &Broker, scope: Scope) -> BrokerData {
         let log = Log { start: status.log_start.0, end: status.high_watermark.0, bytes };
         status.leads.then(|| (partition.id(), log))
     });
-    let groups = broker.groups.committed().into_iter().map(|group| Group {
-        name: group.group,
-        kind: group.kind.to_owned(),
-        state: group.state,
-        progress: group
-            .partitions
-            .into_iter()
-            .map(|at| ((at.topic, at.partition), Progress::committed(at.committed)))
-            .collect(),
+    let groups = broker.groups.committed().into_iter().map(|group| {
+        let offsets = group.partitions.into_iter();
+        let progress = offsets.map(|at| ((at.topic, at.partition), Progress::committed(at.committed))).collect();
+        Group::new(group.group, group.kind.to_owned(), group.state, progress)
     });
     let image = broker.metadata.image();
     let incoming = replicas.iter().filter(|it| is_copied_to(&image, it.id(), broker.node));
@@ -349,11 +358,9 @@ fn groups(client: &mut Client) -> Result<Vec<Group>, ClientError> {
     let listed = client.ask(To::Any, &ListGroupsRequest::default())?;
     // The response is partial while a coordinator is loading. Its error code is ignored, and the groups that it
     // contains are shown.
-    let listed = listed.groups.into_iter().take(GROUPS_MAX).map(|listed| Group {
-        name: listed.group_id.to_string(),
-        kind: listed.group_type.to_string(),
-        state: listed.group_state.to_string(),
-        progress: BTreeMap::new(),
+    let listed = listed.groups.into_iter().take(GROUPS_MAX).map(|listed| {
+        let [name, kind, state] = [listed.group_id, listed.group_type, listed.group_state].map(|it| it.to_string());
+        Group::new(name, kind, state, BTreeMap::new())
     });
     let (mut groups, committing): (Vec<_>, Vec<_>) = listed.partition(Group::is_share);
     for some in committing.chunks(GROUPS_PER_REQUEST) {
@@ -366,7 +373,7 @@ fn groups(client: &mut Client) -> Result<Vec<Group>, ClientError> {
             let Some(listed) = some.iter().find(|listed| listed.name == group.group_id.as_str()) else { continue };
             let offsets = group.topics.iter().flat_map(|topic| offsets_in(&topic.name, &topic.partitions));
             let progress = offsets.map(|(partition, offset)| (partition, Progress::committed(offset))).collect();
-            groups.push(Group { progress, ..listed.clone() });
+            groups.push(Group::new(listed.name.clone(), listed.kind.clone(), listed.state.clone(), progress));
         }
     }
     Ok(groups)

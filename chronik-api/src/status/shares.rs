@@ -69,8 +69,10 @@ impl<'a> Shares<'a> {
     }
 }
 
+/// A group without a commit may have any lag.
 pub fn greatest_lag_first(one: &Lag<'_>, other: &Lag<'_>) -> Ordering {
-    other.records.cmp(&one.records).then_with(|| one.group.name.cmp(&other.group.name))
+    let rank = |lag: &Lag<'_>| (lag.group.has_no_commit, lag.records);
+    rank(other).cmp(&rank(one)).then_with(|| one.group.name.cmp(&other.group.name))
 }
 
 pub fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {

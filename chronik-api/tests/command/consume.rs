@@ -487,9 +487,15 @@ async fn several_topics_are_read_up_to_an_offset_or_a_time() {
     assert_eq!(read("a b -o -1 --until-offset 3 -p 0"), "a2 b2");
     assert_eq!(read(&format!("a --timestamp {} --until-time {}", then + 1, then + 2_000)), "a2 a3");
     assert_eq!(read("a --until-time 1m"), "a0 a1 a2 a3 a4 a5");
+    assert_eq!(read(&format!("a --until-offset 3 --until-time {}", then + 1)), "a0 a1");
+    // Timestamps need not rise.
+    assert_eq!(client.produce("b", -1, sealed(batch_at(then, &["late"]))).await.error_code, 0);
+    assert_eq!(read(&format!("b --until-time {}", then + 1)), "b0 b1 blate");
+    assert_eq!(read(&format!("b -o -2 --until-time {}", then + 1)), "b1 blate");
+    assert_eq!(read(&format!("b --group early --until-time {}", then + 1)), "b0 b1");
     // A group commits no further than it has printed, also inside a batch.
     assert_eq!(read("a b --group g --until-offset 3"), "a0 a1 a2 b0 b1 b2");
-    assert_eq!(read("a b --group g --until-offset 100"), "a3 a4 a5 b3 b4 b5");
+    assert_eq!(read("a b --group g --until-offset 100"), "a3 a4 a5 b3 b4 b5 blate");
     for wrong in ["a -o 3 --until-offset 1", "a -t 1h --until-time 2h", "a --share-group w -e", "a b -p 2"] {
         let words: Vec<&str> = ["consume"].into_iter().chain(wrong.split(' ')).collect();
         assert_eq!(chronik(&broker, &words, b"").0, Some(2), "{wrong}");

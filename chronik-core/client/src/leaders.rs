@@ -116,7 +116,8 @@ impl Client {
     ) -> Result<Vec<Result<i64, ClientError>>, ClientError> {
         let doing = |led: &Led| format!("asking for the offsets of {led}");
         let Some(Ok(leader)) = partitions.first().map(|first| first.to()) else {
-            return Ok(partitions.iter().map(|led| Err(ClientError::not_yet(&doing(led)))).collect());
+            let without_leader = |led: &&Led| Err(crate::fetcher::not_now(doing(led), "it has no leader"));
+            return Ok(partitions.iter().map(without_leader).collect());
         };
         let wanted = |led: &&Led| ListOffsetsPartition {
             partition_index: led.id.partition,

@@ -329,7 +329,7 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["seaweedfs"], ..real("via-store", Full, 1, Tests(e2e!["via_store::writers_", "via_store::a_compacted_", "via_store::transactions_"])) },
     real("main-job", Full, 1, Tests(e2e!["main_job::"])),
     Part { needs: &["prometheus", "helm"], reads: &[CHART], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },
-    Part { needs: &["node", "browser"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
+    Part { needs: &["node", "browser", "firefox"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
     Part { needs: &["node", "browser", "haproxy"], ..real("console", Full, 1, Tests(e2e!["console::"])) },
     Part { needs: &["helm", "manifests", "released_charts"], clients: &[], reads: &[CHART, "chronik-api/docs/configuration-keys.md"],
         ..real("rendered-chart", Full, 2, Tests(e2e!["chart::rendered::"])) },

@@ -72,10 +72,10 @@ pub struct ConsumeArgs {
     #[arg(long, short, value_name = "TIME")]
     timestamp: Option<String>,
     /// Stop before this offset of each partition, or at its current end. By default, begin with the oldest record
-    #[arg(long, value_name = "OFFSET", conflicts_with = "until_time", value_parser = clap::value_parser!(i64).range(0..))]
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     until_offset: Option<i64>,
-    /// Stop before the first record of each partition at or after this time, or at its current end. By default, begin with the
-    /// oldest record
+    /// Only records before this time, up to the current end. By default, begin with the oldest record. A group stops before the
+    /// first later record of each partition
     #[arg(long, value_name = "TIME")]
     until_time: Option<String>,
     /// Only this partition of each topic
@@ -162,17 +162,26 @@ impl ConsumeArgs {
     /// What to read of a partition without a committed offset.
     fn span(&self, now_ms: i64) -> Result<Span, Failure> {
         let time = |text| values::any_time(text, now_ms).map_err(|why| Failure::usage(format!("--until-time: {why}")));
-        let until =
-            self.until_time.as_deref().map(time).transpose()?.map(Place::Time).or(self.until_offset.map(Place::At));
+        let until_ms = self.until_time.as_deref().map(time).transpose()?;
+        // A group must not commit records that were not printed.
+        let (until, before_ms) = match (&self.group, until_ms, self.until_offset) {
+            (Some(_), Some(_), Some(_)) => {
+                return Err(Failure::usage("a group stops at one place: leave out --until-offset or --until-time"));
+            }
+            (Some(_), Some(time), None) => (Some(Place::Time(time)), None),
+            _ => (self.until_offset.map(Place::At), until_ms),
+        };
         let is_search = self.exit_at_end && !(self.conditions.is_empty() && self.grep.is_empty());
         let begin = match (self.offset, &self.timestamp) {
             (Some(place), _) => place,
             (None, Some(text)) => Place::at_time("--timestamp", text, now_ms)?,
-            (None, None) if self.from_beginning || until.is_some() || is_search => Place::Earliest,
+            (None, None) if self.from_beginning || until.is_some() || until_ms.is_some() || is_search => {
+                Place::Earliest
+            }
             (None, None) => Place::Latest,
         };
-        if let (Place::At(first), Some(Place::At(last))) | (Place::Time(first), Some(Place::Time(last))) =
-            (begin, until)
+        if let (Place::At(first), Some(last), _) | (Place::Time(first), _, Some(last)) =
+            (begin, self.until_offset, until_ms)
             && first > last
         {
             return Err(Failure::usage(
@@ -183,7 +192,7 @@ impl ConsumeArgs {
             Level::ReadUncommitted => Isolation::ReadUncommitted,
             Level::ReadCommitted => Isolation::ReadCommitted,
         };
-        Ok(Span { begin, until: until.unwrap_or(Place::Latest), isolation })
+        Ok(Span { begin, until: until.unwrap_or(Place::Latest), before_ms, isolation })
     }
 }
 
@@ -195,7 +204,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let doubts = args.conditions.iter().map(String::as_str).filter_map(filter::doubt);
     say(doubts.map(|doubt| format!("warning: {doubt}")).collect());
     let typing = Typing::new(&format, &filter)?;
-    let is_finite = args.exit_at_end || span.until != Place::Latest;
+    let is_finite = args.exit_at_end || span.until != Place::Latest || span.before_ms.is_some();
     let job = Job { format, span, filter, typing, is_finite };
     // A node that is cut off would name ends that its partitions have passed.
     if is_finite {
@@ -233,7 +242,7 @@ fn print(mut client: Client, args: &ConsumeArgs, job: Job) -> Result<(), Failure
     // The progress would overwrite an unfinished line.
     let progress = Progress::new(search.is_some() && (format.ends_lines() || !io::stdout().is_terminal()));
     let mut out =
-        Output { out, format, search, progress, decoding, typing, left: args.max_messages, failure: None, stop };
+        Output { out, format, span, search, progress, decoding, typing, left: args.max_messages, failure: None, stop };
     // Workers and members also leave after a failure, so that the others do not wait for their session timeout.
     let (done, left) = if let Some(group) = &args.share_group {
         crate::group::waits::note_pause(&mut client, group);
@@ -339,6 +348,7 @@ fn say(notices: Vec<String>) {
 struct Output {
     out: BufWriter<io::StdoutLock<'static>>,
     format: Format,
+    span: Span,
     search: Option<Search>,
     progress: Progress,
     decoding: Option<Decoding>,
@@ -359,6 +369,9 @@ impl Output {
     fn take(&mut self, led: &Led, record: &StampedRecord<'_>, state: Option<Uncommitted>) -> bool {
         if self.left == Some(0) || self.failure.is_some() {
             return false;
+        }
+        if !self.span.includes(record) {
+            return true;
         }
         self.typing.check(led, record);
         if let Some(search) = &mut self.search {

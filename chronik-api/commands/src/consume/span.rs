@@ -1,6 +1,7 @@
 //! Where reading a partition begins and ends.
 
 use super::super::offsets::Place;
+use chronik_client::compression::records::StampedRecord;
 use chronik_client::fetcher::{Fetcher, Position, not_now, unreadable};
 use chronik_client::leaders::{Led, OfPartition};
 use chronik_client::records::Unread;
@@ -17,10 +18,16 @@ pub(super) struct Span {
     pub begin: Place,
     /// Reading ends before this place, or at the current end if that comes first.
     pub until: Place,
+    /// Only records before this time are printed. Timestamps need not rise, so it does not end the reading.
+    pub before_ms: Option<i64>,
     pub isolation: Isolation,
 }
 
 impl Span {
+    pub fn includes(self, record: &StampedRecord<'_>) -> bool {
+        self.before_ms.is_none_or(|before| record.timestamp_ms < before)
+    }
+
     /// The offsets to read in each partition. They may reach past an open transaction, where the reader waits.
     pub fn look_up(self, client: &mut Client, partitions: &[Led]) -> Vec<OfPartition<Range<i64>>> {
         let mut offsets = |at| client.offsets_of(partitions, at, Isolation::ReadUncommitted);
@@ -73,7 +80,7 @@ impl Span {
             }
             check(data.error_code, None, doing)?;
             let read = unread.read(data.records.as_ref(), data.aborted_transactions.as_deref(), |record| {
-                offsets.push(record.offset);
+                offsets.extend(self.includes(record).then_some(record.offset));
                 true
             });
             read.map_err(|why| unreadable(led, why))?;

@@ -1,4 +1,4 @@
-//! Warnings about records that a share group will not get. None of them makes a command fail.
+//! Warnings about records that a group will not get. None of them makes a command fail.
 
 use super::letters;
 use crate::configs::{Described, Owner};
@@ -6,7 +6,7 @@ use crate::hints::explained;
 use crate::output::note;
 use crate::plans::{Remark, group_in_command};
 use chronik_client::offsets::Offsets;
-use chronik_client::{Client, ClientError, To, groups};
+use chronik_client::{Client, ClientError, EARLIEST, To, Topic, groups};
 use chronik_config::Millis;
 use chronik_core::share::letters::{LETTERS, TAKES_LETTERS};
 use std::collections::BTreeSet;
@@ -18,6 +18,20 @@ const DELIVERIES: &str = "share.delivery.count.limit";
 
 pub(super) fn value<'a>(configs: &'a [Described], name: &str) -> &'a str {
     configs.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref()).unwrap_or_default().trim()
+}
+
+/// Names the part of a lag that was deleted. `committed` has the topic, the partition and the offset, sorted by topic.
+pub(super) fn note_deleted_unread<'a>(client: &mut Client, committed: impl Iterator<Item = (&'a str, i32, i64)>) {
+    let mut deleted = 0;
+    for of_topic in Vec::from_iter(committed).chunk_by(|one, other| one.0 == other.0) {
+        let Ok(described) = client.describe_topic(of_topic[0].0, false) else { continue };
+        let starts = client.known_offsets(&Topic::new(of_topic[0].0, &described), EARLIEST);
+        let before_start = |&(_, partition, offset): &(&str, i32, i64)| Some((starts.get(&partition)? - offset).max(0));
+        deleted += of_topic.iter().filter_map(before_start).sum::<i64>();
+    }
+    if deleted > 0 {
+        note(&format!("Of this lag, {deleted} offsets were deleted before the group read them."));
+    }
 }
 
 /// Warns of settings that drop records. What the user may not read is not checked.

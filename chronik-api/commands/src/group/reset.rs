@@ -108,6 +108,7 @@ pub struct Reset {
     /// The offset that the user has named. The log may lack it.
     wanted: Option<i64>,
     pub to: i64,
+    pub start: i64,
     pub end: i64,
 }
 
@@ -278,7 +279,15 @@ pub fn plan(
                 // The group has read nothing here.
                 (Position::Shifted(_), None) => continue,
             };
-            resets.push(Reset { topic: name.clone(), partition, before, wanted, to, end: found.end });
+            resets.push(Reset {
+                topic: name.clone(),
+                partition,
+                before,
+                wanted,
+                to,
+                start: found.start,
+                end: found.end,
+            });
         }
     }
     if resets.is_empty() {
@@ -338,7 +347,15 @@ fn plan_given(client: &mut Client, args: &ResetArgs, offsets: Offsets, given: &G
             let Some(&wanted) = given.offsets.get(&key) else { continue };
             let before = present.get(&key).map(|progress| progress.offset);
             let to = Found { offset: wanted, ..found }.inside();
-            resets.push(Reset { topic: name.clone(), partition, before, wanted: Some(wanted), to, end: found.end });
+            resets.push(Reset {
+                topic: name.clone(),
+                partition,
+                before,
+                wanted: Some(wanted),
+                to,
+                start: found.start,
+                end: found.end,
+            });
         }
     }
     if resets.is_empty() {

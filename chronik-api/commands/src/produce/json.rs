@@ -28,6 +28,8 @@ pub(super) struct Record<'l> {
     pub headers: Vec<(Field<'l>, Option<Field<'l>>)>,
     /// Whether the line has `key_decoded` and `value_decoded`.
     has_decoded: [bool; 2],
+    /// Whether it has one of them without the stored bytes.
+    has_only_decoded: bool,
     /// For the key and the value, if the line has both their bytes and their decoded form.
     pub edits: [Option<Edit>; 2],
 }
@@ -138,7 +140,10 @@ impl<'l> Record<'l> {
             let name = field("key", header.key.filter(|_| header.key_hex.is_none()), header.key_hex)?;
             Ok((name.ok_or("a header lacks its key")?, field("value", header.value, header.value_hex)?))
         };
+        let has_only_decoded = line.value.is_none() && line.value_hex.is_none()
+            || line.key_decoded.is_some() && line.key.is_none() && line.key_hex.is_none();
         let record = Self {
+            has_only_decoded,
             topic: if let Some(Part::Text(Text(topic))) = line.topic { Some(topic) } else { None },
             partition: line.partition,
             timestamp: line.timestamp_ms.map(Timestamp),
@@ -156,6 +161,15 @@ impl<'l> Record<'l> {
         [0, 1].map(|part| encoders[part].as_ref().filter(|_| self.edits[part] != Some(Edit::None)))
     }
 
+    /// Keeps the stored bytes of the parts that also have a decoded form.
+    pub fn without_decoded(mut self) -> Result<Self, String> {
+        if self.has_only_decoded {
+            return Err("it has a decoded key or value without its bytes. Leave out --ignore-decoded".into());
+        }
+        self.edits = self.has_decoded.map(|has_decoded| has_decoded.then_some(Edit::None));
+        Ok(self)
+    }
+
     /// Replaces the key and the value by the JSON text of their decoded forms, if those were edited. Without an encoder, they would
     /// be ignored.
     pub fn with_decoded(mut self, line: &[u8], encoders: &[Option<Encoder>; 2]) -> Result<Self, String> {
@@ -171,7 +185,7 @@ impl<'l> Record<'l> {
             let Some(decoded) = object.get(name) else { continue };
             let Some(encoder) = &encoders[which as usize] else {
                 return Err(format!(
-                    "it has {name}. Add {option} to encode that, or remove the field to copy the bytes"
+                    "it has {name}. Add {option} to encode that, or --ignore-decoded to copy the bytes"
                 ));
             };
             let mut text = String::new();
@@ -221,6 +235,7 @@ mod tests {
             value: Some(bytes(b"\xff\0")),
             headers: vec![(bytes(b"a\n"), None), (bytes(b"\xff"), Some(bytes(b"x")))],
             has_decoded: [false; 2],
+            has_only_decoded: false,
             edits: [None; 2],
         };
         assert_eq!(Record::parse(line), Ok(expected));
@@ -232,6 +247,7 @@ mod tests {
             value: None,
             headers: Vec::new(),
             has_decoded: [false; 2],
+            has_only_decoded: false,
             edits: [None; 2],
         };
         assert_eq!(Record::parse(br#"{"value":null}"#), Ok(null));

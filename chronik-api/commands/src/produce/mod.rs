@@ -82,6 +82,9 @@ pub struct ProduceArgs {
     /// With --input json: copy dead letters as they are. Otherwise each is replayed: the record that has failed is written
     #[arg(long)]
     keep_dead_letters: bool,
+    /// With --input json: write the stored bytes of lines that also have key_decoded or value_decoded
+    #[arg(long)]
+    ignore_decoded: bool,
     #[command(flatten)]
     client: ClientArgs,
     #[command(flatten)]
@@ -137,6 +140,7 @@ impl ProduceArgs {
             Input::Text | Input::Whole if self.keep_partitions => {
                 "--keep-partitions needs --input json: text names no partitions"
             }
+            Input::Text | Input::Whole if self.ignore_decoded => "--ignore-decoded needs --input json",
             Input::Text | Input::Whole if self.keep_dead_letters => {
                 "--keep-dead-letters needs --input json: text has no headers"
             }
@@ -326,7 +330,10 @@ impl Lines<'_> {
             return Ok(());
         }
         let encoders = self.encoders.clone();
-        let mut read = json::Record::parse(line).and_then(|read| read.with_decoded(line, &encoders));
+        let mut read = json::Record::parse(line).and_then(|read| match self.args.ignore_decoded {
+            true => read.without_decoded(),
+            false => read.with_decoded(line, &encoders),
+        });
         if !self.args.keep_dead_letters {
             let state_of = |original: &letters::Original| original.state(&mut self.client, self.producer.topic());
             read = read.and_then(|read| letters::replayed(read, &self.args.topic, state_of));

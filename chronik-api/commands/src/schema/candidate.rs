@@ -3,7 +3,9 @@
 use super::http::NO_ROUTE;
 use super::references;
 use super::registry::{found, is_gone, schema_of, version_of};
-use chronik_client::schemas::{Answer, Error, LATEST, Request, Schema, Source, Verdict, code, decoder};
+use chronik_client::schemas::{
+    Answer, Config, Deleted, Error, LATEST, Page, Request, Schema, Source, Verdict, code, decoder,
+};
 
 /// A schema for a subject.
 #[derive(Debug)]
@@ -22,6 +24,22 @@ pub enum Finding {
     Compatible,
     Incompatible(Vec<String>),
     Invalid(String),
+}
+
+const UNKNOWN_LEVEL: &str = "The subject's level of compatibility decides which versions were compared.";
+
+fn compared(config: &Config, versions: &[i32]) -> String {
+    let (Some(level), Some(latest)) = (&config.compatibility_level, versions.last()) else {
+        return UNKNOWN_LEVEL.into();
+    };
+    let which = match (level.as_str(), level.ends_with("_TRANSITIVE"), &config.compatibility_group) {
+        ("NONE", ..) => "no version".to_owned(),
+        (_, true, Some(property)) => format!("all versions that have the same {property}"),
+        (_, false, Some(property)) => format!("only the latest version that has the same {property}"),
+        (_, true, None) if versions.len() > 1 => format!("all {} versions up to version {latest}", versions.len()),
+        _ => format!("only version {latest}"),
+    };
+    format!("With the level {level}, it was compared with {which}.")
 }
 
 impl Candidate {
@@ -68,6 +86,17 @@ impl Candidate {
                 Ok(Finding::Invalid(why.message))
             }
             finding => finding,
+        }
+    }
+
+    /// A sentence that says with which versions the registry compares a new schema.
+    pub fn compared(&self, registry: &mut dyn Source) -> String {
+        let subject = self.subject.clone();
+        let config = registry.ask(&Request::Config { subject: subject.clone(), default_to_global: true });
+        let versions = registry.ask(&Request::Versions { subject, deleted: Deleted::Without, page: Page::default() });
+        match (config, versions) {
+            (Ok(Answer::Config(config)), Ok(Answer::Numbers(versions))) => compared(&config, &versions),
+            _ => UNKNOWN_LEVEL.into(),
         }
     }
 

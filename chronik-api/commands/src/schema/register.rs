@@ -131,6 +131,8 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     let finding = candidate.check(&mut registry, args.version);
     let finding = finding.map_err(failure(format!("checking {file} for subject {subject}")))?;
     let version = if let Finding::Registered(version) = finding { version } else { None };
+    let follows_level = matches!(finding, Finding::Compatible) && args.version.is_none() && !place.client.json;
+    let compared = follows_level.then(|| candidate.compared(&mut registry));
     let (result, line, reasons) = match finding {
         Finding::Registered(_) => ("registered", format!("is version {} of", output::or_dash(version)), None),
         Finding::NewSubject => ("new_subject", "is valid, and would be the first version of".into(), None),
@@ -141,6 +143,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     let (is_accepted, reasons) = (reasons.is_none(), reasons.unwrap_or_default());
     let object = json!({ "subject": subject, "accepted": is_accepted, "result": result, "version": version, "reasons": reasons });
     let said = place.client.say(object, &format!("{file} {line} subject {subject}")).and_then(|()| {
+        compared.iter().for_each(|sentence| output::note(&output::printable(sentence)));
         reasons.iter().filter(|_| !place.client.json).try_for_each(|reason| output::line(&format!("  {reason}")))
     });
     // A reader that has ended must not turn a no into a success.

@@ -10,6 +10,11 @@ use hyper::StatusCode;
 use std::fmt;
 use std::sync::Arc;
 
+const WITHOUT_RIGHT: &str =
+    "You lack the right for it, or a rule denies it. An administrator gives rights with `chronik acl add`.";
+const WITHOUT_NODE: &str = "A node that this needs is down or busy. `chronik cluster status` names the nodes that are down: \
+                            start them, and try again.";
+
 /// Each text is for users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::page) enum Error {
@@ -46,14 +51,14 @@ impl From<&ClientError> for Error {
                 ErrorCode::TOPIC_AUTHORIZATION_FAILED
                 | ErrorCode::GROUP_AUTHORIZATION_FAILED
                 | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-            ) => Self::Denied,
+            ) => return Self::Denied(format!("{why}\n{WITHOUT_RIGHT}")),
             // Clients repeat requests with these codes, but they prove that nothing was changed.
             Some(
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 | ErrorCode::UNKNOWN_TOPIC_ID
                 | ErrorCode::THROTTLING_QUOTA_EXCEEDED,
             ) => Self::Failed,
-            _ if why.is_transient() => Self::Unavailable,
+            _ if why.is_transient() => return Self::Unavailable(format!("{why}\n{WITHOUT_NODE}")),
             _ => Self::Failed,
         };
         kind(why.to_string())

@@ -3,7 +3,7 @@
 use super::{Change, Done, Error, Work};
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, check};
-use chronik_commands::group::reset::{self, Place, Position, Selection};
+use chronik_commands::group::reset::{self, Place, Position, Reset, Selection};
 use chronik_commands::output::counted;
 use chronik_commands::plans::Remark;
 use chronik_commands::values;
@@ -124,8 +124,9 @@ impl Change for ResetGroup {
         for at in &resets {
             planned.entry(at.topic.clone()).or_default().partitions.push((at.partition, at.before, at.to));
             let lag = at.end.saturating_sub(at.to);
+            let Reset { topic, partition, before, start, to, .. } = at;
             rows.push(
-                json!({ "topic": at.topic, "partition": at.partition, "before": at.before, "to": at.to, "lag": lag }),
+                json!({ "topic": topic, "partition": partition, "before": before, "start": start, "to": to, "lag": lag }),
             );
         }
         for (topic, id) in check_topics(client, &planned)? {

@@ -29,7 +29,7 @@ pub(super) use work::{Threads, Use, Work};
 use super::guard::Visitor;
 use super::{Asker, DATA, Page, Person};
 use crate::cluster::StartOptions;
-use crate::config::{Config, Listener};
+use crate::config::Config;
 use crate::http::router::Takes;
 use crate::http::{self, Answer, Response, refuse};
 use chronik_host::audit::{Action, ActionResult, AuditEvent, Kind, Outcome};
@@ -67,13 +67,15 @@ const KINDS: &[ChangeKind] = &[
     kind::<quotas::RemoveQuotas>("remove_quotas"),
 ];
 
-/// Whether the page may change anything: the broker was started for development, and every process of this machine, and no
-/// other, can do the same as a Kafka client.
+/// Whether the page may change anything.
 pub(super) fn are_allowed(config: &Config, options: &StartOptions) -> bool {
-    let is_open = |it: &Listener| it.listen.is_loopback() && it.is_plain();
-    (options.development || options.faults.is_some())
-        && config.admin.listen.is_loopback()
-        && config.listeners().iter().all(is_open)
+    (options.development || options.faults.is_some()) && is_open(config)
+}
+
+/// Whether every process of this machine, and no other, can change everything as a Kafka client.
+pub(crate) fn is_open(config: &Config) -> bool {
+    config.admin.listen.is_loopback()
+        && config.listeners().iter().all(|it| it.listen.is_loopback() && it.is_plain())
         && !config.authorization.enabled
 }
 

@@ -79,7 +79,7 @@ impl Change for RegisterSchema {
         Ok(match candidate.check(&mut registry, None).map_err(refusal)? {
             Finding::Registered(version) => json!({ "result": "registered", "version": version }),
             Finding::NewSubject => json!({ "result": "new_subject" }),
-            Finding::Compatible => json!({ "result": "compatible" }),
+            Finding::Compatible => json!({ "result": "compatible", "compared": candidate.compared(&mut registry) }),
             Finding::Incompatible(reasons) => {
                 json!({ "result": "incompatible", "reasons": reasons, "is_refused": true })
             }

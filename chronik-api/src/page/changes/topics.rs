@@ -66,7 +66,10 @@ impl Change for CreateTopic {
             if_not_exists: false,
         };
         let client = work.client()?;
-        create::apply(client, &self.topic, &new)?;
+        create::apply(client, &self.topic, &new).map_err(|why| match why.into() {
+            Error::Denied(why) => Error::Denied(format!("This needs the right Create on topic {}: {why}", self.topic)),
+            other => other,
+        })?;
         let warning = match create::wait_for_leaders(client, &self.topic) {
             Ok(None) => Some("You lack the right Describe on it, so it is not shown.".to_owned()),
             waited => not_yet_visible(waited),

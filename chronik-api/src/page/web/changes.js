@@ -45,6 +45,10 @@ function changeButton(content, form, kind, missing) {
   return el('span', { class: 'unavailable' }, button(content, () => {}, { class: kind, disabled: true, title: missing }), explained('not available', missing))
 }
 
+/** Tells how this broker would offer changes, if it can. @param {string} what @returns {Content} */
+const developmentNote = what => state.changes_need_development &&
+  el('p', { class: 'note', 'data-key': 'development' }, withCode(`To ${what} on this page, start the broker with \`--development\`.`))
+
 /** A setting as commands read it. @param {string} line NAME=VALUE */
 const withShortSpan = line => line.replace(/^([^=]*\.ms=)(.*)$/, (_, name, value) => name + shortSpan(value))
 
@@ -67,9 +71,15 @@ const createTopic = kind => changeButton([icon('add'), 'New topic'], {
   ],
   command: values => commandLine('topic create', values.topic || 'NAME',
     { partitions: values.partitions, 'replication-factor': values.replicas, config: newConfigs(values) }),
-  run: values => change({
-    change: 'create_topic', topic: values.topic, partitions: Number(values.partitions), replicas: Number(values.replicas) || null, configs: newConfigs(values),
-  }, addressOf('topic', values.topic)),
+  async run(values) {
+    const retention = values.retention?.trim()
+    if (retention && retention !== '-1' && !Number.isNaN(Number(retention))) {
+      throw new Error(`“Keep records for” needs a unit. Write \`${retention} days\` or \`${retention}h\`, or \`-1\` for no limit.`)
+    }
+    return change({
+      change: 'create_topic', topic: values.topic, partitions: Number(values.partitions), replicas: Number(values.replicas) || null, configs: newConfigs(values),
+    }, addressOf('topic', values.topic))
+  },
 }, kind, state.person?.creates_topics === false ? 'You lack the right Create on the cluster, and on any name of a topic.' : '')
 
 function addPartitions(detail) {
@@ -178,28 +188,36 @@ function restoreTopic(kept) {
 const RESET_TARGETS = {
   start: { name: 'the oldest records', option: 'to-start' },
   end: { name: 'the end', option: 'to-end' },
-  time: { name: 'a time', option: 'to-time', value: ['Time', 'How long ago, like `10m` or `2 days`, or a date like `2026-05-01T08:00:00Z`.'] },
+  time: { name: 'a time', option: 'to-time', value: ['Time', 'How long ago, like `10m` or `2 days`, or a time as this page shows it, like `2026-05-01 08:00`.'] },
   offset: { name: 'an offset', option: 'to-offset', value: ['Offset', 'The same in each partition.'] },
   back: { name: 'some offsets back', option: 'back', value: ['Offsets to read again', 'In each partition.'] },
   forward: { name: 'some offsets forward', option: 'forward', value: ['Offsets to skip', 'In each partition.'] },
 }
 
-/** The unread offsets that a partition of a preview passes. It is negative for those that are read again. */
-const skippedBy = at => (at.before === null ? 0 : at.to - at.before)
+/**
+ * The unread offsets that a partition of a preview passes. It is negative for those that are read again. Without an offset, the
+ * consumers may begin at the oldest record.
+ */
+const skippedBy = at => at.to - Math.max(at.before ?? 0, at.start)
+const skipWords = (amount, isExact) => `skips ${isExact ? '' : 'up to '}${amount}`
 
 /** The value of a reset, as the command reads it. @type {(to: string, value?: string) => string | undefined} */
-const resetValue = (to, value) => (to === 'time' && value ? shortSpan(value.trim().replace(/ ago$/i, '')) : value?.trim())
+function resetValue(to, value) {
+  const text = value?.trim()
+  return to === 'time' && text ? instantOfShown(text) ?? shortSpan(text.replace(/ ago$/i, '')) : text
+}
 
 function resetPreview({ partitions }) {
   const sum = moved => partitions.reduce((all, at) => all + Math.max(0, moved(at)), 0)
   const [again, skipped] = [sum(at => -skippedBy(at)), sum(skippedBy)]
   // Those that skip come first, since a long table scrolls.
   const rows = [...partitions.filter(at => skippedBy(at) > 0), ...partitions.filter(at => skippedBy(at) <= 0)]
-  const effects = [again > 0 && `reads ${several(again, 'offset')} again`, skipped > 0 && `skips ${several(skipped, 'offset')}`].filter(Boolean)
+  const isExact = partitions.every(at => at.before !== null || !skippedBy(at))
+  const effects = [again > 0 && `reads ${several(again, 'offset')} again`, skipped > 0 && skipWords(several(skipped, 'offset'), isExact)].filter(Boolean)
   return el('div', { class: 'preview', 'data-key': 'preview' },
     el('p', skipped ? { class: 'problem warn' } : null, `The group ${effects.join(', and ') || 'reads nothing again, and skips nothing'}.`),
     table('New offsets', [
-      { name: 'Partition', cell: at => [untrusted(`${at.topic}-${at.partition}`), skippedBy(at) > 0 && [' ', mark('warn', `skips ${number(skippedBy(at))}`)]] },
+      { name: 'Partition', cell: at => [untrusted(`${at.topic}-${at.partition}`), skippedBy(at) > 0 && [' ', mark('warn', skipWords(number(skippedBy(at)), at.before !== null))]] },
       { name: 'Now', number: true, cell: at => (at.before === null ? 'none' : number(at.before)) },
       { name: 'New', number: true, cell: at => number(at.to) },
       { name: 'New lag', number: true, cell: at => number(at.lag) },

@@ -15,6 +15,7 @@
  * @property {string | ((values: Values, plan?: any) => string | undefined)} [destroys] The name of what the action destroys. The
  *   user must type it.
  * @property {boolean} [wide]
+ * @property {boolean} [needsButton] Enter in a field does not run the action.
  * @property {(values: Values, signal: AbortSignal, plan?: any) => Promise<string | Done>} run Returns what it has done. If it
  *   fails, the dialog stays open, and shows the message. The signal says that the dialog was closed.
  */
@@ -41,7 +42,13 @@ function closeDialog() {
   dialogBox.close()
   dialogBox.replaceChildren()
 }
-// Escape closes it. The event comes later, when another dialog may be open.
+// Escape would discard a text that took long to write. It leads to the button that does so.
+dialogBox.addEventListener('keydown', event => {
+  if (event.key !== 'Escape' || ![...dialogBox.querySelectorAll('textarea')].some(area => area.value !== area.defaultValue)) return
+  event.preventDefault()
+  dialogBox.querySelector(/** @type {'button'} */ ('.buttons button'))?.focus()
+})
+// Otherwise Escape closes it. The event comes later, when another dialog may be open.
 dialogBox.addEventListener('close', () => dialogBox.open || closeDialog())
 
 /** @type {(label: Content, control: Element, note?: string) => Element} */
@@ -163,7 +170,10 @@ function openForm(form) {
     const name = destroyed()
     const action = typeof form.action === 'function' ? form.action(plan()) : form.action
     const line = form.command(values, plan())
-    return el('form', { onsubmit: submit, oninput: read, class: form.wide && 'broad' },
+    const onkeydown = event => {
+      if (form.needsButton && event.key === 'Enter' && event.target.matches('input, select')) event.preventDefault()
+    }
+    return el('form', { onsubmit: submit, oninput: read, onkeydown, class: form.wide && 'broad' },
       el('h2', { id: 'dialog-title' }, form.title),
       // It is always there, so that the fields after it keep their nodes.
       el('div', { class: 'problems', hidden: !failure, 'data-key': 'outcome' },

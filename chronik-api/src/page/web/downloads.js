@@ -15,7 +15,7 @@ const shownDecoding = () => ({ decode: 'true', key_type: search.asked.key_type ?
 /**
  * The lines of records, ordered by partition and offset, in several texts. A record that was deleted in the meantime has none.
  * `leftOut` counts the uncommitted records without a line.
- * @param {string} topic
+ * @param {{ topic: string, id: string }} topic The broker refuses if another topic has its name by now.
  * @param {{ partition: number, offset: number }[]} wanted
  * @param {Decoding & { uncommitted?: 'true' }} [options]
  * @param {AbortSignal} [signal]
@@ -30,7 +30,7 @@ async function* uncutLines(topic, wanted, options, signal) {
     const read = async answer => ({
       text: await answer.text(), done: Number(answer.headers.get('x-chronik-offsets')), leftOut: Number(answer.headers.get('x-chronik-left-out')),
     })
-    const { data, error } = await ask(`download?${new URLSearchParams({ name: topic, partition: String(partition), offsets, run, ...options })}`, null, read)
+    const { data, error } = await ask(`download?${new URLSearchParams({ name: topic.topic, id: topic.id, partition: String(partition), offsets, run, ...options })}`, null, read)
     if (!data?.done) throw new Error(error ?? 'The response lacks the header x-chronik-offsets. A proxy may have removed it.')
     left = left.slice(data.done)
     yield /** @type {{ text: string, leftOut: number }} */ (data)
@@ -39,7 +39,7 @@ async function* uncutLines(topic, wanted, options, signal) {
 
 /** @type {(at: any, decoding?: Decoding) => Promise<string>} */
 async function uncutLine(at, decoding) {
-  for await (const { text } of uncutLines(visit.topic, [at], { ...decoding, ...UNCOMMITTED })) if (text) return text
+  for await (const { text } of uncutLines(visit, [at], { ...decoding, ...UNCOMMITTED })) if (text) return text
   throw new Error(`The record ${recordKey(at)} has been deleted.`)
 }
 
@@ -65,7 +65,7 @@ function searchCommand({ decode }, hasUncommitted) {
   const hasSchemas = search.found.some(at => at.key?.schema || at.value?.schema)
   return commandLine('consume', visit.topic, {
     'from-beginning': true, 'exit-at-end': true, json: true, partition, where, grep: expressions,
-    'until-offset': offset && String(Number(offset) + 1), 'until-time': !offset && until,
+    'until-offset': offset && String(Number(offset) + 1), 'until-time': until,
     decode: hasSchemas && !!(decode || text || grep), 'key-type': hasTypes && keyType, 'value-type': hasTypes && valueType,
     'isolation-level': hasUncommitted && 'read_uncommitted',
   })
@@ -73,7 +73,9 @@ function searchCommand({ decode }, hasUncommitted) {
 
 // The dialog keeps the records that the list has when it is opened.
 function openDownload() {
-  const { topic } = visit
+  const { topic, id } = visit
+  const file = `./${topic}.jsonl`
+  const isPartial = hasOlder() || hasNewerMatches()
   const wanted = [...search.found]
   const decoding = shownDecoding()
   const commands = [{}, decoding].map(chosen => [searchCommand(chosen, false), searchCommand(chosen, true)])
@@ -82,20 +84,24 @@ function openDownload() {
   openForm({
     title: `Download ${several(wanted.length, 'record')}`,
     action: 'Download',
-    fields: () => [
-      el('p', null, withCode('The file has the records of the list, uncut, with one JSON object in each line. `chronik produce --input json` writes them to a topic.')),
+    fields: values => [
+      el('p', null, 'The file has the records of the list, uncut, with one JSON object in each line.'),
+      isPartial && warning(`The topic may have more ${search.isFiltered ? 'matches' : 'records'} than the list. The last command below prints all`),
       isDecoded && checkField('Add decoded keys and values', 'decode', 'Adds `key_decoded` and `value_decoded` beside the stored bytes.'),
       uncommitted > 0 && checkField(`Add ${several(uncommitted, 'record')} of aborted or undecided transactions`, 'uncommitted',
         'Their lines have the field `transaction`, and `chronik produce` refuses them.'),
+      !values.uncommitted && el('details', { 'data-key': 'writing' }, el('summary', null, 'Write the file to a topic'),
+        el('p', { class: 'note' }, 'This writes the stored bytes to the same topic again. Change the name for another one.'),
+        command(commandLine('produce', topic, { input: 'json', file, 'ignore-decoded': !!values.decode, 'keep-dead-letters': wanted.some(hasLetterHeaders) }))),
     ],
     commandTitle: search.isFiltered ? 'All matches, in a terminal' : 'All records, in a terminal',
-    command: values => `${commands[values.decode ? 1 : 0][values.uncommitted ? 1 : 0]} > ${shellWord(`./${topic}.jsonl`)}`,
+    command: values => `${commands[values.decode ? 1 : 0][values.uncommitted ? 1 : 0]} > ${shellWord(file)}`,
     async run(values, signal) {
       const parts = []
       let saved = 0
       let omitted = 0
       const options = { ...(values.decode ? decoding : {}), ...(values.uncommitted ? UNCOMMITTED : {}) }
-      for await (const { text, leftOut } of uncutLines(topic, wanted, options, signal)) {
+      for await (const { text, leftOut } of uncutLines({ topic, id }, wanted, options, signal)) {
         omitted += leftOut
         // The browser can keep a blob on the disk.
         parts.push(new Blob([text]))

@@ -71,6 +71,8 @@ function morph(old, now) {
   for (const { name } of [...old.attributes]) if (!now.hasAttribute(name) && name !== 'open') old.removeAttribute(name)
   for (const { name, value } of [...now.attributes]) if (old.getAttribute(name) !== value) old.setAttribute(name, value)
   for (const name of HANDLERS) if (old[name] !== now[name]) old[name] = now[name]
+  // Such a checkbox shows a state of the page. Others keep what the user has chosen.
+  if (now.hasAttribute('data-controlled')) old.checked = now.checked
   if (lazyContents.has(now)) lazyContents.set(old, { ...lazyContents.get(old), ...lazyContents.get(now) })
   else if (lazyContents.delete(old)) old.replaceChildren(...now.childNodes)
   else morphChildren(old, now)

@@ -10,10 +10,13 @@ const GROUP_STATES = {
   Reconciling: ['warn', 'moving partitions'],
 }
 const groupState = group => (group.share?.waits.paused ? mark('warn', 'paused') : mark(...(GROUP_STATES[group.state] ?? ['none', group.state])))
-const LAG_HELP = 'The records that the group still has to read. With ≥, the lag of some partitions is not known.'
+const LAG_HELP = 'The offsets between the position of the group and the end. With ≥, the lag of some partitions is not known.'
 // While the lag of some partitions is unknown, each figure of the group is a lower bound.
 const lagFigure = (group, lag) => (group.unknown && lag !== null ? `≥ ${number(lag)}` : number(lag))
 const lagOf = group => lagFigure(group, group.lag)
+const deletedMark = ({ deleted }) => deleted > 0 && [' ', mark('warn', `${number(deleted)} deleted`)]
+const lagCell = group => (group.has_no_commit ? mark('warn', 'no commit') : [lagOf(group), deletedMark(group)])
+const lagNote = group => group.deleted > 0 && `${lagFigure(group, group.lag - group.deleted)} to read, and ${number(group.deleted)} deleted before they were read`
 // Charts show the lag in the partitions with an offset. They have a gap while the end of one of these is unknown.
 const drawnLag = group => (group.unknown > group.uncommitted ? null : group.lag)
 
@@ -26,12 +29,13 @@ const groupsTable = (state, caption, groups, { isPlain = false, isShort = false 
   { name: 'Group', value: group => group.group, cell: group => link(group.group, 'group', group.group) },
   ...(isShort ? [] : [{ name: 'Type', wide: true, value: group => group.type, cell: group => group.type }]),
   { name: 'State', wide: true, value: group => group.state, cell: groupState },
-  { name: 'Lag', help: LAG_HELP, number: true, value: group => group.lag, cell: lagOf },
+  { name: 'Lag', help: LAG_HELP, number: true, value: group => (group.has_no_commit ? Infinity : group.lag), cell: lagCell },
   ...(isPlain ? [] : [{ name: 'Over time', cell: group => spark(state, group) }]),
 ], groups, { key: group => group.group, none: state.person ? 'No group that you may see has committed an offset.' : 'No group has committed an offset yet.', titled: true, long: true })
 
 const failing = ({ failing }) => failing.reduce((sum, { records }) => sum + records, 0)
 const givenUp = ({ records }) => records.rejected + records.exhausted
+const GIVEN_UP = 'Given up since the brokers started'
 // The lag of a share group includes the records that members work on, and those whose dead letters are not written yet.
 const waiting = ({ lag, share }) => (lag === null ? null : Math.max(0, lag - share.acquired - share.dead_letters_waiting))
 const counted = (name, value, wide) => ({ name, number: true, wide, value, cell: row => number(value(row)) })
@@ -42,7 +46,7 @@ const queuesTable = queues => table('Records of share groups', [
   { ...counted('Of these, not due', ({ share }) => share.waits.retries + share.waits.delayed, true), help: 'Records that are delayed, or wait for their next attempt.' },
   counted('In progress', ({ share }) => share.acquired),
   counted('Failed before', ({ share }) => failing(share), true),
-  { ...counted('Given up', ({ share }) => givenUp(share)), help: 'Records that a member has rejected, or that were delivered too often.' },
+  { ...counted(GIVEN_UP, ({ share }) => givenUp(share)), help: 'Records that a member has rejected, or that were delivered too often. Each node counts from its own start.' },
 ], queues, { key: group => group.group, titled: true })
 
 const SHARE_EVENTS = {
@@ -77,7 +81,7 @@ function queue(detail) {
     waits.partitions_at_limit > 0 && el('p', { class: 'problem warn' }, `The group gets no new records of ${several(waits.partitions_at_limit, 'partition')}, because too many wait for a retry.`),
     facts([
       ['Waiting', number(waiting(detail))], ['In progress', number(share.acquired)], ['Failed before', number(failing(share))],
-      ['Given up', number(givenUp(share))], ['Dead letters to write', number(share.dead_letters_waiting)],
+      [GIVEN_UP, number(givenUp(share))], ['Dead letters to write', number(share.dead_letters_waiting)],
     ]),
     waits.next_ms !== null && facts([
       ['In back-off', number(waits.retries)], ['Delayed', number(waits.delayed)], ['Next due', due(waits.next_ms)], ['All due by', due(waits.last_ms)],
@@ -113,18 +117,28 @@ function groups(state) {
 }
 
 const lagChart = (detail, now) => timeChart({
-  what: 'Records still to be read', points: [...detail.history, [now, drawnLag(detail)]], seconds: detail.sample_seconds,
+  what: 'Lag', points: [...detail.history, [now, drawnLag(detail)]], seconds: detail.sample_seconds,
   format: lag => lagFigure(detail, lag), now: lagOf(detail),
 })
 
+/** Such as `orders: 0, 2`, in a line for each topic. @param {string[]} names Such as `orders-0`. */
+function partitionList(names) {
+  const byTopic = new Map()
+  for (const [, topic, partition] of names.map(name => /^(.*)-(\d+)$/.exec(name))) byTopic.set(topic, [...byTopic.get(topic) ?? [], Number(partition)])
+  return names.length ? [...byTopic].map(([topic, all]) => el('div', null, untrusted(topic), `: ${all.sort((a, b) => a - b).join(', ')}`)) : '–'
+}
+
 function group(state, detail) {
   const readers = at => detail.members?.filter(member => member.partitions.includes(`${at.topic}-${at.partition}`)) ?? []
-  const readBy = members => (members.length > 1 ? several(members.length, 'member') : members.length ? untrusted(members[0].client) : '–')
+  const readBy = members => (members.length > 1 ? several(members.length, 'member') : members.length ? named(members[0]) : '–')
+  // Many clients keep their default id.
+  const named = ({ client, host, member }) => [untrusted(client), ' on ', untrusted(host), el('div', { class: 'note' }, untrusted(member))]
+  const greatestLagFirst = (a, b) => (b.lag ?? b.lag_max ?? Infinity) - (a.lag ?? a.lag_max ?? Infinity) || 0
   const tasks = (name, role) => ({ name, cell: member => untrusted(member.tasks?.[role].join(' ') || '–') })
   return [
     heading(titleOf('Group', detail.group), resetGroup(detail)),
     tiles([
-      { name: 'Lag', figure: lagOf(detail), help: LAG_HELP },
+      { name: 'Lag', figure: detail.has_no_commit ? lagCell(detail) : lagOf(detail), note: lagNote(detail), help: LAG_HELP },
       { name: 'State', figure: groupState(detail) },
       { name: 'Members', figure: number(detail.members?.length) },
       { name: 'Type', figure: detail.type },
@@ -142,15 +156,15 @@ function group(state, detail) {
         { name: 'Partition', value: at => `${at.topic}-${String(at.partition).padStart(6, '0')}`, cell: at => link(`${at.topic}-${at.partition}`, 'topic', at.topic) },
         { name: detail.share ? 'Start' : 'Committed', number: true, wide: true, cell: at => (at.committed === null ? 'none' : number(at.committed)) },
         { name: 'End', number: true, wide: true, cell: at => number(at.end) },
-        { name: 'Lag', number: true, value: at => at.lag ?? at.lag_max, cell: at => (at.lag_max ? `up to ${number(at.lag_max)}` : number(at.lag)) },
+        { name: 'Lag', number: true, value: at => at.lag ?? at.lag_max, cell: at => (at.lag_max ? `up to ${number(at.lag_max)}` : [number(at.lag), deletedMark(at)]) },
         { name: 'Read by', cell: at => readBy(readers(at)) },
-      ], detail.partitions, { key: at => `${at.topic}-${at.partition}`, short: true, none: detail.share ? 'No start offsets are known.' : 'The group has committed nothing.' })),
+      ], detail.partitions.toSorted(greatestLagFirst), { key: at => `${at.topic}-${at.partition}`, short: true, none: detail.share ? 'No start offsets are known.' : 'The group has committed nothing.' })),
     panel('Members', detail.members_why
       ? el('p', { class: 'problem warn' }, `The members are not known: ${detail.members_why}`)
       : table('Clients that read now', [
         { name: 'Client', cell: member => untrusted(member.client) },
         { name: 'Host', cell: member => untrusted(member.host) },
-        { name: 'Partitions', number: true, cell: member => number(member.partitions.length) },
+        { name: 'Partitions', cell: member => partitionList(member.partitions) },
         ...(detail.type === 'streams' ? [tasks('Active tasks', 'active'), tasks('Standby tasks', 'standby')] : []),
         { name: 'Member', wide: true, cell: member => untrusted(member.member) },
       ], detail.members, { key: member => member.member, none: 'The group has no members now.' })),

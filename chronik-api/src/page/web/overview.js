@@ -32,7 +32,7 @@ function keyFigures(state) {
   const serving = state.nodes.filter(node => node.state === 'serves').length
   const apart = amount => amount > 0 && `and ${number(amount)} internal`
   const lag = Math.max(0, ...state.groups.map(group => group.lag ?? 0))
-  const atLeast = state.groups.some(group => group.unknown) ? '≥ ' : ''
+  const atLeast = state.groups.some(group => group.unknown || group.has_no_commit) ? '≥ ' : ''
   return tiles([
     showsNodes && { name: 'Nodes', figure: serving < state.nodes.length ? `${serving} of ${state.nodes.length}` : number(serving), note: serving === 1 ? 'serves clients' : 'serve clients' },
     { name: 'Topics', figure: number(ownTopicsCount(state)), note: apart(internal.topics) },
@@ -48,7 +48,8 @@ const firstSteps = () => panel('First steps',
   el('ol', { class: 'steps' },
     el('li', null, 'Create a topic.', command(commandLine('topic create', 'orders', { partitions: '3' }))),
     el('li', null, 'Write a record.', command(`echo hello | ${commandLine('produce', 'orders')}`)),
-    el('li', null, 'Read it in a group.', command(commandLine('consume', 'orders', { group: 'readers', 'from-beginning': true })))))
+    el('li', null, 'Read it in a group.', command(commandLine('consume', 'orders', { group: 'readers', 'from-beginning': true })))),
+  developmentNote('create topics and write records'))
 
 const disk = node => {
   if (!node.device_bytes) return '–'

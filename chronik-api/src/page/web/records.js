@@ -60,10 +60,20 @@ function recordPart(at, name, title) {
   ]
 }
 
+function headerValue(value) {
+  if (value === null || value.text === '') return partPreview(value)
+  const isLine = value.hex === undefined && value.text.length <= PREVIEW_LENGTH && !value.text.includes('\n')
+  return [
+    isLine ? excerpt(value, PREVIEW_LENGTH) : value.hex === undefined ? textBox(value.text, value.marks)
+      : value.hex.length <= 40 ? partPreview(value) : el('pre', { class: 'data bytes', tabindex: 0 }, dump(value.hex)),
+    isCut(value) && el('p', { class: 'note' }, `The first ${bytes(shownBytes(value))} of ${bytes(value.bytes)}. “Copy as JSON” has all.`),
+  ]
+}
+
 const recordHeaders = ({ headers, headers_count: all }) => headers.length > 0 && [
   el('div', { class: 'row' }, el('h3', null, all > headers.length ? `The first ${headers.length} of ${all} headers` : 'Headers')),
   el('dl', { class: 'headers data' }, headers.map(([name, value]) =>
-    el('div', null, el('dt', null, partPreview(name)), el('dd', null, value?.text ? excerpt(value, PREVIEW_LENGTH) : partPreview(value))))),
+    el('div', null, el('dt', null, partPreview(name)), el('dd', null, headerValue(value))))),
 ]
 
 const TRANSACTIONS = {
@@ -132,11 +142,15 @@ function searchForm(detail) {
   const submit = event => {
     event.preventDefault()
     const form = new FormData(event.currentTarget)
+    /** @type {Record<string, any>} */
     const asked = { ...Object.fromEntries(form), where: form.getAll('where').filter(Boolean), until: instantOf(String(form.get('until')), search.asked.until) }
     // The browser's Back button returns to the previous search.
     const address = `#/topic/${encodeURIComponent(visit.topic)}${queryOf(asked)}`
     if (address !== location.hash) window.history.pushState(null, '', address)
     current = place()
+    // The link to a record has filled two filters that the user has not seen.
+    if (visit.isLinked && asked.offset) visit.hasFilters = true
+    visit.isLinked = false
     beginSearch(detail, asked)
   }
   // An empty field follows the last condition.
@@ -170,29 +184,33 @@ function searchStatus() {
   const { spans, found, run, isFiltered, isCancelled, error } = search
   const sum = size => spans.reduce((sum, span) => sum + Math.max(0, size(span)), 0)
   const done = sum(span => span.high - span.low)
-  const all = done + sum(span => run?.isForwards ? span.end - span.high : span.low - span.start)
+  const all = done + sum(span => span.low - span.start) + (run?.isForwards && !run.isQuiet || hasNewerMatches() ? sum(span => span.end - span.high) : 0)
   const isBusy = isSearching()
   let words = isBusy ? 'Reading …' : found.length > 0 && `${several(found.length, 'record')}, the newest first.`
   if (isFollowing() && isHeld()) words = 'New records wait while one is open.'
   if (isFiltered) {
-    const where = isBusy || hasOlder() ? `${number(done)} of ${several(all, 'offset')}` : several(done, 'offset')
+    const where = isBusy || done < all || hasOlder() ? `${number(done)} of ${several(all, 'offset')}` : several(done, 'offset')
     words = `${isBusy ? 'Searching: ' : isCancelled ? 'Cancelled: ' : ''}${several(found.length, 'record')} found in ${where}.`
+    const isDropped = search.dropped === 'newer' ? hasNewer() : search.dropped && hasOlder()
+    if (isDropped && !isBusy) words += ` The list keeps ${FOUND_MAX}, so ${search.dropped} matches were dropped.`
   }
   const follow = event => {
     visit.isLive = event.target.checked
+    if (visit.isLive && !isFollowing()) Object.assign(search, { isAtEnd: true, isCancelled: false })
     redraw()
   }
   return el('div', { class: 'row searching', 'data-key': 'status' },
     isBusy && isFiltered && [button('Cancel', cancelSearch, { class: 'small' }), progress('Progress of the search', done, all)],
     el('p', { class: 'quiet', role: 'status', 'data-key': 'words' }, (!error || done > 0) && words),
-    el('label', { class: 'check', 'data-key': 'live' }, el('input', { type: 'checkbox', checked: true, onchange: follow }), 'Show new records'))
+    (!search.asked.offset || search.isAtEnd) && el('label', { class: 'check', 'data-key': 'live' },
+      el('input', { type: 'checkbox', checked: isFollowing(), 'data-controlled': true, onchange: follow }), 'Show new records'))
 }
 
 function noRecords({ summary: { topic: name, internal } }) {
   if (search.isFiltered) return empty('No record matches', 'Change the search, or keep it open: new matches appear here.')
-  if (internal || search.asked.partition || search.asked.until) return empty('There are no records', 'New ones appear here.')
+  if (internal || search.asked.partition) return empty('There are no records', 'New ones appear here.')
   return empty('There are no records', `Write the first one${state.changes ? ' with the button above, or' : ''} with any Kafka client. It appears here.`,
-    command(`echo hello | ${commandLine('produce', name)}`))
+    command(`echo hello | ${commandLine('produce', name)}`), developmentNote('write records'))
 }
 
 function records(detail) {
@@ -209,7 +227,7 @@ function records(detail) {
     [...notes].map(note => el('p', { class: 'problem warn' }, note)),
     searchStatus(),
     !isSearching() && search.hints.map(({ text }) => text && el('p', { class: 'problem warn hint' }, el('bdi', null, sentence(text)))),
-    !found.length && !isSearching() && !search.error && !hasOlder() && (isFiltered || !hasNewer()) && noRecords(detail),
+    !found.length && !isSearching() && !search.error && !hasOlder() && !(isFiltered ? hasNewerMatches() : hasNewer()) && noRecords(detail),
     hasNewer() && !isFollowing() && more('newer', true),
     found.length > 0 && el('div', { class: 'heads wide', 'aria-hidden': 'true', 'data-key': 'heads' }, ['Time', 'Partition:offset', 'Key', 'Value'].map(name => el('span', null, name))),
     found.length > 0 && el('ol', { class: 'records', 'data-key': 'list', 'aria-label': 'Records: time, partition and offset, key, value' }, found.map(record)),

@@ -26,15 +26,15 @@ function referenceFields(values, initial) {
     Array.from({ length: rows }, row))
 }
 
-function schemaFinding({ result, version, reasons }) {
-  const refused = { incompatible: 'It is not compatible with the earlier versions.', invalid: 'It is no valid schema.' }[result]
+function schemaFinding({ result, version, reasons, compared }) {
+  const refused = { incompatible: 'It is not compatible with an earlier version.', invalid: 'It is no valid schema.' }[result]
   if (refused) {
     return el('div', { class: 'problem bad', role: 'alert', 'data-key': 'refused' }, el('strong', null, refused),
       reasons.map(reason => el('p', null, el('bdi', null, visible(shortened(reason, 1000))))))
   }
   const accepted = {
     new_subject: 'It is valid, and becomes the first version.',
-    compatible: 'It is compatible with the earlier versions.',
+    compatible: `The subject accepts it. ${compared}`,
     registered: `Version ${version} has this schema already.`,
   }
   return el('p', { class: `problem ${result === 'registered' ? 'none' : 'good'}`, role: 'status', 'data-key': 'accepted' }, accepted[result])

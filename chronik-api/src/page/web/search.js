@@ -12,6 +12,8 @@ const FOUND_MAX = 500
 const NOTES_MAX = 20
 // The rows by which new records may push an open one down. Further ones wait until it is closed.
 const PUSHED_ROWS_MAX = 5
+// In place of an offset: begin before the first record that is not older than `until`.
+const AT_TIME = -1
 // The last part of the address of a record.
 const LINKED_RECORD = /^(\d{1,9})-(\d{1,15})$/
 // The types of Java's serializers, by their names in requests.
@@ -28,6 +30,8 @@ const recordKey = at => `${at.partition}:${at.offset}`
 const hasMore = (span, isForwards) => isForwards ? !span.isNew && span.high < span.end : span.isNew || span.low > span.start
 const hasOlder = () => search.spans.some(span => hasMore(span, false))
 const hasNewer = () => search.spans.some(span => hasMore(span, true))
+// Whether later offsets may have matches that the list lacks, and that do not arrive by themselves.
+const hasNewerMatches = () => hasNewer() && !isFollowing() && (!search.asked.offset || search.dropped === 'newer')
 const isSearching = () => !!search.run && !search.run.isQuiet
 const isFollowing = () => visit.isLive && search.isAtEnd && !search.isCancelled
 
@@ -78,7 +82,7 @@ const filtersIn = ({ text, ...filters }) => Object.values(filters).flat().filter
 
 // With `isQuiet`, the former records stay until the new ones have arrived.
 async function beginSearch(detail, asked, isQuiet = false) {
-  const isFiltered = !!(asked.text || asked.grep || asked.where?.length)
+  const isFiltered = !!(asked.text || asked.grep || asked.where?.length || asked.until)
   const notes = new Set()
   let chosen = asked.partition ? [detail.partitions[asked.partition] ?? { partition: Number(asked.partition) }] : detail.partitions
   if (!isFiltered && chosen.length > STEP_PARTITIONS) {
@@ -98,9 +102,15 @@ async function beginSearch(detail, asked, isQuiet = false) {
     ends: detail.partitions.map(at => at.end).join(),
     // Why partitions were not read: backwards, and forwards.
     failures: [[], []],
+    // The spans that are read backwards again when their leaders answer.
+    failed: new Set(),
   }
   await runSearch({ isForwards: false, isFirst: true, isQuiet })
-  if (search === own && asked.offset && spans.length === 1 && !isFiltered && !asked.until) showLinked()
+  if (search !== own) return
+  if (asked.offset && spans.length === 1 && !isFiltered) showLinked()
+  // Timestamps need not rise, so later offsets can have older records.
+  const hasRoom = search.found.length < FOUND_MAX && !search.isCancelled && !search.error && !search.run
+  if (asked.until && !asked.offset && hasRoom) await runSearch({ isForwards: true })
 }
 
 // Opens the record at the offset that was asked for, or says why there is none.
@@ -132,7 +142,7 @@ function cancelSearch() {
 
 // Asks until there are enough new records or no more offsets. Another run, search or view ends it.
 async function runSearch(run) {
-  const { isForwards, isFirst, isQuiet } = run
+  const { isForwards, isFirst, isQuiet, only } = run
   const { asked, isFiltered } = search
   const goal = isFiltered ? FOUND_MAX : STEP_RECORDS
   const failed = new Set()
@@ -140,21 +150,25 @@ async function runSearch(run) {
   let added = 0
   search.run = run
   if (!isQuiet) redraw()
-  while (!isQuiet || visit.isLive) {
+  if (!isForwards) search.failed = failed
+  while (!isQuiet || visit.isLive || only) {
     // Any partition may have the newest records, so the first run looks at all of them.
     const isDue = span => hasMore(span, isForwards) && !failed.has(span) && (added < goal || (isFirst && span.isNew))
-    const step = search.spans.filter(isDue).slice(0, STEP_PARTITIONS)
+    const step = search.spans.filter(span => isDue(span) && (!only || only.has(span))).slice(0, STEP_PARTITIONS)
     if (!step.length) break
-    const first = asked.offset ? Number(asked.offset) + 1 : Number.MAX_SAFE_INTEGER
-    const { data, error } = await ask(`records?${new URLSearchParams([
+    const first = asked.offset ? Number(asked.offset) + 1 : asked.until ? AT_TIME : Number.MAX_SAFE_INTEGER
+    const { data, error, status = 503 } = await ask(`records?${new URLSearchParams([
       ['name', visit.topic], ['text', asked.text ?? ''], ['grep', asked.grep ?? ''], ...(asked.where ?? []).map(text => ['where', text]),
       ['key_type', asked.key_type], ['value_type', asked.value_type], ['run', search.id],
-      ['until', asked.until && step.some(span => span.isNew) ? new Date(asked.until).getTime() : ''],
+      ['until', asked.until ? new Date(asked.until).getTime() : ''],
       [isForwards ? 'from' : 'before', step.map(span => `${span.partition}:${isForwards ? span.high : span.isNew ? first : span.low}`).join()],
     ])}`)
     if (search?.run !== run) return
     search.error = error
-    if (!data) break
+    if (!data) {
+      if (status >= 500) for (const span of search.spans.filter(isDue)) failed.add(span)
+      break
+    }
     for (const span of step) {
       const read = data.partitions.find(at => at.partition === span.partition)
       if (!read || read.failed) failed.add(span)
@@ -173,11 +187,11 @@ async function runSearch(run) {
     added += data.records.length
     // A run that continues drops earlier results, and stops before it would drop its own.
     if (!isFirst && isFiltered && added > FOUND_MAX - STEP_RECORDS) added = goal
-    keepFound(data.records, isFirst ? goal : FOUND_MAX, isFirst || isForwards)
+    keepFound(data.records, isFirst ? goal : FOUND_MAX, isFirst || isForwards || !!only)
     redraw()
   }
   search.run = null
-  if (isForwards && isFiltered && !hasNewer()) search.isAtEnd = true
+  if (isForwards && (isFiltered || !asked.offset) && !hasNewer()) search.isAtEnd = true
   redraw()
 }
 
@@ -208,8 +222,19 @@ function keepFound(added, most, keepsNewest) {
     if (keepsNewest) span.low = Math.max(span.low, at.offset + 1)
     else span.high = Math.min(span.high, at.offset)
     search.isAtEnd &&= keepsNewest
+    search.dropped = keepsNewest ? 'older' : 'newer'
   }
   Object.assign(search, { found: all, isOutdated: false })
+}
+
+// Takes the ends of the logs from an update of the topic, and drops the records that were deleted.
+function trimSpans(partitions) {
+  const startOf = ({ partition }) => partitions[partition]?.start ?? 0
+  for (const span of search.spans) {
+    span.end = Math.max(span.end, partitions[span.partition]?.end ?? 0)
+    for (const side of ['start', 'low', 'high']) span[side] = Math.max(span[side], startOf(span))
+  }
+  search.found = search.found.filter(at => at.offset >= startOf(at))
 }
 
 // Called with each update of the topic. `linked` and `query` are the rest of the address.
@@ -221,17 +246,27 @@ function followRecords(detail, linked, query) {
     const conditions = Math.min(CONDITIONS_MAX, first.where.length + 1)
     const hasFilters = filtersIn(first) > 0 && !offset
     // The form begins with `first`, and then keeps what the user enters. `uncut` has the whole keys and values of open records.
-    visit = { topic: detail.summary.topic, isLive: true, first, conditions, hasFilters, opened: new Map(), uncut: new Map() }
+    visit = { topic: detail.summary.topic, id: detail.id, isLive: true, isLinked: !!offset, first, conditions, hasFilters, opened: new Map(), uncut: new Map() }
     beginSearch(detail, first)
     return
   }
   const { asked, spans, isFiltered } = search
+  if (visit.id !== detail.id) {
+    Object.assign(visit, { id: detail.id, opened: new Map(), uncut: new Map() })
+    beginSearch(detail, asked)
+    search.notes.add('The topic was deleted and created again. The former list was outdated, and these records are of the new topic.')
+    return
+  }
   if (isFiltered && !asked.partition) {
     // All records of added partitions are new.
     for (const { partition } of detail.partitions.slice(spans.length)) spans.push({ partition, start: 0, end: 0, low: 0, high: 0 })
   }
-  for (const span of spans) span.end = Math.max(span.end, detail.partitions[span.partition]?.end ?? 0)
-  if (search.run || !isFollowing() || isHeld()) return
+  trimSpans(detail.partitions)
+  if (search.run) return
+  const only = search.failed
+  const isBack = span => hasMore(span, false) && Number.isInteger(detail.partitions[span.partition]?.end)
+  if (!search.isCancelled && [...only].some(isBack)) return void runSearch({ isForwards: false, isQuiet: true, only })
+  if (!isFollowing() || isHeld()) return
   // A filter sees every new record. Without one, only the newest are read.
   if (isFiltered) runSearch({ isForwards: true, isQuiet: true })
   else if (hasNewer() || search.isOutdated || search.ends !== detail.partitions.map(at => at.end).join()) beginSearch(detail, asked, true)

@@ -60,7 +60,7 @@ function topics(state) {
       left > 0 && el('p', null, withCode(`${several(left, 'topic')} are not listed. Type a whole name and press Enter to open one; \`chronik topic list\` shows all names.`)),
       topicsTable('Topics', found.filter(topic => !topic.internal)),
     ] : missingRight('Alter', 'cluster') ? noVisibleTopic(state) : empty('There are no topics yet', `Create the first one${state.changes ? ' with the button above, or' : ''} in a terminal.`,
-      command(commandLine('topic create', 'orders', { partitions: '3' })))),
+      command(commandLine('topic create', 'orders', { partitions: '3' })), developmentNote('create topics'))),
     deleted(state),
     internal.length > 0 && el('section', { 'data-key': 'internal' }, el('details', null,
       el('summary', null, several(internal.length, 'internal topic')),

@@ -208,6 +208,7 @@ function writeForm(first, place) {
   return {
     title: isNew ? ['Write a record to ', untrusted(place.topic)] : `Edit and send record ${recordKey(place)}`,
     action: 'Write the record',
+    needsButton: true,
     wide: true,
     fields(values) {
       const { keyForm = first.key.form, valueForm = first.value.form } = values

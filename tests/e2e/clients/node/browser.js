@@ -1,5 +1,6 @@
 // Tests of the web page in Chromium. Run by tests/e2e/browser.rs: `node browser.js SCENARIO URL BROKERS`. With
-// CHRONIK_PAGE_PICTURES=DIRECTORY, each scenario saves screenshots there. Further scenarios are in browser_daily.js.
+// CHRONIK_PAGE_PICTURES=DIRECTORY, each scenario saves screenshots there. Further scenarios are in browser_daily.js
+// and browser_exact.js.
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
@@ -25,6 +26,7 @@ async function showFilters(page) {
 
 const SCENARIOS = {
   ...require('./browser_daily'),
+  ...require('./browser_exact'),
 
   // The topic `orders` has records with markup. A group with markup in its name has a lag.
   async records(browser) {
@@ -203,12 +205,13 @@ const SCENARIOS = {
     await shows('69:499', 500)
 
     await find({ 'Key, value or header contains': '', Before: new Date(began + 61000).toISOString().slice(0, 19) })
-    await shows('69:60', 50)
-    await press('Show newer records')
-    await shows('69:110', 100)
+    await see(page, '61 records found in 750 offsets.')
+    await shows('69:60', 61)
     await page.getByRole('combobox', { name: 'Partition' }).selectOption('69')
     await find({ Before: '', 'Up to offset': '9' })
     await shows('69:9', 10)
+    await press('Show newer records')
+    await shows('69:59', 60)
 
     await go('letters/0-1')
     await page.getByText('Headers', { exact: true }).waitFor()

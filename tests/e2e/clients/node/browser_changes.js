@@ -230,6 +230,17 @@ run({
     assert.ok(await dialog.getByRole('button', { name: 'Delete the topic' }).isDisabled())
   },
 
+  async quotas(browser) {
+    chronik('quota set client-id=shop --produce 1MiB --fetch 1MiB')
+    const page = await logIn(browser, 'admin', DESKTOP, '#/access/quotas')
+    const { dialog, press } = toolsOf(page, 'light')
+    await press('Edit')
+    chronik('quota set client-id=shop --produce 5MiB')
+    await dialog.getByRole('spinbutton', { name: 'Fetch' }).fill('2')
+    await press('Set the quotas')
+    await page.getByRole('row', { name: /Produce 5 MiB\/s.*Fetch 2 MiB\/s/ }).waitFor()
+  },
+
   async rights(browser) {
     chronik(['user', 'create', 'ann', '--new-password-file', process.env.CHRONIK_PASSWORD_FILE])
     chronik('topic create orders')
@@ -250,6 +261,14 @@ run({
     }
     await checkPage(page, 'disabled buttons')
     await picture(page, 'disabled')
+
+    chronik('acl add --principal ann --operation create --topic payments')
+    const { dialog, press } = toolsOf(page, 'light')
+    await page.goto(`${url}#/topics`)
+    await page.locator('.heading > .row > button', { hasText: 'New topic' }).click()
+    await page.keyboard.type('other')
+    await press('Create the topic')
+    await dialog.getByRole('alert').getByText(/needs the right Create on topic other[^]*chronik acl add/).waitFor()
   },
 
   async commands(browser) {

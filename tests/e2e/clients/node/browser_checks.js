@@ -2,9 +2,11 @@
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
+const fs = require('node:fs')
+const os = require('node:os')
 const path = require('node:path')
 const axe = require('axe-core')
-const { chromium } = require('playwright-core')
+const { chromium, firefox } = require('playwright-core')
 
 const [scenario, url, bootstrap] = process.argv.slice(2)
 const TIMEOUT_MS = 15000
@@ -15,8 +17,21 @@ const HOSTILE = '<img src=x onerror="window.ran=1">'
 
 const OPTIONS = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync', '--host-resolver-rules=MAP other.test 127.0.0.1']
 
-const found = (process.env.PATH ?? '').split(path.delimiter).map(folder => path.join(folder, 'chromium'))
-const executablePath = found.find(file => require('node:fs').existsSync(file))
+const onPath = name => (process.env.PATH ?? '').split(path.delimiter).map(folder => path.join(folder, name)).find(file => fs.existsSync(file))
+const executablePath = onPath('chromium')
+
+// Calls `steps` with a page of Debian's Firefox, and with the folder of its downloads.
+async function openFirefox(steps) {
+  const downloads = fs.mkdtempSync(path.join(os.tmpdir(), 'chronik-page-'))
+  const firefoxUserPrefs = { 'browser.download.folderList': 2, 'browser.download.dir': downloads, 'dom.events.testing.asyncClipboard': true }
+  const browser = await firefox.launch({ channel: 'moz-firefox', executablePath: onPath('firefox-esr'), firefoxUserPrefs })
+  try {
+    await steps(await open(browser, DESKTOP), downloads)
+  } finally {
+    await browser.close()
+    fs.rmSync(downloads, { recursive: true })
+  }
+}
 
 async function open(browser, options) {
   const context = await browser.newContext(options)
@@ -74,4 +89,4 @@ async function run(scenarios) {
   }
 }
 
-module.exports = { scenario, url, bootstrap, TIMEOUT_MS, DESKTOP, PHONE, HOSTILE, chronik, open, see, goTo, openTab, picture, checkPage, run }
+module.exports = { scenario, url, bootstrap, TIMEOUT_MS, DESKTOP, PHONE, HOSTILE, chronik, open, openFirefox, see, goTo, openTab, picture, checkPage, run }

@@ -97,7 +97,7 @@ async function checkShop(page, check) {
   const press = button => page.getByRole('button', { name: button }).click()
   const checkDialog = async (button, view) => {
     await press(button)
-    await page.getByRole('dialog').locator('.command').waitFor()
+    await page.getByRole('dialog').locator('[data-key=command] .command').waitFor()
     await check(view)
     await page.keyboard.press('Escape')
   }
@@ -142,7 +142,7 @@ async function checkShop(page, check) {
   await see(page, 'reports')
   await check('groups')
   await jump('rep', 'reports group')
-  await page.getByRole('img', { name: /^Records still to be read/ }).hover()
+  await page.getByRole('img', { name: /^Lag from / }).hover()
   await page.locator('figcaption strong', { hasText: /^\d\d:\d\d:\d\d: [\d,]+$/ }).waitFor()
   await check('group')
   await checkDialog('Reset offsets', 'reset')
@@ -225,7 +225,7 @@ module.exports = {
       await page.getByRole('button', { name: 'Download' }).click()
       const dialog = page.getByRole('dialog')
       if (isDecoded) await dialog.getByLabel('Add decoded').check()
-      const command = (await dialog.locator('.command code').textContent()).replace(/ > \S+$/, '')
+      const command = (await dialog.locator('[data-key=command] code').first().textContent()).replace(/ > \S+$/, '')
       const [file] = await Promise.all([page.waitForEvent('download'), dialog.getByRole('button', { name: 'Download' }).click()])
       const printed = execFileSync('bash', ['-ec', `chronik() { "$CHRONIK_BIN" "$@"; }\n${command}`], { stdio: 'pipe', encoding: 'utf8' })
       const saved = fs.readFileSync(await file.path(), 'utf8')

@@ -26,7 +26,7 @@ async function openRecord(page, topic, partition, offset) {
 // Runs the shown command, and then presses the main button.
 async function doBoth(page, action) {
   const dialog = page.getByRole('dialog')
-  const command = await dialog.locator('.command code').textContent()
+  const command = await dialog.locator('[data-key=command] .command code').textContent()
   assert.doesNotMatch(command, /[\0-\x08\r\x1b\u202e\ufeff]|U\+/)
   inShell(command)
   await press(dialog, action)

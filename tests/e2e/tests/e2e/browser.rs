@@ -190,6 +190,48 @@ fn the_page_of_a_broker_for_development_changes_topics_and_groups() {
     run_scenario("changes", || broker.log(), &broker.bootstrap());
 }
 
+/// Runs a scenario of `browser_exact.js` on an empty broker for development.
+fn check_exact(scenario: &str, tool: &str) {
+    if !is_missing("browser") && !is_missing(tool) {
+        let broker = Broker::with_faults(&[WITH_REGISTRY]);
+        run_scenario(scenario, || broker.log(), &broker.bootstrap());
+    }
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn lists_of_records_are_current_and_name_their_limits() {
+    check_exact("lists", "browser");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn lags_and_resets_say_what_is_read_skipped_and_deleted() {
+    check_exact("lags", "browser");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn forms_do_only_what_was_meant() {
+    check_exact("forms", "browser");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn firefox_copies_and_downloads_records() {
+    check_exact("firefox", "firefox");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_page_without_changes_names_the_option_for_them() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = healthy_broker();
+    run_scenario("readOnly", || broker.log(), &broker.bootstrap());
+}
+
 /// Opens each view and dialog of a cluster for development, on a screen of `browser_daily.js`.
 fn check_looks(screen: &str) {
     if is_missing("browser") {

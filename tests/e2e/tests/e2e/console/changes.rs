@@ -233,6 +233,12 @@ fn a_typed_name_does_not_confirm_the_deletion_of_a_later_topic() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn an_edited_quota_keeps_the_limits_that_others_have_changed() {
+    browse("quotas", &[]);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn a_disabled_button_names_the_missing_right() {
     browse("rights", &[]);
 }

@@ -125,3 +125,19 @@ fn a_secure_trial_cluster_makes_changes_only_in_its_console() {
         }
     }
 }
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_reset_without_a_leader_names_the_cause_and_the_remedy() {
+    let mut site = Site::cluster(&[]);
+    // Each node has one partition.
+    site.admin(&["topic", "create", "orders", "--partitions", "3", "--replication-factor", "1"]);
+    site.admin(&["group", "reset-offsets", "billing", "--topic", "orders", "--to-start"]);
+    let admin = site.log_in(ADMIN).at(1);
+    site.nodes().kill(3);
+    let reset = json!({ "change": "reset_group", "group": "billing", "to": "end", "preview": true });
+    let refused = WAIT.until("the partition has lost its leader", || {
+        Some(admin.post("change", &reset)).filter(|answer| answer.body.contains("it has no leader"))
+    });
+    assert!(refused.status == 503 && refused.body.contains("`chronik cluster status`"), "{refused}");
+}

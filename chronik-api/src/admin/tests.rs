@@ -37,6 +37,7 @@ impl MetricsSource for MockBroker {
             partitions: vec![partition(0, 42), partition(1, 7)],
             groups: vec![GroupSample {
                 kind: "classic",
+                protocol_type: "consumer".into(),
                 group: "bil\"l\ning\\".into(),
                 state: "Stable".into(),
                 members: 3,

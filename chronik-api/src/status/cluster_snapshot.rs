@@ -68,8 +68,9 @@ pub struct Group {
 }
 
 impl Group {
-    fn new(name: String, kind: String, state: String, progress: ProgressByPartition) -> Self {
-        let commits = Offsets::of(&kind) == Offsets::Committed;
+    fn new([name, kind, protocol_type, state]: [String; 4], progress: ProgressByPartition) -> Self {
+        // For example, the workers of Kafka Connect are a classic group that reads nothing.
+        let commits = Offsets::of(&kind) == Offsets::Committed && (kind != "classic" || protocol_type == "consumer");
         let has_no_commit = commits && progress.is_empty() && !matches!(state.as_str(), "Empty" | "Dead");
         Self { name, kind, state, progress, has_no_commit }
     }
@@ -299,7 +300,7 @@ fn data_of_this_broker(broker: &Broker, scope: Scope) -> BrokerData {
     let groups = broker.groups.committed().into_iter().map(|group| {
         let offsets = group.partitions.into_iter();
         let progress = offsets.map(|at| ((at.topic, at.partition), Progress::committed(at.committed))).collect();
-        Group::new(group.group, group.kind.to_owned(), group.state, progress)
+        Group::new([group.group, group.kind.to_owned(), group.protocol_type, group.state], progress)
     });
     let image = broker.metadata.image();
     let incoming = replicas.iter().filter(|it| is_copied_to(&image, it.id(), broker.node));
@@ -359,8 +360,8 @@ fn groups(client: &mut Client) -> Result<Vec<Group>, ClientError> {
     // The response is partial while a coordinator is loading. Its error code is ignored, and the groups that it
     // contains are shown.
     let listed = listed.groups.into_iter().take(GROUPS_MAX).map(|listed| {
-        let [name, kind, state] = [listed.group_id, listed.group_type, listed.group_state].map(|it| it.to_string());
-        Group::new(name, kind, state, BTreeMap::new())
+        let names = [listed.group_id, listed.group_type, listed.protocol_type, listed.group_state];
+        Group::new(names.map(|it| it.to_string()), BTreeMap::new())
     });
     let (mut groups, committing): (Vec<_>, Vec<_>) = listed.partition(Group::is_share);
     for some in committing.chunks(GROUPS_PER_REQUEST) {
@@ -372,8 +373,9 @@ fn groups(client: &mut Client) -> Result<Vec<Group>, ClientError> {
         for group in answer.groups.iter().filter(|group| group.error_code == 0) {
             let Some(listed) = some.iter().find(|listed| listed.name == group.group_id.as_str()) else { continue };
             let offsets = group.topics.iter().flat_map(|topic| offsets_in(&topic.name, &topic.partitions));
-            let progress = offsets.map(|(partition, offset)| (partition, Progress::committed(offset))).collect();
-            groups.push(Group::new(listed.name.clone(), listed.kind.clone(), listed.state.clone(), progress));
+            let progress = BTreeMap::from_iter(offsets.map(|(at, offset)| (at, Progress::committed(offset))));
+            let has_no_commit = listed.has_no_commit && progress.is_empty();
+            groups.push(Group { progress, has_no_commit, ..listed.clone() });
         }
     }
     Ok(groups)
@@ -409,4 +411,18 @@ fn second_logs(
         }
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_groups_of_consumers_are_expected_to_commit() {
+        let lacks_commit = |kind, protocol_type| {
+            Group::new(["g", kind, protocol_type, "Stable"].map(str::to_owned), BTreeMap::new()).has_no_commit
+        };
+        assert!(lacks_commit("classic", "consumer") && lacks_commit("streams", ""));
+        assert!(!lacks_commit("classic", "connect") && !lacks_commit("share", "share"));
+    }
 }

@@ -491,6 +491,7 @@ async fn several_topics_are_read_up_to_an_offset_or_a_time() {
     // Timestamps need not rise.
     assert_eq!(client.produce("b", -1, sealed(batch_at(then, &["late"]))).await.error_code, 0);
     assert_eq!(read(&format!("b --until-time {}", then + 1)), "b0 b1 blate");
+    assert_eq!(read(&format!("b --timestamp {} --until-time {}", then + 1, then + 2_000)), "b2 b3");
     assert_eq!(read(&format!("b -o -2 --until-time {}", then + 1)), "b1 blate");
     assert_eq!(read(&format!("b --group early --until-time {}", then + 1)), "b0 b1");
     // A group commits no further than it has printed, also inside a batch.

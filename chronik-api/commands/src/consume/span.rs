@@ -18,14 +18,16 @@ pub(super) struct Span {
     pub begin: Place,
     /// Reading ends before this place, or at the current end if that comes first.
     pub until: Place,
-    /// Only records before this time are printed. Timestamps need not rise, so it does not end the reading.
+    /// Only records before this time, and not before a time in `begin`, are printed.
+    /// Timestamps need not rise, so it does not end the reading.
     pub before_ms: Option<i64>,
     pub isolation: Isolation,
 }
 
 impl Span {
     pub fn includes(self, record: &StampedRecord<'_>) -> bool {
-        self.before_ms.is_none_or(|before| record.timestamp_ms < before)
+        let first = if let Place::Time(first) = self.begin { first } else { i64::MIN };
+        self.before_ms.is_none_or(|before| (first..before).contains(&record.timestamp_ms))
     }
 
     /// The offsets to read in each partition. They may reach past an open transaction, where the reader waits.

@@ -56,6 +56,13 @@ const withShortSpan = line => line.replace(/^([^=]*\.ms=)(.*)$/, (_, name, value
 const newConfigs = ({ compact, retention, configs = '' }) =>
   [compact && 'cleanup.policy=compact', retention && `retention.ms=${retention}`, ...configs.split('\n').map(line => line.trim())].filter(Boolean).map(withShortSpan)
 
+/** Why a time to keep records is refused, if it is. @param {Values} values */
+function retentionFault(values) {
+  const retention = values.retention?.trim()
+  const lacksUnit = retention && retention !== '-1' && !Number.isNaN(Number(retention))
+  return lacksUnit && `“Keep records for” needs a unit. Write \`${retention} days\` or \`${retention}h\`, or \`-1\` for no limit.`
+}
+
 /** @param {string} [kind] */
 const createTopic = kind => changeButton([icon('add'), 'New topic'], {
   title: 'New topic',
@@ -69,13 +76,10 @@ const createTopic = kind => changeButton([icon('add'), 'New topic'], {
     checkField('Compacted', 'compact', 'Keeps the latest record of each key, instead of deleting records by their age.'),
     field('Further configuration', el('textarea', { name: 'configs', class: 'data', rows: 2, spellcheck: 'false', placeholder: 'max.message.bytes=4MiB' }), 'One setting in each line.'),
   ],
-  command: values => commandLine('topic create', values.topic || 'NAME',
+  command: values => retentionFault(values) ? '# “Keep records for” needs a unit.' : commandLine('topic create', values.topic || 'NAME',
     { partitions: values.partitions, 'replication-factor': values.replicas, config: newConfigs(values) }),
   async run(values) {
-    const retention = values.retention?.trim()
-    if (retention && retention !== '-1' && !Number.isNaN(Number(retention))) {
-      throw new Error(`“Keep records for” needs a unit. Write \`${retention} days\` or \`${retention}h\`, or \`-1\` for no limit.`)
-    }
+    if (retentionFault(values)) throw new Error(retentionFault(values))
     return change({
       change: 'create_topic', topic: values.topic, partitions: Number(values.partitions), replicas: Number(values.replicas) || null, configs: newConfigs(values),
     }, addressOf('topic', values.topic))
@@ -204,7 +208,15 @@ const skipWords = (amount, isExact) => `skips ${isExact ? '' : 'up to '}${amount
 /** The value of a reset, as the command reads it. @type {(to: string, value?: string) => string | undefined} */
 function resetValue(to, value) {
   const text = value?.trim()
-  return to === 'time' && text ? instantOfShown(text) ?? shortSpan(text.replace(/ ago$/i, '')) : text
+  if (to !== 'time' || !text) return text
+  const instants = instantsOfShown(text)
+  return instants.length === 1 ? instants[0] : shortSpan(text.replace(/ ago$/i, ''))
+}
+
+/** A warning for a time that the browser's zone repeats. @type {(to: string, value?: string) => Content} */
+function repeatedTime(to, value = '') {
+  const [first, second] = to === 'time' ? instantsOfShown(value.trim()) : []
+  return !!second && warning(`This time occurs twice in your time zone. Write \`${first}\` for the first, or \`${second}\` for the second`)
 }
 
 function resetPreview({ partitions }) {
@@ -238,10 +250,10 @@ function resetForm({ group, partitions }) {
     action: plan => (plan?.partitions.some(at => skippedBy(at) > 0) ? 'Reset and skip records' : 'Reset the offsets'),
     plan({ to, value, ...values }) {
       const topics = chosenTopics(values)
-      const isComplete = (value || !RESET_TARGETS[to].value) && topics
+      const isComplete = (value || !RESET_TARGETS[to].value) && topics && !repeatedTime(to, value)
       return isComplete ? { change: 'reset_group', group, topics, to, value: resetValue(to, value) } : null
     },
-    fields({ to = 'start' }, plan) {
+    fields({ to = 'start', value }, plan) {
       const [label, note] = RESET_TARGETS[to].value ?? []
       return [
         el('div', { class: 'fields' },
@@ -250,6 +262,7 @@ function resetForm({ group, partitions }) {
         all.length > 1 && el('fieldset', { class: 'choices' }, el('legend', null, 'Topics'), all.map(topic =>
           el('label', { class: 'check' }, el('input', { type: 'checkbox', name: `topic ${topic}`, checked: true }), untrusted(topic)))),
         plan && resetPreview(plan),
+        repeatedTime(to, value),
       ]
     },
     command({ to = 'start', value, ...values }) {

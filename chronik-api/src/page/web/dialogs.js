@@ -43,7 +43,7 @@ function closeDialog() {
   dialogBox.replaceChildren()
 }
 // Escape would discard a text that took long to write. It leads to the button that does so.
-dialogBox.addEventListener('keydown', event => {
+document.addEventListener('keydown', event => {
   if (event.key !== 'Escape' || ![...dialogBox.querySelectorAll('textarea')].some(area => area.value !== area.defaultValue)) return
   event.preventDefault()
   dialogBox.querySelector(/** @type {'button'} */ ('.buttons button'))?.focus()

@@ -30,7 +30,7 @@ async function* uncutLines(topic, wanted, options, signal) {
     const read = async answer => ({
       text: await answer.text(), done: Number(answer.headers.get('x-chronik-offsets')), leftOut: Number(answer.headers.get('x-chronik-left-out')),
     })
-    const { data, error } = await ask(`download?${new URLSearchParams({ name: topic.topic, id: topic.id, partition: String(partition), offsets, run, ...options })}`, null, read)
+    const { data, error } = await ask(`download?${new URLSearchParams({ name: topic.topic, ...(topic.id && { id: topic.id }), partition: String(partition), offsets, run, ...options })}`, null, read)
     if (!data?.done) throw new Error(error ?? 'The response lacks the header x-chronik-offsets. A proxy may have removed it.')
     left = left.slice(data.done)
     yield /** @type {{ text: string, leftOut: number }} */ (data)
@@ -75,6 +75,7 @@ function searchCommand({ decode }, hasUncommitted) {
 function openDownload() {
   const { topic, id } = visit
   const file = `./${topic}.jsonl`
+  const { isFiltered } = search
   const isPartial = hasOlder() || hasNewerMatches()
   const wanted = [...search.found]
   const decoding = shownDecoding()
@@ -86,7 +87,7 @@ function openDownload() {
     action: 'Download',
     fields: values => [
       el('p', null, 'The file has the records of the list, uncut, with one JSON object in each line.'),
-      isPartial && warning(`The topic may have more ${search.isFiltered ? 'matches' : 'records'} than the list. The last command below prints all`),
+      isPartial && warning(`The topic may have more ${isFiltered ? 'matches' : 'records'} than the list. The last command below prints all`),
       isDecoded && checkField('Add decoded keys and values', 'decode', 'Adds `key_decoded` and `value_decoded` beside the stored bytes.'),
       uncommitted > 0 && checkField(`Add ${several(uncommitted, 'record')} of aborted or undecided transactions`, 'uncommitted',
         'Their lines have the field `transaction`, and `chronik produce` refuses them.'),
@@ -94,7 +95,7 @@ function openDownload() {
         el('p', { class: 'note' }, 'This writes the stored bytes to the same topic again. Change the name for another one.'),
         command(commandLine('produce', topic, { input: 'json', file, 'ignore-decoded': !!values.decode, 'keep-dead-letters': wanted.some(hasLetterHeaders) }))),
     ],
-    commandTitle: search.isFiltered ? 'All matches, in a terminal' : 'All records, in a terminal',
+    commandTitle: isFiltered ? 'All matches, in a terminal' : 'All records, in a terminal',
     command: values => `${commands[values.decode ? 1 : 0][values.uncommitted ? 1 : 0]} > ${shellWord(file)}`,
     async run(values, signal) {
       const parts = []

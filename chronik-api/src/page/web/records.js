@@ -197,6 +197,8 @@ function searchStatus() {
   const follow = event => {
     visit.isLive = event.target.checked
     if (visit.isLive && !isFollowing()) Object.assign(search, { isAtEnd: true, isCancelled: false })
+    // Many offsets may be unread, so this search shows its progress.
+    if (visit.isLive && isFiltered && hasNewer() && !search.run) runSearch({ isForwards: true })
     redraw()
   }
   return el('div', { class: 'row searching', 'data-key': 'status' },

@@ -12,6 +12,8 @@ const FOUND_MAX = 500
 const NOTES_MAX = 20
 // The rows by which new records may push an open one down. Further ones wait until it is closed.
 const PUSHED_ROWS_MAX = 5
+// The updates of the page that a failed partition waits for its next try, at most.
+const RETRY_PAUSE_MAX = 5
 // In place of an offset: begin before the first record that is not older than `until`.
 const AT_TIME = -1
 // The last part of the address of a record.
@@ -32,6 +34,8 @@ const hasOlder = () => search.spans.some(span => hasMore(span, false))
 const hasNewer = () => search.spans.some(span => hasMore(span, true))
 // Whether later offsets may have matches that the list lacks, and that do not arrive by themselves.
 const hasNewerMatches = () => hasNewer() && !isFollowing() && (!search.asked.offset || search.dropped === 'newer')
+// "Up to offset" ends a search. Without a filter, it is only where the list begins.
+const bounded = offset => (search.isFiltered && search.asked.offset ? Math.min(offset, Number(search.asked.offset) + 1) : offset)
 const isSearching = () => !!search.run && !search.run.isQuiet
 const isFollowing = () => visit.isLive && search.isAtEnd && !search.isCancelled
 
@@ -102,8 +106,8 @@ async function beginSearch(detail, asked, isQuiet = false) {
     ends: detail.partitions.map(at => at.end).join(),
     // Why partitions were not read: backwards, and forwards.
     failures: [[], []],
-    // The spans that are read backwards again when their leaders answer.
-    failed: new Set(),
+    // The run that reads failed spans backwards again, when their leaders answer.
+    retry: { only: new Set() },
   }
   await runSearch({ isForwards: false, isFirst: true, isQuiet })
   if (search !== own) return
@@ -142,7 +146,7 @@ function cancelSearch() {
 
 // Asks until there are enough new records or no more offsets. Another run, search or view ends it.
 async function runSearch(run) {
-  const { isForwards, isFirst, isQuiet, only } = run
+  const { isForwards, isFirst, isQuiet, only, keepsNewest = isFirst || isForwards } = run
   const { asked, isFiltered } = search
   const goal = isFiltered ? FOUND_MAX : STEP_RECORDS
   const failed = new Set()
@@ -150,7 +154,7 @@ async function runSearch(run) {
   let added = 0
   search.run = run
   if (!isQuiet) redraw()
-  if (!isForwards) search.failed = failed
+  if (!isForwards) search.retry = { only: failed, keepsNewest }
   while (!isQuiet || visit.isLive || only) {
     // Any partition may have the newest records, so the first run looks at all of them.
     const isDue = span => hasMore(span, isForwards) && !failed.has(span) && (added < goal || (isFirst && span.isNew))
@@ -187,17 +191,21 @@ async function runSearch(run) {
     added += data.records.length
     // A run that continues drops earlier results, and stops before it would drop its own.
     if (!isFirst && isFiltered && added > FOUND_MAX - STEP_RECORDS) added = goal
-    keepFound(data.records, isFirst ? goal : FOUND_MAX, isFirst || isForwards || !!only)
+    keepFound(data.records.filter(at => at.offset < bounded(Infinity)), isFirst ? goal : FOUND_MAX, keepsNewest)
+    // A retry has reached the end of the list if it drops its own records.
+    const dropped = only && keepsNewest ? data.records.filter(at => !search.found.includes(at)) : []
+    for (const span of step) if (dropped.some(at => at.partition === span.partition)) only.delete(span)
     redraw()
   }
   search.run = null
-  if (isForwards && (isFiltered || !asked.offset) && !hasNewer()) search.isAtEnd = true
+  if (!failed.size && only) visit.retries = 0
+  if (isForwards && !asked.offset && !hasNewer()) search.isAtEnd = true
   redraw()
 }
 
 function growSpan(span, { start, stable, end, began, next }, isForwards) {
   if (span.isNew) span.high = began
-  Object.assign(span, { start, end, isNew: false }, isForwards ? { high: next } : { low: next })
+  Object.assign(span, { start, end: bounded(end), isNew: false }, isForwards ? { high: bounded(next) } : { low: next })
   if (!isForwards) return
   // Records whose transactions have ended since are read again.
   for (const at of search.found) {
@@ -231,7 +239,7 @@ function keepFound(added, most, keepsNewest) {
 function trimSpans(partitions) {
   const startOf = ({ partition }) => partitions[partition]?.start ?? 0
   for (const span of search.spans) {
-    span.end = Math.max(span.end, partitions[span.partition]?.end ?? 0)
+    span.end = bounded(Math.max(span.end, partitions[span.partition]?.end ?? 0))
     for (const side of ['start', 'low', 'high']) span[side] = Math.max(span[side], startOf(span))
   }
   search.found = search.found.filter(at => at.offset >= startOf(at))
@@ -246,12 +254,14 @@ function followRecords(detail, linked, query) {
     const conditions = Math.min(CONDITIONS_MAX, first.where.length + 1)
     const hasFilters = filtersIn(first) > 0 && !offset
     // The form begins with `first`, and then keeps what the user enters. `uncut` has the whole keys and values of open records.
-    visit = { topic: detail.summary.topic, id: detail.id, isLive: true, isLinked: !!offset, first, conditions, hasFilters, opened: new Map(), uncut: new Map() }
+    visit = { topic: detail.summary.topic, id: detail.id, isLive: true, retries: 0, retryPause: 0, isLinked: !!offset, first, conditions, hasFilters, opened: new Map(), uncut: new Map() }
     beginSearch(detail, first)
     return
   }
   const { asked, spans, isFiltered } = search
-  if (visit.id !== detail.id) {
+  // A node of the previous release sends no id.
+  visit.id ??= detail.id
+  if (detail.id && visit.id !== detail.id) {
     Object.assign(visit, { id: detail.id, opened: new Map(), uncut: new Map() })
     beginSearch(detail, asked)
     search.notes.add('The topic was deleted and created again. The former list was outdated, and these records are of the new topic.')
@@ -263,9 +273,12 @@ function followRecords(detail, linked, query) {
   }
   trimSpans(detail.partitions)
   if (search.run) return
-  const only = search.failed
   const isBack = span => hasMore(span, false) && Number.isInteger(detail.partitions[span.partition]?.end)
-  if (!search.isCancelled && [...only].some(isBack)) return void runSearch({ isForwards: false, isQuiet: true, only })
+  if (!search.isCancelled && [...search.retry.only].some(isBack) && visit.retryPause-- <= 0) {
+    // The other partitions are followed during the pause.
+    visit.retryPause = Math.min(++visit.retries, RETRY_PAUSE_MAX)
+    return void runSearch({ ...search.retry, isForwards: false, isQuiet: !isFiltered })
+  }
   if (!isFollowing() || isHeld()) return
   // A filter sees every new record. Without one, only the newest are read.
   if (isFiltered) runSearch({ isForwards: true, isQuiet: true })

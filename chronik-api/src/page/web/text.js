@@ -76,16 +76,16 @@ function dateAndTime(time) {
 }
 
 /**
- * The time in UTC for one that is written as the page shows it. `null` for other texts, and for a time that the browser's zone
- * skips or repeats.
+ * The times in UTC for one that is written as the page shows it: two if the browser's zone repeats it. There is none for other
+ * texts, and for a time that the zone skips.
  * @param {string} text
  */
-function instantOfShown(text) {
+function instantsOfShown(text) {
   const [, day, clock = '00:00'] = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d{1,3})?)?))?$/.exec(text) ?? []
   const time = Date.parse(`${day}T${clock}`)
   // Zones change their clocks by half an hour, or by one or two hours.
   const matches = [0, 30, 60, 120].map(minutes => time + minutes * 60000).filter(other => dateAndTime(other).startsWith(`${day} ${clock}`))
-  return matches.length === 1 ? new Date(matches[0]).toJSON() : null
+  return matches.map(match => new Date(match).toJSON())
 }
 
 const dateAndMinute = time => dateAndTime(time).replace(/:\d\d\.\d+$/, '')

@@ -245,6 +245,7 @@ impl Groups {
                     GroupSample {
                         group: id.to_owned(),
                         kind: group.roster_type().map_or("classic", |group_type| group_type.name()),
+                        protocol_type: group.protocol_type.clone().unwrap_or_default(),
                         state: group.state_name().to_owned(),
                         members: group.member_ids().count(),
                         partitions: group

@@ -227,6 +227,8 @@ pub struct GroupSample {
     pub group: String,
     /// `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
+    /// What the members of a classic group are, such as `consumer` or `connect`.
+    pub protocol_type: String,
     /// Kafka's name of the state: `Stable`, `Empty` …
     pub state: String,
     pub members: usize,

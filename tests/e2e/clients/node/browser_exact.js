@@ -43,6 +43,17 @@ module.exports = {
     await dialog.getByText('may have more matches than the list').waitFor()
     await press('Cancel')
 
+    // A failed request is repeated, and the search stays below its offset.
+    await go('topic/many?text=match&offset=699')
+    await shows('0:699', 500)
+    await page.route('**/page/records?*', route => route.fulfill({ status: 503, json: { error: 'Node 1 was not read.' } }), { times: 1 })
+    await press('Search in older records')
+    await see(page, '500 records found in 500 of 700 offsets. The list keeps 500, so newer matches were dropped.')
+    await press('Search in newer records')
+    await see(page, '500 records found in 500 of 700 offsets. The list keeps 500, so older matches were dropped.')
+    await shows('0:699', 500)
+    page.wrong.length = 0
+
     // The box is ticked only while new records appear.
     await go('topic/many')
     await shows('0:819', 50)
@@ -89,6 +100,15 @@ module.exports = {
     await page.unroute('**/page/records?*')
     await shows('0:0', 1)
     assert.equal(await page.getByText('Node 1 was not read.').count(), 0)
+    page.wrong.length = 0
+
+    // The page goes on under an open dialog whose topic is deleted.
+    await press('Download')
+    chronik('topic delete many')
+    await page.locator('.records').waitFor({ state: 'detached' })
+    await press('Cancel')
+    chronik('produce many', 'the third one\n')
+    await see(page, 'the third one')
     page.wrong.length = 0
 
     const now = Date.now()
@@ -139,7 +159,7 @@ module.exports = {
     assert.match(await shown(), / --to-time 2025-07-01T08:00:00.250Z/)
     // The zone has this hour twice.
     await dialog.getByRole('textbox').fill('2025-10-26 02:30')
-    await dialog.getByText('has no time zone').waitFor()
+    await dialog.getByText('Write 2025-10-26T00:30:00.000Z for the first, or 2025-10-26T01:30:00.000Z for the second').waitFor()
     await press('Cancel')
     page.wrong.length = 0
 
@@ -174,13 +194,14 @@ module.exports = {
   },
 
   async forms(browser) {
-    const { page, dialog, go, press } = await toolsOf(await open(browser, DESKTOP))
+    const { page, dialog, go, press, shown } = await toolsOf(await open(browser, DESKTOP))
     await go('topics')
     await press('New topic')
     await page.keyboard.type('orders')
     await dialog.getByLabel('Keep records for').fill('7')
     await press('Create the topic')
     await dialog.getByRole('alert').getByText('needs a unit').waitFor()
+    assert.doesNotMatch(await shown(), /retention/)
     await dialog.getByLabel('Keep records for').fill('7 days')
     await press('Create the topic')
 
@@ -202,6 +223,7 @@ module.exports = {
       await text.fill(schema(count))
       await dialog.getByText(`With the level ${level}, it was compared with ${compared}.`).waitFor()
     }
+    await text.blur()
     for (const _ of [1, 2, 3]) await page.keyboard.press('Escape')
     assert.equal(await text.inputValue(), schema(5))
     await page.keyboard.press('Enter')

@@ -94,7 +94,6 @@ pub enum LinkSetupError {
     Quic(#[from] chronik_link_quic::SetupError),
     #[error("{key} names a congestion control that the kernel does not offer to this process: {CONGESTION_ADVICE}")]
     Congestion { key: String, source: std::io::Error },
-    #[doc(hidden)]
     #[error("{key} is {address}, which this machine cannot send from: write one of its addresses, or remove the key")]
     LocalAddress { key: String, address: IpAddr, source: std::io::Error },
 }
@@ -219,7 +218,6 @@ pub enum StorageError {
          replaces: write cleanup_policy = \"delete\""
     )]
     Compaction { name: String },
-    #[doc(hidden)]
     #[error(
         "storage.internal_engine is {name}, which cannot replace segments, but internal topics are compacted: write \
          internal_engine = \"segment\""

@@ -46,7 +46,6 @@ pub trait Renewable: Send + Sync {
     fn in_use(&self) -> Vec<InUse>;
 
     /// The files with certificates, each with its key in the configuration.
-    #[doc(hidden)]
     fn certificate_files(&self) -> Vec<(String, PathBuf)> {
         Vec::new()
     }
@@ -65,7 +64,6 @@ pub struct InUse {
     /// What happens after the expiry.
     pub consequence: &'static str,
     /// In a list of clients' certificates, the subject of the one that expires first.
-    #[doc(hidden)]
     pub subject: Option<String>,
 }
 

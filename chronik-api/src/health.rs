@@ -31,8 +31,6 @@ use std::time::Duration;
 /// The time for each of the three steps.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const _: () = assert!(3 * STEP_TIMEOUT.as_secs() <= ClusterHealth::TAKES.as_secs());
-/// Versions that all releases serve.
-const METADATA_VERSION: i16 = 9;
 const QUORUM_VERSION: i16 = 2;
 
 /// Adds the handlers of the two operations.
@@ -70,7 +68,7 @@ pub fn check<'a>(
         let peers = broker.peers();
         let mut asked = Vec::new();
         for other in broker.metadata.image().brokers().values().filter(|other| other.id != broker.node) {
-            asked.push(ask(broker, &peers, other.id, other.features.contains_key(OPERATIONS)));
+            asked.push(ask(&peers, other.id));
         }
         let asked_for_findings = findings::others(broker);
         let (reports, findings) = tokio::join!(join_all(asked), findings::all(broker, STEP_TIMEOUT));
@@ -132,15 +130,8 @@ fn own_health(broker: &Broker, readiness: &Readiness) -> NodeHealth {
     }
 }
 
-/// `None` if the node does not answer. A node of an earlier release only shows that it runs and is registered.
-async fn ask(broker: &Broker, peers: &Peers, node: NodeId, has_operations: bool) -> Option<(NodeId, NodeHealth)> {
-    if !has_operations {
-        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        let answer = peers.send(node, forward::frame(&request, METADATA_VERSION), STEP_TIMEOUT).await?;
-        // In the first release, only the controller serves such requests. The other nodes refuse them.
-        let runs = matches!(answer, Answer::Forwarded { .. }) || broker.partitions.session(node).is_some();
-        return runs.then(|| (node, NodeHealth::default()));
-    }
+/// `None` if the node does not answer.
+async fn ask(peers: &Peers, node: NodeId) -> Option<(NodeId, NodeHealth)> {
     Some((node, peers.operate(node, &DescribeHealth {}, STEP_TIMEOUT).await?))
 }
 

@@ -4,8 +4,8 @@
 //! fails, the previous keys stay.
 
 use crate::config::OAuthBearer;
-use crate::tls::client;
 use chronik_commands::http::{Get, HttpError};
+use chronik_commands::tls as client;
 use chronik_core::time::Backoff;
 use chronik_host::runtime::tasks::Tasks;
 use chronik_host::sasl::KeysWanted;

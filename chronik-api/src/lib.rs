@@ -48,14 +48,13 @@ pub mod observed;
 pub mod page;
 mod platform;
 pub mod readiness;
-#[doc(hidden)]
 pub mod records;
 mod registry;
 pub mod server;
 pub mod service_manager;
 pub mod shadow;
 mod status;
-mod supervisor;
+pub mod supervisor;
 pub mod testing;
 pub mod tls;
 pub mod upgrade;

@@ -97,16 +97,12 @@ pub enum ServeError {
     Thread(#[source] std::io::Error),
     #[error("the logs were not closed cleanly")]
     Close(#[from] chronik_core::wal::EngineError),
-    #[doc(hidden)]
     #[error("the broker stops and must be started again, because one of its tasks cannot restart safely")]
     Task(#[source] Panicked),
-    #[doc(hidden)]
     #[error("{0}")]
     Kerberos(String),
-    #[doc(hidden)]
     #[error("the disks cannot be used")]
     Disks(#[source] Refused),
-    #[doc(hidden)]
     #[error("the broker stops")]
     DataDirectory(#[source] Refused),
 }
@@ -127,15 +123,9 @@ pub struct Up {
     pub engines: Arc<Engines>,
     /// The faults and the copies of a broker for tests.
     pub control: Option<Arc<Control>>,
-}
-
-/// What the phases report when clients are served.
-struct Started {
-    up: Up,
-    /// The bound port of `http.listen`. [`Up`] is released, and cannot get a further field.
-    http_port: Option<u16>,
-    /// The same for `console.listen`.
-    console_port: Option<u16>,
+    /// The bound ports of `http.listen` and `console.listen`.
+    pub http_port: Option<u16>,
+    pub console_port: Option<u16>,
 }
 
 /// Starts the threads that serve requests.
@@ -159,18 +149,18 @@ pub async fn run(
     let (config, second_names) = assemble::disks::without_second_names(&config);
     second_names.iter().for_each(|name| tracing::warn!("storage.disks {name}"));
     let (stop, stopped) = oneshot::channel();
-    let (ready, up) = oneshot::channel();
+    let (ready, up) = oneshot::channel::<Up>();
     let stopping = async {
         shutdown.await;
         drop(stop);
     };
     let announcing = async {
-        if let Ok(Started { up, http_port, console_port }) = up.await {
+        if let Ok(up) = up.await {
             let mut config = config.clone();
-            if let Some((listen, port)) = config.http.listen.as_mut().zip(http_port) {
+            if let Some((listen, port)) = config.http.listen.as_mut().zip(up.http_port) {
                 listen.port = port;
             }
-            if let Some((listen, port)) = config.console.listen.as_mut().zip(console_port) {
+            if let Some((listen, port)) = config.console.listen.as_mut().zip(up.console_port) {
                 listen.port = port;
             }
             announce(&config, &up);
@@ -189,7 +179,7 @@ fn boxed_phases(
     config: &Config,
     options: StartOptions,
     stopped: oneshot::Receiver<()>,
-    ready: oneshot::Sender<Started>,
+    ready: oneshot::Sender<Up>,
 ) -> BoxFuture<'_, Result<(), ServeError>> {
     Box::pin(async move {
         let tasks = options.tasks.clone();
@@ -217,7 +207,7 @@ async fn phases(
     config: &Config,
     options: StartOptions,
     shutdown: impl Future<Output = ()>,
-    ready: oneshot::Sender<Started>,
+    ready: oneshot::Sender<Up>,
 ) -> Result<(), ServeError> {
     let mut shutdown = pin!(shutdown);
     if options.faults.is_some() {

@@ -136,7 +136,7 @@ impl Upgrade {
             level: *level,
             latest: feature.latest,
             enables: feature.enables.into(),
-            permanent: feature.is_permanent(feature.latest),
+            permanent: feature.is_permanent(),
             lacking: numbers(lacking),
         };
         let left = unfinalized(&image);

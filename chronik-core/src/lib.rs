@@ -34,9 +34,7 @@
 
 pub mod compaction;
 pub mod coordinator;
-#[doc(hidden)]
 pub mod copies;
-#[doc(hidden)]
 pub mod disks;
 pub mod driver;
 pub mod group;
@@ -48,7 +46,6 @@ pub mod quota;
 pub mod raft_transport;
 pub mod record_fields;
 pub mod remote;
-#[doc(hidden)]
 pub mod repair;
 #[cfg(test)]
 mod rng;
@@ -58,12 +55,17 @@ pub mod security;
 pub mod share;
 pub mod throttle;
 pub mod txn;
-#[doc(hidden)]
 pub mod vitals;
 
-#[doc(hidden)]
 pub use chronik_base::receive_buffers;
 pub use chronik_base::{batch, causes, crc32c, ids, payload, pending, replication, text, time, wal};
 
 /// The version of this program, which all crates of the workspace share.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// The oldest release whose nodes work in one cluster with those of this one.
+pub const OLDEST_PEER_RELEASE: &str = "0.5.0";
+
+/// The numbers of a version such as `0.4.0` or `0.4.0-rc.1`. Any other text has `None`, which sorts first.
+pub fn release_numbers(release: &str) -> Option<Vec<u32>> {
+    release.split(['.', '-', '+']).take(3).map(|number| number.parse().ok()).collect()
+}

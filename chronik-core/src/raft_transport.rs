@@ -12,6 +12,7 @@ use crate::metadata::raft::Places;
 use async_trait::async_trait;
 use bytes::Bytes;
 use raft::eraftpb;
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// A node and its address for metadata messages.
@@ -106,8 +107,8 @@ pub struct Replaced {
 pub trait RaftNetwork: RaftTransport {
     /// Whether there is a session with this node.
     fn is_up(&self, node: NodeId) -> bool;
-    /// The additions to the protocol that this node knows (`PROTOCOL_REVISION`); zero without a session.
-    fn revision(&self, node: NodeId) -> u32;
+    /// The running nodes of earlier releases, with their versions: those with a session, and those that were just refused.
+    fn earlier_releases(&self) -> BTreeMap<NodeId, String>;
     /// The address announced by the node with this data directory; `None` without a session.
     fn announced(&self, node: NodeId, directory_id: &[u8; 16]) -> Option<String>;
     /// The node id and data directory of the node at an address; `None` if there is none.

@@ -67,7 +67,6 @@ impl Room {
     }
 
     /// Whether a device of this size and with this free space has clearly more than the engine needs.
-    #[doc(hidden)]
     pub fn has_margin(&self, (total, free): (u64, u64)) -> bool {
         free >= self.reserved_bytes.saturating_add(MARGIN_BYTES_MAX.min(total / MARGIN_FRACTION))
     }

@@ -1,6 +1,5 @@
 //! `chronik acl list|add|remove`.
 
-#[doc(hidden)]
 pub mod plan;
 
 use super::ClientArgs;
@@ -156,7 +155,6 @@ impl Resources {
 }
 
 /// Parses a principal. A name alone is that of a user.
-#[doc(hidden)]
 pub fn principal(text: &str) -> Result<String, String> {
     match text {
         "" | "User:" => Err("write a name, like alice".into()),
@@ -165,7 +163,6 @@ pub fn principal(text: &str) -> Result<String, String> {
     }
 }
 
-#[doc(hidden)]
 pub fn operation(text: &str) -> Result<AclOperation, String> {
     let name = text.to_ascii_uppercase().replace('-', "_");
     let all = || [AclOperation::All].into_iter().chain(Operation::ALL.map(AclOperation::One));
@@ -173,7 +170,6 @@ pub fn operation(text: &str) -> Result<AclOperation, String> {
     all().find(|operation| operation.name() == name).ok_or_else(|| format!("write one of {}", names()))
 }
 
-#[doc(hidden)]
 pub fn host(text: &str) -> Result<String, String> {
     match HostPattern::parse(text) {
         Ok(HostPattern::Nothing) => Err("write an address: brokers do not look up names".into()),
@@ -222,7 +218,6 @@ pub fn say_none(client: &mut Client, what: &str, advice: &str) -> Result<(), Fai
 }
 
 /// Kafka's names as this command writes them: `describe-configs`.
-#[doc(hidden)]
 pub fn words(name: &str) -> String {
     name.to_ascii_lowercase().replace('_', "-")
 }
@@ -335,7 +330,6 @@ fn creation(acl: &Acl) -> AclCreation {
 }
 
 /// Adds rules with one request. A rule that exists is no error.
-#[doc(hidden)]
 pub fn create(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
     let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
     client.call(Role::Controller, &request, |answer| {

@@ -49,7 +49,6 @@ impl DryRun {
 
 /// Prints the copies of the partitions that an order can harm, and what is lost. It never fails, so that nothing keeps an operator
 /// from giving the order.
-#[doc(hidden)]
 pub fn inventory(client: &mut Client, order: Order) {
     inventory_lines(client, order).iter().for_each(|line| output::note(&printable(line)));
 }
@@ -63,7 +62,6 @@ pub(crate) fn inventory_lines(client: &mut Client, order: Order) -> Vec<String> 
     }
 }
 
-#[doc(hidden)]
 pub fn print_loss(loss: &Loss) {
     loss.lines().iter().for_each(|line| output::note(&printable(line)));
 }

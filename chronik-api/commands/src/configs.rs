@@ -182,7 +182,6 @@ impl ChangeArgs {
 }
 
 /// A change of several configurations of one owner.
-#[doc(hidden)]
 pub struct Plan<'a> {
     owner: Owner<'a>,
     /// Without a value, a configuration returns to its default.

@@ -7,7 +7,6 @@ mod lags;
 mod letters;
 pub(crate) mod losses;
 mod offsets_file;
-#[doc(hidden)]
 pub mod reset;
 pub(crate) mod waits;
 
@@ -24,8 +23,8 @@ use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
+use clap::Subcommand;
 use clap::builder::Resettable;
-use clap::{Arg, ArgAction, Subcommand};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -33,6 +32,9 @@ use std::collections::BTreeMap;
 pub enum GroupCommand {
     /// List consumer groups, share groups and streams groups
     List {
+        /// Also the total lag of each group. 12+ means that it is unknown in some partitions
+        #[arg(long, alias = "lag")]
+        lags: bool,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -97,22 +99,9 @@ pub enum GroupCommand {
     },
 }
 
-/// `group list --lags`. It is no field of [`GroupCommand::List`], since a new field would break programs that use this type.
-#[doc(hidden)]
-pub fn lags_option() -> Arg {
-    let help = "Also the total lag of each group. 12+ means that it is unknown in some partitions";
-    Arg::new("lags").long("lags").alias("lag").action(ArgAction::SetTrue).help(help)
-}
-
 pub fn run(command: GroupCommand) -> Result<(), Failure> {
-    run_with(command, false)
-}
-
-/// Like [`run`], with the value of [`lags_option`].
-#[doc(hidden)]
-pub fn run_with(command: GroupCommand, with_lags: bool) -> Result<(), Failure> {
     match command {
-        GroupCommand::List { client: args } => args.read(|client| list(client, with_lags, &args)),
+        GroupCommand::List { lags, client: args } => args.read(|client| list(client, lags, &args)),
         GroupCommand::Describe { name, client: args } => args.read(|client| describe(client, &name, &args)),
         GroupCommand::Configure { name, changes, client: args } if changes.is_empty() => {
             args.read(|mut client| configs::print(Owner::Group(&name).describe(&mut client, To::Any, &[])?, &args))
@@ -163,7 +152,7 @@ pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: 
     Ok(missing == 0)
 }
 
-fn list(mut client: Client, with_lags: bool, args: &ClientArgs) -> Result<(), Failure> {
+fn list(mut client: Client, lags: bool, args: &ClientArgs) -> Result<(), Failure> {
     let groups = all(&mut client)?;
     let is_complete = note_missing_coordinators(&mut client, CONSUMER_OFFSETS, "groups")?;
     if groups.is_empty() && is_complete && !args.json {
@@ -172,7 +161,7 @@ fn list(mut client: Client, with_lags: bool, args: &ClientArgs) -> Result<(), Fa
     let row = |it: &ListedGroup| json!({ "group": *it.group_id, "state": *it.group_state, "type": *it.group_type, "protocol_type": *it.protocol_type });
     let mut rows: Vec<_> = groups.iter().map(row).collect();
     let mut columns = vec![("GROUP", "group"), ("STATE", "state"), ("PROTOCOL", "protocol_type"), ("TYPE", "type")];
-    if with_lags {
+    if lags {
         let names: Vec<&str> = groups.iter().map(|group| &*group.group_id).collect();
         for (row, lag) in rows.iter_mut().zip(lags::read(&mut client, &names)?) {
             row["lag"] = if args.json { json!(lag.total) } else { json!(lag.to_string()) };

@@ -63,13 +63,11 @@ impl Get<'_> {
         self.send_through(&Proxy::default()).await
     }
 
-    #[doc(hidden)]
     pub async fn send_through(&self, proxy: &Proxy) -> Result<Bytes, HttpError> {
         self.send_as(Request::builder(), Bytes::new(), proxy).await
     }
 
     /// With the method and the headers of `request`, and with a body.
-    #[doc(hidden)]
     pub async fn send_as(&self, request: Builder, body: Bytes, proxy: &Proxy) -> Result<Bytes, HttpError> {
         let exchange = self.exchange(request, body, proxy);
         tokio::time::timeout(self.timeout, exchange).await.unwrap_or(Err(HttpError::TimedOut(self.timeout)))

@@ -6,27 +6,23 @@
 //!   `current`: how they avoid a node that is cut off.
 //! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures, with their [`hints`].
 //! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
-//! - [`follow`]: waits for the cluster. [`earlier`]: runs operations also on nodes of earlier releases.
+//! - [`follow`]: waits for the cluster.
 //! - `plans`: what the commands share with the console. [`names`]: what a typed name means in both.
 
 pub mod acl;
 pub mod announce;
 pub mod broker;
-#[doc(hidden)]
 pub mod client;
 pub mod cluster;
 mod cluster_choice;
 pub mod configs;
 pub mod consume;
 mod current;
-#[doc(hidden)]
 pub mod disk;
-pub mod earlier;
 pub mod follow;
 pub mod group;
 pub mod hints;
 pub mod http;
-#[doc(hidden)]
 pub mod java_types;
 pub mod mirror;
 pub mod moves;
@@ -34,7 +30,6 @@ pub mod names;
 mod offsets;
 pub mod output;
 mod password;
-#[doc(hidden)]
 pub mod plans;
 pub mod produce;
 pub mod profile;

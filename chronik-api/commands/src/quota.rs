@@ -68,10 +68,8 @@ pub struct WhoArgs {
 }
 
 /// A part of an entity: its type and its name; `None` is the default.
-#[doc(hidden)]
 pub type Part = (&'static str, Option<String>);
 
-#[doc(hidden)]
 pub fn part(text: &str) -> Result<Part, String> {
     let (kind, name) = match text.split_once('=') {
         Some((kind, name)) => (kind, Some(name)),
@@ -112,7 +110,6 @@ pub fn run(command: QuotaCommand) -> Result<(), Failure> {
 }
 
 /// A change of the quotas of one entity, for the command and the console.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Plan {
     pub who: Vec<Part>,
@@ -222,7 +219,6 @@ pub(crate) fn name<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) 
 }
 
 /// Each entity as the commands take it, with its quotas as `chronik quota list --json` shows them.
-#[doc(hidden)]
 pub fn listed(client: &mut Client) -> Result<Vec<(String, Value)>, ClientError> {
     let answer = client.ask(chronik_client::To::Any, &DescribeClientQuotasRequest::default())?;
     check(answer.error_code, answer.error_message.as_ref(), || "listing quotas".into())?;

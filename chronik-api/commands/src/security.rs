@@ -27,16 +27,13 @@ pub struct SecurityArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "user")]
     pub token_file: Option<PathBuf>,
     /// Log in with Kerberos, with a key from this keytab [env: CHRONIK_KEYTAB]
-    #[doc(hidden)]
     #[arg(long, value_name = "FILE")]
     pub keytab: Option<PathBuf>,
     /// Log in with Kerberos as this principal; by default, that of your tickets, or the first in the keytab
     /// [env: CHRONIK_KERBEROS_PRINCIPAL]
-    #[doc(hidden)]
     #[arg(long, value_name = "NAME")]
     pub kerberos_principal: Option<String>,
     /// Log in with Kerberos to brokers whose principals are NAME/HOST; by default, kafka [env: CHRONIK_KERBEROS_SERVICE]
-    #[doc(hidden)]
     #[arg(long, value_name = "NAME")]
     pub kerberos_service: Option<String>,
     /// Use TLS, with the authorities that this system knows

@@ -25,7 +25,6 @@ pub fn config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Arc
 }
 
 /// Like [`config`], but it prints nothing. A broker logs skipped certificates itself.
-#[doc(hidden)]
 pub fn config_without_warnings(
     ca: Option<&Path>,
     identity: Option<(&Path, &Path)>,
@@ -79,7 +78,6 @@ fn warn(warnings: &[String]) {
 }
 
 /// Names the parts of a file that look like certificates, and are not read.
-#[doc(hidden)]
 pub fn warn_of_skipped(path: &Path) {
     warn(&skipped::in_file(path));
 }

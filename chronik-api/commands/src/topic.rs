@@ -2,12 +2,9 @@
 //! [`change`]: `configure|add-partitions|delete-records`.
 //! [`engines`]: `shadow|move-storage`. [`replicas`]: `replicas`. [`undo`]: `restore|erase`.
 
-#[doc(hidden)]
 pub mod change;
 mod compact;
-#[doc(hidden)]
 pub mod create;
-#[doc(hidden)]
 pub mod delete;
 mod engines;
 mod guards;
@@ -15,14 +12,13 @@ mod reduce;
 mod replicas;
 mod show;
 mod sizes;
-#[doc(hidden)]
 pub mod undo;
 
 use super::announce::DryRun;
 use super::configs::{self, ChangeArgs, Owner};
 use super::output::Failure;
 use super::{ClientArgs, values};
-use clap::{Arg, ArgAction, Subcommand};
+use clap::Subcommand;
 use create::NewTopic;
 use show::Selection;
 use std::collections::BTreeSet;
@@ -35,7 +31,6 @@ pub enum TopicCommand {
         /// A name for the topic: letters, digits, dots, underscores and hyphens
         name: String,
         /// Further topics, with the same options
-        #[doc(hidden)]
         #[arg(value_name = "NAME")]
         more_names: Vec<String>,
         /// Partitions; the broker's default if not given
@@ -56,11 +51,9 @@ pub enum TopicCommand {
     /// List topics
     List {
         /// Only these topics
-        #[doc(hidden)]
         #[arg(value_name = "NAME")]
         names: Vec<String>,
         /// The names are regular expressions for whole names, like 'orders.*'
-        #[doc(hidden)]
         #[arg(long, short, requires = "names")]
         regex: bool,
         /// Also those that the broker keeps for itself
@@ -69,6 +62,9 @@ pub enum TopicCommand {
         /// List what can be restored instead: deleted topics, and records that a lower retention has removed
         #[arg(long, conflicts_with = "internal")]
         deleted: bool,
+        /// Also the bytes on the brokers' disks: of the leaders, and of all replicas
+        #[arg(long, alias = "size", conflicts_with = "deleted")]
+        sizes: bool,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -79,11 +75,9 @@ pub enum TopicCommand {
         /// The topic
         name: String,
         /// Further topics
-        #[doc(hidden)]
         #[arg(value_name = "NAME")]
         more_names: Vec<String>,
         /// The names are regular expressions for whole names, like 'orders.*'
-        #[doc(hidden)]
         #[arg(long, short)]
         regex: bool,
         /// Show all defaults
@@ -128,7 +122,6 @@ pub enum TopicCommand {
         /// The topic
         name: String,
         /// Wait until all replicas are done: for an hour at most, or for a time like --wait 5m
-        #[doc(hidden)]
         #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "1h")]
         #[arg(value_parser = values::timeout)]
         wait: Option<Duration>,
@@ -175,20 +168,7 @@ pub enum TopicCommand {
     Erase(undo::EraseArgs),
 }
 
-/// `topic list --sizes`. It is no field of [`TopicCommand::List`], since a new field would break programs that use this type.
-#[doc(hidden)]
-pub fn sizes_option() -> Arg {
-    let help = "Also the bytes on the brokers' disks: of the leaders, and of all replicas";
-    Arg::new("sizes").long("sizes").alias("size").action(ArgAction::SetTrue).conflicts_with("deleted").help(help)
-}
-
 pub fn run(command: TopicCommand) -> Result<(), Failure> {
-    run_with(command, false)
-}
-
-/// Like [`run`], with the value of [`sizes_option`].
-#[doc(hidden)]
-pub fn run_with(command: TopicCommand, with_sizes: bool) -> Result<(), Failure> {
     match command {
         TopicCommand::Create { name, more_names, partitions, replication_factor, config, if_not_exists, client } => {
             let new = NewTopic { partitions, replication_factor, configs: config, if_not_exists };
@@ -197,9 +177,9 @@ pub fn run_with(command: TopicCommand, with_sizes: bool) -> Result<(), Failure> 
         TopicCommand::List { names, regex, deleted: true, client, .. } => {
             undo::list(&Selection::new(names, regex)?, &client)
         }
-        TopicCommand::List { names, regex, internal, client: args, .. } => {
+        TopicCommand::List { names, regex, internal, sizes, client: args, .. } => {
             let selection = Selection::new(names, regex)?;
-            args.read(|client| show::list(client, &selection, internal, with_sizes, &args))
+            args.read(|client| show::list(client, &selection, internal, sizes, &args))
         }
         TopicCommand::Describe { name, more_names, regex, all, client: args } => {
             let selection = Selection::new([vec![name], more_names].concat(), regex)?;

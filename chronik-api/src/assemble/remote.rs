@@ -2,7 +2,7 @@
 
 use super::Purpose;
 use crate::config::{Config, RemoteCredentials};
-use crate::tls::client;
+use chronik_commands::tls as client;
 use chronik_core::causes::with_causes;
 use chronik_core::remote::store::RemoteStore;
 use chronik_http::Proxy;

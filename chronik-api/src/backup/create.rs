@@ -131,7 +131,7 @@ pub fn create(
         advance: 0,
         report,
     };
-    let created = run.finish(location.is_bucket(), being_restored);
+    let created = run.finish(being_restored);
     // This also frees the space of a failed run.
     let removed = store.remove_unused();
     let mut created = created?;
@@ -205,7 +205,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn finish(mut self, is_bucket: bool, mut being_restored: Vec<String>) -> Result<Created, BackupError> {
+    fn finish(mut self, mut being_restored: Vec<String>) -> Result<Created, BackupError> {
         if self.known.is_none() {
             // From now on the location has its cluster and its settings.
             self.publish_unfinished()?;
@@ -229,9 +229,7 @@ impl Run<'_> {
         let mut manifest = Manifest { taken_ms, next_file: files.next, logs: logs.collect(), ..header };
         manifest.metadata = store.add(&mut manifest, Folder::Metadata, &cut.view.metadata)?;
         states::succeed(store, known.filter(|known| !known.is_unfinished), &mut manifest)?;
-        // Until the upgrade is finalized, an earlier release may have to continue a directory.
-        let replaces = is_bucket || cut.view.image.feature_level(RELEASE) > 0;
-        let damage = merging::merge(store, &mut manifest, files.written_bytes, replaces)?;
+        let damage = merging::merge(store, &mut manifest, files.written_bytes)?;
         store.publish(&mut manifest)?;
         let kept = manifest.earlier.last().filter(|earlier| earlier.file.number >= files.first_new).cloned();
         being_restored.retain(|name| cut.view.image.topic(name).is_none());

@@ -44,16 +44,10 @@ fn due(log: &LogCopy) -> Vec<Range<usize>> {
     groups
 }
 
-/// With `replaces`, earlier states find their files inside the joined ones, which earlier releases cannot. Without it, the originals
-/// stay as long as a state names them.
+/// Earlier states find their files inside the joined ones.
 ///
 /// Returns the damage of the files that cannot be read. Their groups stay as they are.
-pub fn merge(
-    store: &Store,
-    manifest: &mut Manifest,
-    copied_bytes: u64,
-    replaces: bool,
-) -> Result<Vec<BackupError>, BackupError> {
+pub fn merge(store: &Store, manifest: &mut Manifest, copied_bytes: u64) -> Result<Vec<BackupError>, BackupError> {
     let mut bytes_left = BYTES_PER_RUN + 4 * copied_bytes;
     let mut groups = Vec::new();
     let mut parts = Vec::new();
@@ -92,9 +86,7 @@ pub fn merge(
             if let Some(outcomes) = &mut log.outcomes {
                 outcomes.note_merge(original.file.number, file.number);
             }
-            if replaces {
-                manifest.merged.insert(original.file.number, Inside { file, position });
-            }
+            manifest.merged.insert(original.file.number, Inside { file, position });
             position += original.file.bytes;
         }
     }

@@ -93,10 +93,6 @@ impl Bundle {
     async fn of_other(&self, node: NodeId) -> Result<NodeFiles, String> {
         let (observed, own) = (&self.sampler.observed, self.config.node.id);
         let requests = observed.node_requests().ok_or_else(|| format!("node {own} has not joined its cluster"))?;
-        let image = requests.serve.broker.metadata.image();
-        if !image.has_operations() && !image.broker(node).is_some_and(|it| it.features.contains_key(OPERATIONS)) {
-            return Err("it is not registered, or runs an earlier release".into());
-        }
         let frame = forward::frame(&DescribeNode { node: None }.encode(), 0);
         let answer = requests.ask(node, frame, OTHER_TIMEOUT).await;
         let answer = answer.map_err(|why| match why.kind() {

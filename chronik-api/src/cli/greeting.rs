@@ -164,6 +164,8 @@ mod tests {
             admin: Some(([127, 0, 0, 1], 9644).into()),
             registry: None,
             page_key: None,
+            http_port: None,
+            console_port: None,
             changes_need_development: false,
             engines,
             control: None,

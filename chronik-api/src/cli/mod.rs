@@ -24,7 +24,6 @@ mod config;
 mod dev;
 mod disk_wait;
 mod dump;
-#[doc(hidden)]
 pub mod familiar;
 pub mod greeting;
 mod help;
@@ -62,9 +61,6 @@ struct Cli {
     command: Option<Command>,
     #[command(flatten)]
     serve: ServeArgs,
-    /// `topic list --sizes` or `group list --lags`. The types of these commands have no fields for them.
-    #[arg(skip)]
-    has_long_list: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -86,10 +82,10 @@ enum Command {
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
     /// Create, describe, change and delete topics
-    #[command(subcommand, mut_subcommand("list", |list| with_option(list, topic::sizes_option())))]
+    #[command(subcommand)]
     Topic(topic::TopicCommand),
     /// List, describe and configure consumer, share and streams groups, and reset or delete their offsets
-    #[command(subcommand, mut_subcommand("list", |list| with_option(list, group::lags_option())))]
+    #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe and abort transactions
     #[command(subcommand)]
@@ -139,11 +135,6 @@ enum Command {
     /// Write the manual pages, for packages
     #[command(hide = true)]
     Manual(completions::ManualArgs),
-}
-
-/// Adds an option as the first one in the help.
-fn with_option(command: clap::Command, option: clap::Arg) -> clap::Command {
-    command.arg(option.help_heading(None).display_order(0))
 }
 
 /// The sources of the configuration.
@@ -252,8 +243,6 @@ impl Cli {
         }
         check_paths(&matches).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|wrong| wrong.format(&mut grammar))?;
-        let is_on = |flag: &str| matches!(innermost(&matches).try_get_one::<bool>(flag), Ok(Some(true)));
-        cli.has_long_list = is_on("sizes") || is_on("lags");
         let Some(command) = &mut cli.command else { return Ok(cli) };
         check_lengths(innermost(&matches)).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?;
         let only_behind = [
@@ -416,8 +405,8 @@ pub fn main() -> ExitCode {
         Command::Disk(command) => chronik_commands::disk::run(command),
         Command::Config(command) => config::run(command),
         Command::Broker(command) => broker::run(command),
-        Command::Topic(command) => topic::run_with(command, cli.has_long_list),
-        Command::Group(command) => group::run_with(command, cli.has_long_list),
+        Command::Topic(command) => topic::run(command),
+        Command::Group(command) => group::run(command),
         Command::Transaction(command) => transaction::run(command),
         Command::Schema(command) => chronik_commands::schema::run(command),
         Command::Client(command) => chronik_commands::client::run(command),

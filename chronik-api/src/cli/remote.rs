@@ -13,7 +13,6 @@ use chronik_client::Client;
 use chronik_client::operations::DescribeRemote;
 use chronik_client::operations::reports::{RemoteFailure, RemoteNode, RemotePartition};
 use chronik_commands::ClientArgs;
-use chronik_commands::earlier;
 use chronik_commands::hints::explained;
 use chronik_commands::output::{Failure, Table, counted, print_json, printable, rfc3339, size};
 use chronik_core::ids::NodeId;
@@ -141,7 +140,7 @@ fn reports(client: &mut Client) -> Result<Reports, Failure> {
     let mut all = Reports::default();
     client.retry_anywhere(|client| client.metadata(Some(&[]), false))?;
     for to in client.all_nodes() {
-        match earlier::operate_at(client, to, &DescribeRemote {}, "asking for uploads") {
+        match client.operate_at(to, &DescribeRemote {}, "asking for uploads") {
             Ok(report) => {
                 all.nodes.push(report.node);
                 all.partitions.extend(report.partitions);

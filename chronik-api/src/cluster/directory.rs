@@ -64,7 +64,6 @@ pub enum DirectoryError {
     Disk(#[from] DiskError),
     #[error("the engine of the metadata log does not start")]
     Start(#[from] StartError),
-    #[doc(hidden)]
     #[error("{0}")]
     Damaged(String),
 }

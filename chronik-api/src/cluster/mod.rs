@@ -74,7 +74,6 @@ pub struct StartOptions {
     /// `--bootstrap`: create the configured cluster.
     pub bootstrap: bool,
     /// The node has logs of partitions, so it must not create a cluster.
-    #[doc(hidden)]
     pub has_logs: bool,
     /// `--first-user`: the first user of a new cluster.
     pub first_user: Option<FirstUser>,
@@ -102,7 +101,6 @@ pub struct StartOptions {
     /// Set when the broker ends because its data directory is an older copy. The caller must start it again.
     pub must_start_again: Arc<AtomicBool>,
     /// Receives the panics of the broker's tasks. The caller may run its own tasks with it.
-    #[doc(hidden)]
     pub tasks: Tasks,
 }
 
@@ -129,7 +127,6 @@ pub enum ClusterError {
     Thread(#[from] std::io::Error),
     #[error("the metadata thread has ended")]
     Ended,
-    #[doc(hidden)]
     #[error("{0}")]
     Damaged(String),
 }
@@ -312,6 +309,7 @@ async fn set_up(
         bootstrap: options.bootstrap,
         has_logs: options.has_logs,
         first_user: options.first_user,
+        first_level: |feature| feature.latest,
         replace: options.replace,
         is_for_controller,
         metrics,

@@ -6,6 +6,7 @@ use super::status::numbers;
 use crate::config::Config;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Quorum;
+use chronik_core::{OLDEST_PEER_RELEASE, RELEASE, release_numbers};
 use chronik_host::cluster::node::QuorumStatus;
 use chronik_host::runtime::clock::Clock;
 use chronik_host::runtime::{lock, watch};
@@ -103,7 +104,7 @@ impl QuorumMonitor {
             (status.refusal.clone(), status.is_older_copy, status.members.is_empty())
         });
         let refusal = refusal.map(|why| format!("this node may not join the cluster: {why}"));
-        if let Some(why) = self.other_cluster() {
+        if let Some(why) = self.other_cluster().or_else(|| self.earlier_releases()) {
             return Some(why);
         }
         if is_older_copy {
@@ -136,6 +137,24 @@ impl QuorumMonitor {
             new.map(|node| format!("; node {node} runs with another data directory, which has no vote")).collect();
         let lost = if quorum.is_lost() { ". Waiting does not help: see `chronik cluster recover --help`" } else { "" };
         Some(format!("{what}: {reachable} of {voters} voters reachable{}{}{lost}", self.unreachable(), new.concat()))
+    }
+
+    /// This node was started with the data of an earlier release, while other nodes still run one.
+    fn earlier_releases(&self) -> Option<String> {
+        let earlier = self.sources.get()?.status.borrow().earlier_releases.clone();
+        let oldest = earlier.values().map(|release| release_numbers(release)).min()?;
+        let named = |(node, release): (&NodeId, &String)| match release.as_str() {
+            "" => format!("node {node} runs an early release"),
+            release => format!("node {node} runs {release}"),
+        };
+        let can_roll = oldest >= release_numbers(OLDEST_PEER_RELEASE);
+        let then =
+            if can_roll { ", run `chronik cluster upgrade --finalize` of that release, and upgrade again" } else { "" };
+        Some(format!(
+            "{}, and this cluster cannot be upgraded node by node: that needs a finalized {OLDEST_PEER_RELEASE}. Nothing was \
+             migrated. Stop all nodes, and start them with {RELEASE}. Or return this node to its former release{then}",
+            Vec::from_iter(earlier.iter().map(named)).join(", ")
+        ))
     }
 
     /// Most of the configured voters belong to another cluster: this node has a data directory of the wrong cluster.
@@ -184,7 +203,7 @@ impl QuorumMonitor {
 
     /// The trouble that the log reports. A node that has just started needs some time to find its cluster.
     fn trouble_to_log(&self, running_for: Duration) -> Option<String> {
-        if running_for < self.grace && lock(&self.waits_for).is_some() {
+        if running_for < self.grace && (lock(&self.waits_for).is_some() || self.earlier_releases().is_some()) {
             return None;
         }
         self.trouble()

@@ -37,10 +37,8 @@ pub enum RecoverError {
     Disk(#[from] DiskError),
     #[error("its logs cannot be listed")]
     Logs(#[from] EngineError),
-    #[doc(hidden)]
     #[error("its list of logs cannot be written")]
     Note(#[source] std::io::Error),
-    #[doc(hidden)]
     #[error("{0}")]
     Disks(String),
 }

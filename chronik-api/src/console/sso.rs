@@ -61,7 +61,6 @@ impl Refusal {
             Self::Provider(_) => "provider",
             Self::Token(_) | Self::Unnamed(_) => "token",
             Self::NotAllowed(..) => "claim",
-            Self::Session(SessionError::NotFinalized) => "upgrade",
             Self::Session(_) => "session",
         }
     }
@@ -216,13 +215,6 @@ fn redirect<const N: usize>(to: String, cookies: [HeaderValue; N]) -> Answer {
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn the_login_form_names_the_remedy_before_an_upgrade_is_finalized() {
-        let entry = format!("['{}',", Refusal::Session(SessionError::NotFinalized).word());
-        let line = include_str!("../page/web/login.js").lines().find(|line| line.contains(&entry));
-        assert!(line.is_some_and(|line| line.contains("chronik cluster upgrade --finalize")), "{line:?}");
-    }
 
     #[test]
     fn a_token_belongs_to_this_login_and_this_client() {

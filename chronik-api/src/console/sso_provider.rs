@@ -5,11 +5,11 @@
 
 use crate::config::ConsoleSso;
 use crate::page::limits::LimitForEach;
-use crate::tls::client;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use chronik_commands::http::{Get, HttpError};
+use chronik_commands::tls as client;
 use chronik_core::causes::with_causes;
 use chronik_core::text;
 use chronik_host::sasl::bearer::keys::KeySet;

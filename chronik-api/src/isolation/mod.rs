@@ -5,4 +5,4 @@
 
 pub mod child;
 
-pub use crate::supervisor::{IsolatedEngine, Launch, Setup};
+use crate::supervisor::{IsolatedEngine, Launch, Setup};

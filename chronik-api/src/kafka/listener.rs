@@ -40,7 +40,6 @@ pub struct Shared {
     pub limits: Limits,
     pub memory: MemoryBudget,
     pub admission: Arc<Admission>,
-    #[doc(hidden)]
     pub connections: Arc<Connections>,
     pub metrics: Arc<Metrics>,
     pub audit: Arc<dyn AuditLog>,

@@ -18,8 +18,6 @@ const ROWS_MAX: usize = 500;
 /// The time for the answer of another node. The page is updated after as long.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-const EARLIER_RELEASE: &str = "it runs a release before 0.4.0";
-
 /// `view` is `connections` for single ones, `closed`, or anything else for the groups.
 pub(super) async fn list(broker: &Broker, view: &str) -> Answer {
     let (closed, grouped, sort) = match view {
@@ -48,14 +46,8 @@ pub(super) async fn list(broker: &Broker, view: &str) -> Answer {
 
 /// The list of another node, or why there is none.
 async fn ask(broker: &Broker, image: &Image, node: NodeId, query: &Query) -> Result<Listing, &'static str> {
-    let registered = image.broker(node).filter(|registered| !registered.fenced).ok_or("it is fenced")?;
-    if !registered.features.contains_key(OPERATIONS) {
-        return Err(EARLIER_RELEASE);
-    }
+    image.broker(node).filter(|registered| !registered.fenced).ok_or("it is fenced")?;
     let request = ListConnections { query: query.for_nodes() }.encode();
     let response = broker.peers().call(node, &request, 0, NODE_TIMEOUT).await.ok_or("it does not answer")?;
-    if response.error_code == ErrorCode::UNSUPPORTED_VERSION.0 {
-        return Err(EARLIER_RELEASE);
-    }
     ListConnections::decode(&response, ListConnections::NAME).map_err(|_| "its answer cannot be read")
 }

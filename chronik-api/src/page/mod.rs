@@ -160,11 +160,6 @@ impl Page {
         self.guard.open_key(|| PageKey::open(config.has_data_dir().then_some(config.node.data_dir.as_path())))
     }
 
-    /// Refuses requests from other web sites and for other hosts. The error is a message for users.
-    pub fn check_origin(&self, headers: &HeaderMap) -> Result<(), String> {
-        self.guard.origins.check(headers).map_err(|Error(_, why)| why)
-    }
-
     /// Records the lag of all groups, the writes to topics, and the starts of drains, until it is cancelled.
     pub async fn record_lag(self: Arc<Self>) {
         tokio::join!(

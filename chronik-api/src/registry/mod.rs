@@ -124,10 +124,10 @@ impl Registry {
         let (has_body, mut nulls) = (routes::has_body(request.method.as_str()), Vec::new());
         if request.body.len() > PARSED_IN_PLACE_BYTES_MAX {
             let body = request.body.clone();
-            let read = move || typed.read_body_with_nulls(&body).map(|nulls| (typed, nulls));
+            let read = move || typed.read_body(&body).map(|nulls| (typed, nulls));
             (typed, nulls) = self.broker.runtime.blocking(read).await?;
         } else if has_body {
-            nulls = typed.read_body_with_nulls(&request.body)?;
+            nulls = typed.read_body(&request.body)?;
         }
         match &typed {
             Register { schema, .. } => options.check_format(schema)?,

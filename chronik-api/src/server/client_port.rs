@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::kafka::admission::Admission;
 use crate::kafka::probe;
 use chronik_client::operations::reports::Reach;
-use chronik_client::operations::{ExpectProbe, ProbeListeners, TestListeners};
+use chronik_client::operations::{ExpectProbe, ProbeListeners};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Listener;
 use chronik_core::metadata::obstacles::Obstacle;
@@ -38,11 +38,6 @@ pub(super) fn serve_operations(broker: &Broker, admission: Arc<Admission>) {
     broker
         .operations
         .serve(|call, ProbeListeners { node }| async move { Ok(probe_listeners(&call.broker, NodeId(node)).await) });
-    broker.operations.serve(|call, TestListeners { node }| async move {
-        let test = |listener: Listener| async move { connect(&listener).await.ok().map(|_| listener.name) };
-        let listeners = listeners_of(&call.broker, NodeId(node));
-        Ok(join_all(listeners.into_iter().map(test)).await.into_iter().flatten().collect())
-    });
 }
 
 fn listeners_of(broker: &Broker, node: NodeId) -> Vec<Listener> {
@@ -107,7 +102,7 @@ pub(super) async fn watch(broker: Arc<Broker>, obstacles: Arc<OwnObstacles>, adm
 
 async fn unreached(broker: &Broker, admission: &Admission) -> Option<String> {
     let (image, own, peers) = (broker.metadata.image(), broker.node, broker.peers());
-    let is_fit = |node: &NodeId| *node != own && image.is_active(*node) && image.compares_with_peers(*node);
+    let is_fit = |node: &NodeId| *node != own && image.is_active(*node);
     let mut others = image.brokers().keys().copied().filter(is_fit);
     let (one, other, peers) = (others.next()?, others.next()?, &peers);
     let tested =

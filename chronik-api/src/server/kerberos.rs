@@ -225,9 +225,7 @@ pub async fn watch(broker: Arc<Broker>, observed: Arc<Observed>) {
     loop {
         broker.metrics.lacking_keys.set(observed.lacking_keys.all().len() as i64);
         if let Some(cluster) = &broker.cluster {
-            // Until then, the heartbeats leave the obstacle out, and nothing is handed over.
-            let is_understood = broker.metadata.image().feature_level(RELEASE) >= RELEASE_0_5;
-            let fault = observed.lasting_login_fault().filter(|_| is_understood);
+            let fault = observed.lasting_login_fault();
             cluster.obstacles.observe(Obstacle::Kerberos, &mut episode, broker.runtime.monotonic(), fault.clone());
             // The cause may have changed, and a run that has panicked may have left the obstacle.
             if fault.is_some() || !episode.is_on() {

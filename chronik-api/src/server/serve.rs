@@ -2,7 +2,7 @@
 
 use super::bind::Bound;
 use super::open::Opened;
-use super::{ServeError, Started, Up, clients, topics, users};
+use super::{ServeError, Up, clients, topics, users};
 use super::{client_port, data_directory, kerberos};
 use crate::cluster::node_requests::NodeRequests;
 use crate::config::{Config, Engine, Listener, reach};
@@ -50,7 +50,7 @@ pub async fn serve(
     bound: &mut Bound,
     opened: &Opened,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
-    ready: oneshot::Sender<Started>,
+    ready: oneshot::Sender<Up>,
 ) -> Serving {
     let broker = &opened.running.broker;
     let mut providers = JoinSet::new();
@@ -127,6 +127,8 @@ pub async fn serve(
         changes_need_development: monitoring.changes_need_development(config),
         engines: broker.partitions.engines().clone(),
         control,
+        http_port: bound.http.as_ref().map(|http| http.address.port()),
+        console_port: bound.console.as_ref().map(|console| console.address.port()),
     };
     if let Some(cluster) = &broker.cluster {
         let hosts = clients::tls_hosts(&listeners);
@@ -140,9 +142,7 @@ pub async fn serve(
     }
     serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
     serving.accepting.extend(bound.registry.take().map(|registry| registry.serve(broker.clone())));
-    let http_port = bound.http.as_ref().map(|http| http.address.port());
     serving.accepting.extend(bound.http.take().map(|http| http.serve(broker.clone())));
-    let console_port = bound.console.as_ref().map(|console| console.address.port());
     serving.accepting.extend(bound.console.take().map(|console| console.serve(broker.clone())));
     health::follow_start(broker, &monitoring.observed);
     serving.readiness.set_ready();
@@ -164,7 +164,7 @@ pub async fn serve(
         ),
         Some(_) => {}
     }
-    let _ = ready.send(Started { up, http_port, console_port });
+    let _ = ready.send(up);
     serving
 }
 

@@ -55,19 +55,11 @@ impl Slot {
 /// Locked while a request is in progress.
 type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
 
-/// The way that requests take.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Route {
-    Listeners,
-    /// Listeners only for nodes of the first release, of which only the controller serves requests of other nodes.
-    PreferablyNodes,
-    Nodes,
-}
-
 /// The connections by the id and the address of the broker.
 pub struct Brokers {
     observed: Arc<Observed>,
-    route: Route,
+    /// Otherwise requests pass between the nodes.
+    uses_listeners: bool,
     slots: Mutex<BTreeMap<(NodeId, String), SharedSlot>>,
     threads: Arc<Semaphore>,
 }
@@ -76,27 +68,9 @@ impl Brokers {
     /// `listener` is the one that the page would use. With `avoids_listeners` it does not, whatever the listener demands.
     pub fn new(listener: Option<&Listener>, avoids_listeners: bool, observed: &Arc<Observed>) -> Self {
         let is_protected = avoids_listeners || listener.is_some_and(|listener| !listener.is_plain());
-        let route = if is_protected { Route::Nodes } else { Route::Listeners };
+        let uses_listeners = !is_protected;
         let threads = Arc::new(Semaphore::new(THREADS_MAX));
-        Self { observed: observed.clone(), route, slots: Mutex::default(), threads }
-    }
-
-    /// Uses listeners only where there is no other way. An advertised address is meant for clients: from this node, it may be
-    /// unreachable or lead to another broker, as `localhost` does in a container.
-    pub fn preferring_nodes(self) -> Self {
-        let route = if self.route == Route::Listeners { Route::PreferablyNodes } else { self.route };
-        Self { route, ..self }
-    }
-
-    fn uses_listener_of(&self, node: NodeId) -> bool {
-        match self.route {
-            Route::Listeners => true,
-            Route::Nodes => false,
-            Route::PreferablyNodes => {
-                let image = self.observed.broker().map(|broker| broker.metadata.image());
-                image.is_some_and(|image| image.broker(node).is_some_and(|it| !it.features.contains_key(OPERATIONS)))
-            }
-        }
+        Self { observed: observed.clone(), uses_listeners, slots: Mutex::default(), threads }
     }
 
     /// Closes all connections except those to `addresses`.
@@ -123,7 +97,7 @@ impl Brokers {
             let stopping = |_| "this broker is stopping".to_owned();
             let thread = self.threads.clone().acquire_owned().await.map_err(|closed| stopping(closed.to_string()))?;
             let address = address.to_owned();
-            let requests = if self.uses_listener_of(node) {
+            let requests = if self.uses_listeners {
                 None
             } else {
                 Some(self.observed.node_requests().ok_or("this broker is starting")?.clone())

@@ -216,7 +216,7 @@ impl ClusterSnapshot {
             if id == broker.node {
                 let own = topics.iter().map(|(topic, _)| (*topic, broker.partitions.describe_second_logs(*topic)));
                 data.storage_moves = own.collect();
-            } else if self.image.has_operations() {
+            } else {
                 let topics = topics.clone();
                 let reports = brokers.ask(id, address, TIMEOUT, move |client| second_logs(client, topics));
                 requests.push(async move { data.storage_moves = reports.await.unwrap_or_default() });

@@ -19,11 +19,11 @@ pub(super) fn own(broker: &Broker) -> NodeFindings {
     NodeFindings { problems, further_problems: None, scrub, disks: broker.describe_disks(), rack_bytes }
 }
 
-/// The other active nodes that can report findings.
+/// The other active nodes.
 pub(crate) fn others(broker: &Broker) -> Vec<NodeId> {
     let image = broker.metadata.image();
-    let can_report = |node: &NodeId| *node != broker.node && image.is_active(*node) && image.compares_with_peers(*node);
-    image.brokers().keys().copied().filter(can_report).collect()
+    let is_other = |node: &NodeId| *node != broker.node && image.is_active(*node);
+    image.brokers().keys().copied().filter(is_other).collect()
 }
 
 /// Of this node, and of the other active ones that answer in time.
@@ -62,8 +62,8 @@ impl Answers {
     /// Also asks fenced nodes: one that runs may know why it is fenced.
     pub(super) async fn collect(broker: &Broker, within: Duration) -> Self {
         let image = broker.metadata.image();
-        let can_report = |node: &NodeId| *node != broker.node && image.compares_with_peers(*node);
-        let asked = Vec::from_iter(image.brokers().keys().copied().filter(can_report));
+        let is_other = |node: &NodeId| *node != broker.node;
+        let asked = Vec::from_iter(image.brokers().keys().copied().filter(is_other));
         let mut findings = ask(broker, asked.clone(), within).await;
         let silent = asked.into_iter().filter(|node| image.is_active(*node) && !findings.contains_key(node)).collect();
         findings.insert(broker.node, own(broker));

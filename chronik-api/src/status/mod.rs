@@ -51,7 +51,6 @@ pub struct Assessment {
     pub not_asked: Vec<NotAsked>,
     /// `None` until the broker has started.
     pub groups: Option<Vec<Value>>,
-    #[doc(hidden)]
     pub disks: Vec<Disk>,
 }
 
@@ -119,7 +118,8 @@ impl Sampler {
         // The requests of the page must not use up the faults of a test.
         let avoids_listeners = config.authorization.enabled || options.faults.is_some();
         Arc::new(Self {
-            brokers: Brokers::new(listener.as_ref(), avoids_listeners, &observed).preferring_nodes(),
+            // An advertised address is for clients. From here it may lead nowhere, as `localhost` does in a container.
+            brokers: Brokers::new(None, true, &observed),
             readers: Brokers::new(listener.as_ref(), avoids_listeners, &observed),
             coordinators: Brokers::new(None, true, &observed),
             observed,

@@ -85,12 +85,8 @@ impl Sampler {
         let mut nodes = BTreeMap::new();
         for (id, known) in image.brokers() {
             let data = snapshot.nodes.get(id).map(|node| &node.data);
-            let silent = if image.compares_with_peers(*id) {
-                let is_silent = answers.silent.contains(id) && image.is_active(*id);
-                is_silent.then(|| "its report has not arrived in time".to_owned())
-            } else {
-                data.and_then(|data| data.as_ref().err().cloned())
-            };
+            let is_silent = answers.silent.contains(id) && image.is_active(*id);
+            let silent = is_silent.then(|| "its report has not arrived in time".to_owned());
             let device = data.and_then(|data| data.as_ref().ok()?.device);
             nodes.insert(*id, NodeFacts { address: address(known, &self.listener), silent, device });
         }
@@ -159,10 +155,9 @@ pub fn not_asked(own: NodeId, image: &Image, answers: &Answers) -> Vec<NotAsked>
     let mut missing = Vec::new();
     for (id, known) in image.brokers().iter().filter(|(id, _)| **id != own) {
         let why = match answers.findings.get(id) {
-            Some(findings) if findings.further_problems.is_some() => continue,
+            Some(_) => continue,
             None if known.fenced => "it is down, starting, or not connected",
-            None if image.compares_with_peers(*id) => "it does not answer",
-            _ => "its release shows some problems only in its own status",
+            None => "it does not answer",
         };
         missing.push(NotAsked { node: id.0, why: why.into() });
     }

@@ -55,7 +55,7 @@ impl<'a> Shares<'a> {
             "acquired": sum.acquired,
             "failing": failing.collect::<Vec<_>>(),
             "dead_letters_waiting": sum.archiving,
-            "records": BTreeMap::from(sum.counts.all_named().map(|(event, count)| (event, *count))),
+            "records": BTreeMap::from(sum.counts.named().map(|(event, count)| (event, *count))),
             "waits": {
                 "paused": self.image.share_group_config(group).limits.waits.is_paused,
                 "retries": sum.waiting.retries,

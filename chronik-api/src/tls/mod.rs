@@ -12,8 +12,6 @@ pub mod host_names;
 pub mod refused;
 mod verifier;
 
-pub use chronik_commands::tls as client;
-
 use chronik_host::identity::Identity;
 use chronik_host::kafka::tls::TlsStream;
 use credentials::ServerCredentials;

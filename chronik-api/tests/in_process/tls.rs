@@ -10,8 +10,8 @@ use crate::broker::{NAMED_FETCH, NAMED_PRODUCE, Running, batch, produce_to, star
 use chronik_api::config::{
     AdminRecords, ClientAuth, Config, HostCertificate, Millis, PrincipalRules, Principals, ServerTls, TlsVersion,
 };
-use chronik_api::tls::client::{self, TlsClient};
 use chronik_api::tls::credentials::ServerCredentials;
+use chronik_commands::tls::{self as client, TlsClient};
 use chronik_core::security::Principal;
 use chronik_kit::authority::{Authority, Files};
 use chronik_kit::http;

@@ -48,14 +48,12 @@ impl Changes {
 impl Client {
     /// Repeats no attempt that has sent a change of topics, offsets, ACLs, users or quotas. An idempotent producer still sends
     /// its batches again, since brokers store them once.
-    #[doc(hidden)]
     pub fn without_repeats(mut self) -> Self {
         self.changes.are_sent_once = true;
         self
     }
 
     /// Whether a client [`Client::without_repeats`] has sent such a change, or records.
-    #[doc(hidden)]
     pub fn has_sent_change(&self) -> bool {
         self.changes.sent > 0
     }

@@ -38,14 +38,12 @@ impl Client {
 
     /// Like [`Client::controller`], for requests that are not forwarded and whose answers must be up to date. Fails with a
     /// transient error while there is no controller.
-    #[doc(hidden)]
     pub fn confirmed_controller(&mut self) -> Result<To, ClientError> {
         let named = self.named_controller()?;
         self.confirm(named)
     }
 
     /// Repeats `attempt` with the [`Client::confirmed_controller`], as [`Client::retry_anywhere`] does.
-    #[doc(hidden)]
     pub fn retry_at_confirmed_controller<T>(
         &mut self,
         attempt: impl Fn(&mut Self, To) -> Result<T, ClientError>,

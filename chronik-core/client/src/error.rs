@@ -41,7 +41,6 @@ pub enum ClientError {
     #[error("{address} refused the login of {user}: {why}")]
     Login { address: String, user: String, why: String },
     /// The client has no ticket for the broker, or does not accept the broker's answer.
-    #[doc(hidden)]
     #[error("the Kerberos login at {address} failed: {why}")]
     Kerberos { address: String, why: String, is_transient: bool },
     /// The listener does not offer the mechanism.
@@ -144,10 +143,6 @@ impl ClientError {
 
 /// What is wrong with a TLS connection.
 #[derive(Debug, thiserror::Error)]
-#[expect(
-    clippy::manual_non_exhaustive,
-    reason = "the hidden variant is used, and is no part of the released interface"
-)]
 pub enum TlsFault {
     #[error("the listener closed the connection. Perhaps it does not use TLS")]
     Closed,
@@ -159,7 +154,6 @@ pub enum TlsFault {
     UnknownAuthority,
     #[error("the listener requires a certificate of the client")]
     NeedsCertificate,
-    #[doc(hidden)]
     #[error(
         "the listener requires a certificate of the client, or its own key is of a type that is not supported, such as ECDSA \
          P-521"

@@ -82,7 +82,6 @@ impl Fetcher {
     }
 
     /// Like [`Fetcher::fetch`]. A leader that is downloading the records sends none: then it is asked again, within the timeout.
-    #[doc(hidden)]
     pub fn fetch_awaiting_downloads(
         &self,
         client: &mut Client,

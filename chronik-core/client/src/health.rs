@@ -6,7 +6,7 @@ crate::reports! {
     /// Whether the cluster is healthy, or whether a node can stop.
     pub struct Health {
         pub ok: bool,
-        /// `None` if the command has decided by itself, for nodes of an earlier release.
+        /// The node that has answered.
         pub answered_by: Option<i32>,
         /// Empty if the answer is yes.
         pub reasons: Vec<Reason>,

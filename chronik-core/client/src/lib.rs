@@ -247,7 +247,6 @@ impl Client {
     }
 
     /// Like [`Client::ask`], with another time-out for the response.
-    #[doc(hidden)]
     pub fn ask_within<R: Request>(
         &mut self,
         to: To,

@@ -137,7 +137,6 @@ impl Reader {
     }
 
     /// How much of its offsets a finite reader has read.
-    #[doc(hidden)]
     pub fn percent(&self) -> Option<u8> {
         let (mut read, mut all) = (0_i128, 0_i128);
         for cursor in self.cursors.values().filter(|cursor| self.is_finite && cursor.is_assigned) {

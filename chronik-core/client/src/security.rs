@@ -7,7 +7,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use chronik_gssapi::{Identity, Tickets};
 
 /// The security settings of a client. The default is plain text without a login.
@@ -46,7 +45,6 @@ pub enum Mechanism {
     ScramSha256,
     Plain,
     OAuthBearer,
-    #[doc(hidden)]
     Gssapi,
 }
 
@@ -82,12 +80,10 @@ pub enum Login {
     },
     /// A token of an OAuth provider. The file is read for each login, since tokens expire.
     Token(PathBuf),
-    #[doc(hidden)]
     Kerberos(Kerberos),
 }
 
 /// A login with GSSAPI. The default uses the user's tickets.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kerberos {
     pub identity: Identity,

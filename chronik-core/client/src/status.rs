@@ -15,7 +15,6 @@ reports! {
         pub node: i32,
         pub alone: bool,
         /// The addresses at which this node listens for clients, and those that all nodes advertise.
-        #[doc(hidden)]
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub client_addresses: Vec<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -25,11 +24,9 @@ reports! {
         #[serde(skip_serializing_if = "Option::is_none")]
         pub problems: Option<Vec<Problem>>,
         /// The nodes whose own problems are missing in `problems`.
-        #[doc(hidden)]
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub not_asked: Vec<NotAsked>,
         /// The disks of the nodes that have answered.
-        #[doc(hidden)]
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub disks: Vec<crate::operations::disks::Disk>,
         /// The groups with the greatest lag, as the page gets them.
@@ -58,10 +55,8 @@ reports! {
         pub partitions: usize,
         pub not_in_sync: Vec<NotInSync>,
         /// The number of topics that have a partition with one replica.
-        #[doc(hidden)]
         pub unreplicated_topics: usize,
         /// The names of the first ones.
-        #[doc(hidden)]
         pub unreplicated_examples: Vec<String>,
         /// Details of this node's partitions, which no command interprets.
         pub waiting_to_be_committed: Vec<Value>,
@@ -108,12 +103,10 @@ reports! {
         pub todo: String,
         pub command: Option<String>,
         /// Each is a [`Remedy`] of the node that has found the problem, which may run a later release.
-        #[doc(hidden)]
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub remedies: Vec<Value>,
     }
 
-    #[doc(hidden)]
     pub struct NotAsked {
         pub node: i32,
         pub why: String,
@@ -174,7 +167,6 @@ reports! {
         pub why: Option<String>,
         pub changing: bool,
         /// Why the transport in the file of one of its nodes has no effect.
-        #[doc(hidden)]
         pub ignored: Option<String>,
     }
 
@@ -233,7 +225,6 @@ reports! {
 
 impl Problem {
     /// The remedies that this release knows, in their order.
-    #[doc(hidden)]
     pub fn known_remedies(&self) -> Vec<Remedy> {
         self.remedies.iter().filter_map(|remedy| serde::Deserialize::deserialize(remedy).ok()).collect()
     }

@@ -42,7 +42,6 @@ pub trait Stream: Send {
     fn receive(&mut self) -> io::Result<Bytes>;
 
     /// Offers the throttle time of a response. A stream that takes it delays its own requests, so the client does not.
-    #[doc(hidden)]
     fn takes_pause(&mut self, _api_key: i16, _throttle_time_ms: i32) -> bool {
         false
     }

@@ -171,7 +171,6 @@ impl Worker {
     }
 
     /// Releases all records of the last poll, also the taken ones. The group's back-off applies to them.
-    #[doc(hidden)]
     pub fn release(&mut self, client: &mut Client) {
         let answers = self.sessions.values_mut().flat_map(|session| &mut session.answers);
         for batch in answers.flat_map(|(_, batches)| batches).filter(|it| it.acknowledge_types == [ACCEPT]) {

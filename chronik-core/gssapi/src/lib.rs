@@ -15,7 +15,6 @@ mod krb5;
 mod library;
 mod ticket;
 
-#[doc(hidden)]
 pub use {
     acceptor::Acceptor,
     context::Step,

@@ -10,7 +10,6 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 
 /// The listener in the events of the console.
-#[doc(hidden)]
 pub const CONSOLE_LISTENER: &str = "console";
 
 /// Stores events.
@@ -24,14 +23,12 @@ pub trait AuditLog: Send + Sync {
     fn record(&self, event: AuditEvent);
 
     /// Like [`AuditLog::record`], for an event that also says what was done. By default, only the event is stored.
-    #[doc(hidden)]
     fn record_action(&self, event: AuditEvent, _action: Action) {
         self.record(event);
     }
 }
 
 /// What a client has asked for, and what came of it. It contains no secrets and no records. The log cuts long texts.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Action {
     /// Like `create_acl`.
@@ -41,7 +38,6 @@ pub struct Action {
 }
 
 /// The texts say why.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActionResult {
     Done,

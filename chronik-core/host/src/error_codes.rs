@@ -5,8 +5,8 @@ use chronik_core::driver::AppendError;
 use chronik_core::group::GroupError;
 use chronik_core::metadata::controller::{
     AlterAclsError, AlterConfigError, AlterQuotaError, AlterScramError, CreatePartitionsError, CreateTopicError,
-    DeleteTopicError, ElectLeaderError, LevelTooLow, MirrorError, ProducerIdsExhausted, ReassignError, TokenError,
-    UndoError, UpdateFeaturesError,
+    DeleteTopicError, ElectLeaderError, MirrorError, ProducerIdsExhausted, ReassignError, TokenError, UndoError,
+    UpdateFeaturesError,
 };
 use chronik_core::partition::{leader, producers};
 use chronik_core::security::acl::{InvalidAcl, UnknownFilter};
@@ -171,7 +171,6 @@ impl KafkaError for AlterConfigError {
             | AlterConfigError::LastSuperUser
             | AlterConfigError::AllGroups
             // Not UNSUPPORTED_VERSION: Kafka's tools would report that the broker lacks the API.
-            | AlterConfigError::Level(_)
             | AlterConfigError::UnknownOperation(_)
             | AlterConfigError::Unsupported(_)
             | AlterConfigError::UnknownResource(_) => ErrorCode::INVALID_REQUEST,
@@ -181,16 +180,7 @@ impl KafkaError for AlterConfigError {
 
 impl KafkaError for AlterQuotaError {
     fn code(&self) -> ErrorCode {
-        match self {
-            AlterQuotaError::Level(why) => why.code(),
-            _ => ErrorCode::INVALID_REQUEST,
-        }
-    }
-}
-
-impl KafkaError for LevelTooLow {
-    fn code(&self) -> ErrorCode {
-        ErrorCode::UNSUPPORTED_VERSION
+        ErrorCode::INVALID_REQUEST
     }
 }
 
@@ -230,7 +220,6 @@ impl KafkaError for UpdateFeaturesError {
 impl KafkaError for AlterScramError {
     fn code(&self) -> ErrorCode {
         match self {
-            AlterScramError::Level(_) => ErrorCode::UNSUPPORTED_VERSION,
             AlterScramError::Duplicate => ErrorCode::DUPLICATE_RESOURCE,
             AlterScramError::UnknownMechanism => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
             AlterScramError::NotFound | AlterScramError::NothingToKeep => ErrorCode::RESOURCE_NOT_FOUND,
@@ -249,7 +238,6 @@ impl KafkaError for AlterScramError {
 impl KafkaError for TokenError {
     fn code(&self) -> ErrorCode {
         match self {
-            TokenError::Level(why) => why.code(),
             TokenError::TooMany => ErrorCode::POLICY_VIOLATION,
             TokenError::TooManyRenewers | TokenError::LongNames | TokenError::Name(_) => ErrorCode::INVALID_REQUEST,
             TokenError::NotFound => ErrorCode::DELEGATION_TOKEN_NOT_FOUND,
@@ -262,7 +250,6 @@ impl KafkaError for TokenError {
 impl KafkaError for AlterAclsError {
     fn code(&self) -> ErrorCode {
         match self {
-            AlterAclsError::Level(why) => why.code(),
             AlterAclsError::TooManyCreated => ErrorCode::POLICY_VIOLATION,
             AlterAclsError::TooManyDeleted => ErrorCode::INVALID_REQUEST,
         }

@@ -39,7 +39,6 @@ pub mod metrics;
 pub mod observer;
 pub mod partitions;
 pub mod remote;
-#[doc(hidden)]
 pub mod repair;
 pub mod restore;
 pub mod runtime;

@@ -32,7 +32,6 @@ pub trait ReplicaObserver: Send + Sync {
     /// From now on the replica uses these settings.
     fn flush_set(&self, flush: Flush);
     /// These records are kept aside as far as that is possible, and are truncated next.
-    #[doc(hidden)]
     fn kept_aside(&self, _offsets: Range<Offset>) {}
 }
 

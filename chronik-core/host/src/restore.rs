@@ -28,7 +28,6 @@ use std::sync::Arc;
 const WRITE_BYTES: usize = 1 << 20;
 
 /// The markers that abort the open transactions of a log, without their offsets.
-#[doc(hidden)]
 pub fn abort_markers(producers: &Producers, now: Timestamp) -> Vec<Batch> {
     let abort = |(id, producer): (_, &Producer)| {
         let marker = EndMarker { commits: false, coordinator_epoch: producer.coordinator_epoch.max(0) };

@@ -64,7 +64,6 @@ pub struct Parts {
     /// The store of `remote.url`.
     pub remote_store: Option<Arc<dyn RemoteStore>>,
     /// Another client of that store, for replication through it.
-    #[doc(hidden)]
     pub stream_store: Option<Arc<dyn RemoteStore>>,
     pub metadata: MetadataLog,
     pub metrics: Arc<Metrics>,
@@ -104,16 +103,12 @@ pub enum StartError {
     MetadataStopped,
     #[error("the log of the schema registry has lost records, and that cannot be written to the metadata: {0}")]
     LostSchemas(String),
-    #[doc(hidden)]
     #[error("a file in the data directory cannot be read")]
     Notes(#[source] std::io::Error),
-    #[doc(hidden)]
     #[error("the disks cannot be used: {0}")]
     Disks(String),
-    #[doc(hidden)]
     #[error("the disks cannot be used")]
     DisksRefused(#[source] Refused),
-    #[doc(hidden)]
     #[error("the metadata may be older than the logs, and new leader epochs cannot be written: {0}")]
     OlderMetadata(String),
 }
@@ -157,6 +152,8 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             coordinator_snapshots,
             compaction,
         } = parts;
+        // Nothing is stored before that, so the node can return to its earlier release.
+        metadata.subscribe().wait_for(|image| image.is_migrated()).await.map_err(|_| StartError::MetadataStopped)?;
         let node = NodeId(config.node.id);
         let no_room = Arc::new(Notify::new());
         let store_channel = cluster.is_some().then(|| StoreChannel::new(&config, runtime.clone(), channel.clone()));

@@ -44,7 +44,6 @@ pub mod key_map;
 pub mod plan;
 pub mod progress;
 pub mod rewrite;
-#[doc(hidden)]
 pub mod skipping;
 #[cfg(test)]
 mod tests;

@@ -98,7 +98,6 @@ impl Rewriter {
     /// it never compacts the newest segment.
     ///
     /// An aborted record is removed in any case, because consumers of committed records skip it.
-    #[doc(hidden)]
     #[must_use]
     pub fn keeping_last_before(self, end: Offset) -> Self {
         Self { last: Some(Offset(end.0 - 1)), ..self }

@@ -14,7 +14,6 @@ use super::{Copy, Kind, Place, best};
 use crate::disks::Number;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::metadata::Image;
-use crate::metadata::features::{RELEASE, RELEASE_0_5};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leader {
@@ -38,8 +37,6 @@ pub struct Replica {
     pub is_counted_on: bool,
     /// All replicas would take part in an unclean election, and this one is not preferred.
     pub is_among_all: bool,
-    /// The feature level allows [`Step::Offer`].
-    pub may_offer: bool,
     /// The partition counts on no replica any more. Each other one is offline on a node that runs, or was unregistered.
     pub are_all_given_up: bool,
     /// It may have records that its leader lacks.
@@ -72,7 +69,6 @@ impl Replica {
             is_among_all: state.last_known_elr.contains(&node)
                 && state.last_known_leader != Some(node)
                 && state.replicas.iter().all(|other| state.depends_on(*other) || state.adding.contains(other)),
-            may_offer: image.feature_level(RELEASE) >= RELEASE_0_5,
             are_all_given_up: state
                 .replicas
                 .iter()
@@ -303,8 +299,8 @@ fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, targ
 fn before_election(facts: &Facts, target: Option<Number>) -> Step {
     let replica = &facts.replica;
     match facts.promotion() {
-        Some(_) if replica.may_offer && !replica.is_among_all => Step::Offer(replica.leader_epoch),
-        Some(step) if replica.may_offer || !replica.is_counted_on => step,
+        Some(_) if !replica.is_among_all => Step::Offer(replica.leader_epoch),
+        Some(step) => step,
         _ if replica.is_counted_on => Step::Leave(replica.leader_epoch),
         _ if !replica.are_all_given_up || facts.is_in_other_engine() => Step::Wait(Wait::NoLeader),
         // The partition continues with an empty log.

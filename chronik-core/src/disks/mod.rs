@@ -29,7 +29,8 @@ pub enum DiskState {
     Clone,
     Unidentified,
     Unused,
-    NotFinalized,
+    /// An empty directory that is about to become a disk.
+    New,
     Unlisted,
 }
 
@@ -45,7 +46,7 @@ impl DiskState {
             Self::Clone => "clone",
             Self::Unidentified => "unidentified",
             Self::Unused => "unused",
-            Self::NotFinalized => "not_finalized",
+            Self::New => "new",
             Self::Unlisted => "unlisted",
         }
     }
@@ -61,7 +62,7 @@ impl DiskState {
             Self::Clone => "it is a copy of another disk of this node",
             Self::Unidentified => "it has logs, and its file logs/disk.json is missing or damaged",
             Self::Unused => "the disk at this path was forgotten, or was left out when disks.json was written anew",
-            Self::NotFinalized => "a new disk is used when the feature chronik.release is finalized",
+            Self::New => "it is new, and is being prepared",
             Self::Unlisted => "storage.disks no longer names it",
         }
     }

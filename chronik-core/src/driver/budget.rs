@@ -77,13 +77,11 @@ impl Permits {
 
 impl<K> PartitionDriver<K> {
     /// From now on, records are sent with [`super::HostEffect::SendWithPermit`].
-    #[doc(hidden)]
     pub fn set_send_budget(&mut self, budget: Box<dyn SendBudget>) {
         self.permits.budget = Some(budget);
     }
 
     /// The answer to a queued request. The permit is dropped if the stream no longer needs it.
-    #[doc(hidden)]
     pub fn resume_stream(&mut self, to: NodeId, urgency: Urgency, permit: Permit, now: Now) {
         self.permits.queued.remove(&(to, urgency));
         if let Role::Leader(_) = self.role {

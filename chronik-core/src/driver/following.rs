@@ -13,13 +13,11 @@ use crate::wal::{Refused, Run, WalError};
 
 impl<K> PartitionDriver<K> {
     /// Whether this is a follower that gets its leader's records, and has all that it knows to be committed.
-    #[doc(hidden)]
     pub fn keeps_up(&self) -> bool {
         self.follower().is_some_and(|follower| follower.phase() == Phase::Streaming && !follower.lacks_committed())
     }
 
     /// The channel could not get records that this node has sent through the object store.
-    #[doc(hidden)]
     pub fn missed_records(&mut self, from: NodeId, now: Now) {
         if let Role::Follower(follower, Some(leader)) = &mut self.role
             && *leader == from

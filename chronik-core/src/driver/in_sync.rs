@@ -26,7 +26,6 @@ impl<K> PartitionDriver<K> {
 
     /// Returns a request for the unchanged in-sync set, if its members have synced all committed records. Until the request is
     /// decided, only synced records are committed. It completes a change of the durability to `fsync`.
-    #[doc(hidden)]
     pub fn next_synced_request(&mut self) -> Option<InSyncRequest> {
         let Role::Leader(leader) = &mut self.role else { return None };
         leader.ask_as_synced()
@@ -43,7 +42,6 @@ impl<K> PartitionDriver<K> {
     }
 
     /// Whether the replica has no request for the controller before its next change.
-    #[doc(hidden)]
     pub fn is_settled(&self) -> bool {
         match &self.role {
             Role::Leader(leader) => leader.has_failed() || leader.replicas().is_settled(leader.log_end()),
@@ -54,7 +52,6 @@ impl<K> PartitionDriver<K> {
     }
 
     /// Returns [`PartitionDriver::is_settled`]. While that holds, the host need not call [`PartitionDriver::next_in_sync_request`].
-    #[doc(hidden)]
     pub fn pause_in_sync_checks(&mut self) -> bool {
         let is_settled = self.is_settled();
         if let (Role::Leader(leader), true) = (&mut self.role, is_settled) {

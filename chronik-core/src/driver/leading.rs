@@ -192,7 +192,6 @@ impl<K> PartitionDriver<K> {
     }
 
     /// See [`crate::replication::ReplicationChannel::is_via_store`]. It applies until the follower attaches again.
-    #[doc(hidden)]
     pub fn set_via_store(&mut self, follower: NodeId, is_via_store: bool) {
         if let Role::Leader(leader) = &mut self.role {
             leader.set_via_store(follower, is_via_store);
@@ -336,12 +335,10 @@ impl<K> PartitionDriver<K> {
     }
 
     /// From now on, failed reads for followers cause [`HostEffect::Unreadable`].
-    #[doc(hidden)]
     pub fn leave_repairs_to_host(&mut self) {
         self.is_repaired = true;
     }
 
-    #[doc(hidden)]
     pub fn retry_reads(&mut self, now: Now) {
         self.reads.retain(|_, reading| reading.token != FAILED_READ);
         self.run(now);

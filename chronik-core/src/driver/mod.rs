@@ -9,7 +9,6 @@
 //! previous one ([`PartitionDriver::become_role`]). While a follower's log is being truncated or gets a received file,
 //! the next role waits until that is complete.
 
-#[doc(hidden)]
 pub mod budget;
 #[cfg(test)]
 mod failed_log_tests;
@@ -77,7 +76,6 @@ pub enum HostEffect<K> {
         message: Message,
     },
     /// Like [`HostEffect::Send`], for the records of a driver with a budget.
-    #[doc(hidden)]
     SendWithPermit {
         to: NodeId,
         message: Message,
@@ -98,7 +96,6 @@ pub enum HostEffect<K> {
         cause: WalError,
     },
     /// A read for a follower has failed. Its stream waits for [`PartitionDriver::retry_reads`].
-    #[doc(hidden)]
     Unreadable {
         offset: Offset,
         is_corrupt: bool,
@@ -221,7 +218,6 @@ pub enum Part {
         /// The last epoch that began with an unclean election, whose leader may have lacked committed records.
         unclean_epoch: Option<LeaderEpoch>,
         /// The epoch that began with an election that did not compare this replica's log.
-        #[doc(hidden)]
         uncompared_epoch: Option<LeaderEpoch>,
     },
 }
@@ -610,7 +606,6 @@ impl<K> PartitionDriver<K> {
     }
 
     /// See [`Producers::evict`].
-    #[doc(hidden)]
     pub fn evict_producers(&mut self, horizon: Timestamp) {
         match &mut self.role {
             Role::Leader(leader) => leader.evict_producers(horizon),

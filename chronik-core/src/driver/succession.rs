@@ -24,7 +24,6 @@ pub(super) struct Succession {
 
 impl<K> PartitionDriver<K> {
     /// Like [`PartitionDriver::become_role`], but a planned leader first waits for the end of a stream through the store.
-    #[doc(hidden)]
     pub fn become_role_after_stream(&mut self, next: RoleChange, now: Now, is_via_store: impl FnOnce(NodeId) -> bool) {
         if let Part::Lead { membership, .. } = &next.part
             && next.epoch > self.status().epoch

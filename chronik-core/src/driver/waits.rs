@@ -25,7 +25,6 @@ impl Calls {
 
 impl<K> PartitionDriver<K> {
     /// Since when a write or a sync has made no progress.
-    #[doc(hidden)]
     pub fn waits_since(&self) -> Option<Monotonic> {
         [&self.writes, &self.syncs].into_iter().filter(|calls| calls.count > 0 && !self.failed).map(|it| it.since).min()
     }

@@ -35,7 +35,6 @@ pub(super) const LAST_BACKUP: &str = "chronik.backup.last.ms";
 /// The configuration of all brokers that has the time of a restore which has lost the progress of share groups.
 pub(super) const SHARES_LOST: &str = "chronik.shares.lost.ms";
 /// For how long after such a restore a share group without a state may be one of the old cluster: until all workers have returned.
-#[doc(hidden)]
 pub const SHARES_LOST_DAYS: i64 = 7;
 
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
@@ -107,7 +106,6 @@ impl Image {
     }
 
     /// Notes in the metadata of a restored broker that it lacks the progress of some share groups.
-    #[doc(hidden)]
     pub fn note_lost_shares(&mut self, now: Timestamp) -> Result<(), ApplyError> {
         let record = config_record(&ConfigResource::AllBrokers, SHARES_LOST, Some(now.0.to_string()));
         let position = self.position();
@@ -115,7 +113,6 @@ impl Image {
     }
 
     /// Whether a share group without a state must begin at the start of a log, because a restore may have lost its place.
-    #[doc(hidden)]
     pub fn may_have_lost_shares(&self, now: Timestamp) -> bool {
         let restored = self.overrides(&ConfigResource::AllBrokers).get(SHARES_LOST).and_then(|ms| ms.parse().ok());
         restored.is_some_and(|ms: i64| now.0.saturating_sub(ms) < SHARES_LOST_DAYS * 86_400_000)
@@ -129,7 +126,6 @@ impl Image {
     }
 
     /// The metadata for a backup of some topics, and of the internal ones. It has no users, tokens, rights or quotas.
-    #[doc(hidden)]
     pub fn to_partial_backup(&self, is_selected: impl Fn(&str) -> bool) -> Vec<u8> {
         let mut records = vec![Record::Cluster(ClusterRecord { cluster_id: self.cluster_id.to_string() })];
         records.extend(self.feature_records());
@@ -140,7 +136,6 @@ impl Image {
     }
 
     /// The defaults of the configurations that decide which records a topic deletes.
-    #[doc(hidden)]
     pub fn deleting_defaults(&self) -> Vec<(String, String)> {
         let defs = DELETING.into_iter().filter_map(topic_config::definition);
         defs.map(|def| (def.name.to_owned(), self.topic_default(def))).collect()

@@ -5,7 +5,6 @@
 
 use super::controller::{AlterConfigError, ConfigChange};
 use super::dynamic_broker_config;
-use super::features::{RELEASE, RELEASE_0_4};
 use super::image::{ConfigResource, Image};
 use super::records::Record;
 use super::snapshot::config_record;
@@ -23,7 +22,6 @@ pub(super) const KNOWN_DISKS: &str = "chronik.cordon.disks";
 
 impl Image {
     /// The paths of the node's disks that get no new replicas, or [`ALL`].
-    #[doc(hidden)]
     pub fn cordoned_dirs(&self, node: NodeId) -> Vec<String> {
         self.overrides(&ConfigResource::Broker(node)).get(CORDONED).map_or_else(Vec::new, |text| split_list(text))
     }
@@ -36,7 +34,6 @@ impl Image {
     }
 
     /// The bytes a second for moves between the node's disks, at least 1. `None` if the configuration file decides.
-    #[doc(hidden)]
     pub fn disk_move_rate(&self, node: NodeId) -> Option<u64> {
         let def = dynamic_broker_config::definition(DISK_MOVE_RATE)?;
         let rate = def.parse(self.broker_config_text(node, def)?).ok()?.as_i64();
@@ -46,16 +43,11 @@ impl Image {
 
 /// Checks what the controller can tell of the new configurations of brokers.
 pub(super) fn check_change(
-    image: &Image,
     resource: &ConfigResource,
     after: &BTreeMap<String, String>,
 ) -> Result<(), AlterConfigError> {
     let Some(text) = after.get(CORDONED) else { return Ok(()) };
     let paths = split_list(text);
-    if image.feature_level(RELEASE) < RELEASE_0_4 {
-        let why = "earlier releases ignore it. Upgrade all nodes, and run `chronik cluster upgrade --finalize`";
-        return Err(AlterConfigError::Invalid(bad_value(&paths, why.into())));
-    }
     let why = if *resource == ConfigResource::AllBrokers {
         "it can only be set for one broker".to_owned()
     } else if paths.len() > 1 && paths.iter().any(|path| path == ALL) {

@@ -230,7 +230,6 @@ pub fn all_brokers_entries(image: &Image) -> Vec<ConfigEntry> {
 
 /// For people: removes the value of `min.insync.replicas` for all brokers if nobody has set it. Other clients get it, as from
 /// Kafka.
-#[doc(hidden)]
 pub fn with_real_sources(image: &Image, mut entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
     if image.overrides(&ConfigResource::AllBrokers).contains_key(MIN_INSYNC_REPLICAS) {
         return entries;

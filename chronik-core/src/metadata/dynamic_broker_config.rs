@@ -31,7 +31,6 @@ pub struct DynamicBrokerConfigDef {
     pub default: &'static str,
     pub valid: Valid,
     /// The key of the configuration file whose value is reported until another one is set.
-    #[doc(hidden)]
     pub key: Option<&'static str>,
     pub documentation: &'static str,
 }

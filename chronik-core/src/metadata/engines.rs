@@ -103,7 +103,6 @@ impl StorageEngines {
     }
 
     /// With this engine for new internal topics. `None` means the default one.
-    #[doc(hidden)]
     pub fn with_internal(self, internal: Option<String>) -> Self {
         Self { internal, ..self }
     }

@@ -36,16 +36,10 @@ pub const OPERATIONS: &str = "chronik.operations";
 pub const SCHEMAS: &str = "chronik.schemas";
 /// The feature that lets replicas store large checkpoints in parts, and allows large Raft entries and snapshots, and the
 /// waits of share groups.
-#[doc(hidden)]
 pub const CHECKPOINTS: &str = "chronik.checkpoints";
 /// The feature that all new records, frames and formats wait for, from release 0.4.0 on. A release that adds any raises its level.
-#[doc(hidden)]
 pub const RELEASE: &str = "chronik.release";
-/// The level of [`RELEASE`] that release 0.4.0 adds.
-#[doc(hidden)]
-pub const RELEASE_0_4: i16 = 1;
 /// The level of [`RELEASE`] that release 0.5.0 adds.
-#[doc(hidden)]
 pub const RELEASE_0_5: i16 = 2;
 /// The level of [`RELEASE`] that release 0.6.0 adds.
 pub const RELEASE_0_6: i16 = 3;
@@ -56,7 +50,10 @@ pub const GROUPS_SINCE: i16 = 34;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
     pub name: &'static str,
+    /// The lowest level in stored metadata.
     pub min: i16,
+    /// The lowest level with which a broker runs. The [migration](super::migration) raises older metadata to it.
+    pub floor: i16,
     pub latest: i16,
     /// The `metadata.version` that levels above 0 require.
     pub requires: i16,
@@ -69,13 +66,15 @@ pub const FEATURES: &[Feature] = &[
     Feature {
         name: METADATA_VERSION,
         min: METADATA_VERSION_MIN,
+        floor: GROUPS_SINCE,
         latest: METADATA_VERSION_LATEST,
         requires: METADATA_VERSION_MIN,
-        enables: "transactions, users, ACLs, quotas, tokens, and the other features",
+        enables: "the other features",
     },
     Feature {
         name: TRANSACTION_VERSION,
         min: 0,
+        floor: 0,
         latest: TRANSACTION_VERSION_LATEST,
         requires: TRANSACTIONS_SINCE,
         enables: "recognition of late requests of transactions (KIP-890)",
@@ -83,6 +82,7 @@ pub const FEATURES: &[Feature] = &[
     Feature {
         name: GROUP_VERSION,
         min: 0,
+        floor: 0,
         latest: GROUP_VERSION_LATEST,
         requires: GROUPS_SINCE,
         enables: "group.protocol=consumer (KIP-848)",
@@ -90,6 +90,7 @@ pub const FEATURES: &[Feature] = &[
     Feature {
         name: SHARE_VERSION,
         min: 0,
+        floor: 0,
         latest: DEAD_LETTERS_SINCE,
         requires: GROUPS_SINCE,
         enables: "share groups (KIP-932) with dead letters",
@@ -97,6 +98,7 @@ pub const FEATURES: &[Feature] = &[
     Feature {
         name: STREAMS_VERSION,
         min: 0,
+        floor: 0,
         latest: 1,
         requires: GROUPS_SINCE,
         enables: "group.protocol=streams (KIP-1071)",
@@ -104,6 +106,7 @@ pub const FEATURES: &[Feature] = &[
     Feature {
         name: LOG_FORMAT,
         min: 0,
+        floor: 2,
         latest: 2,
         requires: GROUPS_SINCE,
         enables: "faster reads of batches of 8 to 128 KiB",
@@ -111,24 +114,41 @@ pub const FEATURES: &[Feature] = &[
     Feature {
         name: UNDO,
         min: 0,
+        floor: 1,
         latest: 1,
         requires: GROUPS_SINCE,
         enables: "restoring deleted topics, and records after a lower retention",
     },
-    Feature { name: REMOTE, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "tiered storage (KIP-405)" },
+    Feature { name: REMOTE, min: 0, floor: 1, latest: 1, requires: GROUPS_SINCE, enables: "tiered storage (KIP-405)" },
     Feature {
         name: MARKS,
         min: 0,
+        floor: 1,
         latest: 1,
         requires: GROUPS_SINCE,
         enables: "recognition of older and foreign disks, logs and object stores",
     },
-    Feature { name: OPERATIONS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "typed requests between nodes" },
-    Feature { name: SCHEMAS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "the schema registry" },
-    Feature { name: MIRROR, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "topics that follow another cluster" },
+    Feature {
+        name: OPERATIONS,
+        min: 0,
+        floor: 1,
+        latest: 1,
+        requires: GROUPS_SINCE,
+        enables: "typed requests between nodes",
+    },
+    Feature { name: SCHEMAS, min: 0, floor: 1, latest: 1, requires: GROUPS_SINCE, enables: "the schema registry" },
+    Feature {
+        name: MIRROR,
+        min: 0,
+        floor: 1,
+        latest: 1,
+        requires: GROUPS_SINCE,
+        enables: "topics that follow another cluster",
+    },
     Feature {
         name: CHECKPOINTS,
         min: 0,
+        floor: 1,
         latest: 1,
         requires: GROUPS_SINCE,
         enables: "retention in partitions with many producers or aborted transactions, and waits in queues",
@@ -136,9 +156,10 @@ pub const FEATURES: &[Feature] = &[
     Feature {
         name: RELEASE,
         min: 0,
+        floor: RELEASE_0_5,
         latest: RELEASE_0_6,
         requires: GROUPS_SINCE,
-        enables: "the records, frames and formats of releases 0.4.0 to 0.6.0",
+        enables: "the records, frames and formats of release 0.6.0",
     },
 ];
 
@@ -147,9 +168,9 @@ impl Feature {
         self.min..=self.latest
     }
 
-    /// Whether this level stays for good once it is finalized.
-    pub fn is_permanent(&self, level: i16) -> bool {
-        (self.name == LOG_FORMAT && level > 1) || ([MARKS, CHECKPOINTS, RELEASE].contains(&self.name) && level > 0)
+    /// Whether its levels stay for good once they are finalized. Only Kafka's features for clients can be lowered.
+    pub fn is_permanent(&self) -> bool {
+        self.floor > 0
     }
 }
 
@@ -173,16 +194,6 @@ impl Image {
     /// The finalized level of a feature; zero if it is not finalized.
     pub fn feature_level(&self, name: &str) -> i16 {
         self.features().get(name).copied().unwrap_or(0)
-    }
-
-    pub fn has_operations(&self) -> bool {
-        self.feature_level(OPERATIONS) > 0
-    }
-
-    /// Whether the broker's release compares it with its peers, and repairs damaged records. That is the release with [`CHECKPOINTS`].
-    #[doc(hidden)]
-    pub fn compares_with_peers(&self, node: crate::ids::NodeId) -> bool {
-        self.broker(node).is_some_and(|broker| broker.features.contains_key(CHECKPOINTS))
     }
 
     /// The topic of the schema registry, once it has been created.

@@ -35,7 +35,6 @@ pub enum Trouble {
     FailedLogs,
     NoRoom,
     /// It differs from its peers in this way.
-    #[doc(hidden)]
     Obstacle(String),
 }
 

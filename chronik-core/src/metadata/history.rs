@@ -224,7 +224,7 @@ pub fn branch(image: &Image, id: [u8; 16]) -> Decision<()> {
 mod tests {
     use super::*;
     use crate::ids::LeaderEpoch;
-    use crate::metadata::controller::{FirstStart, bootstrap, bootstrap_cluster};
+    use crate::metadata::controller::{FirstStart, bootstrap, bootstrap_at};
     use crate::metadata::{ClusterDefaults, Delta};
 
     fn after(image: &Image, records: &[Record]) -> Image {
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn a_history_needs_its_feature_and_is_part_of_snapshots() {
         let empty = Image::empty(ClusterDefaults::default());
-        let first = after(&empty, &bootstrap_cluster(&empty, FirstStart { cluster_id: [1; 16] }).records);
+        let first = after(&empty, &bootstrap_at(&empty, FirstStart { cluster_id: [1; 16] }, |it| it.min).records);
         let records = branch(&first, [2; 16]).records;
         assert!(first.clone().apply_entry(Offset(1), LeaderEpoch(1), &records, &mut Delta::default()).is_err());
         let branched = after(&first, &[finalize_marks(&first), records].concat());

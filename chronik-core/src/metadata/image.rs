@@ -116,11 +116,9 @@ pub struct Partition {
     /// Records were acknowledged while `chronik.durability=replicated` was in effect, and are not known to be synced by
     /// all in-sync replicas. Until the leader reports this, elections treat the partition as `replicated`.
     pub unsynced: bool,
-    #[doc(hidden)]
     pub comparison: Comparison,
     /// The candidates that an election has passed over without comparing their logs, each with the leader epoch that began
     /// then. They may have committed records that the leader lacks. An entry ends when its replica is in sync.
-    #[doc(hidden)]
     pub uncompared: BTreeMap<NodeId, LeaderEpoch>,
 }
 
@@ -239,12 +237,10 @@ pub struct ClusterDefaults {
     /// The nodes in `cluster.voters`.
     pub voters: BTreeSet<NodeId>,
     /// `delete.topic.enable`.
-    #[doc(hidden)]
     pub allows_deletion: bool,
     /// The maximum number of partitions in the cluster.
     pub partitions_max: usize,
     /// The maximum is at least this number for each broker that is not drained.
-    #[doc(hidden)]
     pub partitions_per_broker: usize,
     /// The configured storage engines.
     pub storage: StorageEngines,
@@ -467,7 +463,6 @@ impl Image {
     }
 
     /// The number of topics and partitions, with the deleted ones that are kept.
-    #[doc(hidden)]
     pub fn topics_and_partitions(&self) -> usize {
         self.topics.count() + self.topics.partitions() + self.kept.count() + self.kept.used().partitions
     }

@@ -3,7 +3,6 @@
 //! The racks only choose among replicas that could lead anyway. They do not change the order of a partition's replicas:
 //! Kafka's tools compare it with the one that they have requested, and it applies again when the configuration is removed.
 
-use super::features::{RELEASE, RELEASE_0_4};
 use super::image::{Image, Partition, Topic};
 use super::topic_config::{self, InvalidConfig, split_list};
 use crate::ids::NodeId;
@@ -49,7 +48,7 @@ impl LeaderRacks {
     }
 }
 
-/// Refuses a rack that is added while no broker is in it, or while an earlier release may become the controller. A rack whose
+/// Refuses a rack that is added while no broker is in it. A rack whose
 /// brokers have left since stays, so that it blocks no other change.
 pub(super) fn check_change(
     image: &Image,
@@ -60,12 +59,6 @@ pub(super) fn check_change(
     let had = BTreeSet::from_iter(split_list(before.get(LEADER_RACKS).map_or("", String::as_str)));
     let known: BTreeSet<&str> = image.brokers().values().filter_map(|broker| broker.rack.as_deref()).collect();
     for rack in split_list(text).iter().filter(|rack| !had.contains(*rack)) {
-        if image.feature_level(RELEASE) < RELEASE_0_4 {
-            return Err(InvalidConfig::Conflict(format!(
-                "{LEADER_RACKS} needs the feature {RELEASE}, because earlier releases would ignore it. Run `chronik cluster \
-                 upgrade --finalize` first."
-            )));
-        }
         if !known.contains(rack.as_str()) {
             let remedy = if known.is_empty() {
                 "Set node.rack on the nodes first".to_owned()
@@ -82,14 +75,12 @@ pub(super) fn check_change(
 
 impl Image {
     /// The number of partitions that this broker leads although their topics prefer other racks.
-    #[doc(hidden)]
     pub fn led_outside_racks(&self, node: NodeId) -> usize {
         let topics = self.topics.with_leader_racks().filter(|topic| !topic.config.leader_racks.contains(self, node));
         topics.flat_map(|topic| &topic.partitions).filter(|partition| partition.leader == Some(node)).count()
     }
 
     /// The topics whose preferred racks have no broker, or only drained ones. A broker that is down stays in its rack.
-    #[doc(hidden)]
     pub fn topics_with_empty_racks(&self) -> Vec<&Topic> {
         let has_broker = |racks: &LeaderRacks| self.staying_brokers().any(|node| racks.contains(self, node));
         self.topics

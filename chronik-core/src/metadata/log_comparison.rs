@@ -20,7 +20,6 @@
 //! 4. If none is left, or an unclean election is allowed, all replicas become candidates, and the election is unclean.
 //! 5. An empty log would make the others remove all records. So it waits for the [`Partition::stopped_candidates`], too.
 
-use super::features::{RELEASE, RELEASE_0_4, RELEASE_0_5};
 use super::image::{Image, Partition};
 use super::topic_config::TopicConfig;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
@@ -93,7 +92,6 @@ impl Comparison {
 
 impl Partition {
     /// The leader that this replica replicates from.
-    #[doc(hidden)]
     pub fn leader_to_follow(&self, node: NodeId) -> Option<NodeId> {
         if self.comparison.awaited.contains(&node) { None } else { self.leader }
     }
@@ -130,25 +128,16 @@ impl Partition {
 }
 
 impl Image {
-    /// Whether the feature level allows elections to compare logs.
-    pub(super) fn compares_logs(&self) -> bool {
-        self.feature_level(RELEASE) >= RELEASE_0_4
-    }
-
     /// Whether elections expect the records below this stored high watermark of a replica.
     ///
     /// Without syncs, a crash may lose committed records. An only replica has no other copy to wait for.
-    #[doc(hidden)]
     pub fn expects_records(&self, node: NodeId, log: LogId, stored: StoredWatermark) -> bool {
         let Some(topic) = self.existing_or_kept(log.topic) else { return false };
         let Some(state) = topic.partition(log.partition) else { return false };
         // The return of an awaited replica repeats the election that has passed over it.
         let passed_over = state.uncompared.get(&node).copied().filter(|_| !state.comparison.awaited.contains(&node));
         let is_loss_accepted = Some(stored.epoch) < state.unclean_epoch.max(passed_over);
-        self.feature_level(RELEASE) >= RELEASE_0_5
-            && !state.is_unsynced(&topic.config)
-            && state.replicas.len() > 1
-            && !is_loss_accepted
+        !state.is_unsynced(&topic.config) && state.replicas.len() > 1 && !is_loss_accepted
     }
 
     /// Those of these eligible replicas that are not known to lack records. An unregistered broker is not expected to return.
@@ -157,7 +146,6 @@ impl Image {
     }
 
     /// The partitions whose elections wait for the answers of their candidates.
-    #[doc(hidden)]
     pub fn pending_comparisons(&self) -> impl Iterator<Item = (LogId, &Partition)> {
         self.topics.comparing().filter_map(|log| Some((log, self.partition(log.topic, log.partition)?)))
     }

@@ -115,9 +115,9 @@ impl Image {
         self.replica_of(node, log).is_some_and(|state| state.added_in(node) > 0 && !state.depends_on(node))
     }
 
-    /// The mark for the log of this node's replica. `None` if there is no such replica, or if logs get no marks yet.
+    /// The mark for the log of this node's replica. `None` if there is no such replica.
     pub fn log_mark(&self, node: NodeId, log: LogId) -> Option<LogMark> {
-        let added_in = self.replica_of(node, log).filter(|_| self.has_marks())?.added_in(node);
+        let added_in = self.replica_of(node, log)?.added_in(node);
         let incarnation = self.broker(node)?.incarnation;
         Some(LogMark { mark: self.mark(), node, incarnation, added_in, was_newer: false })
     }

@@ -28,7 +28,6 @@ pub const BASE_EPOCH_DISTANCE: i32 = 10_000;
 pub const SOURCE_EPOCHS_MAX: usize = 16;
 
 /// The words by which [`Seen::trouble`] reports that the source starts earlier.
-#[doc(hidden)]
 pub const LACKS_OLD_RECORDS: &str = "lacks old records that the source has";
 
 /// What a mirrored topic accepts.
@@ -136,7 +135,6 @@ pub struct Source {
 }
 
 /// Whether two ids may be those of one topic. Brokers before Kafka 2.8 name none, and an upgrade assigns them.
-#[doc(hidden)]
 pub fn may_be_same(one: TopicId, other: TopicId) -> bool {
     one == other || one == TopicId::NONE || other == TopicId::NONE
 }
@@ -199,7 +197,6 @@ pub struct Mirror {
     /// By number. Partitions that were added in a final state have no entry.
     pub partitions: Vec<MirroredPartition>,
     /// The source is a backup, whose state [`Source::addresses`] describes. The commands of mirrors do not see the topic.
-    #[doc(hidden)]
     pub is_of_backup: bool,
 }
 
@@ -359,7 +356,6 @@ impl Topic {
     }
 
     /// Whether the topic is being restored from a backup. Clients can neither read nor write.
-    #[doc(hidden)]
     pub fn is_being_restored(&self) -> bool {
         self.mirror.as_ref().is_some_and(|mirror| mirror.is_of_backup && !mirror.state.is_final())
     }
@@ -379,11 +375,6 @@ impl Image {
     /// The topics that are being restored from a backup, in the order of their names.
     pub(crate) fn being_restored(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.mirrored().filter(|topic| topic.is_being_restored())
-    }
-
-    /// The name of a topic that needs the feature [`MIRROR`]. It may be deleted and kept.
-    pub(super) fn mirrored_or_kept(&self) -> Option<&str> {
-        self.topics().chain(self.kept_topics()).find(|topic| topic.mirror.is_some()).map(|topic| &*topic.name)
     }
 
     /// The last stored report of the copier.

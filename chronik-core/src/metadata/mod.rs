@@ -16,7 +16,6 @@ pub mod client_quotas;
 pub mod config_advice;
 pub mod config_roles;
 pub mod controller;
-#[doc(hidden)]
 pub mod cordons;
 pub mod credentials;
 pub mod describe_config;
@@ -24,17 +23,15 @@ pub mod dynamic_broker_config;
 pub mod engines;
 pub mod features;
 pub mod group_config;
-#[doc(hidden)]
 pub mod guards;
 pub mod health;
 pub mod history;
 pub mod image;
 pub mod in_sync_changes;
-#[doc(hidden)]
 pub mod leader_racks;
-#[doc(hidden)]
 pub mod log_comparison;
 pub mod log_marks;
+pub mod migration;
 pub mod mirror;
 pub mod moves;
 pub mod names;
@@ -49,7 +46,6 @@ pub mod requests;
 pub mod rooms;
 pub mod schema_ids;
 pub mod second_engine;
-#[doc(hidden)]
 pub mod sessions;
 pub mod snapshot;
 pub mod starts;
@@ -58,7 +54,6 @@ pub mod topic_config;
 mod topics;
 pub mod transport_rules;
 pub mod undo;
-#[doc(hidden)]
 pub mod unsupported;
 
 #[cfg(test)]

@@ -20,25 +20,18 @@ pub enum Obstacle {
     /// Clients refuse the certificate of a listener, because it is not valid for the advertised name.
     Certificate,
     /// Its clock differs from those of most voters.
-    #[doc(hidden)]
     Clock,
     /// Its storage hangs, or is much slower than that of its peers.
-    #[doc(hidden)]
     SlowStorage,
     /// Small packets pass between it and its peers, and large ones do not.
-    #[doc(hidden)]
     LargePackets,
     /// Neither clients nor its peers reach a listener.
-    #[doc(hidden)]
     ClientPort,
     /// Its disk returns errors for records that other replicas have, and a repair has not helped.
-    #[doc(hidden)]
     ReadErrors,
-    /// None of its disks takes new replicas. Releases before 0.5.0 refuse messages with this.
-    #[doc(hidden)]
+    /// None of its disks takes new replicas.
     NoDisk,
-    /// Its own probes of its keytab or of its replay cache keep failing. Releases before 0.5.0 refuse messages with this.
-    #[doc(hidden)]
+    /// Its own probes of its keytab or of its replay cache keep failing.
     Kerberos,
 }
 
@@ -71,31 +64,16 @@ impl Obstacle {
     }
 
     /// Whether the broker has found it by a comparison with its peers.
-    #[doc(hidden)]
     pub fn is_from_comparison(self) -> bool {
         (Self::Clock..=Self::ReadErrors).contains(&self)
     }
 
-    /// Release 0.2.0 refuses messages with other obstacles.
-    #[doc(hidden)]
-    pub fn is_known_to_0_2(self) -> bool {
-        self < Self::Clock
-    }
-
-    /// Release 0.4.0 refuses messages with other obstacles.
-    #[doc(hidden)]
-    pub fn is_known_to_0_4(self) -> bool {
-        self < Self::NoDisk
-    }
-
     /// Whether acknowledgements would wait for the broker, and its metadata may be late.
-    #[doc(hidden)]
     pub fn impairs(self) -> bool {
         matches!(self, Self::SlowStorage | Self::LargePackets)
     }
 
     /// Whether another voter should be the controller.
-    #[doc(hidden)]
     pub fn concerns_controller(self) -> bool {
         self.impairs() || self == Self::Clock
     }
@@ -127,7 +105,6 @@ impl Obstacles {
     }
 
     /// Whether the broker has such an obstacle.
-    #[doc(hidden)]
     pub fn has(&self, node: NodeId, is: impl Fn(Obstacle) -> bool) -> bool {
         self.brokers.get(&node).is_some_and(|obstacles| obstacles.keys().copied().any(is))
     }
@@ -144,7 +121,6 @@ impl Obstacles {
 
     /// The members of an in-sync set that are not impaired, if they are enough and one can lead. The others then leave the set,
     /// and do not join it.
-    #[doc(hidden)]
     pub fn unimpaired(&self, in_sync: &[NodeId], in_sync_min: usize) -> Option<Vec<NodeId>> {
         let left: Vec<_> = in_sync.iter().copied().filter(|node| !self.has(*node, Obstacle::impairs)).collect();
         (left.len() >= in_sync_min && left.iter().any(|node| !self.brokers.contains_key(node))).then_some(left)

@@ -51,7 +51,7 @@ impl Ownership {
 
 /// Replaces `was`, with which the store was compared. Replies whether it was still current.
 pub fn change(image: &Image, was: Ownership, is: Ownership) -> Decision<bool> {
-    let holds = image.has_marks() && image.ownership == was;
+    let holds = image.ownership == was;
     Decision::new(holds.then(|| is.to_record()).into_iter().collect(), holds)
 }
 

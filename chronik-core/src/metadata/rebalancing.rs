@@ -26,8 +26,6 @@ pub const DONE_MAX: usize = 100;
 /// What the controller balances by itself: one of [`MODES`].
 pub const MODE: &str = "chronik.rebalance";
 pub const MODES: &[&str] = &["off", "leaders", "auto"];
-/// The read-only entries of DescribeConfigs for all brokers that propose a plan. Together they are one JSON text.
-pub const PROPOSAL: &str = "chronik.rebalance.proposal";
 /// The maximum number of steps of a running plan, whose text must fit into a string of Kafka's protocol.
 pub const STEPS_MAX: usize = 400;
 

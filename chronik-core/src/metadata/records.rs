@@ -228,7 +228,6 @@ pub struct PartitionRecord {
     #[prost(int32, repeated, tag = "15")]
     pub adding_since: Vec<i32>,
     /// Absent if it is empty, and so before `chronik.release`.
-    #[doc(hidden)]
     #[prost(message, optional, boxed, tag = "16")]
     pub comparison: Option<Box<ComparisonRecord>>,
 }
@@ -341,11 +340,8 @@ pub enum Record {
     SourceEpochs(SourceEpochsRecord),
     #[prost(message, tag = "28")]
     MirrorSeen(SeenRecord),
-    /// This and the next one wait for [`features::RELEASE_0_5`].
-    #[doc(hidden)]
     #[prost(message, tag = "29")]
     Session(SessionRecord),
-    #[doc(hidden)]
     #[prost(message, tag = "30")]
     SessionRemoved(SessionRemovedRecord),
     /// Waits for [`features::RELEASE_0_6`].

@@ -119,7 +119,6 @@ pub fn commit(image: &Image, from: NodeId, asked: &Commit) -> Decision<bool> {
 }
 
 /// Decides commits of the broker `from`, each on the result of the earlier ones. Replies for each whether it holds.
-#[doc(hidden)]
 pub fn commit_all(image: &Image, from: NodeId, asked: &[Commit]) -> Decision<Vec<bool>> {
     let mut changed = BTreeMap::new();
     let mut hold = Vec::with_capacity(asked.len());
@@ -144,7 +143,7 @@ fn after_commit(image: &Image, from: NodeId, was: Pointer, asked: &Commit) -> Op
         };
         leads && head.is_none_or(follows)
     };
-    let holds = image.feature_level(REMOTE) > 0 && image.topic_by_id(log.topic).is_some_and(accepts);
+    let holds = image.topic_by_id(log.topic).is_some_and(accepts);
     let head = head.unwrap_or(was.head);
     holds.then(|| Pointer { start: was.start.max(start).max(head.start), head })
 }

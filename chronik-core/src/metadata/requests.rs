@@ -52,31 +52,22 @@ pub enum Request {
     Forward {
         listener: String,
         frame: Bytes,
-        /// `None` if the request is from the node itself, or if one of the two nodes does not know clients.
+        /// `None` if the request is from the node itself.
         client: Option<ForwardedClient>,
     },
     /// Adds or removes a voter for an operator. Repeated until the change is complete.
     Voter(VoterChange),
-    /// Sent by the leader of a partition with a remote tier.
-    Remote(Commit),
     /// The leaders of these epochs lack records that are committed on the sender.
     LeadersLack(Vec<(LogId, LeaderEpoch)>),
-    /// The sender gives up these offline logs, if their partitions still have the leaders of these epochs. It needs the release
-    /// level of 0.4.0.
-    #[doc(hidden)]
+    /// The sender gives up these offline logs, if their partitions still have the leaders of these epochs.
     GiveUpLogs(Vec<(LogId, LeaderEpoch)>),
-    /// The same in partitions without a leader, whose elections also wait for the sender's spare logs. It needs the release level
-    /// of 0.5.0.
-    #[doc(hidden)]
+    /// The same in partitions without a leader, whose elections also wait for the sender's spare logs.
     OfferSpares(Vec<(LogId, LeaderEpoch)>),
     /// Where the sender's logs end, for elections that compare them.
-    #[doc(hidden)]
     LogEnds { broker_epoch: Offset, ends: Vec<ReportedEnd> },
-    /// Several commits like [`Request::Remote`]. It needs the release level of 0.4.0.
-    #[doc(hidden)]
+    /// Sent by the leader of these partitions with a remote tier.
     RemoteBatch(Vec<Commit>),
-    /// These offline logs of the sender have lost records since its registration. It needs the release level of 0.5.0.
-    #[doc(hidden)]
+    /// These offline logs of the sender have lost records since its registration.
     ShortenedLogs { broker_epoch: Offset, logs: Vec<ShortenedLog> },
 }
 
@@ -106,12 +97,9 @@ pub enum Answer {
         frame: Bytes,
     },
     Voter(VoterStep),
-    /// Whether the commit holds.
-    Remote(bool),
     /// The metadata shows the result.
     Decided,
     /// Whether each commit holds, in the order of the request.
-    #[doc(hidden)]
     RemoteBatch(Vec<bool>),
 }
 
@@ -250,13 +238,6 @@ mod tests {
                     },
                 ],
             },
-            Request::Remote(Commit { log: LOG, epoch: LeaderEpoch(2), start: Offset(7), head: None }),
-            Request::Remote(Commit {
-                log: LOG,
-                epoch: LeaderEpoch(0),
-                start: Offset(0),
-                head: Some(Default::default()),
-            }),
             Request::RemoteBatch(vec![
                 Commit { log: LOG, epoch: LeaderEpoch(2), start: Offset(7), head: None },
                 Commit { log: LOG, epoch: LeaderEpoch(0), start: Offset(0), head: Some(Default::default()) },
@@ -315,8 +296,6 @@ mod tests {
         };
         let others = [
             Answer::Registered { broker_epoch: Offset(0) },
-            Answer::Remote(true),
-            Answer::Remote(false),
             Answer::RemoteBatch(vec![false, true, false]),
             Answer::Heartbeat(HeartbeatAnswer::default()),
             Answer::Heartbeat(HeartbeatAnswer { fenced: true, may_stop: true, obstacles: Arc::default() }),
@@ -347,16 +326,6 @@ mod tests {
         for answer in answers() {
             assert_eq!(Answer::from_bytes(answer.to_bytes()), Ok(answer));
         }
-    }
-
-    #[test]
-    fn heartbeats_without_obstacles_have_the_encoding_of_earlier_releases() {
-        let heartbeat = Heartbeat { broker_epoch: Offset(5), applied: Offset(9), ..Heartbeat::default() };
-        assert_eq!(&Request::Heartbeat(heartbeat).to_bytes()[..], [0x12, 4, 8, 5, 16, 9]);
-        assert_eq!(
-            &Answer::Heartbeat(HeartbeatAnswer { fenced: true, ..HeartbeatAnswer::default() }).to_bytes()[..],
-            [0x1a, 2, 8, 1]
-        );
     }
 
     #[test]

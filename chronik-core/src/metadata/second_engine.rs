@@ -7,9 +7,7 @@
 //!
 //! Each replica changes its engine by itself, once its second log is complete. So no order of these changes loses records.
 
-use super::controller::{LevelTooLow, require_level};
 use super::engines::{BUILT_IN, STORAGE};
-use super::features::{RELEASE, RELEASE_0_4};
 use super::image::Image;
 use super::topic_config::{InvalidConfig, TopicConfigDef, definition, is_engine_name, split_list};
 use crate::time::Timestamp;
@@ -21,8 +19,6 @@ pub const SHADOW: &str = "chronik.storage.shadow";
 pub const MOVE: &str = "chronik.storage.move";
 /// The read-only entry of DescribeConfigs in which a broker reports on its second logs, as JSON.
 pub const REPORT: &str = "chronik.storage.report";
-/// The lowest `metadata.version` with second engines. Earlier releases would open the wrong log.
-const SINCE: i16 = 34;
 
 /// The value of [`SHADOW`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,18 +105,6 @@ impl SecondEngine {
     }
 }
 
-/// Why the engines of a topic cannot change as requested.
-pub(super) enum Refusal {
-    Invalid(InvalidConfig),
-    Level(LevelTooLow),
-}
-
-impl From<InvalidConfig> for Refusal {
-    fn from(why: InvalidConfig) -> Self {
-        Self::Invalid(why)
-    }
-}
-
 type Configs = BTreeMap<String, String>;
 
 fn storage(configs: &Configs) -> &str {
@@ -158,8 +142,8 @@ pub(super) fn check_new(configs: &Configs) -> Result<(), InvalidConfig> {
 }
 
 /// Checks a change of a topic's own configurations.
-pub(super) fn check_change(image: &Image, before: &Configs, after: &Configs) -> Result<(), Refusal> {
-    let conflict = |why: String| Err(InvalidConfig::Conflict(why).into());
+pub(super) fn check_change(image: &Image, before: &Configs, after: &Configs) -> Result<(), InvalidConfig> {
+    let conflict = |why: String| Err(InvalidConfig::Conflict(why));
     let (was, is) = (second(before).unwrap_or_default(), second(after)?);
     let (old, new) = (storage(before), storage(after));
     let engines = &image.defaults().storage;
@@ -168,7 +152,7 @@ pub(super) fn check_change(image: &Image, before: &Configs, after: &Configs) -> 
             return conflict(format!("The topic already has {MOVE}={was}: confirm or cancel that move first"));
         }
         (Some(SecondEngine::Move(moves)), Some(SecondEngine::Move(_))) if new == moves.other_than(old) => Some(new),
-        _ if old != new => return Err(InvalidConfig::Fixed { name: STORAGE, value: old.to_owned() }.into()),
+        _ if old != new => return Err(InvalidConfig::Fixed { name: STORAGE, value: old.to_owned() }),
         (_, Some(SecondEngine::Move(moves))) if was != is && moves.from != old => {
             return conflict(format!("{MOVE}={moves} must begin with the topic's engine, {old}"));
         }
@@ -176,7 +160,6 @@ pub(super) fn check_change(image: &Image, before: &Configs, after: &Configs) -> 
         _ => None,
     };
     let Some(is) = &is else { return Ok(()) };
-    require_level(image, SINCE).map_err(Refusal::Level)?;
     let text_of = |def: &TopicConfigDef| after.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
     check_compaction(image, is, text_of)?;
     if let Some(target) = target {
@@ -204,17 +187,6 @@ fn in_engine(engine: &str, text_of: impl Fn(&TopicConfigDef) -> String) -> impl 
     move |def| if def.name == STORAGE { engine.to_owned() } else { text_of(def) }
 }
 
-/// Refuses a second engine for `what` while a node may run a release that does not support that.
-pub(super) fn require_release(image: &Image, what: &str) -> Result<(), InvalidConfig> {
-    if image.feature_level(RELEASE) >= RELEASE_0_4 {
-        return Ok(());
-    }
-    Err(InvalidConfig::Conflict(format!(
-        "{what} cannot have a second storage engine before the feature {RELEASE} has level {RELEASE_0_4}: upgrade all nodes, and \
-         run `chronik cluster upgrade --finalize`"
-    )))
-}
-
 /// Checks that a topic with this second engine can be compacted, if it is.
 fn check_compaction(
     image: &Image,
@@ -224,7 +196,6 @@ fn check_compaction(
     if !definition("cleanup.policy").is_some_and(|def| split_list(&text_of(def)).iter().any(|it| it == "compact")) {
         return Ok(());
     }
-    require_release(image, "A compacted topic")?;
     // The capabilities of an engine that is only for shadows are unknown here. Its report names the lack.
     if let SecondEngine::Shadow(shadow) = second
         && let Some(traits) = image.defaults().storage.traits(&shadow.engine)

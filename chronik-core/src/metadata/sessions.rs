@@ -64,7 +64,6 @@ fn session_id(bytes: &[u8]) -> Result<SessionId, ApplyError> {
 }
 
 impl Image {
-    #[doc(hidden)]
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }

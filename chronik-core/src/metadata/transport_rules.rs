@@ -91,7 +91,6 @@ impl TransportRules {
     }
 
     /// Describes each rule that applies to no link between these nodes with their racks. The rule for all other links may be unused.
-    #[doc(hidden)]
     pub fn without_effect(&self, nodes: &[(NodeId, Option<&str>)]) -> Vec<String> {
         let pairs = nodes.iter().enumerate().flat_map(|(at, one)| nodes[..at].iter().map(move |other| (*one, *other)));
         let used: BTreeSet<&Links> = pairs.filter_map(|(one, other)| Some(self.rule_for(one, other)?.0)).collect();
@@ -124,7 +123,6 @@ impl TransportRules {
 
 /// Says why the choice in the file of one of two nodes has no effect on their link, if so. Each node has the transport in its file,
 /// which is empty if it is unknown. `rule` is the transport that the rules choose.
-#[doc(hidden)]
 pub fn ignored_choice(rule: Option<&str>, lower: (NodeId, &str), higher: (NodeId, &str)) -> Option<String> {
     if let Some(rule) = rule {
         let (node, in_file) =

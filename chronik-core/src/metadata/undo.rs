@@ -213,7 +213,6 @@ impl Image {
     }
 
     /// The offline logs of a broker, without those of deleted topics. Those matter only to a restore.
-    #[doc(hidden)]
     pub fn failed_logs<'a>(&'a self, broker: &'a Broker) -> impl Iterator<Item = &'a LogId> {
         broker.offline.iter().filter(|log| self.kept_topic(log.topic).is_none())
     }
@@ -235,11 +234,6 @@ impl Image {
     pub fn has_uploaded_records(&self, topic: &Topic) -> bool {
         let mut logs = (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition });
         logs.any(|log| self.pointer(log).is_some_and(|pointer| pointer.has_records()))
-    }
-
-    /// Whether the metadata has records that need the feature [`UNDO`].
-    pub(super) fn has_undo_records(&self) -> bool {
-        self.kept_topics().chain(self.topics()).any(|topic| *topic.undo != Undo::default())
     }
 
     pub(super) fn apply_undo(&mut self, id: TopicId, record: &UndoRecord, delta: &mut Delta) -> Result<(), ApplyError> {

@@ -20,7 +20,6 @@ pub fn mark(offset: i64) -> String {
 }
 
 /// Whether this is the [`mark`] of the offset, or that of release 0.2.0.
-#[doc(hidden)]
 pub fn is_mark(metadata: &str, offset: i64) -> bool {
     ["chronik/mirror/", "chronik.mirror="]
         .iter()

@@ -6,7 +6,6 @@
 //! - [`groups`]: which offsets of groups are copied.
 //! - [`switching`], [`lock`]: moves the writes of a topic here. [`returning`]: moves them back.
 
-#[doc(hidden)]
 pub mod comparison;
 pub mod copying;
 pub mod groups;

@@ -395,20 +395,17 @@ impl Follower {
     }
 
     /// The offset of the last [`Effect::Trim`], until the log starts there.
-    #[doc(hidden)]
     pub fn wanted_start(&self) -> Option<Offset> {
         (self.trim_asked > self.log_start && !self.is_cutting()).then_some(self.trim_asked)
     }
 
     /// The part of [`Follower::wanted_start`] that the leader had deleted before this stream began, which may be long ago.
-    #[doc(hidden)]
     pub fn missed_start(&self) -> Option<Offset> {
         let wanted = self.wanted_start()?;
         Some(self.first_leader_start.unwrap_or(wanted).min(wanted)).filter(|start| *start > self.log_start)
     }
 
     /// Whether the leader has named its start, and no trim from before this stream is left.
-    #[doc(hidden)]
     pub fn has_followed_trims(&self) -> bool {
         self.first_leader_start.is_some_and(|start| start <= self.log_start)
     }

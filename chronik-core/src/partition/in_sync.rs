@@ -34,7 +34,6 @@ pub enum InSyncCause {
          that it lacks are lost"
     )]
     ElectedUnclean,
-    #[doc(hidden)]
     #[error("its broker has slow storage or loses large packets")]
     Impaired,
 }

@@ -106,13 +106,11 @@ impl MirroredLog {
     }
 
     /// Whether clients cannot write yet.
-    #[doc(hidden)]
     pub fn is_copy(&self) -> bool {
         self.own_epoch.is_none()
     }
 
     /// Lowers the offset below which retention removes records. Before a switch it removes none, since the copier sets the start.
-    #[doc(hidden)]
     pub fn expiring(&self, below: Offset) -> Offset {
         if self.is_copy() { Offset::ZERO } else { below.min(self.kept_from.unwrap_or(below)) }
     }

@@ -23,26 +23,21 @@ pub mod checkpoint;
 pub mod epochs;
 pub mod flush;
 pub mod follower;
-#[doc(hidden)]
 pub mod gaps;
 pub mod in_sync;
 pub mod leader;
 pub mod mirrored;
 mod overdraft;
-#[doc(hidden)]
 pub mod parts;
 pub mod producers;
 pub mod recovery;
-#[doc(hidden)]
 pub mod removed;
 pub mod replicas;
 pub mod retention;
-#[doc(hidden)]
 pub mod saving;
 #[cfg(test)]
 mod simulation;
 pub mod stream;
 pub mod transactions;
 pub mod verification;
-#[doc(hidden)]
 pub mod watermark;

@@ -77,7 +77,6 @@ pub enum Refused {
         "sequence {sent} was used in a transaction that has ended, so the batch is not stored: abort the transaction, and \
          continue with a new producer epoch or a new producer"
     )]
-    #[doc(hidden)]
     SequenceReused { sent: i32 },
     /// See [`crate::txn::resolution`].
     #[error("an unclean election has left a transaction of the producer open: retry when the leader has ended it")]
@@ -313,7 +312,6 @@ impl Producers {
     }
 
     /// The first offset of the oldest open transaction, if its producer has appended nothing since `horizon`.
-    #[doc(hidden)]
     pub fn idle_transaction(&self, horizon: Timestamp) -> Option<Offset> {
         let (first, producer) = self.transactions.open().next()?;
         (self.by_id.get(&producer)?.last_seen < horizon).then_some(first)
@@ -420,7 +418,6 @@ impl Producers {
     }
 
     /// Removes producers that were last seen before `horizon`, but none with an open transaction or an uncommitted batch.
-    #[doc(hidden)]
     pub fn evict(&mut self, horizon: Timestamp, high_watermark: Offset) {
         let is_uncommitted =
             |producer: &Producer| producer.batches.back().is_some_and(|it| it.last_offset >= high_watermark);

@@ -64,7 +64,6 @@ impl Recovering {
     }
 
     /// The size of the batches that the checkpoint did not cover.
-    #[doc(hidden)]
     pub fn replayed_bytes(&self) -> u64 {
         self.replayed_bytes
     }
@@ -76,7 +75,6 @@ impl Recovering {
 
     /// Skips the next records, which are damaged. Returns false if they may have the marker of an open transaction, or without
     /// `is_blind`, of any transaction.
-    #[doc(hidden)]
     pub fn skip_damaged(&mut self, damage: &Damage, is_blind: bool) -> bool {
         match crate::repair::data_header(damage) {
             // It may begin a transaction, which must be known if the batch is repaired.

@@ -24,7 +24,6 @@ pub const NODE_BYTES_MAX: u64 = 1 << 30;
 /// The bytes that it keeps of one partition, so that a long log leaves room for the others.
 pub const PARTITION_BYTES_MAX: u64 = NODE_BYTES_MAX / 4;
 /// Records that an object store probably has are kept only while the node keeps less. The rest is for last copies.
-#[doc(hidden)]
 pub const UNEXAMINED_BYTES_MAX: u64 = NODE_BYTES_MAX / 2;
 /// The files of a node, which are listed in memory: several for each of 4,000 partitions.
 pub const FILES_MAX: usize = 20_000;
@@ -125,17 +124,8 @@ pub struct Inventory(pub BTreeMap<RemovedRange, u64>);
 
 impl Inventory {
     /// Adds a file if the limits allow it. Earlier files are never given up for it.
-    pub fn add(&mut self, range: RemovedRange, bytes: u64) -> Result<(), OverLimit> {
-        self.add_within(range, bytes, Some(NODE_BYTES_MAX))
-    }
-
-    /// Like [`Inventory::add`], with another limit for the node. Without one, only the number of files is limited.
-    pub fn add_within(
-        &mut self,
-        range: RemovedRange,
-        bytes: u64,
-        node_bytes_max: Option<u64>,
-    ) -> Result<(), OverLimit> {
+    /// Without a limit for the node, only the number of files is limited.
+    pub fn add(&mut self, range: RemovedRange, bytes: u64, node_bytes_max: Option<u64>) -> Result<(), OverLimit> {
         if self.0.len() >= FILES_MAX {
             return Err(OverLimit::Files);
         }
@@ -182,18 +172,17 @@ mod tests {
     #[test]
     fn records_beyond_the_limits_leave_room_for_other_partitions() {
         let mut inventory = Inventory::default();
-        assert_eq!(inventory.add_within(range(0, 0), 2 * NODE_BYTES_MAX, None), Ok(()));
-        assert_eq!(inventory.add(range(0, 10), 1), Err(OverLimit::Partition));
-        assert_eq!(inventory.add(range(1, 0), PARTITION_BYTES_MAX), Ok(()));
+        assert_eq!(inventory.add(range(0, 0), 2 * NODE_BYTES_MAX, None), Ok(()));
+        assert_eq!(inventory.add(range(0, 10), 1, Some(NODE_BYTES_MAX)), Err(OverLimit::Partition));
+        assert_eq!(inventory.add(range(1, 0), PARTITION_BYTES_MAX, Some(NODE_BYTES_MAX)), Ok(()));
     }
 
     #[test]
     fn unexamined_records_leave_room_for_last_copies() {
         let mut inventory = Inventory::default();
-        let added =
-            [0, 1, 2].map(|it| inventory.add_within(range(it, 0), PARTITION_BYTES_MAX, Some(UNEXAMINED_BYTES_MAX)));
+        let added = [0, 1, 2].map(|it| inventory.add(range(it, 0), PARTITION_BYTES_MAX, Some(UNEXAMINED_BYTES_MAX)));
         assert_eq!(added, [Ok(()), Ok(()), Err(OverLimit::Node)]);
-        assert_eq!(inventory.add(range(2, 0), PARTITION_BYTES_MAX), Ok(()));
+        assert_eq!(inventory.add(range(2, 0), PARTITION_BYTES_MAX, Some(NODE_BYTES_MAX)), Ok(()));
     }
 
     #[test]
@@ -215,15 +204,15 @@ mod tests {
     fn records_beyond_the_limits_are_only_named() {
         let mut files = Inventory::default();
         for partition in 0..4 {
-            assert_eq!(files.add(range(partition, 0), PARTITION_BYTES_MAX), Ok(()));
-            assert_eq!(files.add(range(partition, 10), 1), Err(OverLimit::Partition));
+            assert_eq!(files.add(range(partition, 0), PARTITION_BYTES_MAX, Some(NODE_BYTES_MAX)), Ok(()));
+            assert_eq!(files.add(range(partition, 10), 1, Some(NODE_BYTES_MAX)), Err(OverLimit::Partition));
         }
-        assert_eq!(files.add(range(4, 0), 1), Err(OverLimit::Node));
-        assert_eq!(files.add(RemovedRange { is_kept: false, ..range(4, 0) }, 0), Ok(()));
+        assert_eq!(files.add(range(4, 0), 1, Some(NODE_BYTES_MAX)), Err(OverLimit::Node));
+        assert_eq!(files.add(RemovedRange { is_kept: false, ..range(4, 0) }, 0, Some(NODE_BYTES_MAX)), Ok(()));
         assert_eq!(files.kept_upto(range(4, 0)), None);
         assert_eq!(files.kept_upto(RemovedRange { upto: Offset(99), ..range(3, 0) }), Some(Offset(10)));
         assert_eq!(files.kept_upto(RemovedRange { epoch: LeaderEpoch(4), ..range(3, 0) }), None);
         let mut many = Inventory((0..).take(FILES_MAX).map(|from| (range(0, from), 1)).collect());
-        assert_eq!(many.add(range(1, 0), 1), Err(OverLimit::Files));
+        assert_eq!(many.add(range(1, 0), 1, Some(NODE_BYTES_MAX)), Err(OverLimit::Files));
     }
 }

@@ -448,7 +448,6 @@ impl Replicas {
     }
 
     /// The in-sync followers that have lacked records for so long, as of the last check.
-    #[doc(hidden)]
     pub fn lagging(&self, now: Monotonic, lag: Duration) -> impl Iterator<Item = NodeId> {
         let lags = move |node: &NodeId| self.followers.get(node).is_some_and(|it| it.caught_up_at + lag <= now);
         self.in_sync.iter().copied().filter(lags)

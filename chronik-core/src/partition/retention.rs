@@ -81,7 +81,6 @@ impl Rolling {
     }
 
     /// The time after which [`Rolling::can_be_due`] is true.
-    #[doc(hidden)]
     pub fn earliest(&self, first_append: Timestamp) -> Timestamp {
         Timestamp(first_append.0.saturating_add(self.segment_ms - self.jitter_ms.clamp(0, self.segment_ms)))
     }
@@ -93,7 +92,6 @@ impl Rolling {
     }
 
     /// The time after which [`Rolling::is_due`] is true.
-    #[doc(hidden)]
     pub fn deadline(&self, log: LogId, base: Offset, first_append: Timestamp) -> Timestamp {
         Timestamp(first_append.0.saturating_add(self.segment_ms - self.share_of_jitter(log, base)))
     }

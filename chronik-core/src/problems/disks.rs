@@ -107,7 +107,7 @@ impl DiskFacts {
         let replace = |keeps_logs| Remedy::ReplaceDisk { node, path: path(), gives_up, keeps_logs };
         let forget = Remedy::ForgetDisk { node, path: path(), gives_up };
         match self.state {
-            DiskState::NotFinalized => vec![Remedy::Finalize],
+            DiskState::New => vec![Remedy::inspect("Wait. If it stays so, look at the disk.")],
             DiskState::Unlisted => vec![Remedy::ListDisk { node, path: path() }, forget],
             DiskState::OlderCopy | DiskState::Unidentified => vec![mount, replace(true)],
             _ => vec![mount, replace(false), forget],

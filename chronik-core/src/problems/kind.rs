@@ -27,7 +27,6 @@ macro_rules! kinds {
             }
 
             /// When the problem is reported.
-            #[doc(hidden)]
             pub fn meaning(self) -> &'static str {
                 match self {
                     $(Self::$kind => $meaning,)*
@@ -35,7 +34,6 @@ macro_rules! kinds {
             }
 
             /// What to do. A problem whose cause is known in more detail has a more exact text.
-            #[doc(hidden)]
             pub fn remedy(self) -> &'static str {
                 match self {
                     $(Self::$kind => $remedy,)*
@@ -162,32 +160,25 @@ kinds! {
         "A node refuses new producers, because `limits.producers_memory_bytes` is used up.",
         "Look for an application that creates a producer for each record. Lower producer.id.expiration.ms with `chronik broker \
          configure`, or raise the limit and restart the node.";
-    #[doc(hidden)]
     WrongClock: "wrong_clock", Some("ChronikWrongClock"),
         "The clock of a node has jumped, or differs from those of other nodes. Or a single broker has not run for a day or more.",
         "If the clock of that machine is wrong, correct it, and check its time service. Until then the node uses the time of the voters.";
-    #[doc(hidden)]
     SlowStorage: "slow_storage", Some("ChronikSlowStorage"),
         "The storage of a node is much slower than that of its peers, or a write has waited for 20 s.",
         "Check that disk or plug-in, and the kernel's log. The partitions return when it has recovered.";
-    #[doc(hidden)]
     LargePacketsLost: "large_packets_lost", Some("ChronikLargePacketsLost"),
         "Small packets of a node reach its peers, and large ones do not.",
         "Check the MTU of that machine and of the path to it. `chronik cluster check-links` tests all links.";
-    #[doc(hidden)]
     ClientPortUnreachable: "client_port_unreachable", Some("ChronikClientPortUnreachable"),
         "A node has no clients, and its peers cannot reach it at an address that it advertises.",
         "Check the firewall of that machine, and the address that the listener advertises.";
-    #[doc(hidden)]
     ReadErrors: "read_errors", Some("ChronikReadErrors"),
         "The storage of a node keeps returning errors for reads.",
         "Check the kernel's log. If the disk is failing, exchange it, and keep the old one. Then start the node, or run \
          `chronik disk replace` for a further disk.";
-    #[doc(hidden)]
     RecordsDamaged: "records_damaged", Some("ChronikRecordsDamaged"),
         "Records of a replica are damaged or missing, and not repaired yet.",
         "The repair is automatic if an intact copy is online. Otherwise `chronik cluster scrub` names the remedy.";
-    #[doc(hidden)]
     MarkerNotWritten: "marker_not_written", Some("ChronikMarkerNotWritten"),
         "A transaction cannot end, because its coordinator cannot write a marker.",
         "Solve the other problems of that partition. The coordinator retries.";
@@ -195,40 +186,32 @@ kinds! {
         "A share group gets no new records of a partition, because too many wait for a retry.",
         "Find out why its workers fail. The partition continues when records are finished. The limit is \
          share.partition.max.record.locks.";
-    #[doc(hidden)]
     FileDamaged: "file_damaged", Some("ChronikFileDamaged"),
         "A small file of a data directory was damaged or missing at the start.",
         "Check the disk, and then all records with `chronik cluster scrub`, which ends the report.";
-    #[doc(hidden)]
     RecordsRemoved: "records_removed", Some("ChronikRecordsRemoved"),
         "A replica has removed records that may have been acknowledged, because its leader lacks them.",
         "Read them with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
-    #[doc(hidden)]
     RemainsKept: "remains_kept", Some("ChronikRemainsKept"),
         "A node has set a log aside that may have the last copy of records.",
         "Read it with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
-    #[doc(hidden)]
     TaskFails: "task_fails", Some("ChronikTaskFails"),
         "A background task has panicked, which is a bug. If the node repeats its work, the report ends after 10 minutes without a \
          panic.",
         "Save the node's log, and report the bug with it and with `chronik cluster bundle`. If the problem stays, restart the \
          node.";
-    #[doc(hidden)]
     InternalTopicMissing: "internal_topic_missing", Some("ChronikInternalTopicMissing"),
         "An internal topic was deleted or is needed for the first time, and cannot be created. Its groups or transactions have no coordinator.",
         "Start the nodes that are missing, or make room below limits.partitions by deleting topics. The nodes then create the \
          topic.";
-    #[doc(hidden)]
     TransactionHangs: "transaction_hangs", Some("ChronikTransactionHangs"),
         "A partition has a transaction that is open for longer than any time-out, as after a deletion of `__transaction_state`.",
         "Solve all other problems first: a transaction that is being committed must not be aborted. If it stays, and `chronik \
          transaction list` shows none that is so old, no coordinator will end it: abort it in this partition.";
-    #[doc(hidden)]
     QueueStateMissing: "queue_state_missing", Some("ChronikQueueStateMissing"),
         "Workers of a share group fetch a topic for which the group has no stored progress, and get no records.",
         "Stop its workers, set its start offsets with `chronik group reset-offsets`, and start them again. `--to-start` also \
          repeats finished jobs, and `--to-time` repeats fewer.";
-    #[doc(hidden)]
     QueueJobsDeleted: "queue_jobs_deleted", Some("ChronikQueueJobsDeleted"),
         "Records were deleted while they waited for a retry in a share group. The report ends after an hour without another one.",
         "Raise the topic's retention above all back-offs together, or lower the group's chronik.retry.backoff.ms. Either ends \
@@ -243,52 +226,42 @@ kinds! {
          after seven days without another one, or when the node restarts.",
         "First read these jobs from their topic, and produce again what is needed. Then correct cleanup.policy or \
          max.message.bytes of the dead-letter topic, or the retention of the jobs. Either ends the report.";
-    #[doc(hidden)]
     DiskOffline: "disk_offline", Some("ChronikDiskOffline"),
         "A node cannot use one of its disks: it is absent, has failed, or is not the expected one.",
         "Mount or repair the disk. If it is lost, run `chronik disk replace` or `chronik disk forget`.";
-    #[doc(hidden)]
     DiskDrainWaits: "disk_drain_waits", Some("ChronikDiskDrainWaits"),
         "The replicas of a disk that is being drained cannot move to the node's other disks.",
         "Remove the cause: make room on another disk, end its cordon, or add a disk. `chronik disk drain` with --cancel ends the \
          drain.";
-    #[doc(hidden)]
     DiskTakesNoReplicas: "disk_takes_no_replicas", Some("ChronikDiskTakesNoReplicas"),
         "A disk lacks inodes or has failed to create a log, or a node has no disk that takes new replicas. Those go to other \
          disks and nodes.",
         "Remove the cause that `chronik disk list` names: delete files of other programs, enlarge the file system or its quota, \
          or let the broker's user write there. A failed creation is reported for a minute.";
-    #[doc(hidden)]
     TopicBeingRestored: "topic_being_restored", None,
         "The restore of a topic from a backup is not complete, so clients cannot use the topic.",
         "Wait if `chronik backup restore-topic` still runs. Otherwise repeat it, or delete the topic.";
-    #[doc(hidden)]
     ReplicationStoreFails: "replication_store_fails", Some("ChronikReplicationStoreFails"),
         "Records that should replicate through the object store use the links: the store fails or is slow, or memory or \
          racks are missing. That costs money.",
         "Run `chronik remote status`. Check [remote], node.rack and replication.store.memory_bytes on all nodes. No \
          record is at risk, and the store is tried again. To stay on the links, set chronik.replication.via=link.";
-    #[doc(hidden)]
     LeaderRacksEmpty: "leader_racks_empty", Some("ChronikLeaderRacksEmpty"),
         "No node is in the racks that a topic prefers for its leaders, or all nodes there are drained. Other racks lead, \
          which may cost money.",
         "Correct node.rack of the nodes, add a node in one of these racks, or change chronik.leader.racks of the topic or of \
          all brokers.";
-    #[doc(hidden)]
     SecurityFilesUnusable: "security_files_unusable", Some("ChronikSecurityFilesUnusable"),
         "A node cannot reload its TLS files, or cannot use its keytab or its replay cache.",
         "Repair the file that is named. The node checks it every few seconds. Until then, Kerberos logins fail, or the former \
          certificates apply: a client that was removed from a list is still accepted.";
-    #[doc(hidden)]
     DataDirectoryUnwritable: "data_directory_unwritable", Some("ChronikDataDirectoryUnwritable"),
         "A test write to the data directory of a node fails, or finds no room.",
         "Make room on its disk, or repair that. After errors for 30 s, the node stops.";
-    #[doc(hidden)]
     RecordsLost: "records_lost", Some("ChronikRecordsLost"),
         "The storage of a partition's only copy has lost acknowledged records, or a transaction was aborted because its outcome \
          was lost.",
         "Check the disk, and produce again what is needed. Then check all records with `chronik cluster scrub`, which ends the report.";
-    #[doc(hidden)]
     KeytabOutdated: "keytab_outdated", Some("ChronikKeytabOutdated"),
         "A node has refused a ticket for its own principal, because its keytab lacks the key. The report ends when the keytab \
          changes, or after 10 minutes without such a ticket.",

@@ -5,7 +5,6 @@ use super::words::have;
 use super::{Facts, Kind, Problem, Remedy};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::engines::BUILT_IN;
-use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,21 +20,14 @@ pub struct LogFacts {
     pub strays: Vec<(String, String)>,
     pub plugins: Vec<MissingPlugin>,
     /// Replicas that keep failing to delete old records or to save a checkpoint.
-    #[doc(hidden)]
     pub unmaintained: Vec<(String, String)>,
     /// `limits.producers_memory_bytes` is used up.
-    #[doc(hidden)]
     pub refuses_producers: bool,
     /// What decides the remedies of `refused`, in the same order.
-    #[doc(hidden)]
     pub refusals: Vec<RefusedLog>,
-    /// Eligible replicas that have lost records, while the feature level keeps the node from reporting that.
-    #[doc(hidden)]
-    pub shortened: Vec<String>,
 }
 
 /// Why no retry can open a log.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unusable {
     Missing,
@@ -52,7 +44,6 @@ pub enum Unusable {
 }
 
 /// A replica whose log stays closed until an operator acts.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedLog {
     pub log: LogId,
@@ -71,8 +62,7 @@ fn remedies_for_refused(facts: &Facts<'_>, all: &[RefusedLog]) -> Vec<Remedy> {
         let needs_election = state.is_some_and(|state| state.leader.is_none() && state.replicas.iter().any(has_log));
         let has_leader = state.and_then(|state| state.leader).is_some_and(|leader| leader != node);
         // Otherwise the node lets the controller stop counting on it.
-        let cannot_leave = matches!(it.why, Unusable::Missing | Unusable::LacksEngine)
-            || facts.image.feature_level(RELEASE) < RELEASE_0_4;
+        let cannot_leave = matches!(it.why, Unusable::Missing | Unusable::LacksEngine);
         let is_counted_on = cannot_leave && state.is_some_and(|state| state.depends_on(node));
         let complete = state.iter().flat_map(|state| state.isr.iter().chain(&state.elr)).copied();
         let is_stopped = |other: &NodeId| facts.image.broker(*other).is_some_and(|broker| broker.fenced);
@@ -173,7 +163,7 @@ pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Prob
 }
 
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
-    let (node, LogFacts { refused, strays, plugins, unmaintained, refuses_producers, refusals, shortened }) =
+    let (node, LogFacts { refused, strays, plugins, unmaintained, refuses_producers, refusals }) =
         (facts.node, &facts.logs);
     if let Some((_, why)) = unmaintained.first() {
         let names: Vec<String> = unmaintained.iter().map(|(name, _)| name.clone()).collect();
@@ -203,14 +193,6 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let names: Vec<String> = refused.iter().map(|(name, _)| name.clone()).collect();
         let what = format!("{} no usable log on node {node}: {why}.", have(&names));
         found.push(Problem::with_remedies(Kind::LogsFailed, true, what, remedies_for_refused(facts, refusals)));
-    }
-    if !shortened.is_empty() {
-        let what = format!(
-            "{} lost records on node {node}. Until the upgrade is finalized, the node reports that only when it starts.",
-            have(shortened)
-        );
-        let remedies = [Remedy::inspect(format!("Stop node {node}, and look at its disks.")), Remedy::Restart];
-        found.push(Problem::with_remedies(Kind::LogsFailed, true, what, remedies));
     }
     if let Some((id, why)) = strays.first() {
         let what = match strays.len() {

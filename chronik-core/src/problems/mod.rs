@@ -14,12 +14,9 @@
 //! Problems of disks, damage, missing logs, leaders and stores have typed remedies: create them with `Problem::with_remedies`.
 
 mod brokers;
-#[doc(hidden)]
 pub mod coordinators;
 mod data_directory;
-#[doc(hidden)]
 pub mod disks;
-#[doc(hidden)]
 pub mod findings;
 mod kind;
 mod lacking;
@@ -28,18 +25,13 @@ mod mirrors;
 mod obstacles;
 mod own;
 mod partitions;
-#[doc(hidden)]
 pub mod queues;
 mod racks;
-#[doc(hidden)]
 pub mod remains;
-#[doc(hidden)]
 pub mod remedy;
 mod remote;
 pub(crate) mod retained;
-#[doc(hidden)]
 pub mod security;
-#[doc(hidden)]
 pub mod tasks;
 #[cfg(test)]
 mod tests;
@@ -49,13 +41,10 @@ pub(crate) mod words;
 
 pub use kind::Kind;
 pub use logs::{LogFacts, MissingPlugin};
-#[doc(hidden)]
 pub use logs::{MAINTENANCE_FAILING_MAX, RefusedLog, Unusable};
 pub use mirrors::{COPIER_SILENT_MAX, MIRROR_BEHIND_MAX, MirrorFacts, WRITES_PAUSED_MAX, of_mirrors};
 pub use obstacles::{remedy, remedy_in};
-#[doc(hidden)]
 pub use remedy::{Refused, Remedy};
-#[doc(hidden)]
 pub use remote::LostObject;
 pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
 pub use transports::OtherTransport;
@@ -91,7 +80,6 @@ pub struct Problem {
     /// A command that shows more.
     pub command: Option<String>,
     /// The alternatives that `todo` describes, the safest one first. Empty if the problem has only a text.
-    #[doc(hidden)]
     pub remedies: Vec<Remedy>,
 }
 
@@ -101,19 +89,16 @@ impl Problem {
     }
 
     /// A problem whose `todo` describes these remedies.
-    #[doc(hidden)]
     pub fn with_remedies(kind: Kind, urgent: bool, what: String, remedies: impl Into<Vec<Remedy>>) -> Self {
         let remedies = remedies.into();
         Self { kind, urgent, what, todo: remedy::in_words(&remedies), command: None, remedies }
     }
 
     /// A problem with the remedy of its kind.
-    #[doc(hidden)]
     pub fn of(kind: Kind, urgent: bool, what: String) -> Self {
         Self::new(kind, urgent, what, kind.remedy())
     }
 
-    #[doc(hidden)]
     pub fn with_command(self, command: impl Into<String>) -> Self {
         Self { command: Some(command.into()), ..self }
     }
@@ -131,7 +116,6 @@ pub struct Quorum {
     /// Nodes with a new data directory that has no vote yet. That of the former one still counts for the majority.
     pub without_new_vote: BTreeSet<NodeId>,
     /// This node, if it may not join because its former data directory has the only copy of records.
-    #[doc(hidden)]
     pub kept_out: Option<NodeId>,
 }
 
@@ -177,7 +161,6 @@ pub struct Unconnected {
     pub address: String,
     pub why: Option<String>,
     /// Whether `why` shows that the node runs, and that TLS fails.
-    #[doc(hidden)]
     pub is_of_tls: bool,
 }
 
@@ -217,7 +200,6 @@ pub struct CertificateFacts {
     /// What happens after the expiry.
     pub consequence: &'static str,
     /// If the file lists clients' certificates, the subject of the one that expires first.
-    #[doc(hidden)]
     pub subject: Option<String>,
 }
 
@@ -310,7 +292,6 @@ pub fn find(facts: &Facts<'_>) -> Vec<Problem> {
 
 /// The problems that each node can find. The nodes in `reporting` have sent the result of [`of_node`]. For the others, their disks
 /// and offline logs are judged from outside.
-#[doc(hidden)]
 pub fn of_cluster(facts: &Facts<'_>, reporting: &BTreeSet<NodeId>) -> Vec<Problem> {
     let mut found = Vec::new();
     if facts.has_controller() {
@@ -331,7 +312,6 @@ pub fn of_cluster(facts: &Facts<'_>, reporting: &BTreeSet<NodeId>) -> Vec<Proble
 }
 
 /// The problems that only this node can find, or that it can describe best.
-#[doc(hidden)]
 pub fn of_node(facts: &Facts<'_>) -> Vec<Problem> {
     let mut found = Vec::new();
     if let Some(why) = &facts.not_ready {

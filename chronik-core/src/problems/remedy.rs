@@ -72,7 +72,6 @@ pub enum Remedy {
     MakeDiskUsable { #[serde(with = "ids")] node: NodeId },
     /// `chronik disk drain`, until the disk has room.
     DrainDisk { #[serde(with = "ids")] node: NodeId, path: String },
-    Finalize,
     ConfigurePlugin { #[serde(with = "ids")] node: NodeId },
     /// Put the intact files of logs back.
     PutFilesBack { #[serde(with = "ids")] node: NodeId },
@@ -240,7 +239,6 @@ impl fmt::Display for Remedy {
                  disk has room, take the drain back with --cancel.",
                 disk(*node, path, false)
             ),
-            Self::Finalize => f.write_str("Upgrade all nodes, and run `chronik cluster upgrade --finalize`."),
             Self::ConfigurePlugin { .. } => f.write_str(
                 "Configure the plug-in in [[storage.plugins]], and restart the node. With isolation = \"process\", a reload is \
                  enough. If the plug-in will not return, see the manual's page on recovery.",

@@ -22,10 +22,8 @@ pub struct RemoteFacts {
     /// The longest time for which a segment has been due.
     pub upload_lag: Duration,
     /// Why records do not replicate through the store.
-    #[doc(hidden)]
     pub stream_failure: Option<String>,
     /// The cause of `failure`, if the store works and lacks an object.
-    #[doc(hidden)]
     pub lost: Option<LostObject>,
 }
 

@@ -104,15 +104,6 @@ fn logs_that_are_not_served_are_reported_with_the_reason() {
 }
 
 #[test]
-fn a_loss_that_only_a_start_reports_asks_for_one() {
-    let (image, shortened) = (image(&[], &[]), vec!["t-0".to_owned()]);
-    let found = find(&Facts { logs: LogFacts { shortened, ..LogFacts::default() }, ..healthy(&image) });
-    let [problem @ Problem { kind: Kind::LogsFailed, .. }] = &found[..] else { panic!("{found:?}") };
-    assert!(problem.what.starts_with("Partition t-0 has lost records on node 1."), "{problem:?}");
-    assert!(problem.todo.ends_with("start the node again."), "{problem:?}");
-}
-
-#[test]
 fn failing_maintenance_and_refused_producers_are_reported() {
     let (image, unmaintained) = (image(&[], &[]), vec![("t-0".to_owned(), "no space".to_owned())]);
     let found = find(&Facts {

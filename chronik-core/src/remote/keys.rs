@@ -24,7 +24,6 @@ pub const CHECK: &str = "state/check";
 pub const METADATA: &str = "state/metadata";
 pub const OFFSETS: &str = "state/offsets";
 pub const SCHEMAS: &str = "state/schemas";
-#[doc(hidden)]
 pub const SHARES: &str = "state/shares";
 /// The folder of [`super::owner`].
 pub const OWNERS: &str = "owners";
@@ -38,7 +37,6 @@ pub fn offsets(partition: i32) -> String {
 }
 
 /// The start offsets of the share partitions in this partition of `__share_group_state`.
-#[doc(hidden)]
 pub fn shares(partition: i32) -> String {
     format!("{SHARES}/{partition}")
 }
@@ -48,7 +46,6 @@ pub fn topic_folder(topic: TopicId) -> String {
 }
 
 /// Whether the tier writes such keys. Other objects in its folders, such as a backup, are never deleted.
-#[doc(hidden)]
 pub fn is_own(key: &str) -> bool {
     let is_numbered = |prefix: &str| {
         let number = key.strip_prefix(prefix).and_then(|number| number.parse::<i32>().ok());

@@ -22,7 +22,6 @@
 //! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`schemas`], `shares`, [`earlier`]: what is stored.
 //! [`plan`]: when records are uploaded, and when they expire. `stream`: replication through the same store.
 
-#[doc(hidden)]
 pub mod cover;
 pub mod earlier;
 pub mod garbage;
@@ -32,12 +31,9 @@ pub mod object;
 pub mod offsets;
 pub mod owner;
 pub mod plan;
-#[doc(hidden)]
 pub mod replace;
 pub mod schemas;
-#[doc(hidden)]
 pub mod shares;
-#[doc(hidden)]
 pub mod stream;
 #[cfg(test)]
 mod tests;

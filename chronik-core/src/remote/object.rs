@@ -44,7 +44,6 @@ structure!(Footer { chunks, aborted, producers });
 
 impl Footer {
     /// Whether it has the offsets, the size and the greatest timestamp of this entry. An object does not name its partition.
-    #[doc(hidden)]
     pub fn matches(&self, entry: &Entry) -> bool {
         let Some((first, last)) = self.chunks.first().zip(self.chunks.last()) else { return entry.bytes == 0 };
         (first.base, last.end, last.position + last.bytes) == (entry.base, entry.end, entry.bytes)

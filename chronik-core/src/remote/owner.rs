@@ -145,7 +145,7 @@ pub fn judge(image: &Image, claims: &[Claim]) -> Verdict {
     }
     if let Some(&last) = claims.iter().max().filter(|last| Some(**last) > planned) {
         if last.history == history {
-            let is_granted = image.has_marks() && last == Claim::grant(last.generation, history, planned);
+            let is_granted = last == Claim::grant(last.generation, history, planned);
             return if is_granted { Verdict::Granted(last) } else { Verdict::Refused(NotOwner::Newer(last)) };
         }
         let mark = Mark { cluster_id: image.cluster_id().to_owned(), history: last.history, position: last.position };
@@ -161,7 +161,7 @@ pub fn judge(image: &Image, claims: &[Claim]) -> Verdict {
         // A restore that is not listed yet may have the next generation. Two owners of one generation delete each other's uploads.
         let generation = next_generation(claims.iter().copied().chain(planned), history) + 1;
         Verdict::Inherits(Claim::grant(generation, history, planned))
-    } else if written.is_none() && image.has_marks() {
+    } else if written.is_none() {
         Verdict::Unclaimed
     } else {
         Verdict::Owns
@@ -172,7 +172,7 @@ pub fn judge(image: &Image, claims: &[Claim]) -> Verdict {
 mod tests {
     use super::*;
     use crate::ids::LeaderEpoch;
-    use crate::metadata::controller::{FirstStart, bootstrap, bootstrap_cluster};
+    use crate::metadata::controller::{FirstStart, bootstrap};
     use crate::metadata::records::Record;
     use crate::metadata::{ClusterDefaults, Delta, history};
     use crate::remote::keys::{Kind, Stamp};
@@ -253,15 +253,6 @@ mod tests {
         assert_ne!(grant.generation, restore.generation);
         assert_eq!(judge(&recovered, &[first, restore, grant]), Verdict::Owns);
         assert_eq!(judge(&restored, &[first, restore, grant]), Verdict::Refused(NotOwner::Other(grant)));
-    }
-
-    #[test]
-    fn a_cluster_without_marks_uses_only_a_store_without_claims() {
-        let empty = Image::empty(ClusterDefaults::default());
-        let unmarked = after(&empty, &bootstrap_cluster(&empty, FIRST).records);
-        let restore = Claim::of_restore(1, [3; 16]);
-        assert_eq!(judge(&unmarked, &[]), Verdict::Owns);
-        assert_eq!(judge(&unmarked, &[restore]), Verdict::Refused(NotOwner::Other(restore)));
     }
 
     #[test]

@@ -95,7 +95,6 @@ impl State {
     }
 
     /// The newest version of a subject with this id. One that is not deleted is preferred.
-    #[doc(hidden)]
     pub fn version_with_id(&self, subject: &str, id: i32) -> Option<i32> {
         let (name, versions) = self.subjects.get_key_value(subject)?;
         let uses = &self.contexts.get(subject::split(subject).0)?.uses;
@@ -104,13 +103,11 @@ impl State {
     }
 
     /// The contexts other than the default one.
-    #[doc(hidden)]
     pub fn named_contexts(&self) -> impl Iterator<Item = &str> {
         self.contexts.keys().map(|name| &**name).filter(|name| !name.is_empty())
     }
 
     /// The contexts in which a subject with this name has this id, with the schemas. The default context is left out.
-    #[doc(hidden)]
     pub fn namesakes_with_id(&self, name: &str, id: i32) -> Vec<(&str, &Arc<Content>)> {
         let with_id = self.named_contexts().filter_map(|context| Some((context, self.content(context, id)?)));
         with_id.filter(|(context, _)| self.version_with_id(&subject::join(context, name), id).is_some()).collect()

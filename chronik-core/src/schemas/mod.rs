@@ -62,7 +62,6 @@ pub mod code {
     pub const STILL_REFERENCED: u32 = 42206;
     pub const INVALID_SUBJECT: u32 = 42208;
     pub const TOO_LARGE: u32 = 42209;
-    #[doc(hidden)]
     pub const INVALID_RULES: u32 = 42210;
     pub const INTERNAL: u32 = 50001;
     /// The registry is not switched on.

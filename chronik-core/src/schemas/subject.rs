@@ -12,7 +12,6 @@ pub const CONTEXT_BYTES_MAX: usize = 249;
 /// A prefix that begins with this selects the subjects of all contexts.
 pub const ALL_CONTEXTS: &str = ":*:";
 /// The name under which Confluent keeps the settings for all contexts. Here that is the empty subject.
-#[doc(hidden)]
 pub const CONFLUENT_GLOBAL: &str = ":.__GLOBAL:";
 
 /// The context, without its dot, and the name in it.
@@ -29,7 +28,6 @@ pub fn join(context: &str, name: &str) -> String {
 }
 
 /// Whether this subject names no context. An id that it lacks is searched in its namesakes in other contexts.
-#[doc(hidden)]
 pub fn is_unqualified(subject: &str) -> bool {
     !subject.is_empty() && !subject.starts_with(":.")
 }

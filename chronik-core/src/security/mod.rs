@@ -7,7 +7,6 @@ mod scram;
 mod token;
 
 pub use operation::{Operation, Resource, ResourceKind};
-#[doc(hidden)]
 pub use principal::SSO_PREFIX;
 pub use principal::{NotAPrincipal, Principal, SUPER_USERS, USER, check_new_user};
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};

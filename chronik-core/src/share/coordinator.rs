@@ -215,7 +215,6 @@ impl<K> Coordinator<K> {
     }
 
     /// The start offset of each share partition, or [`NOT_STARTED`].
-    #[doc(hidden)]
     pub fn starts(&self) -> impl Iterator<Item = (&ShareKey, i64)> {
         self.states.iter().map(|(share, stored)| (share, stored.start))
     }

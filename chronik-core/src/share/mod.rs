@@ -14,7 +14,6 @@ pub mod letters;
 pub mod partition;
 mod portions;
 pub mod state;
-#[doc(hidden)]
 pub mod waits;
 
 #[cfg(test)]

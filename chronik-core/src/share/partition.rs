@@ -102,23 +102,14 @@ pub struct Counts {
     pub dead_letters: u64,
     pub lost_letters: u64,
     /// Deleted from the log while they waited for another delivery.
-    #[doc(hidden)]
     pub deleted_retries: u64,
     /// The offsets that were deleted before their first delivery. Some may have had no record.
-    #[doc(hidden)]
     pub deleted_unread: u64,
 }
 
 impl Counts {
-    /// The counts of release 0.3.0 with their names.
-    pub fn named(&mut self) -> [(&'static str, &mut u64); 8] {
-        let [delivered, accepted, released, expired, rejected, exhausted, written, lost, ..] = self.all_named();
-        [delivered, accepted, released, expired, rejected, exhausted, written, lost]
-    }
-
     /// The counts with their names.
-    #[doc(hidden)]
-    pub fn all_named(&mut self) -> [(&'static str, &mut u64); 10] {
+    pub fn named(&mut self) -> [(&'static str, &mut u64); 10] {
         [
             ("delivered", &mut self.delivered),
             ("accepted", &mut self.accepted),
@@ -134,7 +125,7 @@ impl Counts {
     }
 
     pub fn add(&mut self, mut other: Counts) {
-        self.all_named().into_iter().zip(other.all_named()).for_each(|((_, sum), (_, more))| *sum += *more);
+        self.named().into_iter().zip(other.named()).for_each(|((_, sum), (_, more))| *sum += *more);
     }
 }
 

@@ -21,9 +21,7 @@
 pub mod coordinator;
 pub mod early_commits;
 pub mod held;
-#[doc(hidden)]
 pub mod late;
-#[doc(hidden)]
 pub mod recent;
 pub mod records;
 pub mod resolution;

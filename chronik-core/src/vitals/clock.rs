@@ -26,7 +26,6 @@ pub fn corrected(own: Now, estimate: i64) -> Timestamp {
 }
 
 /// How much further than configured a record's timestamp may be from the corrected time.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leeway {
     pub before_ms: i64,
@@ -128,7 +127,6 @@ impl Clocks {
 
     /// Call it before each comparison, with the total time for which this machine has been suspended. The monotonic clock stands
     /// still then, so all offsets grow by that time. That is no jump.
-    #[doc(hidden)]
     pub fn excuse_sleep(&mut self, slept: Duration) {
         let by_ms = millis(slept) - millis(self.slept);
         self.slept = slept;
@@ -139,7 +137,6 @@ impl Clocks {
 
     /// Returns whether the own clock has stepped since the last comparison. The reports are then forgotten, since the other clocks
     /// may have stepped, too. The caller must ask again, and ignore the answers to earlier requests.
-    #[doc(hidden)]
     pub fn notice_step(&mut self, now: Now) -> bool {
         let has_stepped =
             self.reports.get(&self.own).is_some_and(|(_, before)| skew(*before, offset_of(now)).is_some());

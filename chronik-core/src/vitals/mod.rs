@@ -9,9 +9,7 @@
 //! - `data_directory`: when a node reports its data directory, and when it stops.
 
 pub mod clock;
-#[doc(hidden)]
 pub mod confirmation;
-#[doc(hidden)]
 pub mod data_directory;
 pub mod downtime;
 pub mod release;

@@ -9,18 +9,14 @@ mod algorithms;
 mod errors;
 mod own_key;
 
-#[doc(hidden)]
 pub use algorithms::{KEY_TYPES, public_key, unsupported_key};
-#[doc(hidden)]
 pub use errors::{
     Explained, UNKNOWN_AUTHORITY, error_in, explain, explain_alert, explain_io, explain_pem, explanation_in,
     is_old_version, with_explanation,
 };
-#[doc(hidden)]
 pub use own_key::{KeyError, certified_key};
 
 /// The cryptography of all TLS connections: that of `ring`, which also checks logins and plug-ins.
-#[doc(hidden)]
 #[allow(deprecated, reason = "it has no post-quantum key exchange, which needs the much larger library AWS-LC")]
 pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()

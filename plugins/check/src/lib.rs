@@ -23,7 +23,6 @@ mod history;
 mod interrupted;
 pub mod judge;
 mod killed;
-#[doc(hidden)]
 pub mod kinds;
 mod lifetimes;
 mod platform;

@@ -24,10 +24,8 @@ pub enum Needs {
     /// Synced data survives a power failure, and a C compiler builds the library that makes syncs slow or fail.
     SlowDisk,
     /// Synced data survives a power failure.
-    #[doc(hidden)]
     PowerLoss,
     /// `CK_CAP_REPLACE`, and written data survives the process.
-    #[doc(hidden)]
     ReplaceProcess,
 }
 

@@ -20,7 +20,6 @@ use std::thread;
 use std::time::Duration;
 
 /// The name of the rule that [`all`] adds if there is an earlier file.
-#[doc(hidden)]
 pub const UPGRADE_RULE_NAME: &str = upgrade::RULE.name;
 
 /// The process of a rule has its own deadline, which is shorter. This one applies if the plug-in blocks the whole

@@ -45,8 +45,6 @@ pub use minor::HostMinor;
 pub use platform::is_library;
 pub use plugin::{NotUsable, PluginInfo};
 pub use recorded::{interrupted_calls, record_calls};
-#[doc(hidden)]
 pub use recorded::{keep_recent_calls, recent_calls};
 pub use stuck::watch_calls;
-#[doc(hidden)]
 pub use validate::FailedWithIo;

@@ -12,7 +12,6 @@
 //! This crate is only for the broker, which creates the engine and decides when a process is replaced. Its loggers are below
 //! `chronik_api::isolation`, so that the levels for `chronik_api` apply to them.
 
-#[doc(hidden)]
 pub mod child;
 mod connection;
 mod failure;
@@ -23,7 +22,6 @@ mod process;
 mod setup;
 mod wire;
 
-#[doc(hidden)]
 pub use {
     failure::Failure,
     platform::exit_at_once,

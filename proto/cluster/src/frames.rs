@@ -14,8 +14,7 @@
 //! | `STORED`, `UNREAD` | replication | the same beginning, and a reference to batches in the object store, or why they were not read |
 //! | `CALL`, `CALLED`, `ABANDON` | replication | a caller and a Kafka request; a result and the response; empty |
 //!
-//! New kinds are only sent to nodes that know them: see [`crate::greeting::PROTOCOL_REVISION`], and from release 0.4.0 on the
-//! feature `chronik.release`.
+//! New kinds are only sent to nodes that know them: see [`crate::greeting::PROTOCOL_REVISION`], and the feature `chronik.release`.
 
 /// The first frame of a lane, and its answer.
 pub const HELLO: u8 = 1;
@@ -45,16 +44,11 @@ pub const PROGRESS: u8 = 35;
 /// A part of a sealed segment, for a follower that has asked for files.
 pub const FILE_PART: u8 = 36;
 /// Records for a follower that are in the object store, and why a follower could not read such records.
-#[doc(hidden)]
 pub const STORED: u8 = 37;
-#[doc(hidden)]
 pub const UNREAD: u8 = 38;
 /// A Kafka request for a caller, its answer with the same number, and the notice that the caller no longer waits for it.
-#[doc(hidden)]
 pub const CALL: u8 = 39;
-#[doc(hidden)]
 pub const CALLED: u8 = 40;
-#[doc(hidden)]
 pub const ABANDON: u8 = 41;
 
 /// Requests the node's id, its data directory and what it knows of the cluster. This request and the next one are valid
@@ -68,5 +62,4 @@ pub const ASK_TO_JOIN: u8 = 2;
 /// nothing.
 pub const ASK_REGISTRATION: u8 = 3;
 /// Requests the receiver's clock and its longest wait for storage. With the byte 1, the receiver also tests its disk.
-#[doc(hidden)]
 pub const ASK_VITALS: u8 = 4;

@@ -7,35 +7,8 @@ pub const PROTOCOL_VERSION: u32 = 1;
 
 /// The number of additions to this version of the protocol. An addition is a new kind of frame, or a new field in a frame
 /// that does not belong to the handshake. Nodes refuse frames and fields that they do not know, so an addition is only sent to
-/// nodes whose revision includes it. The first release sends no revision, which is read as zero.
+/// nodes whose revision includes it.
 pub const PROTOCOL_REVISION: u32 = 8;
-
-/// The first revision in which forwarded requests say who the client is.
-pub const CLIENTS_SINCE: u32 = 2;
-
-/// The first revision in which heartbeats and their answers say why brokers should not lead.
-pub const OBSTACLES_SINCE: u32 = 3;
-
-/// The first revision in which nodes accept several transports, answer probes, and send the frames of [`crate::transports`].
-pub const TRANSPORTS_SINCE: u32 = 4;
-
-/// The first revision in which followers ask for sealed segments as files.
-pub const FILES_SINCE: u32 = 5;
-
-/// The first revision in which the answer to a join request may name the leader.
-pub const LEADER_ADDRESS_SINCE: u32 = 5;
-
-/// The first revision in which nodes ask for their last registration, and report leaders that lack committed records.
-pub const COPIES_SINCE: u32 = 6;
-
-/// The first revision in which nodes send pings on all lanes, answer more than two pings of a probe, and accept any number of
-/// replication lanes.
-pub const LANES_SINCE: u32 = 7;
-
-/// The first revision in which nodes compare their clocks and their storage, report the obstacles that they find, and repair
-/// damaged records from each other.
-#[doc(hidden)]
-pub const VITALS_SINCE: u32 = 8;
 
 /// The first frame of a lane, sent by the node that dialled.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -56,7 +29,7 @@ pub struct Hello {
     /// `raft` or `replication`.
     #[prost(string, tag = "6")]
     pub plane: String,
-    /// The transport of this lane. Nodes before [`TRANSPORTS_SINCE`] refuse any other than their configured one.
+    /// The transport of this lane.
     #[prost(string, tag = "7")]
     pub transport: String,
     /// Identifies the session; the same on all of its lanes.
@@ -71,9 +44,6 @@ pub struct Hello {
     /// The node that the sender wants to reach.
     #[prost(int32, tag = "11")]
     pub to: i32,
-    /// The transport of the sender's other plane. Only nodes before [`TRANSPORTS_SINCE`] send and read it.
-    #[prost(string, tag = "12")]
-    pub other_transport: String,
     /// The sender's address on this plane, as `host:port`; empty if not given.
     #[prost(string, tag = "13")]
     pub address: String,
@@ -89,13 +59,13 @@ pub struct Hello {
     /// The lane only tests the transport and belongs to no session. The receiver sends each ping back with its body.
     #[prost(bool, tag = "17")]
     pub is_probe: bool,
-    /// The version of the sender's program, for operators. Earlier releases send none.
+    /// The version of the sender's program. Releases that are too old are refused. The first ones send none.
     #[prost(string, tag = "18")]
     pub release: String,
-    /// The commit of the sender's program, for operators; empty if it is unknown. Earlier releases skip the field.
+    /// The commit of the sender's program, for operators; empty if it is unknown.
     #[prost(string, tag = "19")]
     pub commit: String,
-    /// Random; differs between the processes that have used a data directory. Earlier releases send zero.
+    /// Random; differs between the processes that have used a data directory.
     #[prost(fixed64, tag = "20")]
     pub process: u64,
 }
@@ -119,8 +89,6 @@ pub struct Welcome {
     #[prost(string, tag = "7")]
     pub transport: String,
     /// The following fields are as in [`Hello`].
-    #[prost(string, tag = "8")]
-    pub other_transport: String,
     #[prost(string, tag = "9")]
     pub address: String,
     #[prost(bytes = "vec", repeated, tag = "10")]

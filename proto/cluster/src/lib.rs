@@ -11,7 +11,6 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod calls;
 pub mod frames;
 pub mod greeting;

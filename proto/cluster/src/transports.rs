@@ -1,4 +1,4 @@
-//! What the nodes of a plane tell each other about transports, since [`crate::greeting::TRANSPORTS_SINCE`]. Unknown fields of
+//! What the nodes of a plane tell each other about transports. Unknown fields of
 //! these messages are ignored.
 
 use prost::Message;
@@ -14,8 +14,7 @@ pub struct Announcement {
     /// One for each session of the sender.
     #[prost(message, repeated, tag = "3")]
     pub links: Vec<LinkState>,
-    /// The transport in the sender's configuration file. Empty before 0.4.0.
-    #[doc(hidden)]
+    /// The transport in the sender's configuration file.
     #[prost(string, tag = "4")]
     pub in_file: String,
 }
@@ -41,10 +40,8 @@ pub struct LinkState {
     #[prost(bool, tag = "7")]
     pub is_changing: bool,
     /// The transports in the configuration files of the two nodes; empty if unknown.
-    #[doc(hidden)]
     #[prost(string, tag = "8")]
     pub in_file_of_lower: String,
-    #[doc(hidden)]
     #[prost(string, tag = "9")]
     pub in_file_of_higher: String,
 }

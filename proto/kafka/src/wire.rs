@@ -85,7 +85,6 @@ pub trait Wire: Sized {
     }
 
     /// Like [`Wire::get_nullable`], for a field that is declared as free text.
-    #[doc(hidden)]
     fn get_free_text(input: &mut Decoder, form: Form) -> Result<Option<Self>, DecodeError> {
         Self::get_nullable(input, form)
     }

@@ -186,7 +186,6 @@ impl Schema {
 
     /// Like [`decode`](Self::decode), for a search with paths such as `.lines.*.unit_price`. Protobuf fields on these paths
     /// have the names that the paths use, and are also written if they have their default.
-    #[doc(hidden)]
     pub fn decode_for_paths(&self, payload: &[u8], numbers: Numbers, paths: &[String]) -> Result<String, RecordError> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.decode_for_paths(payload, paths),

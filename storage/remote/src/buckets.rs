@@ -29,7 +29,6 @@ pub struct BucketOptions {
     pub kms_key: Option<String>,
     pub kms_bucket_key: Option<bool>,
     pub identity: Option<String>,
-    #[doc(hidden)]
     pub proxy: Proxy,
 }
 

@@ -7,7 +7,6 @@
 //! directory. `cache`: a file for chunks that are read repeatedly. `progress`: the time limit. `errors`: what responses mean.
 //! `backups`: what the commands of backups need of a bucket.
 
-#[doc(hidden)]
 pub mod backups;
 mod buckets;
 mod cache;

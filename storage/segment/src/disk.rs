@@ -25,7 +25,6 @@ use std::time::SystemTime;
 pub use trial::TrialDisk;
 
 /// The position, the length and the address of a direct read or write are multiples of this.
-#[doc(hidden)]
 pub const DIRECT_ALIGNMENT: usize = 4 << 10;
 
 /// A resource that was missing for a call. The call has at most written a part of its bytes, and it succeeds when it is
@@ -80,7 +79,6 @@ pub trait DiskFile: Send + Sync {
 
     /// Fails if the device has refused data of this file. Called after [`Disk::sync_filesystem`]. An error means the same as
     /// one of [`DiskFile::sync_data`], but success does not make the data durable.
-    #[doc(hidden)]
     fn check_written(&self) -> io::Result<()> {
         self.sync_data()
     }
@@ -104,30 +102,25 @@ pub trait DiskFile: Send + Sync {
 
     /// Removes the synced data of the file from the page cache. Best effort. Large reads and writes leave large pages there,
     /// and each later small write or sync would process a whole page.
-    #[doc(hidden)]
     fn drop_cached(&self) {}
 
     /// Like [`DiskFile::read_at`], without the page cache if the file system allows that. The file is used for no other calls.
-    #[doc(hidden)]
     fn read_direct(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buffer, position, Wait::Yes)
     }
 
     /// Removes the page with this byte from the page cache, even if sockets refer to it. A truncation at this byte then changes
     /// nothing that they send. Best effort. It may extend the file with zeros. The file is used for no other calls meanwhile.
-    #[doc(hidden)]
     fn detach_page(&self, _position: u64) {}
 
     /// Opens the same file again, for writes that bypass the page cache. They must be aligned to [`DIRECT_ALIGNMENT`], and wait for
     /// the device. Only a sync makes them durable. This call and those writes return [`io::ErrorKind::Unsupported`] if the file
     /// system refuses them.
-    #[doc(hidden)]
     fn open_direct(&self) -> io::Result<Arc<dyn DiskFile>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Reserves space for this range without writing it. If the file is shorter, it is extended with zeros.
-    #[doc(hidden)]
     fn allocate(&self, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -206,7 +199,6 @@ pub trait Disk: Send + Sync {
     fn space(&self) -> io::Result<DiskSpace>;
 
     /// `None` if the file system does not limit the number of files.
-    #[doc(hidden)]
     fn free_inodes(&self) -> Option<u64> {
         None
     }

@@ -108,7 +108,6 @@ impl SegmentEngine {
     }
 
     /// Like [`Self::start_with`], in a directory from [`HostDisk::pin`].
-    #[doc(hidden)]
     pub fn start_on(threads: ThreadPools, disk: HostDisk, options: SegmentOptions) -> Result<Self, StartError> {
         options.validate()?;
         let dir = disk.root().to_owned();
@@ -160,7 +159,6 @@ impl SegmentEngine {
     }
 
     /// What the start has ignored, for the caller to log.
-    #[doc(hidden)]
     pub fn start_warnings(&self) -> &[String] {
         &self.engine.shared.journal.warnings
     }

@@ -57,9 +57,7 @@ mod tail;
 pub mod threads;
 mod unsynced;
 
-#[doc(hidden)]
 pub use engine::remains::summarize_remains;
 pub use engine::{SegmentEngine, StartError};
-#[doc(hidden)]
 pub use log::direct_writes;
 pub use options::{OptionsError, SegmentOptions, SyncFilesystem, SyncPolicy};

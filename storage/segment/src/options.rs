@@ -48,11 +48,9 @@ pub struct SegmentOptions {
     /// each run, which is too little with larger ones to make up for the pause.
     pub transfer_runs_below_bytes: u64,
     /// Larger rounds are *medium*. They use the journal only if they share its sync, and while the disk is fast.
-    #[doc(hidden)]
     pub small_round_bytes: u64,
     /// With 16 or more sync threads, one job reports at most so many of the rounds that one sync of the journal has made
     /// durable. Waking a thread takes as long as a few reports.
-    #[doc(hidden)]
     pub reports_per_job: usize,
     /// Threads for reads that wait for the device.
     pub read_threads: usize,
@@ -62,7 +60,6 @@ pub struct SegmentOptions {
     pub send_from_files_for: Duration,
     /// Queued bytes from which a log writes without the page cache, if each of its appends is synced. Zero disables it, which is
     /// the default: reads that the tail cache cannot serve then use the device.
-    #[doc(hidden)]
     pub direct_from_bytes: u64,
     pub sync: SyncPolicy,
 }

@@ -42,26 +42,22 @@ pub trait Threads: Send + Sync {
 
     /// Whether callers must never wait for the device, because they also serve other devices. Their writes then go to
     /// [`Threads::run_write`].
-    #[doc(hidden)]
     fn spares_callers(&self) -> bool {
         false
     }
 
     /// The number of engines that share the memory of the process.
-    #[doc(hidden)]
     fn engines(&self) -> usize {
         1
     }
 
     /// Runs a write that its caller would otherwise make.
-    #[doc(hidden)]
     fn run_write(&self, job: Job) {
         self.run(Lane::Work, job);
     }
 
     /// Calls `report` once. It reports the outcomes of one sync for many logs, and does not block. Their receiver may
     /// collect them, and process them together afterwards.
-    #[doc(hidden)]
     fn report_together(&self, report: &mut dyn FnMut()) {
         report();
     }
@@ -154,7 +150,6 @@ impl ThreadPools {
     }
 
     /// Takes only a share of the threads for other work, because the process has so many engines.
-    #[doc(hidden)]
     pub fn one_of(mut self, engines: usize) -> Self {
         self.engines = engines.max(1);
         self.work = self.work.resized("wal-work", (WORK_THREADS / self.engines).max(WORK_THREADS_MIN));
@@ -163,7 +158,6 @@ impl ThreadPools {
 
     /// See [`Threads::spares_callers`]. Up to half of the threads for other work then write. A write only copies to the page
     /// cache, and never waits for a sync.
-    #[doc(hidden)]
     pub fn sparing_callers(mut self) -> Self {
         let writers = self.work.threads_max / 2;
         self.write = Some(self.work.resized("wal-write", writers));
@@ -172,7 +166,6 @@ impl ThreadPools {
     }
 
     /// Replaces [`Threads::report_together`].
-    #[doc(hidden)]
     pub fn reporting_with(mut self, report_together: fn(&mut dyn FnMut())) -> Self {
         self.report_together = report_together;
         self

@@ -88,7 +88,6 @@ pub async fn on_bad_paths(test: &str, make: Make, port: Port) {
 }
 
 /// Checks that lanes leave from the local address that the transport is created with.
-#[doc(hidden)]
 pub async fn from_a_local_address(make: fn(Tls, Option<IpAddr>) -> Arc<dyn Link>) {
     let local = IpAddr::from([127, 0, 0, 7]);
     if let Err(why) = UdpSocket::bind((local, 0)) {

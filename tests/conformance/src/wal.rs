@@ -12,7 +12,6 @@ mod append;
 mod change;
 mod directory;
 mod driver;
-#[doc(hidden)]
 pub mod expect;
 mod lifecycle;
 mod model;
@@ -21,7 +20,6 @@ mod replace;
 mod survive;
 mod together;
 
-#[doc(hidden)]
 pub use directory::copy_tree_in_use;
 pub use directory::{Directory, StartIn, copy_tree};
 pub use driver::{Log, everything, id, run_of};

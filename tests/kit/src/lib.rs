@@ -13,12 +13,9 @@ pub mod broker;
 pub mod built;
 pub mod disk;
 pub mod http;
-#[doc(hidden)]
 pub mod layers;
 pub mod manual;
 pub mod ports;
-#[doc(hidden)]
 pub mod s3;
 pub mod threads;
-#[doc(hidden)]
 pub mod wait;

@@ -340,7 +340,7 @@ pub const PARTS: &[Part] = &[
         ..real("image", Full, 1, Tests(e2e!["image::"])) },
     Part { needs: &["java", "faust", "flink", "iceberg"], reads: &["chronik-api/docs/tables.md"],
         ..real("applications", Full, 1, Tests(e2e!["applications::"])) },
-    Part { needs: &["releases"], ..real("upgrade", Full, 1, Tests(&["chronik-e2e upgrade::", "chronik accidents::earlier_commands::"])) },
+    Part { needs: &["releases"], ..real("upgrade", Full, 1, Tests(&["chronik-e2e upgrade::"])) },
     Part { needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT], ..real("mirror-traps", Full, 1, Tests(e2e!["mirror::traps::"])) },
     Part { needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT, "chronik-api/docs/mirror.md"],
         ..real("mirror-rehearsal", Full, 1, Tests(e2e!["mirror::rehearsal::", "mirror::maker::"])) },

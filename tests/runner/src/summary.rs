@@ -22,7 +22,6 @@ pub struct Summary {
     /// What was selected, but cannot run on this machine, with the reason.
     pub not_run: Vec<String>,
     /// The checks that tests have left out on this machine, each with its part.
-    #[doc(hidden)]
     pub omitted: BTreeSet<String>,
     pub lacks_slow_tests: bool,
     /// They do not fail the run.

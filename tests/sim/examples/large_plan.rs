@@ -18,7 +18,7 @@ fn apply<R>(image: &mut Image, decision: Decision<R>) {
 
 fn cluster(racks: u8) -> Image {
     let mut image = Image::empty(ClusterDefaults::default());
-    let first = controller::bootstrap_cluster(&image, FirstStart { cluster_id: [1; 16] });
+    let first = controller::bootstrap(&image, FirstStart { cluster_id: [1; 16] });
     apply(&mut image, first);
     for id in 1..=NODES {
         let registration = Registration {

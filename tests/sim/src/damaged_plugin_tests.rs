@@ -35,10 +35,6 @@ struct Cluster {
 
 /// The script begins with [`RECORDS`] on the first `replicas` nodes. Node 1 leads.
 fn run(replicas: i32, script: impl AsyncFnOnce(Cluster) + 'static) {
-    run_at(None, replicas, script);
-}
-
-fn run_at(release_max: Option<i16>, replicas: i32, script: impl AsyncFnOnce(Cluster) + 'static) {
     let faults = SharedFaults::default();
     let plugin = Some(faults.clone());
     script::run_with(
@@ -49,7 +45,6 @@ fn run_at(release_max: Option<i16>, replicas: i32, script: impl AsyncFnOnce(Clus
             scenario.node.checkpoint_every = Duration::from_millis(500);
             scenario.node.moves = true;
             scenario.node.plugin = plugin;
-            scenario.node.release_max = release_max;
         },
         async move |simulation| {
             let cluster = Cluster { simulation: simulation.clone(), faults };
@@ -250,16 +245,6 @@ fn a_waiting_reassignment_does_not_remove_the_only_intact_copy() {
         cluster.simulation.start(NodeId(3));
         cluster.seconds(10).await;
         assert_eq!(cluster.state().isr.len(), 3);
-    });
-}
-
-#[test]
-fn a_damaged_leader_does_not_hand_over_before_the_upgrade_is_finalized() {
-    run_at(Some(0), 3, async |cluster| {
-        cluster.kill(3).await;
-        cluster.damage(&[(1, &[4])]).await;
-        assert_eq!(cluster.broker(1).findings().damaged.len(), 1);
-        assert_eq!(cluster.state().leader, Some(NodeId(1)));
     });
 }
 

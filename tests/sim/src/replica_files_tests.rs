@@ -11,6 +11,7 @@ use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LogId, NodeId, Offset, ProducerId, TopicId};
 use chronik_core::metadata::controller::{self, NewTopic};
+use chronik_core::metadata::features::{RELEASE_0_5, RELEASE_0_6};
 use chronik_core::partition::removed::{self, DIRECTORY, HEADER_BYTES};
 use chronik_core::problems::Kind;
 use chronik_core::time::Timestamp;
@@ -38,30 +39,28 @@ struct Cluster {
 
 /// The script begins with three committed records. No checkpoints are saved.
 fn run(configs: &'static [(&str, &str)], script: impl AsyncFnOnce(Cluster) + 'static) {
-    run_without_records(None, configs, async move |cluster| {
+    run_without_records(configs, async move |cluster| {
         cluster.produce(cluster.replicas[0], 3).await;
         script(cluster).await;
     });
 }
 
-fn run_without_records(
-    release_max: Option<i16>,
-    configs: &'static [(&str, &str)],
-    script: impl AsyncFnOnce(Cluster) + 'static,
-) {
-    run_with_replicas(2, release_max, configs, script);
+fn run_without_records(configs: &'static [(&str, &str)], script: impl AsyncFnOnce(Cluster) + 'static) {
+    run_with_replicas(2, RELEASE_0_6, configs, script);
 }
 
 fn run_with_replicas(
     replication_factor: i16,
-    release_max: Option<i16>,
+    release: i16,
     configs: &'static [(&str, &str)],
     script: impl AsyncFnOnce(Cluster) + 'static,
 ) {
     script::run_with(
         |scenario| {
             scenario.node.checkpoint_every = Duration::from_secs(3600);
-            scenario.node.release_max = release_max;
+            if release == RELEASE_0_5 {
+                scenario.node.first_level = |feature| feature.floor;
+            }
         },
         async move |simulation| {
             simulation.sim.sleep(SIMULATION, Duration::from_secs(5)).await;
@@ -255,42 +254,8 @@ fn a_follower_names_the_committed_records_that_a_cleanly_elected_leader_lacks() 
 }
 
 #[test]
-fn neither_watermarks_nor_removed_records_are_stored_before_the_upgrade_is_finalized() {
-    run_without_records(Some(0), UNCLEAN, async |cluster| {
-        let [first, _] = cluster.replicas;
-        cluster.produce(first, 3).await;
-        cluster.elect_uncleanly().await;
-        cluster.simulation.start(first);
-        cluster.until(first, |status| status.high_watermark == Offset(7)).await;
-        assert_eq!(cluster.read(first, WATERMARKS), None);
-        assert_eq!(cluster.read(first, Path::new(DIRECTORY).join(format!("{LOG}_0_3_4.kept"))), None);
-        assert!(cluster.reports(first).is_empty());
-    });
-}
-
-#[test]
-fn the_records_of_a_damaged_log_are_not_noted_before_the_upgrade_is_finalized() {
-    run_without_records(Some(0), UNCLEAN, async |cluster| {
-        let [first, second] = cluster.replicas;
-        cluster.produce(first, 3).await;
-        cluster.elect_uncleanly().await;
-        // The file gives the node the watermark that it would have in memory without the restart.
-        let image = cluster.simulation.node(second).and_then(|it| it.image()).expect("it runs");
-        let directory = image.broker(first).expect("it is registered").directory_id;
-        let content = format!(r#"{{"topics":{{"{}":[[0,0,5]]}},"directory_id":{directory:?}}}"#, LOG.topic);
-        cluster.disk(first).put_file(Path::new(WATERMARKS), format!(r#"{{"format":1,"content":{content}}}"#).into());
-        cluster.simulation.spoiled(first, &LOG.to_string());
-        cluster.disk(first).put_file(&Path::new(&LOG.to_string()).join("control"), vec![0xff; 100]);
-        cluster.simulation.start(first);
-        cluster.until(first, |status| status.high_watermark == Offset(7)).await;
-        cluster.seconds(10).await;
-        assert_eq!(cluster.reports(first), [""; 0]);
-    });
-}
-
-#[test]
 fn an_empty_log_accepts_any_sequence_while_a_replica_is_uncompared() {
-    run_without_records(None, &[], async |cluster| {
+    run_without_records(&[], async |cluster| {
         let [survivor, absent] = cluster.replicas;
         cluster.seconds(5).await;
         let nodes = cluster.simulation.ids();

@@ -304,7 +304,7 @@ impl Scenario {
             has_registry: false,
             moves: false,
             plugin: None,
-            release_max: None,
+            first_level: |feature| feature.latest,
             without_second_engine: Default::default(),
             disk_sizes: None,
             single_fault: None,

@@ -242,7 +242,10 @@ impl Simulation {
             machine: slot.machine,
         };
         self.sim.log(|| format!("n{id} starts (life {})", process.0));
-        let settings = self.scenario.node.clone();
+        let mut settings = self.scenario.node.clone();
+        if self.scenario.procedures.upgrades {
+            settings.first_level = |feature| feature.min;
+        }
         // A blank disk needs other nodes to ask.
         let voters = if slot.is_new { self.scenario.voters() } else { slot.voters.clone() };
         let Slot { begins, replaces, has_earlier_release, .. } = *slot;

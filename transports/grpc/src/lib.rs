@@ -119,7 +119,6 @@ impl GrpcLink {
     }
 
     /// Outgoing connections leave from this address. By default, the operating system chooses it.
-    #[doc(hidden)]
     pub fn with_local_address(mut self, local_address: Option<IpAddr>) -> Self {
         self.local_address = local_address;
         self

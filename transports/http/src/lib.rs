@@ -8,5 +8,4 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use {connector::Connector, proxy::Proxy, stream::Stream};

@@ -15,19 +15,7 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 const OTHERS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Returns the first connection to an address of the endpoint. `attempt` begins to connect, and its future completes that.
-pub async fn connect_to_any<T, F>(
-    to: &Endpoint,
-    attempt: impl FnMut(SocketAddr) -> io::Result<F>,
-) -> Result<T, LinkError>
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T, LinkError>> + Send + 'static,
-{
-    connect_from(None, to, attempt).await
-}
-
-/// Like [`connect_to_any`], for attempts that bind a `local` address. Only the addresses of its family are tried.
-#[doc(hidden)]
+/// If it binds a `local` address, only the addresses of that family are tried.
 pub async fn connect_from<T, F>(
     local: Option<IpAddr>,
     to: &Endpoint,

@@ -12,17 +12,21 @@ pub use chronik_core::RELEASE;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::raft::{Places, Told};
 pub use chronik_core::raft_transport::Replaced;
+use chronik_core::{OLDEST_PEER_RELEASE, release_numbers};
 pub use chronik_proto_cluster::frames::{HELLO, PING, PONG, WELCOME};
 pub use chronik_proto_cluster::greeting::PROTOCOL_REVISION;
 use chronik_proto_cluster::greeting::{Hello, PROTOCOL_VERSION, Welcome};
 use prost::Message;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 /// The number of the first frame, to detect connections that are not from a node.
 const MAGIC: u64 = u64::from_be_bytes(*b"CHRONIK\x01");
 /// Maximum number of nodes of other clusters that are remembered.
 const STRANGERS_MAX: usize = 64;
+/// How long a refused node counts as running. Nodes dial each other once a second.
+const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// Maximum number of lanes of a session.
 const LANES_MAX: u32 = 64;
 /// The version that another node names is cut to this length.
@@ -79,6 +83,8 @@ struct Known {
     found_original: Option<NodeId>,
     /// Nodes whose data directories belong to other clusters, with the cluster ids that they sent last.
     strangers: BTreeMap<NodeId, String>,
+    /// Nodes whose releases are too old, with their versions and the time of the last refusal.
+    too_old: BTreeMap<NodeId, (String, Instant)>,
 }
 
 impl Identity {
@@ -99,6 +105,7 @@ impl Identity {
             removed: false,
             found_original: None,
             strangers: BTreeMap::new(),
+            too_old: BTreeMap::new(),
         };
         let process = crate::hub::random().max(1);
         Self { node, directory_id, plane, address: String::new(), process, known: Arc::new(Mutex::new(known)) }
@@ -161,6 +168,30 @@ impl Identity {
             known.strangers.insert(peer.node, peer.cluster_id.clone());
         }
         shares
+    }
+
+    /// The nodes that were just refused because their releases are too old, with their versions.
+    pub(crate) fn refused_releases(&self) -> BTreeMap<NodeId, String> {
+        let recent = self.known().too_old.into_iter().filter(|(_, (_, at))| at.elapsed() < REFUSED_FOR);
+        recent.map(|(node, (release, _))| (node, release)).collect()
+    }
+
+    /// Refuses a peer whose release is too old, and records it.
+    fn check_release(&self, Peer { node, release, .. }: &Peer) -> Result<(), String> {
+        let too_old = &mut lock(&self.known).too_old;
+        too_old.retain(|other, (_, at)| other != node && at.elapsed() < REFUSED_FOR);
+        if release_numbers(release) >= release_numbers(OLDEST_PEER_RELEASE) {
+            return Ok(());
+        }
+        if too_old.len() < STRANGERS_MAX {
+            too_old.insert(*node, (release.clone(), Instant::now()));
+        }
+        let theirs = if release.is_empty() { "an early release" } else { release };
+        Err(format!(
+            "node {node} runs {theirs}, and node {} runs {RELEASE}, which works only with {OLDEST_PEER_RELEASE} or later: stop \
+             all nodes of earlier releases, and start them with {RELEASE}",
+            self.node
+        ))
     }
 
     /// Whether another member has reported that this node was removed from the quorum.
@@ -258,7 +289,6 @@ async fn exchange(lane: &mut Lane, own: &Identity, to: NodeId, place: Place) -> 
         lane: place.lane,
         lanes: place.lanes,
         to: to.0,
-        other_transport: String::new(),
         address: own.address.clone(),
         your_directories: directories.iter().map(|directory| directory.to_vec()).collect(),
         as_of,
@@ -367,7 +397,6 @@ pub(crate) async fn welcome(
         directory_id: own.directory_id.to_vec(),
         broker_epoch: broker_epoch.0,
         transport: lane.transport.into(),
-        other_transport: String::new(),
         address: own.address.clone(),
         your_directories: directories.iter().map(|directory| directory.to_vec()).collect(),
         as_of,
@@ -452,7 +481,7 @@ fn check_peer(certified: Option<NodeId>, own: &Identity, cluster_id: &str, peer:
             peer.node, own.node
         ));
     }
-    Ok(())
+    own.check_release(peer)
 }
 
 fn peer_of_welcome(welcome: &Welcome) -> Result<Peer, HandshakeError> {

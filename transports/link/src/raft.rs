@@ -10,8 +10,10 @@ use async_trait::async_trait;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{Places, Settings as RaftSettings};
 use chronik_core::raft_transport::{Event, Message, Peer as RaftPeer, RaftNetwork, RaftTransport, Replaced};
+use chronik_core::{RELEASE, release_numbers};
 pub use chronik_proto_cluster::frames::{ANSWER, ASK, RAFT};
 use chronik_proto_cluster::raft;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -77,11 +79,6 @@ impl RaftLanes {
         self.hub.session(node).is_some()
     }
 
-    /// The additions to the protocol that this node knows; zero without a session.
-    pub fn revision(&self, node: NodeId) -> u32 {
-        self.hub.session(node).map_or(0, |session| session.peer.protocol_revision)
-    }
-
     /// Updates the known data directories of the quorum's members. Nodes are informed about their own, and sessions
     /// with replaced directories end.
     pub fn set_places(&self, places: Places) {
@@ -139,8 +136,10 @@ impl RaftNetwork for RaftLanes {
         self.is_up(node)
     }
 
-    fn revision(&self, node: NodeId) -> u32 {
-        self.revision(node)
+    fn earlier_releases(&self) -> BTreeMap<NodeId, String> {
+        let connected = self.status().into_iter().filter(|peer| peer.is_up).map(|peer| (peer.node, peer.release));
+        let earlier = connected.filter(|(_, release)| release_numbers(release) < release_numbers(RELEASE));
+        self.identity().refused_releases().into_iter().chain(earlier).collect()
     }
 
     fn announced(&self, node: NodeId, directory_id: &[u8; 16]) -> Option<String> {

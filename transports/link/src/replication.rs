@@ -28,7 +28,6 @@ use chronik_core::time::Timestamp;
 use chronik_core::wal::FileInfo;
 use chronik_proto_cluster::frames::{ABANDON, CALL, CALLED, STORED, UNREAD};
 pub use chronik_proto_cluster::frames::{ATTACH, ATTACHED, FILE_PART, PROGRESS, RECORDS};
-use chronik_proto_cluster::greeting::FILES_SINCE;
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -119,11 +118,8 @@ impl ReplicationLanes {
         session.outbox(lane_of(&stream)).push_with(frame, Order::Each(stream), Some(permit)).is_ok()
     }
 
-    fn queue(&self, to: NodeId, log: LogId, mut message: Message, permit: Option<Permit>) {
+    fn queue(&self, to: NodeId, log: LogId, message: Message, permit: Option<Permit>) {
         let Some(session) = self.hub.session(to) else { return };
-        if let Message::Attach(attach) = &mut message {
-            attach.files_from.take_if(|_| session.peer.protocol_revision < FILES_SINCE);
-        }
         let order = match &message {
             Message::Progress(_) => Order::Latest(log, PROGRESS),
             Message::Records(records) if records.batches.is_empty() => Order::Latest(log, RECORDS),

@@ -19,7 +19,6 @@ use crate::tls::Certified;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_proto_cluster::frames::{ANNOUNCEMENT, CHECK, CHECKED};
-use chronik_proto_cluster::greeting::TRANSPORTS_SINCE;
 use chronik_proto_cluster::transports::Announcement;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -135,11 +134,6 @@ impl Session {
     /// Whether all lanes use TLS.
     pub fn is_encrypted(&self) -> bool {
         self.certified.len() == self.lanes.len()
-    }
-
-    /// Whether the peer can change the transport.
-    pub(crate) fn knows_transports(&self) -> bool {
-        self.peer.protocol_revision >= TRANSPORTS_SINCE
     }
 
     /// Queues a frame on a lane.

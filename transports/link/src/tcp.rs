@@ -19,8 +19,8 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-/// Idle time after which the kernel sends keep-alive probes. A session with an earlier release has pings only on its first lane,
-/// so other connections may be idle for long. A firewall may silently drop the state of idle connections. The probes start
+/// Idle time after which the kernel sends keep-alive probes.
+/// A firewall may silently drop the state of idle connections. The probes start
 /// before any common firewall's time-out.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 /// Interval between probes.
@@ -47,16 +47,7 @@ impl Dialled {
 }
 
 /// Connects to a node. If TLS is optional and the node has none, connects again without it.
-pub async fn dial(
-    to: &Endpoint,
-    protocol: &dyn Protocol,
-    tls: Option<&Tls>,
-    congestion: Option<Congestion>,
-) -> Result<Dialled, LinkError> {
-    dial_from(None, to, protocol, tls, congestion).await
-}
-
-/// Like [`dial`], from a `local` address. Without one, the operating system chooses it.
+/// Without a `local` address, the operating system chooses one.
 pub async fn dial_from(
     local: Option<IpAddr>,
     to: &Endpoint,

@@ -42,7 +42,6 @@ impl TcpLink {
     }
 
     /// Outgoing connections leave from this address. By default, the operating system chooses it.
-    #[doc(hidden)]
     pub fn with_local_address(mut self, local_address: Option<IpAddr>) -> Self {
         self.local_address = local_address;
         self

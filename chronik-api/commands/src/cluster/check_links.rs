@@ -27,7 +27,7 @@ fn failures(planes: &[Probes]) -> Vec<String> {
         for (it, why) in probes.iter().filter_map(|probe| Some((probe, probe.failure.as_ref()?))) {
             found.push(format!("{plane}, {} from node {} to node {}: {why}", it.transport, it.from, it.to));
         }
-        let why = "it is not connected, runs an older release, or is busy with another check";
+        let why = "it is not connected, or is busy with another check";
         found
             .extend(not_checked_from.iter().map(|node| format!("{plane}, nothing was tested from node {node}: {why}")));
     }

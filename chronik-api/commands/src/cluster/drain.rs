@@ -1,8 +1,7 @@
 //! `chronik cluster drain`: empties a node.
 
 use crate::configs::{self, Operation, Owner};
-use crate::earlier;
-use crate::moves::{Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, conclude, follow, warn_of_room};
+use crate::moves::{Left, Look, MoveArgs, PartitionState, Progress, conclude, follow, warn_of_room};
 use crate::output::{self, Failure, about, counted, size};
 use chronik_client::Client;
 use chronik_client::operations::CancelDrain;
@@ -49,9 +48,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         ))?;
     }
     warn_of_room(left, &look);
-    if look.may_lack_topics(&mut client) {
-        output::note(&format!("Warning: node {node} may have more replicas. {NOT_COUNTED}"));
-    } else if let hidden @ 1.. = left.replicas.saturating_sub(listed(&look, node)) {
+    if let hidden @ 1.. = left.replicas.saturating_sub(listed(&look, node)) {
         let hidden = counted(hidden, "replica");
         output::note(&format!("The bytes and the time leave out {hidden} of topics that this user may not describe."));
     }
@@ -64,13 +61,6 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         return end("draining", "The cluster drains it. Run the command again to watch it.");
     }
     let look = follow(&mut client, |client, look| progress(client, look, node))?;
-    // Only the controller removes a node from the list, and only an empty one.
-    if look.moves.drained.contains(&node) && look.may_lack_topics(&mut client) {
-        return Err(Failure::failed(format!(
-            "node {node} has no replica that this user may describe, but it may have others. {NOT_COUNTED}\n  The cluster \
-             continues the drain. Keep the node running, and repeat the command when the controller is upgraded."
-        )));
-    }
     if look.moves.voters.len() < 3 {
         let voters = counted(look.moves.voters.len(), "voter");
         output::note(&format!("Warning: the cluster has {voters}. If one fails, it decides nothing until it is back."));
@@ -86,7 +76,7 @@ fn cancel(client: &mut Client, look: &Look, node: i32, args: &MoveArgs) -> Resul
     if !look.moves.drained.contains(&node) && !has_left {
         return Err(Failure::failed(format!("node {node} is not being drained: there is nothing to take back")));
     }
-    earlier::operate(client, &CancelDrain { node }, "taking the drain back")?;
+    client.operate(&CancelDrain { node }, "taking the drain back")?;
     let mut text = format!(
         "Node {node} is no longer drained. Replicas that have moved stay where they are; `chronik cluster rebalance` gives \
          it others."
@@ -114,8 +104,6 @@ fn check(client: &mut Client, look: &Look, node: i32, args: &MoveArgs) -> Result
         format!("it has a vote. {remedy}")
     } else if is_registered && !is_drained {
         format!("it is not drained, so new topics may use it. {remedy}")
-    } else if look.may_lack_topics(client) {
-        format!("it may have replicas. {NOT_COUNTED}")
     } else {
         let (state, why) =
             if is_registered { ("empty", "drained and empty") } else { ("removed", "not in the cluster") };
@@ -128,8 +116,7 @@ fn check(client: &mut Client, look: &Look, node: i32, args: &MoveArgs) -> Result
 fn left(client: &mut Client, look: &Look, node: i32) -> Left {
     let of_node = |partition: &PartitionState| usize::from(partition.replicas.contains(&node));
     let (listed, _) = look.left(client, Some(node), of_node);
-    let counted = look.moves.counts.as_ref().map(|counts| counts.replicas.get(&node).copied().unwrap_or(0));
-    Left { replicas: counted.unwrap_or(listed.replicas), ..listed }
+    Left { replicas: look.moves.counts.replicas.get(&node).copied().unwrap_or(0), ..listed }
 }
 
 /// The replicas of the node that the user may describe.
@@ -138,10 +125,7 @@ fn listed(look: &Look, node: i32) -> usize {
 }
 
 fn leaders(look: &Look, node: i32) -> usize {
-    match &look.moves.counts {
-        Some(counts) => counts.leaders.get(&node).copied().unwrap_or(0),
-        None => look.partitions.iter().filter(|partition| partition.leader == node).count(),
-    }
+    look.moves.counts.leaders.get(&node).copied().unwrap_or(0)
 }
 
 fn progress(client: &mut Client, look: &Look, node: i32) -> Progress {

@@ -1,9 +1,9 @@
 //! `chronik cluster rebalance`: shows the controller's proposal, and executes it.
 
+use crate::ClientArgs;
 use crate::configs::{self, Operation, Owner};
 use crate::moves::{Left, Look, PartitionState, Progress, conclude, follow};
 use crate::output::{Failure, Table, about, counted, or_dash, printable, size};
-use crate::{ClientArgs, earlier};
 use chronik_client::Client;
 use chronik_client::operations::{ProposeRebalance, Rebalance, reports::Proposal};
 use chronik_core::metadata::moves::MOVE_RATE;
@@ -42,7 +42,7 @@ pub(super) fn run(args: &RebalanceArgs) -> Result<(), Failure> {
         if !is_running {
             return Err(Failure::failed("no rebalance is running: there is nothing to stop"));
         }
-        earlier::operate(&mut client, &Rebalance { plan: None }, "stopping the rebalance")?;
+        client.operate(&Rebalance { plan: None }, "stopping the rebalance")?;
         let text = format!("The rebalance is stopped. `chronik broker configure {MODE}=off` prevents automatic ones.");
         return conclude(&args.client, json!({}), "cancelled", &text);
     }
@@ -78,7 +78,7 @@ pub(super) fn run(args: &RebalanceArgs) -> Result<(), Failure> {
     }
     let mut steps = first.steps.len();
     loop {
-        earlier::operate(&mut client, &Rebalance { plan: Some(plan) }, "beginning the rebalance")?;
+        client.operate(&Rebalance { plan: Some(plan) }, "beginning the rebalance")?;
         if args.no_wait {
             let text = format!(
                 "The cluster executes the first {}. Run the command again to continue.",
@@ -125,7 +125,7 @@ fn watch(client: &mut Client) -> Result<(), Failure> {
 
 /// The controller's proposal, and apart from it the text of the plan.
 fn proposal(client: &mut Client) -> Result<(Proposal, String), Failure> {
-    let mut proposal = earlier::operate(client, &ProposeRebalance {}, "asking for a plan")?;
+    let mut proposal = client.operate(&ProposeRebalance {}, "asking for a plan")?;
     if let Some(why) = &proposal.refusal {
         return Err(Failure::failed(format!("no rebalance is possible now: {}", printable(why))));
     }

@@ -118,7 +118,7 @@ fn show_unreplicated(cluster: &Cluster, out: &mut dyn Write) -> io::Result<()> {
 
 /// The problems that the node has found.
 fn show_problems(status: &Status, out: &mut dyn Write) -> io::Result<()> {
-    let problems = status.problems.clone().unwrap_or_else(|| Vec::from_iter(problem_of_older_release(status)));
+    let problems = status.problems.clone().unwrap_or_default();
     if !problems.is_empty() {
         writeln!(out, "\nProblems:")?;
     }
@@ -138,37 +138,18 @@ fn show_problems(status: &Status, out: &mut dyn Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Nodes of older releases do not report problems, only what they can be seen from.
-fn problem_of_older_release(Status { quorum, cluster, .. }: &Status) -> Option<Problem> {
-    let fenced = joined(cluster.nodes.iter().filter(|node| node.fenced).map(|node| &node.node), ", ");
-    let (what, todo) = match quorum.as_ref().and_then(|quorum| quorum.trouble.clone()) {
-        Some(trouble) => (trouble, "Start the voters that are not reachable, or repair the network to them."),
-        None if !fenced.is_empty() => (format!("These nodes are down: {fenced}."), "Start them, or read their logs."),
-        None if cluster.not_in_sync.is_empty() => return None,
-        None => (
-            "Some replicas are not in sync.".into(),
-            "Wait. If their number does not fall, `not_following` in --json says why.",
-        ),
-    };
-    Some(Problem { what, todo: todo.into(), ..Problem::default() })
-}
-
 /// The nodes that know less of the protocol between nodes than the asked one, or have a lower version than another node.
 fn older_releases(Status { cluster, upgrade, .. }: &Status) -> Vec<i32> {
     let is_older = |peer: &&Peer| peer.protocol_revision.is_some_and(|revision| revision < cluster.protocol_revision);
     let mut older: Vec<i32> = cluster.raft_peers.iter().filter(is_older).map(|peer| peer.node).collect();
     let nodes = upgrade.iter().flat_map(|upgrade| &upgrade.nodes);
-    let versions: Vec<_> = nodes.filter_map(|it| Some((it.node, version_numbers(it.release.as_deref()?)?))).collect();
+    let versions: Vec<_> =
+        nodes.filter_map(|it| Some((it.node, chronik_core::release_numbers(it.release.as_deref()?)?))).collect();
     let latest = versions.iter().map(|(_, version)| version).max();
     older.extend(versions.iter().filter(|(_, version)| Some(version) < latest).map(|(node, _)| *node));
     older.sort_unstable();
     older.dedup();
     older
-}
-
-/// The numbers of a version such as `0.4.0` or `0.4.0-rc.1`.
-pub(super) fn version_numbers(release: &str) -> Option<Vec<u32>> {
-    release.split(['.', '-', '+']).take(3).map(|number| number.parse().ok()).collect()
 }
 
 fn show_in_sync(Cluster { not_in_sync: behind, partitions, .. }: &Cluster, out: &mut dyn Write) -> io::Result<()> {
@@ -294,9 +275,7 @@ mod tests {
             "nodes": [{ "node": 1, "fenced": false }, { "node": 3, "fenced": false }],
         });
         let text = shown(show, status);
-        for part in
-            ["no majority: 1 of 3 voters reachable", "for 12 s", "not known", "Problems:", "Start the voters that"]
-        {
+        for part in ["no majority: 1 of 3 voters reachable", "for 12 s", "not known"] {
             assert!(text.contains(part), "{part:?} in\n{text}");
         }
         assert!(!text.contains("serves") && !text.contains("All replicas"), "{text}");

@@ -46,7 +46,7 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
     let mut source = args.source.open()?;
     let mut status: Status = source.status()?;
     if status.cluster.links.is_none() {
-        let why = if status.alone { "is alone" } else { "has not joined its cluster yet, or runs an older release" };
+        let why = if status.alone { "is alone" } else { "has not joined its cluster yet" };
         return Err(Failure::failed(format!("node {} {why}: it reports no links", status.node)));
     }
     let changes = rules.is_some() || args.reset;

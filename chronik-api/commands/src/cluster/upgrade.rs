@@ -1,7 +1,7 @@
 //! `chronik cluster upgrade`: shows the releases of the nodes and what is not finalized, and finalizes it.
 
 use super::source::{Source, SourceArgs};
-use super::status::{joined, version_numbers};
+use super::status::joined;
 use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::follow::follow;
@@ -83,7 +83,7 @@ fn status_of_latest_release(source: &mut Source<'_>) -> Result<Status, Failure> 
 /// A node with the highest version, if that is higher than the version of the asked node.
 fn node_with_later_release(status: &Status) -> Option<i32> {
     let nodes = &status.upgrade.as_ref()?.nodes;
-    let version = |node: &Release| version_numbers(node.release.as_deref()?);
+    let version = |node: &Release| chronik_core::release_numbers(node.release.as_deref()?);
     let asked = version(nodes.iter().find(|it| it.node == status.node)?)?;
     let latest = nodes.iter().max_by_key(|it| version(it))?;
     (version(latest)? > asked).then_some(latest.node)
@@ -93,7 +93,7 @@ fn node_with_later_release(status: &Status) -> Option<i32> {
 /// not connected may have features that it does not know.
 fn check_unknown_releases(upgrade: &Upgrade, asked: i32, own_release: &str) -> Result<(), Failure> {
     let release = upgrade.nodes.iter().find(|it| it.node == asked).and_then(|it| it.release.as_deref());
-    let is_older = release.and_then(version_numbers) < version_numbers(own_release);
+    let is_older = release.and_then(chronik_core::release_numbers) < chronik_core::release_numbers(own_release);
     let unknown: Vec<i32> =
         upgrade.nodes.iter().filter(|it| it.protocol_revision.is_none()).map(|it| it.node).collect();
     if !is_older || unknown.is_empty() {

@@ -160,7 +160,6 @@ impl Part {
 }
 
 /// The line of `--json` for a record. `decode` is called for its key and its value, unless they have a type.
-#[doc(hidden)]
 pub fn json_line(
     led: &Led,
     read: &StampedRecord<'_>,

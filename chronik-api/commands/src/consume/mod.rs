@@ -8,7 +8,6 @@
 //! may be printed twice, but none is skipped.
 
 mod decode;
-#[doc(hidden)]
 pub mod filter;
 mod format;
 mod progress;
@@ -17,7 +16,6 @@ mod span;
 mod transactions;
 mod typed;
 
-#[doc(hidden)]
 pub use format::json_line;
 
 use super::ClientArgs;

@@ -40,9 +40,7 @@ mod topics;
 mod verify;
 mod written;
 
-#[doc(hidden)]
 pub use choice::{Choice, matches, pattern};
-#[doc(hidden)]
 pub use named_schemas::NamedSchemas;
 
 use crate::output::Failure;

@@ -1,7 +1,6 @@
 //! One look at the cluster: where the replicas are, and how much is left to copy.
 
 use crate::output::Failure;
-use crate::{acl, earlier};
 use chronik_client::operations::{DescribeMoves, reports::Moves};
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::ids::TopicId;
@@ -16,8 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The time that a replica takes besides its bytes: the controller begins a few moves per node in each round.
 const SECONDS_PER_REPLICA: f64 = 0.05;
-/// Copies should not fill a disk beyond this, if the controller's release has no limit of its own.
-const FILLED_PERCENT_MAX: u64 = 85;
 
 pub struct PartitionState {
     pub topic: Str,
@@ -82,7 +79,7 @@ impl Look {
         let metadata = client.ask(to, &MetadataRequest { topics: None, ..Default::default() })?;
         let moving = client.ask(to, &ListPartitionReassignmentsRequest { topics: None, ..Default::default() })?;
         check(moving.error_code, moving.error_message.as_ref(), || doing.into())?;
-        let moves = earlier::operate_at(client, to, &DescribeMoves {}, doing)?;
+        let moves = client.operate_at(to, &DescribeMoves {}, doing)?;
         let mut adding = BTreeMap::new();
         for topic in moving.topics {
             let of = topic.partitions.into_iter();
@@ -102,16 +99,6 @@ impl Look {
             }));
         }
         Ok(Self { moves, running: metadata.brokers.iter().map(|broker| broker.node_id).collect(), partitions })
-    }
-
-    /// How full copies may make a disk.
-    pub(super) fn disk_percent(&self) -> u64 {
-        self.moves.disk_percent.unwrap_or(FILLED_PERCENT_MAX)
-    }
-
-    /// Whether there may be partitions that this look neither lists nor counts.
-    pub fn may_lack_topics(&self, client: &mut Client) -> bool {
-        self.moves.counts.is_none() && acl::may_hide(client)
     }
 
     /// What is left in total and by topic, if each partition needs `copies` more replicas. `leaving`: a node that sends only
@@ -164,7 +151,7 @@ impl Look {
             let topics = topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
             let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
             let Ok(answer) = client.ask(To::Node(node), &request) else { continue };
-            let rooms = answer.results.iter().filter_map(|directory| room(directory, self.disk_percent()));
+            let rooms = answer.results.iter().filter_map(|directory| room(directory, self.moves.disk_percent));
             disks.rooms.extend(rooms.reduce(u64::saturating_add).map(|room| (node, room)));
             for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
                 for log in topic.partitions.iter().filter(|log| !log.is_future_key) {

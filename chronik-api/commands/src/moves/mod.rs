@@ -22,10 +22,6 @@ const STALLED_MAX: Duration = Duration::from_secs(120);
 /// From then on, the estimate uses the measured speed.
 const MEASURED_AFTER: Duration = Duration::from_secs(5);
 
-/// Why a command cannot tell whether it is done: see [`Look::may_lack_topics`].
-pub const NOT_COUNTED: &str =
-    "The controller runs an earlier release, which does not count the topics that this user may not describe.";
-
 #[derive(Args, Debug)]
 pub struct MoveArgs {
     /// Bytes per second that each node sends and receives for the copies, like 200MiB. Stays set for the cluster; 100MiB at first
@@ -58,7 +54,7 @@ pub struct Progress {
 pub fn warn_of_room(left: Left, look: &Look) {
     let Some(room) = left.room.filter(|room| *room < left.bytes) else { return };
     let effect = match look.moves.disk_percent {
-        Some(..100) => "Copies wait at that limit, unless they are very small.",
+        ..100 => "Copies wait at that limit, unless they are very small.",
         _ => "A full disk refuses writes.",
     };
     output::note(&format!(
@@ -66,7 +62,7 @@ pub fn warn_of_room(left: Left, look: &Look) {
          Add a node or make room; --cancel stops the copies.",
         size(left.bytes),
         size(room),
-        look.disk_percent()
+        look.moves.disk_percent
     ));
 }
 
@@ -109,7 +105,7 @@ pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Prog
             }));
         }
         if waiting.stalled() >= STALLED_MAX {
-            let hidden = match look.moves.counts.is_some_and(|counts| !counts.hidden_partitions.is_empty()) {
+            let hidden = match !look.moves.counts.hidden_partitions.is_empty() {
                 true => " A copy of a topic that this user may not describe counts as progress only when it ends.",
                 false => "",
             };

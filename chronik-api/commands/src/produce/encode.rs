@@ -185,11 +185,15 @@ pub enum Encoder {
 
 impl Encoder {
     /// See [`encoder::Encoder::edit`]. An id that moves to or from the header counts as another schema.
-    pub(super) fn edit(&self, stored: &[u8], header: Option<&[u8]>, edited: &[u8]) -> Edit {
-        match self {
+    pub(super) fn edit(&self, stored: &[u8], header: Option<&[u8]>, edited: &[u8]) -> Result<Edit, String> {
+        let edit = match self {
             Self::Schema(it) if it.is_in_header == header.is_some() => it.encoder.edit(stored, header, edited),
             Self::Schema(_) => Edit::OtherSchema,
             Self::Type(_) => Edit::Changed { drops_unknown_fields: false },
+        };
+        match self {
+            Self::Schema(it) if edit != Edit::None => it.encoder.check_message(stored, header).map(|()| edit),
+            _ => Ok(edit),
         }
     }
 }

@@ -59,7 +59,8 @@ impl<'l> Part<'l> {
 
 /// Parses a line, and keeps the order of fields and the digits of numbers.
 fn exact(line: &[u8]) -> Result<chronik_schema::json::Value, String> {
-    chronik_schema::json::parse(&String::from_utf8_lossy(line)).map_err(|why| why.cause)
+    let options = chronik_schema::json::Options { is_lossless: true, ..Default::default() };
+    chronik_schema::json::parse_with(&String::from_utf8_lossy(line), options).map_err(|why| why.cause)
 }
 
 #[derive(Deserialize)]
@@ -192,7 +193,7 @@ impl<'l> Record<'l> {
             decoded.write(&mut text);
             let header = self.headers.iter().rfind(|(name, _)| **name == *which.header().as_bytes());
             let header = header.and_then(|(_, value)| value.as_deref());
-            let edit = part.as_deref().map(|stored| encoder.edit(stored, header, text.as_bytes()));
+            let edit = part.as_deref().map(|stored| encoder.edit(stored, header, text.as_bytes())).transpose()?;
             self.edits[which as usize] = edit;
             if edit != Some(Edit::None) {
                 *part = Some(text.into_bytes().into());

@@ -15,7 +15,6 @@
 mod encode;
 mod json;
 pub mod letters;
-#[doc(hidden)]
 pub mod one;
 mod source;
 mod stop;

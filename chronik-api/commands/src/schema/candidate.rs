@@ -24,6 +24,8 @@ pub enum Finding {
     Compatible,
     Incompatible(Vec<String>),
     Invalid(String),
+    /// The subject has the mode READONLY. The text has the remedy.
+    ReadOnly(String),
 }
 
 const UNKNOWN_LEVEL: &str = "The subject's level of compatibility decides which versions were compared.";
@@ -85,6 +87,9 @@ impl Candidate {
             Err(why) if matches!(why.error_code, code::INVALID_SCHEMA | code::TOO_LARGE) => {
                 Ok(Finding::Invalid(why.message))
             }
+            Ok(Finding::Compatible | Finding::NewSubject) if version.is_none() && self.is_read_only(registry) => Ok(
+                Finding::ReadOnly("The subject is in the mode READONLY. Set the mode READWRITE to change it.".into()),
+            ),
             finding => finding,
         }
     }
@@ -104,6 +109,12 @@ impl Candidate {
     fn find(&self, registry: &mut dyn Source) -> Result<Option<Schema>, Error> {
         let (subject, schema, normalize) = (self.subject.clone(), self.schema.clone(), self.normalize);
         found(schema_of(registry, &Request::Find { subject, schema, normalize, deleted: false, serialized: false }))
+    }
+
+    /// Not all registries have modes, and the user may lack the right to read them.
+    fn is_read_only(&self, registry: &mut dyn Source) -> bool {
+        let request = Request::Mode { subject: self.subject.clone(), default_to_global: true };
+        matches!(registry.ask(&request), Ok(Answer::Mode(answer)) if answer.mode == "READONLY")
     }
 
     fn judge(&self, registry: &mut dyn Source, version: Option<i32>) -> Result<Finding, Error> {

@@ -6,7 +6,6 @@
 //! - [`contexts`]: the context of a topic, for `produce` and `consume`. [`ids`]: the ids that a mirror leaves to its source.
 
 pub(crate) mod address;
-#[doc(hidden)]
 pub mod candidate;
 mod change;
 pub(crate) mod contexts;

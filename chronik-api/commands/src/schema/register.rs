@@ -139,6 +139,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
         Finding::Compatible => ("compatible", "is compatible with".into(), None),
         Finding::Incompatible(reasons) => ("incompatible", "is incompatible with".into(), Some(reasons)),
         Finding::Invalid(why) => ("invalid", "is no valid schema for".into(), Some(vec![why])),
+        Finding::ReadOnly(why) => ("read_only", "cannot be registered under".into(), Some(vec![why])),
     };
     let (is_accepted, reasons) = (reasons.is_none(), reasons.unwrap_or_default());
     let object = json!({ "subject": subject, "accepted": is_accepted, "result": result, "version": version, "reasons": reasons });

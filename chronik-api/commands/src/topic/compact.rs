@@ -1,14 +1,13 @@
 //! `chronik topic compact`: asks all replicas of a topic to compact their logs, and may wait for them.
 
+use crate::ClientArgs;
 use crate::announce::{DryRun, amount_of_topic};
 use crate::configs::{self, Owner};
 use crate::follow::follow;
 use crate::output::{self, Failure, counted};
-use crate::{ClientArgs, earlier};
 use chronik_client::operations::reports::Compaction;
 use chronik_client::operations::{CompactTopic, DescribeCompaction};
 use chronik_client::{Client, ClientError, To};
-use chronik_proto_kafka::ErrorCode;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +39,7 @@ pub(super) fn run(name: &str, wait: Option<Duration>, dry_run: DryRun, args: &Cl
         return dry_run.print(args, json!({ "topic": name, "requested": false }));
     }
     let doing = format!("asking to compact topic {name}");
-    earlier::operate(&mut client, &CompactTopic { topic: name.to_owned() }, &doing)?;
+    client.operate(&CompactTopic { topic: name.to_owned() }, &doing)?;
     let Some(wait) = wait else {
         let line = format!(
             "topic {name} is compacted as soon as its brokers have time. With --wait, the command waits for that"
@@ -90,10 +89,6 @@ impl Left {
                 Ok(report) if report.request != request || request == earlier_request => left.working += replicas,
                 Ok(report) => left.add(node, report),
                 Err(why) if why.is_transient() => left.silent.push(format!("node {node} does not answer: {why}")),
-                Err(why) if why.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => {
-                    left.failures
-                        .push(format!("node {node} runs an earlier release, which does not report its compaction"));
-                }
                 Err(why) => return Err(why),
             }
         }

@@ -16,8 +16,20 @@ pub struct NewTopic {
     pub if_not_exists: bool,
 }
 
+impl NewTopic {
+    /// Refuses two values for one configuration. A broker would take the last one.
+    pub fn check(&self) -> Result<(), String> {
+        let mut values = std::collections::BTreeMap::new();
+        self.configs.iter().try_for_each(|(name, value)| match values.insert(name, value) {
+            Some(other) if other != value => Err(format!("{name} is given twice, as {other} and as {value}: give one")),
+            _ => Ok(()),
+        })
+    }
+}
+
 /// The JSON is an object for one name, and a list for several.
 pub(super) fn run(names: &[String], new: &NewTopic, args: &ClientArgs) -> Result<(), Failure> {
+    new.check().map_err(Failure::usage)?;
     if let [name] = names {
         let (json, line) = create(&mut args.connect()?, name, new)?;
         return args.say(json, &line);

@@ -91,11 +91,8 @@ impl Reduction {
 
 /// Refuses a request for all topics that would miss some, or that new topics cannot follow.
 fn check_all(look: &Look, replicas: usize) -> Result<(), Failure> {
-    let Some(counts) = look.moves.counts.as_ref().filter(|_| look.moves.disk_percent.is_some()) else {
-        return Err(chronik_client::operations::unsupported("removing replicas").into());
-    };
     if let hidden @ 1.. =
-        counts.hidden_partitions.range(replicas + 1..).map(|(_, partitions)| partitions).sum::<usize>()
+        look.moves.counts.hidden_partitions.range(replicas + 1..).map(|(_, partitions)| partitions).sum::<usize>()
     {
         return Err(Failure::failed(format!(
             "nothing was changed: topics that this user may not describe have {} with more than {replicas} replicas. Repeat \

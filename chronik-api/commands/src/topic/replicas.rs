@@ -2,8 +2,8 @@
 
 use super::reduce::Reduction;
 use crate::configs::{self, Operation, Owner};
-use crate::moves::{Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, conclude, follow, warn_of_room};
-use crate::output::{self, Failure, Table, about, counted, size};
+use crate::moves::{Left, Look, MoveArgs, PartitionState, Progress, conclude, follow, warn_of_room};
+use crate::output::{Failure, Table, about, counted, size};
 use chronik_client::Client;
 use chronik_core::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, REPLICAS};
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -75,8 +75,7 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
         return conclude(&moves.client, json!({}), "cancelled", text);
     };
     if args.all
-        && let Some(counts) = &look.moves.counts
-        && let hidden @ 1.. = below(&counts.hidden_partitions, wanted)
+        && let hidden @ 1.. = below(&look.moves.counts.hidden_partitions, wanted)
     {
         return Err(Failure::failed(format!(
             "nothing was changed: topics that this user may not describe have {} with fewer than {wanted} replicas. Repeat \
@@ -110,9 +109,6 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
         print_plan(left, &topics, rate, of_new)?;
     }
     warn_of_room(left, &look);
-    if args.all && look.may_lack_topics(&mut client) {
-        output::note(&format!("Warning: more topics may lack replicas. {NOT_COUNTED}"));
-    }
     let topic =
         |(name, left): (&Str, &Left)| json!({ "topic": &**name, "replicas": left.replicas, "bytes": left.bytes });
     let listed: Vec<Value> = topics.iter().map(topic).collect();
@@ -139,7 +135,7 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
         }
     })?;
     if args.all {
-        check_all(&mut client, &look, wanted)?;
+        check_all(&look, wanted)?;
     }
     for name in &names {
         // A topic also leaves the list when the user loses the right to describe it.
@@ -159,14 +155,8 @@ fn below(by_replicas: &BTreeMap<usize, usize>, wanted: usize) -> usize {
 }
 
 /// Fails unless all partitions of the cluster are known to have their replicas.
-fn check_all(client: &mut Client, look: &Look, wanted: usize) -> Result<(), Failure> {
-    if look.may_lack_topics(client) {
-        return Err(Failure::failed(format!(
-            "the topics that this user may describe have their replicas, but there may be others. {NOT_COUNTED} Repeat the \
-             command when it is upgraded"
-        )));
-    }
-    match look.moves.counts.as_ref().map_or(0, |counts| below(&counts.partitions, wanted)) {
+fn check_all(look: &Look, wanted: usize) -> Result<(), Failure> {
+    match below(&look.moves.counts.partitions, wanted) {
         0 => Ok(()),
         others => Err(Failure::failed(format!(
             "topics or rights have changed meanwhile, and replicas are missing in {}. Repeat the command",

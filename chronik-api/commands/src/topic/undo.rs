@@ -2,7 +2,6 @@
 
 use super::show::Selection;
 use crate::announce::DryRun;
-use crate::earlier;
 use crate::output::{self, Failure, Table, counted, date, printable};
 use crate::plans::{Refusal, Remark};
 use crate::{ClientArgs, acl};
@@ -12,6 +11,7 @@ use chronik_client::{Client, ClientError};
 use chronik_core::copies::inventory::Order;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::undo::{Command, Restore};
+use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::json;
 use std::io::{self, Write};
@@ -59,9 +59,14 @@ fn with_amount(kept: &Kept) -> String {
     format!("{} ({})", describe(kept), counted(kept.partitions, "partition"))
 }
 
+/// Apache Kafka keeps nothing of a deleted topic.
+fn or_nothing<T: Default>(outcome: Result<T, ClientError>) -> Result<T, ClientError> {
+    outcome.or_else(|why| if why.code() == Some(ErrorCode::UNSUPPORTED_VERSION) { Ok(T::default()) } else { Err(why) })
+}
+
 /// Everything that can be restored, by name, and the newest first. The controller knows of the latest deletions.
 fn all_kept(client: &mut Client) -> Result<Vec<Kept>, ClientError> {
-    let mut all = earlier::operate(client, &ListKept {}, "listing deleted topics")?;
+    let mut all = or_nothing(client.operate(&ListKept {}, "listing deleted topics"))?;
     all.sort_by(|one, other| one.topic.cmp(&other.topic).then(other.since_ms.cmp(&one.since_ms)));
     Ok(all)
 }
@@ -81,7 +86,7 @@ fn select(client: &mut Client, name: &str, id: Option<&str>) -> Result<Vec<Kept>
 }
 
 fn send(client: &mut Client, name: &str, command: Command, dry_run: bool, doing: &str) -> Result<(), ClientError> {
-    earlier::operate(client, &Undo { commands: vec![(name.to_owned(), Text(command))], dry_run }, doing)
+    client.operate(&Undo { commands: vec![(name.to_owned(), Text(command))], dry_run }, doing)
 }
 
 pub(super) fn list(selection: &Selection, args: &ClientArgs) -> Result<(), Failure> {
@@ -96,8 +101,7 @@ pub(super) fn list(selection: &Selection, args: &ClientArgs) -> Result<(), Failu
     if all.is_empty() && !args.json {
         let seen = if acl::may_hide(&mut client) { " of the topics that this user may describe" } else { "" };
         output::note(&format!(
-            "Nothing can be restored{seen}. Deleted topics are kept for chronik.undo.ms while the disk has room, and only after \
-             `chronik cluster upgrade --finalize` if the data is from an earlier release."
+            "Nothing can be restored{seen}. Deleted topics are kept for chronik.undo.ms while the disk has room."
         ));
         return Ok(());
     }
@@ -253,5 +257,5 @@ pub(super) fn erase(args: &EraseArgs) -> Result<(), Failure> {
 
 /// Erases a topic that was just deleted.
 pub(super) fn erase_deleted(client: &mut Client, name: &str, id: TopicId) -> Result<(), ClientError> {
-    send(client, name, Command::Erase(id), false, &format!("topic {name} is deleted, but erasing it"))
+    or_nothing(send(client, name, Command::Erase(id), false, &format!("topic {name} is deleted, but erasing it")))
 }

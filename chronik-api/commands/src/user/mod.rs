@@ -1,7 +1,6 @@
 //! `chronik user create|rotate|list|describe|logout|demote|delete`: the users that clients authenticate as with SCRAM or PLAIN.
 
 mod logout;
-#[doc(hidden)]
 pub mod plan;
 mod revocation;
 mod rotate;

@@ -8,7 +8,6 @@ use super::{alter, described, upsertion};
 use crate::output::{Failure, rfc3339};
 use crate::{ClientArgs, password, values};
 use chronik_core::metadata::controller::OLD_PASSWORD_MAX;
-use chronik_core::metadata::records::{METADATA_VERSION, METADATA_VERSION_LATEST, OLD_PASSWORDS_SINCE};
 use chronik_core::security::ScramMechanism;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
@@ -51,10 +50,8 @@ pub(super) fn run(args: &RotateArgs) -> Result<(), Failure> {
     let present: Vec<&CredentialInfo> = users.iter().flat_map(|user| &user.credential_infos).collect();
     if present.iter().any(|info| info.salt.is_empty()) {
         return Err(Failure::failed(format!(
-            "the old password of {} cannot stay valid: this needs chronik with {METADATA_VERSION} {OLD_PASSWORDS_SINCE} or higher\n  \
-             Raise it when no node will return to an earlier release, with `chronik cluster upgrade --finalize` or: \
-             kafka-features.sh --bootstrap-server HOST:PORT upgrade --feature {METADATA_VERSION}={METADATA_VERSION_LATEST}\n  \
-             Or change the password at once: chronik user create {}",
+            "the old password of {} cannot stay valid: this needs a broker of chronik\n  \
+             Change the password at once: chronik user create {}",
             args.name, args.name
         )));
     }

@@ -13,7 +13,7 @@ pub(in crate::cli) enum PluginCommand {
     /// Check a storage plug-in against the storage contract, and compare its speed with the built-in engines
     Check(check::CheckArgs),
     /// The process of a shadow or of an isolated plug-in, which the broker starts.
-    #[command(hide = true, alias = "shadow-process")]
+    #[command(hide = true)]
     Process {
         /// Names the engine in the list of processes.
         engine: Option<String>,

@@ -140,7 +140,7 @@ fn receiver<'a>(reports: &'a Reports, config: &Config) -> Result<(&'a RemoteNode
         return Err("this cluster is a read-only copy: run `chronik remote restore` without --read-only".into());
     }
     let grant = first.grant.as_deref().and_then(Claim::parse);
-    let grant = grant.ok_or("the cluster lacks the feature chronik.marks: run `chronik cluster upgrade --finalize`")?;
+    let grant = grant.ok_or("the cluster names no grant: upgrade it to this release")?;
     match nodes.iter().find(|node| node.owner != Some(false)) {
         None => Ok((first, grant)),
         Some(node) => Err(format!(

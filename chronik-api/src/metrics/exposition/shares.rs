@@ -39,7 +39,7 @@ pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result
     out.gauges("chronik_share_failing_records", "Unfinished records, by their failed deliveries", failing)?;
     let events = shown().flat_map(|sample| {
         let mut counts = sample.counts;
-        counts.all_named().map(|(event, count)| (labels(sample, Some(("event", event.to_owned()))), *count))
+        counts.named().map(|(event, count)| (labels(sample, Some(("event", event.to_owned()))), *count))
     });
     out.counters("chronik_share_records", "What has happened to the records of a share group", events)?;
     out.gauge("chronik_share_topics_omitted", "Topics of share groups too many to be shown one by one", omitted)

@@ -1,10 +1,9 @@
 //! Each test exceeds a limit of the manual, and puts the worst values last.
 
 use super::*;
+use chronik_client::operations::reports::RemotePartition;
 use chronik_client::status::MirrorStatus;
-use chronik_host::metrics::{
-    CompactionObstacle, CompactionSample, GroupSample, PartitionLag, RemotePartition, ShareSample,
-};
+use chronik_host::metrics::{CompactionObstacle, CompactionSample, GroupSample, PartitionLag, ShareSample};
 
 struct Fixed(Snapshot);
 

@@ -82,10 +82,7 @@ impl From<CallerError> for Error {
         let kind = match why {
             CallerError::Lost(_) => Self::Unknown,
             CallerError::TooLarge { .. } | CallerError::Refused(..) => Self::Failed,
-            CallerError::NotFinalized
-            | CallerError::Throttled(_)
-            | CallerError::Unreachable(_)
-            | CallerError::Busy(_) => Self::Unavailable,
+            CallerError::Throttled(_) | CallerError::Unreachable(_) | CallerError::Busy(_) => Self::Unavailable,
         };
         kind(why.to_string())
     }

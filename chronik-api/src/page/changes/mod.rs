@@ -155,11 +155,6 @@ struct Envelope {
 }
 
 impl Page {
-    /// Whether a POST request is one for [`Page::change`].
-    pub fn takes_changes(&self, uri: &Uri) -> bool {
-        self.allows_changes && uri.path().strip_prefix(DATA) == Some("change")
-    }
-
     /// Checks the client, and carries out its change.
     pub async fn change(&self, request: Request<Incoming>, visitor: &Visitor) -> Response {
         let (head, body) = request.into_parts();

@@ -83,6 +83,7 @@ impl Change for RegisterSchema {
             Finding::Incompatible(reasons) => {
                 json!({ "result": "incompatible", "reasons": reasons, "is_refused": true })
             }
+            Finding::ReadOnly(why) => json!({ "result": "read_only", "reasons": [why], "is_refused": true }),
             Finding::Invalid(why) => json!({ "result": "invalid", "reasons": [why], "is_refused": true }),
         })
     }

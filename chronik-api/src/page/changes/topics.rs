@@ -37,7 +37,7 @@ fn undo_ms(work: &Work, name: &str) -> Option<i64> {
     }
     let image = work.broker.metadata.image();
     let topic = image.topic(name)?;
-    let is_kept = image.feature_level(UNDO) > 0 && !topic.internal && !topic.is_being_restored();
+    let is_kept = !topic.internal && !topic.is_being_restored();
     Some(if is_kept { topic.config.undo_ms } else { 0 })
 }
 
@@ -65,6 +65,7 @@ impl Change for CreateTopic {
             configs: configs::parse(&self.configs)?,
             if_not_exists: false,
         };
+        new.check().map_err(Error::Invalid)?;
         let client = work.client()?;
         create::apply(client, &self.topic, &new).map_err(|why| match why.into() {
             Error::Denied(why) => Error::Denied(format!("This needs the right Create on topic {}: {why}", self.topic)),

@@ -54,7 +54,7 @@ function timeChart({ what, points: all, format, seconds, now = format(all.at(-1)
   const points = fromFirstKnown(all)
   const known = knownValues(points)
   if (points.length < 3 || !known.length) {
-    return el('p', { class: 'quiet' }, `${what} are sampled every ${duration(seconds * 1000)}. There are not enough samples for a chart yet.`)
+    return el('p', { class: 'quiet' }, `${what}: there are not enough samples for a chart yet. One is taken every ${duration(seconds * 1000)}.`)
   }
   const highest = Math.max(...known)
   const top = roundedUp(highest)

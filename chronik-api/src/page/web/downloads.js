@@ -83,7 +83,7 @@ function openDownload() {
   const uncommitted = wanted.filter(at => at.transaction).length
   const isDecoded = wanted.some(at => [at.key, at.value].some(part => part?.schema || part?.type))
   openForm({
-    title: `Download ${several(wanted.length, 'record')}`,
+    title: `Download ${several(wanted.length - uncommitted, uncommitted ? 'committed record' : 'record')}`,
     action: 'Download',
     fields: values => [
       el('p', null, 'The file has the records of the list, uncut, with one JSON object in each line.'),

@@ -10,7 +10,6 @@ const SSO_REFUSALS = new Map([
   ['provider', `The console cannot use the provider now. ${ASK_OPERATOR}`],
   ['token', `The provider's answer is not valid. ${ASK_OPERATOR}`],
   ['claim', 'Your account is not among those who may use this console. Ask an operator for access.'],
-  ['upgrade', 'The cluster stores no sessions until its upgrade is finalized. Ask an operator to run `chronik cluster upgrade --finalize`.'],
   ['session', `The cluster cannot store a session now. ${ASK_OPERATOR}`],
 ])
 // Why the last single sign-on has failed.

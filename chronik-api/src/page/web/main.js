@@ -48,13 +48,6 @@ function takeKey() {
 }
 takeKey()
 
-// During an upgrade, a load balancer may pass requests to a node that lacks these figures.
-const STATE_OF_EARLIER_RELEASES = {
-  internal: { topics: 0, partitions: 0 },
-  stored: { bytes: null },
-  writes: { records_per_second: null, bytes_per_second: null, history: [], sample_seconds: 10 },
-}
-
 let state = null
 let detail = null
 let detailError = null
@@ -166,7 +159,7 @@ async function refresh() {
   isUnreachable = !!news.isUnreachable
   if (news.data) {
     closeLogin()
-    state = { ...STATE_OF_EARLIER_RELEASES, ...news.data }
+    state = news.data
     lastResponseAt = Date.now()
   }
   if (!isUnreachable) refusal = news.error ?? null

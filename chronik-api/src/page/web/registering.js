@@ -27,7 +27,7 @@ function referenceFields(values, initial) {
 }
 
 function schemaFinding({ result, version, reasons, compared }) {
-  const refused = { incompatible: 'It is not compatible with an earlier version.', invalid: 'It is no valid schema.' }[result]
+  const refused = { incompatible: 'It is not compatible with an earlier version.', invalid: 'It is no valid schema.', read_only: 'It cannot be registered.' }[result]
   if (refused) {
     return el('div', { class: 'problem bad', role: 'alert', 'data-key': 'refused' }, el('strong', null, refused),
       reasons.map(reason => el('p', null, el('bdi', null, visible(shortened(reason, 1000))))))

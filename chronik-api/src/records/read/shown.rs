@@ -78,6 +78,9 @@ impl Show {
             let name = part.name();
             if format == Format::Schema {
                 match self.decoder.decode(&mut self.registry, &self.topic, part, record) {
+                    Decoded::Json { json, .. } if json == "null" => {
+                        write!(out, r#","{name}_error":"its JSON is null, which would read as a missing {name}""#)?;
+                    }
                     Decoded::Json { json, .. } if let Some(why) = refused_by_parsers(&json) => {
                         write!(out, r#","{name}_error":"its JSON has {why}""#)?;
                     }

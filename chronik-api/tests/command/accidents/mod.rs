@@ -6,7 +6,6 @@
 //! - [`sequences`]: random sequences of [`steps`] and of those with [`mirrors`], which are compared with a [`model`].
 
 mod backups;
-pub mod earlier_commands;
 mod lost_objects;
 mod lost_schemas;
 mod mirrors;

@@ -78,19 +78,6 @@ impl Site {
         site
     }
 
-    /// A single broker on a data directory of an earlier release. The upgrade is not finalized.
-    pub fn upgraded_from(program: &Path) -> Self {
-        let mut site = Self::new();
-        site.configure(1);
-        let mut command = Command::new(program);
-        command.current_dir(site.home.path()).args(["serve", "--config", "1.toml"]);
-        let earlier = Process::spawn_with_log(&mut command, &site.path("1.log")).expect("it starts");
-        assert!(earlier.becomes_ready(&site.addresses(1)[1], TIMEOUT), "the earlier release does not serve");
-        drop(earlier);
-        site.start(&[1], &[]);
-        site
-    }
-
     pub fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }

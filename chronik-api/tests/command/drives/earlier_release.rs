@@ -1,20 +1,19 @@
-//! Until an upgrade is finalized, a node may return to the earlier release, also after a power cut. That release must then
-//! replay this one's journal, whose batches are larger than its own, and open segments that were written directly.
+//! Until an upgrade is finalized, a node may return to the previous release, also after a power cut. That release must then replay
+//! this one's journal, and open segments that were written directly.
 
 use super::client::Client;
 use super::volume::{FileSystem, Volume};
 use super::{FOLDER, SMALL_BYTES, Setup, Trial, WAIT};
-use crate::accidents::earlier_commands::{is_unprepared, release};
 use crate::executable::{Broker, optimised};
 use chronik_base::rng::Rng;
 use chronik_kit::ports::free_port;
-use std::path::Path;
+use std::env;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// Release 0.4.0, and its largest batch.
-const EARLIER: &str = "9887af2";
-const EARLIER_BATCH_BYTES_MAX: usize = 1 << 20;
+/// The journal has batches above this size.
+const LARGE_BATCH_BYTES: usize = 1 << 20;
 
 /// A request has 2.5 MiB, and a batch at most 1.5 MiB.
 const PARTITIONS: i32 = 160;
@@ -22,6 +21,20 @@ const RECORD_BYTES: usize = 16_000;
 const JOURNAL_BYTES: usize = 12 << 20;
 /// So slow that the rounds of a request wait together.
 const DRIVE_BYTES_PER_SECOND: u64 = 4_000_000;
+
+/// The program that `tests/e2e/prepare releases` has built.
+fn previous_release() -> PathBuf {
+    let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/e2e/.cache");
+    PathBuf::from(env::var_os("CHRONIK_E2E_CACHE").unwrap_or(default.into())).join("releases/1565a012/chronik")
+}
+
+fn is_unprepared() -> bool {
+    let lacks = env::var("CHRONIK_E2E_WITHOUT").is_ok_and(|tools| tools.split(' ').any(|tool| tool == "releases"));
+    if lacks {
+        println!("NOT RUN: the earlier releases are not built");
+    }
+    lacks
+}
 
 fn start(trial: &Trial, program: &Path) -> Broker {
     let data_dir = format!("node.data_dir={}", trial.data_dir().display());
@@ -77,7 +90,7 @@ fn cut_power_after(trial: &mut Trial, broker: Broker, requests: usize) {
 
 #[test]
 #[ignore = "needs root, tools for the file systems, and the earlier release"]
-fn release_0_4_serves_the_records_that_only_the_journal_has_after_a_power_cut() {
+fn the_previous_release_serves_the_records_that_only_the_journal_has_after_a_power_cut() {
     if is_unprepared() {
         return;
     }
@@ -89,7 +102,7 @@ fn release_0_4_serves_the_records_that_only_the_journal_has_after_a_power_cut() 
         acknowledged: Mutex::default(),
         answered_requests: 0.into(),
     };
-    let mut earlier = start(&trial, &release(EARLIER));
+    let mut earlier = start(&trial, &previous_release());
     Client::of(&earlier).create_topic(PARTITIONS);
     write_to_all(&trial, &earlier);
 
@@ -103,12 +116,12 @@ fn release_0_4_serves_the_records_that_only_the_journal_has_after_a_power_cut() 
         cut_power_after(&mut trial, broker, requests);
 
         let largest = ["cat journal-0", "cat journal-1"].map(|script| largest_batch(&in_logs(&trial, script)));
-        assert!(largest.iter().any(|bytes| *bytes > EARLIER_BATCH_BYTES_MAX), "the largest batches: {largest:?}");
+        assert!(largest.iter().any(|bytes| *bytes > LARGE_BATCH_BYTES), "the largest batches: {largest:?}");
         let segment_bytes = || in_logs(&trial, "cat */*.log").len();
         let before_replay = segment_bytes();
-        earlier = start(&trial, &release(EARLIER));
+        earlier = start(&trial, &previous_release());
         let replayed = segment_bytes() - before_replay;
-        assert!(replayed > EARLIER_BATCH_BYTES_MAX, "only {replayed} bytes were missing in the segments");
+        assert!(replayed > LARGE_BATCH_BYTES, "only {replayed} bytes were missing in the segments");
 
         write_to_all(&trial, &earlier);
         let mut client = Client::of(&earlier);
@@ -119,7 +132,7 @@ fn release_0_4_serves_the_records_that_only_the_journal_has_after_a_power_cut() 
 
 #[test]
 #[ignore = "needs root, tools for the file systems, and the earlier release"]
-fn release_0_4_serves_directly_written_records_after_a_power_cut() {
+fn the_previous_release_serves_directly_written_records_after_a_power_cut() {
     const PARTITIONS: i32 = super::PARTITIONS;
     if is_unprepared() {
         return;
@@ -131,7 +144,7 @@ fn release_0_4_serves_directly_written_records_after_a_power_cut() {
         acknowledged: Mutex::default(),
         answered_requests: 0.into(),
     };
-    let earlier = start(&trial, &release(EARLIER));
+    let earlier = start(&trial, &previous_release());
     Client::of(&earlier).create_topic(PARTITIONS);
     trial.write_to_all(&mut Client::of(&earlier));
     earlier.stop();
@@ -155,7 +168,7 @@ fn release_0_4_serves_directly_written_records_after_a_power_cut() {
         lengths.lines().filter(|bytes| bytes.parse::<u64>().expect("a number").is_multiple_of(4096)).count()
     };
     assert!(padded_segments() > PARTITIONS as usize / 2, "only {} segments end with zeros", padded_segments());
-    let earlier = start(&trial, &release(EARLIER));
+    let earlier = start(&trial, &previous_release());
     let mut client = Client::of(&earlier);
     trial.write_to_all(&mut client);
     trial.acknowledged.lock().expect("no panic").iter().for_each(|record| client.check(record));

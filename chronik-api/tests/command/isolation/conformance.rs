@@ -2,7 +2,7 @@
 
 use super::nodes::{PROGRAM, segment_plugin};
 use chronik_api::config::{Config, ConfiguredPlugin, Engine, PluginOptions};
-use chronik_api::isolation::{IsolatedEngine, Launch, Setup};
+use chronik_api::supervisor::{IsolatedEngine, Launch, Setup};
 use chronik_conformance::wal::Directory;
 use std::path::PathBuf;
 use std::sync::Arc;

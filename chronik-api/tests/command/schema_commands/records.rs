@@ -183,3 +183,21 @@ fn records_are_written_and_read_with_the_schemas_of_their_topics_context() {
     }
     assert_eq!(consume(&site, "paid --decode --context ."), "{\"degrees\":42}\n".repeat(2));
 }
+
+#[test]
+fn an_edited_copy_keeps_its_message_and_its_characters() {
+    let site = Site::start();
+    let proto = r#"syntax="proto3"; message Charge{string id=1;} message Refund{string id=2;}"#;
+    site.pipe("schema register t-value - --format protobuf", proto).ok();
+    site.pipe("produce t --schema --message Refund", r#"{"id":"old"}"#).ok();
+    let mut line = as_json(&site, "t --decode").remove(0);
+    line["value_decoded"]["id"] = "new".into();
+    site.pipe("produce t --input json --schema", line.to_string()).ends(1, "Add --message Refund");
+    site.pipe("produce t --input json --schema --message Refund", line.to_string()).ok();
+    assert_eq!(as_json(&site, "t")[1]["value"], "\0\0\0\0\u{1}\u{2}\u{2}\u{12}\u{3}new");
+
+    site.pipe("schema register u-value - --format json", "{}").ok();
+    site.pipe("produce u --schema", r#"["\ud800"]"#).ends(1, "both halves of a surrogate pair");
+    site.pipe("produce u", "\0\0\0\0\u{2}[\"\\ud800\"]").ok();
+    assert!(as_json(&site, "u --decode")[0]["value_error"].as_str().is_some_and(|why| why.contains("surrogate pair")));
+}

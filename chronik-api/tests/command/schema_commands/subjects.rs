@@ -105,6 +105,7 @@ fn settings_are_changed_and_shown_with_their_sources() {
         assert_eq!(shown("configure :.x: --compatibility full"), "FULL context, READWRITE global");
         assert_eq!(shown("configure :.x:s --compatibility none --mode readonly"), "NONE subject, READONLY subject");
         schema("register :.x:s 1.avsc").ends(1, "READONLY");
+        assert_eq!(schema("check :.x:s 1.avsc --json").json(3)["result"], "read_only");
         assert_eq!(shown("configure :.x:s --reset mode --reset compatibility"), "FULL context, READWRITE global");
         schema("register :.x:s 1.avsc").ok();
         schema("configure :.x:s --mode import").ends(1, "force");

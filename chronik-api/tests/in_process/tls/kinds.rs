@@ -3,8 +3,8 @@
 use super::Home;
 use super::handshake::{assert_words, handshake, has_openssl, load};
 use chronik_api::config::{ClientAuth, ServerTls};
-use chronik_api::tls::client;
 use chronik_api::tls::credentials::ServerCredentials;
+use chronik_commands::tls as client;
 use chronik_kit::authority::Files;
 use rustls::CertificateError;
 

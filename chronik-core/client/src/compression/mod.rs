@@ -16,7 +16,6 @@ mod zstd;
 
 pub use decompressor::{Decompressed, Decompressor, with_decompressor};
 pub use lz4::has_linked_blocks;
-#[doc(hidden)]
 pub use size::limit_within;
 
 use bytes::Bytes;

@@ -9,7 +9,6 @@ use chronik_core::batch::Compression;
 /// The limit with which to decompress records that are expected to have at most `max_bytes`. `None` if they have more.
 ///
 /// A zstd frame need not state its size. The limit is then higher by up to one block, which is 128 KiB.
-#[doc(hidden)]
 pub fn limit_within(codec: Compression, records: &[u8], max_bytes: usize) -> Option<usize> {
     let bytes = match codec {
         Compression::None => Some(records.len()),

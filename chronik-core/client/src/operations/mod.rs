@@ -3,17 +3,12 @@
 //! A new operation needs a row in the table below, the type of its report in [`reports`], and a handler in `kafka::operations` of
 //! the host. Its name is part of the protocol, and stands for the API in the audit log.
 
-#[doc(hidden)]
 pub mod connections;
-#[doc(hidden)]
 pub mod disks;
 pub mod mirrors;
-#[doc(hidden)]
 pub mod racks;
-#[doc(hidden)]
 pub mod repair;
 pub mod reports;
-#[doc(hidden)]
 pub mod store_test;
 
 use crate::{Client, ClientError, To, check, schemas};
@@ -63,7 +58,6 @@ operations! {
     /// Makes each replica of a topic compact its committed records once.
     CompactTopic { topic: String } => (), Controller, [Topic(AlterConfigs, topic)];
     /// Lists this node's replicas of a topic that have not carried out the last [`CompactTopic`].
-    #[doc(hidden)]
     DescribeCompaction { topic: String } => Compaction, Node, [Topic(DescribeConfigs, topic)];
     /// Closes the engine of a topic's shadow, or kills its process. It is then started again and checked.
     RestartShadow { topic: String, kills: bool } => (), Controller, [Topic(AlterConfigs, topic)];
@@ -71,7 +65,6 @@ operations! {
     DescribeSecondLogs { topic: String } => SecondLogs, Node, [Topic(DescribeConfigs, topic)];
     /// Says whether this node is the controller, or follows one that the client cannot connect to. Metadata cannot say that: a node
     /// without a controller names itself there.
-    #[doc(hidden)]
     IsController {} => bool, Node, [];
     /// Lists what can be restored of the topics that the client may describe.
     ListKept {} => Vec<Kept>, Controller, [];
@@ -92,13 +85,10 @@ operations! {
     /// Describes the tiered storage of this node, and of the partitions that it leads.
     DescribeRemote {} => Remote, Node, [Cluster(DescribeConfigs)];
     /// Lets this node test its object store. Returns the number of the test.
-    #[doc(hidden)]
     BeginStoreTest {} => u64, Node, [Cluster(DescribeConfigs)];
     /// Waits for the end of that test.
-    #[doc(hidden)]
     AwaitStoreTest { number: u64, wait_ms: u64 } => store_test::StoreTest, Node, [Cluster(DescribeConfigs)], takes 10;
     /// Lets this node write a small object, or look for that of another node. `None` if it is missing.
-    #[doc(hidden)]
     ProbeStore { of_other: Option<store_test::Probe> } => Result<Option<store_test::Probe>, String>, Node, [Cluster(DescribeConfigs)], takes 2;
     /// Stores that a backup is complete, and how old its state is. The age does not depend on the client's clock.
     RecordBackup { age_ms: u32 } => (), Controller, [Cluster(Alter)];
@@ -112,47 +102,31 @@ operations! {
     ClusterHealth { can_stop: Option<i32> } => crate::health::Health, Any, [Cluster(Describe)], takes 6;
     /// Describes this node for [`ClusterHealth`].
     DescribeHealth {} => crate::health::NodeHealth, Node, [Cluster(ClusterAction)];
-    /// Connects to the advertised addresses of another node, and names the listeners that it reaches. Only 0.3.0 asks for it.
-    #[doc(hidden)]
-    TestListeners { node: i32 } => Vec<String>, Node, [Cluster(ClusterAction)];
     /// Tests who answers at the advertised addresses of another node. A listener without a clear result is left out.
-    #[doc(hidden)]
     ProbeListeners { node: i32 } => Vec<(String, Reach)>, Node, [Cluster(ClusterAction)];
     /// Returns the token that this node's listeners send back for the next seconds.
-    #[doc(hidden)]
     ExpectProbe {} => String, Node, [Cluster(ClusterAction)];
     /// Lists the problems that only this node can find.
-    #[doc(hidden)]
     DescribeFindings {} => repair::NodeFindings, Node, [Cluster(ClusterAction)];
     /// Checks this node's stored records for about a second, from a position on.
-    #[doc(hidden)]
     Scrub { topic: Option<String>, from: Option<repair::Position> } => repair::Step, Node, [Cluster(Alter)], takes 30;
     /// Lists this node's damaged replicas. With `retries`, their repair is attempted now.
-    #[doc(hidden)]
     DescribeDamage { topic: Option<String>, retries: bool } => Vec<repair::Damaged>, Node, [Cluster(Alter)];
     /// Lets this node give up the known damaged records of a topic, as far as no replica has a usable copy.
-    #[doc(hidden)]
     GiveUpDamage { topic: String } => (), Node, [Cluster(Alter), Topic(Delete, topic)];
     /// Like [`GiveUpDamage`], also if a node with a replica has an offline disk.
-    #[doc(hidden)]
     GiveUpDamageNow { topic: String } => (), Node, [Cluster(Alter), Topic(Delete, topic)];
     /// Says what an order would lose, after asking the nodes of all replicas. For a disk, ask its node. It changes nothing.
-    #[doc(hidden)]
     DescribeLoss { order: Order } => Loss, Any, [Cluster(Alter)], takes 10;
     /// Lists this node's copies of these partitions, in their order.
-    #[doc(hidden)]
     ListCopies { logs: Vec<repair::Position> } => Vec<Holding>, Node, [Cluster(ClusterAction)], takes 5;
     /// Like [`ReadCopy`], for one of the spares of this node's replica. They are numbered from 0.
-    #[doc(hidden)]
     ReadSpare { from: repair::Position, upto: i64, number: usize } => repair::SpareOffer, Node, [Cluster(ClusterAction)];
     /// Checks the records of this node's replica from a position on. With `upto`, also returns them.
-    #[doc(hidden)]
     ReadCopy { from: repair::Position, upto: Option<i64> } => repair::Offer, Node, [Cluster(ClusterAction)];
     /// Moves the leadership of a node's damaged replicas to intact ones. For some seconds, no leadership returns to the node.
-    #[doc(hidden)]
     HandOverDamaged { node: i32, successors: Vec<repair::Successor> } => (), Controller, [Cluster(ClusterAction)];
     /// Lets the coordinator write the markers that partitions refuse because of its epoch. False if there are none.
-    #[doc(hidden)]
     CompleteTransaction { id: String } => bool, Node, [Cluster(ClusterAction)];
     /// Asks this node's coordinators for the outcomes of transactions that a loss may have left open.
     ResolveTransactions { open: Vec<OpenTransaction> } => repair::Outcomes, Node, [Cluster(ClusterAction)];
@@ -161,31 +135,23 @@ operations! {
     /// Describes this node's disk, and the sizes and the traffic of its replicas.
     DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
     /// Lists the connections of this node's clients.
-    #[doc(hidden)]
     ListConnections { query: connections::Query } => connections::Listing, Node, [Cluster(Describe)];
     /// Describes the disks of this node.
-    #[doc(hidden)]
     DescribeDisks {} => disks::NodeDisks, Node, [Cluster(Describe)];
     /// Moves all replicas from a disk of this node to its other ones, or takes that back.
-    #[doc(hidden)]
     DrainDisk { path: String, drains: bool } => (), Node, [Cluster(Alter)], takes 10;
     /// Takes what is at the path of an offline disk as a new disk. Returns the partitions whose only copy was there.
-    #[doc(hidden)]
     ReplaceDisk { path: String, gives_up: bool, dry_run: bool } => Vec<String>, Node, [Cluster(Alter)], takes 20;
     /// Continues without an offline or drained disk. Returns the partitions whose only copy was there.
-    #[doc(hidden)]
     ForgetDisk { path: String, gives_up: bool, dry_run: bool } => Vec<String>, Node, [Cluster(Alter)], takes 20;
     /// Lets this node promote its best log of each of these partitions that has no leader. The offsets are the highest known starts.
     /// Returns those that this node knows. With `dry_run`, it promotes nothing.
-    #[doc(hidden)]
     PromoteLogs { logs: Vec<repair::Position>, dry_run: bool } => Vec<repair::Position>, Node, [Cluster(ClusterAction)], takes 7;
     /// Describes the work of share groups in the partitions that this node leads.
     DescribeShares {} => Vec<Shares>, Node, [Cluster(ClusterAction)];
     /// Describes what waits for a share group in the partitions that this node leads, of topics that the client may describe.
-    #[doc(hidden)]
     DescribeWaits { group: String } => GroupWaits, Node, [Group(Describe, group)];
     /// Pauses the deliveries to a share group, or resumes them.
-    #[doc(hidden)]
     PauseGroup { group: String, pauses: bool } => (), Controller, [Group(AlterConfigs, group)];
     /// Lists the mirrored topics that the client may describe.
     DescribeMirrors {} => Vec<Packed<Mirrored>>, Controller, [];
@@ -202,21 +168,16 @@ operations! {
     /// Stores which settings a copier has written.
     StoreMirroredSettings { entries: Vec<MirroredSettingRecord> } => (), Controller, [];
     /// Creates a topic that is restored from a backup, or finds it again. Returns its id. This and the next one are only for super users.
-    #[doc(hidden)]
     BeginRestore { topic: Packed<NewMirror>, defaults: Vec<(String, String)> } => [u8; 16], Controller, [];
     /// Opens that topic for clients. False if it was open already.
-    #[doc(hidden)]
     EndRestore { topic_id: [u8; 16], dry_run: bool } => bool, Controller, [];
     /// Ends a user's sessions of the console. Returns their number.
-    #[doc(hidden)]
     LogOutUser { user: String } => usize, Controller, [Cluster(Alter)], takes 20;
     /// Removes users from `super.users`. With `deletes`, also removes their passwords, delegation tokens and sessions.
     RevokeUsers { users: Vec<String>, deletes: bool, dry_run: bool } => Revoked, Controller, [Cluster(Alter)], takes 20;
     /// Opens a session, unless the digest of the user's passwords has changed. This and the next one are only for nodes.
-    #[doc(hidden)]
     OpenSession { id: [u8; 32], user: String, method: String, expires_ms: i64, passwords: Option<Vec<u8>> } => i64, Controller, [];
     /// Ends a session. False if it does not exist.
-    #[doc(hidden)]
     EndSession { id: [u8; 32], dry_run: bool } => bool, Controller, [];
     /// Asks the schema registry, which checks the rights on its subjects. Only nodes may name a `client`.
     Schemas { request: schemas::Request, client: Option<schemas::Forwarded> } => Result<schemas::Answer, schemas::Error>, Any, [], takes 15;
@@ -297,6 +258,11 @@ impl Client {
             let to = if place == Place::Controller { client.controller()? } else { To::Any };
             attempt(client, to)
         })
+    }
+
+    /// Runs an operation on the controller or on any node. Tries for the time-out, because nodes may change or stop.
+    pub fn operate<O: Operation>(&mut self, request: &O, doing: &str) -> Result<O::Report, ClientError> {
+        self.retry_at(O::PLACE, |client, to| client.operate_at(to, request, doing))
     }
 
     /// Sends an operation to a node, once. Fails with `UNSUPPORTED_VERSION` if the node lacks it.

@@ -82,14 +82,12 @@ reports! {
     }
 
     pub struct NodeFindings {
-        /// An urgent one makes the cluster unhealthy, also for a node of 0.3.0 that asks.
+        /// An urgent one makes the cluster unhealthy.
         pub problems: Vec<crate::status::Problem>,
-        /// Those that only the status shows. `None` from a node of 0.3.0, which shows them only in its own status.
+        /// Those that only the status shows.
         pub further_problems: Option<Vec<crate::status::Problem>>,
         pub scrub: Totals,
-        /// Empty from a node of 0.3.0.
         pub disks: Vec<super::disks::Disk>,
-        /// Likewise.
         pub rack_bytes: Vec<super::racks::RackBytes>,
     }
 }

@@ -19,7 +19,6 @@ macro_rules! reports {
 }
 
 /// What a node has found at an advertised address of another one.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reach {
     /// The expected node has answered.
@@ -83,7 +82,6 @@ reports! {
     }
 
     /// The settings of a share group as a node knows them, and its partitions there in which records wait.
-    #[doc(hidden)]
     pub struct GroupWaits {
         pub paused: bool,
         pub backoff_ms: u64,
@@ -93,7 +91,6 @@ reports! {
     }
 
     /// The times are those at which the first and the last wait end, in milliseconds since 1970.
-    #[doc(hidden)]
     pub struct PartitionWaits {
         pub topic: String,
         pub partition: i32,
@@ -136,11 +133,10 @@ reports! {
         /// The `min.insync.replicas` that new topics have with any number of replicas.
         pub default_in_sync_min: usize,
         pub rate: u64,
-        /// How full copies may make a disk. `None` if the controller runs an earlier release, which has no limit.
-        pub disk_percent: Option<u64>,
+        /// How full copies may make a disk.
+        pub disk_percent: u64,
         pub rebalance: Option<RunningRebalance>,
-        /// `None` if the controller runs an earlier release.
-        pub counts: Option<Counts>,
+        pub counts: Counts,
         pub hindrances: Vec<String>,
     }
 
@@ -248,14 +244,12 @@ reports! {
     }
 
     /// How far a node has compacted its replicas of a topic.
-    #[doc(hidden)]
     pub struct Compaction {
         /// The value of `chronik.compact.request` that the node knows.
         pub request: i64,
         pub unfinished: Vec<UncompactedLog>,
     }
 
-    #[doc(hidden)]
     pub struct UncompactedLog {
         pub partition: i32,
         /// Why it does not advance, if that is known.

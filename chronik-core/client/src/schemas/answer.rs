@@ -11,7 +11,7 @@ fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(input: D
 
 /// An integer, also in quotes. Confluent's servers take both, and scripts rely on that.
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "an integer")]
+#[serde(untagged, expecting = "expected an integer")]
 enum Integer {
     Plain(i64),
     Quoted(String),
@@ -68,7 +68,6 @@ pub struct Schema {
 
 impl Schema {
     /// Puts this context before the subjects of its references that name none.
-    #[doc(hidden)]
     pub fn qualify_references(&mut self, context: &str) {
         for reference in self.references.iter_mut().filter(|it| !it.subject.starts_with(":.")) {
             reference.subject = subject::join(context, &reference.subject);

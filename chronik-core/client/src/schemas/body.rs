@@ -76,13 +76,8 @@ fn check_config(config: &Config, fields: Map<String, Value>) -> Result<Vec<Strin
 impl Request {
     /// Puts the body into a request that takes one: its schema, its configuration or its mode. With the mode null, the request
     /// becomes [`Request::DeleteMode`].
-    pub fn read_body(&mut self, body: &[u8]) -> Result<(), Error> {
-        self.read_body_with_nulls(body).map(drop)
-    }
-
-    /// Like [`Request::read_body`]. Returns the fields of a configuration that are null, which the request cannot express.
-    #[doc(hidden)]
-    pub fn read_body_with_nulls(&mut self, body: &[u8]) -> Result<Vec<String>, Error> {
+    /// Returns the fields of a configuration that are null, which the request cannot express.
+    pub fn read_body(&mut self, body: &[u8]) -> Result<Vec<String>, Error> {
         // Windows programs begin files with a byte order mark.
         let body = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body).trim_ascii();
         if !body.starts_with(b"{") {

@@ -120,7 +120,6 @@ impl Decoder {
     }
 
     /// For a search: see `Schema::decode_for_paths`.
-    #[doc(hidden)]
     pub fn decode_for_paths(
         &mut self,
         source: &mut dyn Source,
@@ -153,7 +152,6 @@ impl Decoder {
     }
 
     /// The full name of the Protobuf message in a key or value that was just decoded.
-    #[doc(hidden)]
     pub fn message(&self, topic: &str, part: Part, record: &Record<'_>) -> Option<&str> {
         let framed = framed(record, part)?.ok()?;
         let (schema, origin) = self.cache.get(&(part.subject(topic), framed.id))?.found.as_ref().ok()?;

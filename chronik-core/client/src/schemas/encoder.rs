@@ -65,6 +65,20 @@ impl Encoder {
         Edit::Changed { drops_unknown_fields: self.schema.has_unknown_fields(&payload) }
     }
 
+    /// Refuses to encode the JSON of a stored key or value as another Protobuf message, unless that was chosen.
+    pub fn check_message(&self, stored: &[u8], header: Option<&[u8]>) -> Result<(), String> {
+        let takes_first = self.message.is_none() && self.schema.format() == Format::Protobuf;
+        let Some(framed) = Framed::new(header, stored).ok().filter(|_| takes_first) else { return Ok(()) };
+        let payload = framed.payload();
+        // Both paths mean the first message.
+        if matches!(split_path(&payload).0, [0] | [2, 0]) {
+            return Ok(());
+        }
+        let name = self.schema.name(&payload).filter(|_| framed.id == self.id).unwrap_or("NAME");
+        let (part, option) = (self.part.name(), if self.part == Part::Key { "--key-message" } else { "--message" });
+        Err(format!("its stored {part} is not the first message of {}. Add {option} {}", self.name, printable(name)))
+    }
+
     fn payload(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         let part = self.part.name();
         let json = std::str::from_utf8(json).map_err(|_| format!("its {part} is not JSON in UTF-8"))?;

@@ -7,7 +7,6 @@
 mod answer;
 mod body;
 pub mod decoder;
-#[doc(hidden)]
 pub mod encoder;
 mod error;
 mod request;
@@ -19,7 +18,6 @@ pub use answer::{
 pub use chronik_core::schemas::subject;
 pub use error::{Error, code};
 pub use request::{Deleted, LATEST, Page, Request, parse_version};
-#[doc(hidden)]
 pub use rules::check_rules;
 
 use crate::operations::{Place, Schemas};

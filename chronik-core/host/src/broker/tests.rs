@@ -8,6 +8,7 @@ mod mounts;
 mod spares;
 
 use super::*;
+use crate::engines::copies::Copies;
 use crate::engines::{Engines, Orders};
 use crate::partitions::failing::{FailingEngine, Failures};
 use crate::partitions::table::marking;
@@ -16,6 +17,7 @@ use crate::runtime::clock::Clock;
 use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::compaction::{Progress, progress};
+use chronik_core::copies::Place;
 use chronik_core::ids::{Offset, TopicId};
 use chronik_core::metadata::controller::{self, FirstStart, NewTopic, Reassignment, Registration, Verdict};
 use chronik_core::metadata::log_marks::Stray;
@@ -213,7 +215,9 @@ async fn a_returning_node_deletes_its_former_logs_in_all_engines() {
         add_record(&node).await;
         let engines = node.partitions.engines();
         engines.mark(LOG).await.expect("marked");
-        let copy = engines.open_copy("cold", LOG, &engines.paired_log(LOG).expect("open"), 1 << 20).await;
+        let copy = Copies::of(engines, LOG)
+            .open_copy(&Place::named("cold"), &engines.paired_log(LOG).expect("open"), 1 << 20)
+            .await;
         append(&*copy.expect("created").log).await;
         stop(node).await;
         drop(if erases { cluster.erase() } else { cluster.reassign(&[2]) });
@@ -371,7 +375,10 @@ async fn a_replica_that_was_filled_again_wins_against_a_returned_engine() {
     cluster.reassign(&[2, 1]);
     let node = cluster.start().await;
     let engines = node.partitions.engines();
-    engines.open_copy("cold", LOG, &engines.paired_log(LOG).expect("open"), 1 << 20).await.expect("created");
+    Copies::of(engines, LOG)
+        .open_copy(&Place::named("cold"), &engines.paired_log(LOG).expect("open"), 1 << 20)
+        .await
+        .expect("created");
     stop(node).await;
     cluster.go_back_from_cold(Some(2)).await;
     let (node, _) = cluster.start_with(false, Orders::default()).await;

@@ -24,7 +24,6 @@ use chronik_core::metadata::{Broker, Image};
 use chronik_core::partition::in_sync::{InSyncCause, InSyncMove};
 use chronik_core::partition::leader::Durability;
 use chronik_core::partition::replicas::InSyncRequest;
-use chronik_proto_cluster::greeting::COPIES_SINCE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -182,9 +181,7 @@ fn unsynced_logs(image: &Image, node: NodeId) -> Vec<LogId> {
 /// Asks the controller for elections. The next round repeats the request until the metadata shows them.
 async fn report_lacking_leaders(controller_client: &ControllerClient, lacking: Vec<(LogId, LeaderEpoch)>) {
     let count = lacking.len();
-    if count > 0
-        && controller_client.controller_knows(COPIES_SINCE)
-        && controller_client.send(&Request::LeadersLack(lacking), REQUEST_TIMEOUT).await == Ok(Answer::Decided)
+    if count > 0 && controller_client.send(&Request::LeadersLack(lacking), REQUEST_TIMEOUT).await == Ok(Answer::Decided)
     {
         tracing::warn!("the leaders of {count} partitions lack committed records that this node has: it takes over");
     }

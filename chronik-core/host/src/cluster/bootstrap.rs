@@ -34,7 +34,6 @@ pub enum BootstrapError {
     Ended,
     #[error(transparent)]
     NoSuperUser(#[from] NoSuperUser),
-    #[doc(hidden)]
     #[error(
         "--bootstrap would create an empty cluster, but this node has logs of an earlier one, and no voter has their metadata. \
          Put the folder `metadata` back into the data directories, or restore a backup. For a new cluster, set node.data_dir to \
@@ -52,7 +51,6 @@ pub struct BootstrapOptions {
     pub begin: Option<String>,
     pub found: Found,
     /// The node has logs of partitions, so it must not create a cluster.
-    #[doc(hidden)]
     pub has_logs: bool,
     /// Whether the cluster would have the super user that its configuration needs. An existing one can be joined without.
     pub super_user: Result<(), NoSuperUser>,

@@ -13,7 +13,7 @@ use crate::partitions::table::waits::Wait;
 use crate::runtime::{Runtime, lock, watch};
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::controller::{Heartbeat, HeartbeatAnswer};
+use chronik_core::metadata::controller::HeartbeatAnswer;
 use chronik_core::metadata::obstacles::{Obstacle, Obstacles};
 use chronik_core::metadata::raft::Role;
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
@@ -22,8 +22,6 @@ use chronik_core::raft_transport::Message;
 use chronik_core::time::Monotonic;
 use chronik_core::vitals::confirmation::{Confirmation, Followers, Standing};
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
-use chronik_proto_cluster::greeting::VITALS_SINCE;
-use chronik_proto_cluster::greeting::{CLIENTS_SINCE, OBSTACLES_SINCE};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -77,7 +75,6 @@ pub struct ControllerClient {
     /// The state of this node's metadata log, for its heartbeats.
     pub(super) unwritable: Mutex<Option<Unwritable>>,
     /// Why this broker should not lead partitions.
-    #[doc(hidden)]
     pub own_obstacles: Arc<OwnObstacles>,
     /// When the controller has last answered a heartbeat.
     pub(super) answered_at: Mutex<Option<Monotonic>>,
@@ -148,17 +145,6 @@ impl ControllerClient {
         let is_impaired = self.own_obstacles.has(Obstacle::impairs) || lock(&self.unwritable).is_some();
         let node = Standing { is_controller: self.is_controller(), is_impaired, session };
         lock(&self.confirmation).confirms(node, followers, self.runtime.monotonic())
-    }
-
-    /// Whether the controller knows the field `client` of forwarded requests. Nodes of earlier releases refuse it.
-    pub fn controller_knows_clients(&self) -> bool {
-        self.controller_knows(CLIENTS_SINCE)
-    }
-
-    /// False if the controller is known to have an earlier revision of the protocol between nodes.
-    pub fn controller_knows(&self, revision: u32) -> bool {
-        let Some(controller) = self.controller().filter(|controller| *controller != self.own) else { return true };
-        !self.transport.is_up(controller) || self.transport.revision(controller) >= revision
     }
 
     /// Why brokers should not lead partitions, as far as this node knows from the controller.
@@ -264,8 +250,7 @@ impl ControllerClient {
             return Attempt::NotSent;
         }
         let sent_at = self.runtime.monotonic();
-        let bytes = encoded(request, self.transport.revision(to));
-        let body = [&[ASK_CONTROLLER], &bytes[..]].concat().into();
+        let body = [&[ASK_CONTROLLER], &request.to_bytes()[..]].concat().into();
         match request {
             Request::Forward { .. } => self.transport.send_bulk(to, Message::Ask { number, body }),
             _ => self.transport.send(to, Message::Ask { number, body }),
@@ -296,46 +281,5 @@ impl ControllerClient {
             *lock(&self.answered_at) = Some(self.runtime.monotonic());
         }
         Attempt::Answered(answer)
-    }
-}
-
-/// The encoding for a node of this protocol revision, without fields that it would refuse.
-fn encoded(request: &Request, revision: u32) -> Bytes {
-    match request {
-        Request::Heartbeat(heartbeat) if revision < OBSTACLES_SINCE => {
-            let (obstacles, unreachable) = Default::default();
-            Request::Heartbeat(Heartbeat { obstacles, unreachable, ..heartbeat.clone() }).to_bytes()
-        }
-        Request::Heartbeat(heartbeat) if revision < VITALS_SINCE => {
-            let mut known = heartbeat.clone();
-            known.obstacles.retain(|obstacle, _| obstacle.is_known_to_0_2());
-            Request::Heartbeat(known).to_bytes()
-        }
-        request => request.to_bytes(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn controllers_get_only_the_obstacles_that_their_release_knows() {
-        let request = |all: &[Obstacle]| {
-            let obstacles = all.iter().map(|it| (*it, String::new())).collect();
-            Request::Heartbeat(Heartbeat { obstacles, ..Default::default() })
-        };
-        let all = request(&Obstacle::ALL);
-        assert_eq!(encoded(&all, 7), request(&[Obstacle::NoRoom, Obstacle::Certificate]).to_bytes());
-        assert_eq!(encoded(&all, 8), all.to_bytes());
-    }
-
-    #[test]
-    fn controllers_of_earlier_releases_get_no_obstacles() {
-        let plain = Heartbeat { wants_shutdown: true, ..Heartbeat::default() };
-        let obstacles = [(Obstacle::NoRoom, "the disk is full".to_owned())].into();
-        let hindered = Request::Heartbeat(Heartbeat { obstacles, unreachable: [NodeId(2)].into(), ..plain.clone() });
-        assert_eq!(encoded(&hindered, OBSTACLES_SINCE - 1), Request::Heartbeat(plain).to_bytes());
-        assert_eq!(encoded(&hindered, OBSTACLES_SINCE), hindered.to_bytes());
     }
 }

@@ -72,7 +72,6 @@ const AFTER_IO_ERROR: &[Remedy] = &[Remedy::Restart, Remedy::ExchangeDisk { node
 
 impl DiskError {
     /// What an operator does if this error ends a start.
-    #[doc(hidden)]
     pub fn remedy(&self) -> Option<&'static [Remedy]> {
         match self {
             Self::Damaged(_) | Self::Open(EngineError::Corrupt { .. }) | Self::Log(WalError::Corrupt { .. }) => {

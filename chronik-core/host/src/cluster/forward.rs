@@ -87,7 +87,6 @@ impl Peers {
     }
 
     /// The report of an operation on another broker, whose release must have the API. `None` if it refuses, or is late.
-    #[doc(hidden)]
     pub async fn operate<O: Operation>(&self, node: NodeId, request: &O, timeout: Duration) -> Option<O::Report> {
         O::decode(&self.call(node, &request.encode(), 0, timeout).await?, O::NAME).ok()
     }

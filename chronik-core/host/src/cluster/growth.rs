@@ -1,7 +1,7 @@
 //! Turns the metadata of a single broker into that of a cluster with one voter. The logs of its topics stay as they are.
 //!
 //! 1. The ids of the data directory, the node and the cluster are stored with the Raft log.
-//! 2. The image is written as the first Raft snapshot, with this node as the only voter.
+//! 2. The migrated image is written as the first Raft snapshot, with this node as the only voter.
 //! 3. A record ends the log of the single broker.
 //!
 //! **The third step decides.** Before it, the Raft state is only a copy. Nothing runs on it, the broker may still start alone,
@@ -79,7 +79,9 @@ impl Growth {
     pub fn prepare(single: SingleLog, node: NodeId, address: String, settings: &Settings) -> Result<Self, GrowthError> {
         single.check_owner(node)?;
         let own = Member::new(node, single.directory_id, &*address).ok_or(GrowthError::Address { node, address })?;
-        let image = node::encode(&single.image, FIRST_TERM);
+        // An entry before the registration would hide that the metadata is an older copy.
+        let migrated = single.image.migrated().map_err(|_| GrowthError::Differs)?;
+        let image = node::encode(&migrated, FIRST_TERM);
         if image.len() > settings.snapshot_bytes_max {
             return Err(GrowthError::TooLarge { bytes: image.len(), max: settings.snapshot_bytes_max });
         }
@@ -89,7 +91,7 @@ impl Growth {
             Some(SnapshotChange::Received(snapshot)) => node::restore(single.image.defaults(), snapshot).ok(),
             _ => None,
         };
-        if !restored.is_some_and(|restored| restored.has_same_content(&single.image)) {
+        if !restored.is_some_and(|restored| restored.has_same_content(&migrated)) {
             return Err(GrowthError::Differs);
         }
         Ok(Self { single, own, first })

@@ -8,7 +8,6 @@ use crate::runtime::{Runtime, lock, watch};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::access::Rights;
 use chronik_core::metadata::controller::{self, Heartbeat, Registration};
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle, description};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
@@ -136,7 +135,6 @@ impl HeartbeatTask {
             }
             let no_disk = self.partitions.engines().why_no_disk();
             add_lack_of_disk(&mut heartbeat.obstacles, no_disk);
-            keep_understood(&mut heartbeat.obstacles, image.feature_level(RELEASE));
             // A late heartbeat is dropped: the next one contains newer state.
             match self.controller_client.send(&Request::Heartbeat(heartbeat), self.every.max(REQUEST_TIMEOUT_MIN)).await
             {
@@ -180,11 +178,6 @@ fn add_lack_of_disk(obstacles: &mut BrokerObstacles, why: Option<String>) {
     }
 }
 
-/// Nodes of earlier releases would refuse a heartbeat with a newer obstacle, and the controller's answers.
-fn keep_understood(obstacles: &mut BrokerObstacles, release: i16) {
-    obstacles.retain(|obstacle, _| release >= RELEASE_0_5 || obstacle.is_known_to_0_4());
-}
-
 impl HeartbeatTask {
     /// Active brokers with which this one has no replication session that carries records.
     fn unreachable(&self, image: &Image) -> BTreeSet<NodeId> {
@@ -212,26 +205,12 @@ mod tests {
 
     #[test]
     fn the_lack_of_a_disk_is_reported_only_when_all_nodes_understand_it() {
-        let reported = |release, others: &[Obstacle]| {
+        let reported = |others: &[Obstacle]| {
             let mut obstacles = others.iter().map(|it| (*it, String::new())).collect();
             add_lack_of_disk(&mut obstacles, Some("no inodes".into()));
-            keep_understood(&mut obstacles, release);
             Vec::from_iter(obstacles.into_keys())
         };
-        assert_eq!(reported(RELEASE_0_5 - 1, &[]), []);
-        assert_eq!(reported(RELEASE_0_5, &[]), [Obstacle::NoDisk]);
-        assert_eq!(reported(RELEASE_0_5, &[Obstacle::NoRoom]), [Obstacle::NoRoom]);
-    }
-
-    #[test]
-    fn an_earlier_release_gets_only_its_own_obstacles() {
-        let reported = |release| {
-            let mut obstacles = Obstacle::ALL.map(|it| (it, String::new())).into();
-            keep_understood(&mut obstacles, release);
-            Vec::from_iter(obstacles.into_keys().map(Obstacle::word))
-        };
-        let of_0_4 = ["no_room", "certificate", "clock", "slow_storage", "large_packets", "client_port", "read_errors"];
-        assert_eq!(reported(RELEASE_0_5 - 1), of_0_4);
-        assert_eq!(reported(RELEASE_0_5), Obstacle::ALL.map(Obstacle::word));
+        assert_eq!(reported(&[]), [Obstacle::NoDisk]);
+        assert_eq!(reported(&[Obstacle::NoRoom]), [Obstacle::NoRoom]);
     }
 }

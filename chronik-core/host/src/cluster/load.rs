@@ -1,7 +1,6 @@
 //! The load of this broker: its disk, and the sizes and the traffic of its replicas. The controller asks for it.
 
 use crate::partitions::{Partition, PartitionTable};
-use bytes::Bytes;
 use chronik_client::operations::reports::{self, Text};
 use chronik_core::RELEASE;
 use chronik_core::ids::LogId;
@@ -12,8 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Asks a node of an earlier release for its load. It begins with an API key that does not exist.
-pub const REQUEST: &[u8] = b"\xff\xffload";
 /// A report has at most this many of the largest replicas, and as many of the busiest. That keeps it below 1 MB, since a
 /// large response delays the heartbeats between nodes.
 const REPLICAS_MAX: usize = 5_000;
@@ -90,14 +87,4 @@ pub(crate) fn of_report((release, device, replicas): reports::Load) -> Load {
     };
     let device = device.map(|(total, used)| Device { total, used });
     Load { release, device, replicas: replicas.into_iter().map(replica).collect() }
-}
-
-/// The response to [`REQUEST`].
-pub fn encode(load: Load) -> Option<Bytes> {
-    serde_json::to_vec(&report(load)).ok().map(Bytes::from)
-}
-
-/// `None` if the response is malformed.
-pub fn decode(response: &[u8]) -> Option<Load> {
-    serde_json::from_slice(response).ok().map(of_report)
 }

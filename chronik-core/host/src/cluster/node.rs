@@ -19,6 +19,7 @@ mod copies;
 mod large;
 mod members;
 mod messages;
+mod migration;
 mod moves;
 mod older_copy;
 mod reply;
@@ -48,6 +49,7 @@ use crate::runtime::{Runtime, lock, watch};
 use bytes::Bytes;
 use chronik_core::ids::{LeaderEpoch, NodeId, Offset};
 use chronik_core::metadata::controller::{CoordinatorReplicas, FirstUser};
+use chronik_core::metadata::features::Feature;
 use chronik_core::metadata::in_sync_changes::in_sync_changes;
 use chronik_core::metadata::raft::{
     Committed, Effect, Input, Joining, Kind, Mark, Member, MetadataRaft, OpenError, Persist, Progress, RaftError,
@@ -110,13 +112,14 @@ pub struct QuorumStatus {
     /// Why the leader refuses to let this node join.
     pub refusal: Option<String>,
     /// The reason is that its former data directory has the only copy of records.
-    #[doc(hidden)]
     pub lacks_only_copy: bool,
     /// The data directory is an older copy, and has not joined with its new id yet.
     pub is_older_copy: bool,
     /// The position up to which all active brokers have applied the metadata. Only the controller knows it.
     pub applied_by_all: Option<Offset>,
     pub lost: LostNodes,
+    /// The running nodes of earlier releases, with their versions, while they keep this node from serving.
+    pub earlier_releases: BTreeMap<NodeId, String>,
 }
 
 /// A request of this node's own broker to the controller on this node.
@@ -143,7 +146,6 @@ pub struct Parts {
     pub settings: Settings,
     pub session: Duration,
     pub leader_return_delay: Duration,
-    #[doc(hidden)]
     pub log_comparison_timeout: Duration,
     pub coordinator_replicas: [CoordinatorReplicas; 3],
     pub registry_replicas: CoordinatorReplicas,
@@ -172,12 +174,13 @@ pub struct Parts {
     pub starts: Starts,
     /// The first user, if this node writes the first records of the cluster.
     pub first_user: Option<FirstUser>,
+    /// The levels of these records.
+    pub first_level: fn(&Feature) -> i16,
     /// `--replace`: the node's previous data directory is lost for good.
     pub replaces: bool,
     /// How long an unreachable data directory keeps its membership when the node joins with another one.
     pub replace_after: Duration,
     /// How long expiry ignores a jump of the only voter's clock.
-    #[doc(hidden)]
     pub jump_hold: Duration,
     pub metrics: Arc<Metrics>,
     /// Observes the metadata, in the simulator.
@@ -234,6 +237,7 @@ pub struct Node {
     comparisons: Comparisons,
     awaits_voters: bool,
     first_user: Option<FirstUser>,
+    first_level: fn(&Feature) -> i16,
     replaces: bool,
     join_at: Monotonic,
     refusal: Option<String>,
@@ -305,6 +309,7 @@ impl Node {
             comparisons: Comparisons::default(),
             awaits_voters: parts.awaits_voters,
             first_user: parts.first_user,
+            first_level: parts.first_level,
             replaces: parts.replaces,
             join_at: now,
             refusal: None,
@@ -571,6 +576,7 @@ impl Node {
             is_older_copy: self.is_older_copy,
             applied_by_all: self.applied_by_all(),
             lost: self.lost.clone(),
+            earlier_releases: self.blocking_releases(),
         });
     }
 }

@@ -33,13 +33,11 @@ impl OwnObstacles {
         self.receiver.clone()
     }
 
-    #[doc(hidden)]
     pub fn has(&self, is: impl Fn(Obstacle) -> bool) -> bool {
         self.receiver.borrow().keys().copied().any(is)
     }
 
     /// Passes an observation to the episode of an obstacle, and sets or removes the obstacle. `fault` describes it.
-    #[doc(hidden)]
     pub fn observe(&self, obstacle: Obstacle, episode: &mut Episode, now: Monotonic, fault: Option<String>) {
         if !episode.observe(now, fault.is_some()) {
             return;

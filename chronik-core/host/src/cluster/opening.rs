@@ -15,6 +15,7 @@ use crate::runtime::{Runtime, watch};
 use chronik_config::Config;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::FirstUser;
+use chronik_core::metadata::features::Feature;
 use chronik_core::metadata::raft::{Found, Member, OpenError, Recovered, Role, Settings};
 use chronik_core::metadata::{ClusterDefaults, Image};
 use chronik_core::problems::Remedy;
@@ -44,7 +45,6 @@ pub enum OpeningError {
 
 impl OpeningError {
     /// See [`DiskError::remedy`].
-    #[doc(hidden)]
     pub fn remedy(&self) -> Option<&'static [Remedy]> {
         match self {
             Self::Disk(why) => why.remedy(),
@@ -100,10 +100,11 @@ pub struct Opening {
     /// `--bootstrap`: create the configured cluster.
     pub bootstrap: bool,
     /// The node has logs of partitions, so it must not create a cluster.
-    #[doc(hidden)]
     pub has_logs: bool,
     /// `--first-user`: the first user of the cluster.
     pub first_user: Option<FirstUser>,
+    /// The levels with which a new cluster begins. They are the latest, except in simulated upgrades.
+    pub first_level: fn(&Feature) -> i16,
     /// `--replace`: the node's previous data directory is lost for good.
     pub replace: bool,
     /// Whether a client's request that another node has forwarded must be served by the controller.
@@ -197,6 +198,7 @@ pub fn open(
             awaits_voters: start.awaits_voters,
             starts: start.starts,
             first_user: opening.first_user,
+            first_level: opening.first_level,
             replaces: opening.replace,
             replace_after: config.cluster.replace_after_ms.duration(),
             jump_hold: config.topics.undo_ms.duration(),

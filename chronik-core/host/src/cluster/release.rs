@@ -7,7 +7,6 @@ use crate::partitions::{Partition, PartitionTable};
 use crate::runtime::{lock, watch};
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::vitals::release::{Doubt, Release, TURN_AWAY};
-use chronik_proto_cluster::greeting::VITALS_SINCE;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -73,7 +72,7 @@ impl ReleaseTask {
         drop(status);
         let is_unanswered =
             lock(&client.answered_at).is_some_and(|at| at + self.session < self.table.runtime().monotonic());
-        let is_reported = client.own_obstacles.has(Obstacle::impairs) && client.controller_knows(VITALS_SINCE);
+        let is_reported = client.own_obstacles.has(Obstacle::impairs);
         Doubt {
             has_lost_controller: is_dispensable && (is_unanswered || lock(&client.unwritable).is_some()),
             is_impaired: is_dispensable && is_reported,

@@ -75,7 +75,6 @@ pub async fn all_committed(partition: &Arc<Partition>) -> Result<ReplicaStatus, 
 }
 
 /// Passes the records of the next batch of this log to the state machine.
-#[doc(hidden)]
 pub fn replay<M: StateMachine>(machine: &mut M, batch: &Batch, log: LogId) -> Result<(), LoadError> {
     let header = &batch.header;
     if header.attributes.is_control() {

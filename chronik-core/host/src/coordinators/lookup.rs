@@ -6,8 +6,7 @@
 //!
 //! **Another node is returned only after it has confirmed that it is the coordinator.** Its metadata may be older than
 //! this node's, and some clients give up if the coordinator refuses them. This node sends it a request that changes
-//! nothing and that all releases can answer ([`Kind::confirmation`]). A node of an earlier release that is not the
-//! controller refuses to answer, and is returned without a confirmation.
+//! nothing ([`Kind::confirmation`]).
 
 pub use crate::cluster::forward::frame;
 
@@ -21,7 +20,7 @@ use crate::runtime::Runtime;
 use chronik_core::coordinator::coordinator_partition;
 use chronik_core::ids::{LeaderEpoch, NodeId, TopicId};
 use chronik_core::metadata::controller::{CoordinatorReplicas, NewTopic};
-use chronik_core::metadata::requests::{Answer, RequestError};
+use chronik_core::metadata::requests::Answer;
 use chronik_core::problems::coordinators::MissingTopic;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
@@ -126,8 +125,6 @@ impl<K: Kind> CoordinatorLookup<K> {
         let peers = Peers { own: self.context.node, controller_client: self.context.controller_client.clone() };
         let coordinates = match peers.send(node, frame, timeout).await {
             Some(Answer::Forwarded { frame }) => K::is_confirmed(frame),
-            // A node of an earlier release.
-            Some(Answer::Refused(RequestError::NotController { .. })) => true,
             _ => false,
         };
         if coordinates {

@@ -9,7 +9,6 @@
 pub(crate) mod leadership;
 pub mod loading;
 pub mod lookup;
-pub use crate::cluster::forward as peers;
 pub mod shard;
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,7 @@ use chronik_core::metadata::second_engine::MOVE;
 use chronik_core::metadata::{ConfigResource, Image, Topic};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Survives, Wal, WalError};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 /// What the operator has ordered for this start.
@@ -36,8 +36,8 @@ pub struct Orders {
 pub(super) struct Absent {
     /// The engines that have files, and cannot be used or are not configured.
     pub engines: Mutex<BTreeSet<String>>,
-    /// The replicas that one of them may have served before this start, and whether logs had marks then.
-    pub doubtful: Mutex<BTreeMap<LogId, bool>>,
+    /// The replicas that one of them may have served before this start.
+    pub doubtful: Mutex<BTreeSet<LogId>>,
     /// The replicas of [`Orders::serve_copies`] that have not been opened.
     pub given_up: Mutex<BTreeSet<LogId>>,
     /// The replicas whose logs were given up, until the table has the logs that replace them.
@@ -94,14 +94,14 @@ impl Copies<'_> {
     /// Whether the log may be a copy that a crash has left before it was marked as one.
     pub(super) fn may_be_new_copy(self, log: &Found) -> bool {
         let Self { engines, id } = self;
-        is_blank(log) && lock(&engines.absent.doubtful).get(&id) == Some(&true)
+        is_blank(log) && lock(&engines.absent.doubtful).contains(&id)
     }
 
     /// Marks a log that this process has created, if that has failed in the first attempt.
     pub(super) async fn complete_replacement(self, log: &mut Found) -> Result<(), LogError> {
         let Self { engines, id } = self;
-        let Some((_, image)) = engines.metadata().filter(|(_, image)| image.has_marks()) else { return Ok(()) };
-        let is_new = is_blank(log) && !lock(&engines.absent.doubtful).contains_key(&id);
+        let Some((_, image)) = engines.metadata() else { return Ok(()) };
+        let is_new = is_blank(log) && !lock(&engines.absent.doubtful).contains(&id);
         if is_new && image.topic_by_id(id.topic).is_some_and(|topic| engines.may_be_absent(&image, topic)) {
             mark_as_replacement(id, log, &image).await?;
         }
@@ -181,7 +181,7 @@ impl Engines {
             let closed = own.map(|(partition, _)| LogId { topic: topic.id, partition });
             let closed = closed.filter(|id| self.paired_log(*id).is_none());
             if self.may_be_absent(image, topic) {
-                lock(&self.absent.doubtful).extend(closed.clone().map(|id| (id, image.has_marks())));
+                lock(&self.absent.doubtful).extend(closed.clone());
             }
             if self.orders.serve_copies.iter().any(|name| **name == *topic.name) {
                 lock(&self.absent.given_up).extend(closed);
@@ -237,7 +237,7 @@ impl Engines {
             _ => {}
         }
         let absent: Vec<String> = lock(&self.absent.engines).iter().cloned().collect();
-        let may_return = lock(&self.absent.doubtful).contains_key(&id)
+        let may_return = lock(&self.absent.doubtful).contains(&id)
             || lock(&self.created.expected).contains(&id)
             || copy.is_some() && !absent.is_empty();
         if options.mode == OpenMode::Existing && (is_given_up || !may_return) {

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use chronik_core::causes::with_causes;
 use chronik_core::crc32c::crc32c_append;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use chronik_core::metadata::features::CHECKPOINTS;
 use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
 use chronik_core::partition::parts::{self, Head, counterpart};
 use chronik_core::pending::{Done, Pending};
@@ -82,9 +81,6 @@ impl Saved<'_> {
         if !is_large && !has_parts {
             return self.put(bytes, None, others).await;
         }
-        if !has_parts && engines.metadata().is_none_or(|(_, image)| image.feature_level(CHECKPOINTS) == 0) {
-            return self.put(bytes.clone(), None, others).await.map_err(|why| needs_feature(why, bytes.len()));
-        }
         // Excludes the deletion of the replica, and the replica that follows this one after a failure.
         let replica = lock(&engines.replicas).get(&id).cloned().ok_or(WalError::Closed)?;
         let _turn = replica.turn.lock().await;
@@ -123,14 +119,6 @@ impl Saved<'_> {
         values.push((parts::META_KEY.to_owned(), head.map(|head| head.encode())));
         Pending::start(|done| self.log.meta_put(values, done)).await
     }
-}
-
-fn needs_feature(why: WalError, bytes: usize) -> WalError {
-    let WalError::Io(cause) = why else { return why };
-    let mib = bytes.div_ceil(1 << 20);
-    WalError::Io(Cause::new(format!(
-        "{cause}. This checkpoint of about {mib} MiB needs the feature {CHECKPOINTS}: run `chronik cluster upgrade --finalize`"
-    )))
 }
 
 /// A failure of the checkpoint log is none of the replica's log.
@@ -185,7 +173,6 @@ async fn append_runs(log: &dyn Wal, runs: Vec<Bytes>) -> Result<(), WalError> {
 
 impl Engines {
     /// Sets the size above which checkpoints are stored in parts.
-    #[doc(hidden)]
     pub fn set_whole_checkpoint_bytes_max(&mut self, bytes: usize) {
         self.whole_checkpoint_bytes_max = bytes;
     }

@@ -88,7 +88,7 @@ impl Copies<'_> {
         self.engines.remove_in_turn(&replica, engine, self.id, Removal::SetAside(reason)).await
     }
 
-    pub(crate) async fn open_copy_in(self, place: &Place, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
+    pub(crate) async fn open_copy(self, place: &Place, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
         let Self { engines, id } = self;
         let replica = lock(&engines.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
         let _turn = replica.turn.lock().await;
@@ -349,11 +349,6 @@ impl Engines {
         Copies::of(self, id).set_all_aside(name, Reason::Replaced).await
     }
 
-    /// Like [`Self::set_aside`], for the copies of a replica that its leader fills again.
-    pub async fn discard_copies(&self, name: &str, id: LogId) -> Result<(), LogError> {
-        self.set_aside(name, id).await
-    }
-
     async fn remove_in_turn(&self, replica: &Replica, name: &str, id: LogId, how: Removal) -> Result<(), LogError> {
         let open = lock(&replica.open).take();
         lock(&replica.retired).take();
@@ -399,24 +394,6 @@ impl Engines {
         lock(&self.absent.doubtful).remove(&id);
         lock(&self.absent.given_up).remove(&id);
         Ok(())
-    }
-
-    /// Opens or creates the log in the second engine of a move, marked as a copy.
-    pub async fn open_copy(&self, name: &str, id: LogId, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
-        Copies::of(self, id).open_copy_in(&Place::named(name), of, bytes).await
-    }
-
-    /// Deletes the log in an engine that does not serve the replica.
-    pub async fn delete_copy(&self, name: &str, id: LogId, of: &PairedLog) -> Result<(), LogError> {
-        let (copies, place) = (Copies::of(self, id), Place::named(name));
-        if mark::read(of).await.map_err(|why| unmarked(id, why))? == Mark::None {
-            // No move has created that log, and it stays.
-            return copies.unlist(&place).await;
-        }
-        let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
-        copies.mark_serving(of).await?;
-        copies.remove_in_turn(&replica, &place, false).await
     }
 
     /// Lets the second log serve, after [`PairedLog::converge`]. [`super::mark`] lists the steps.

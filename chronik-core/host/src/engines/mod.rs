@@ -22,27 +22,22 @@ mod absent;
 pub(crate) mod checkpoints;
 pub(crate) mod copies;
 mod created;
-#[doc(hidden)]
 pub mod disks;
-#[doc(hidden)]
 pub mod hung;
 mod later;
 mod logs;
 mod lost_ends;
 mod mark;
-#[doc(hidden)]
 pub mod notes;
 mod owner;
 pub mod paired_log;
 pub mod pairing;
 pub(crate) mod remains;
-#[doc(hidden)]
 pub mod removed_files;
 pub(crate) mod spares;
 mod strays;
 
 pub use absent::Orders;
-#[doc(hidden)]
 pub use disks::engine_of;
 pub use later::{Changes, Processes};
 pub use logs::Unsynced;
@@ -105,11 +100,9 @@ pub enum LogError {
     #[error("{}", incomplete(Some(.copy), std::slice::from_ref(.absent)))]
     MoveLacksEngine { copy: String, absent: String },
     /// Like [`Self::MoveLacksEngine`], if the copy has missed a compaction, and is never served.
-    #[doc(hidden)]
     #[error("{}. The copy in {copy} has missed a compaction, and is set aside then", incomplete(None, std::slice::from_ref(.absent)))]
     MoveLacksEngineAndCopy { copy: String, absent: String },
     /// The text names the disk and the reason. The disk may return.
-    #[doc(hidden)]
     #[error("{0}")]
     DiskOffline(String),
     #[error(transparent)]
@@ -173,14 +166,11 @@ pub struct Engines {
     /// The notes that were found damaged, and whether each was written since.
     damaged_notes: Mutex<BTreeMap<&'static str, bool>>,
     /// `None` without a data directory.
-    #[doc(hidden)]
     pub notes: Option<Arc<dyn notes::Notes>>,
     pub orders: Orders,
     /// `--replace`. It only lets the node log what is lost.
-    #[doc(hidden)]
     pub replaces_directory: bool,
     /// `None` without a data directory.
-    #[doc(hidden)]
     pub removed_files: Option<Arc<dyn removed_files::RemovedFiles>>,
     /// `None` if this program cannot start processes for shadows.
     pub shadows: Option<Box<dyn Shadows>>,
@@ -270,7 +260,6 @@ impl Engines {
     }
 
     /// Sets the engine of new internal topics. Without this call, it is the default one.
-    #[doc(hidden)]
     pub fn set_internal(&mut self, name: &str) {
         self.internal = Some(name.to_owned());
     }

@@ -52,7 +52,7 @@ impl Engines {
     /// Sets the metadata that logs are compared with. It must be committed, and contain the registration of this process.
     pub fn follow(&self, node: NodeId, image: &Arc<Image>) {
         let before = lock(&self.owner.metadata).replace((node, image.clone()));
-        if before.is_none_or(|(_, before)| before.has_marks() != image.has_marks()) {
+        if before.is_none() {
             self.owner.has_work.notify_one();
         }
     }
@@ -135,7 +135,7 @@ impl Engines {
 
     /// The open logs that lack their marks: all with records, and then at most `empty_max` others.
     pub fn to_mark(&self, empty_max: usize) -> Vec<LogId> {
-        if self.metadata().is_none_or(|(_, image)| !image.has_marks()) {
+        if self.metadata().is_none() {
             return Vec::new();
         }
         let (mut logs, mut empty) = (Vec::new(), Vec::new());

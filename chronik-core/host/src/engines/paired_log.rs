@@ -32,7 +32,6 @@ pub struct NamedLog {
     pub engine: String,
     pub log: Arc<dyn Wal>,
     /// `engine` is its name.
-    #[doc(hidden)]
     pub place: Place,
 }
 

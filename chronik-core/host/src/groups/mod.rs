@@ -112,7 +112,6 @@ fn consumer_settings(config: &ConsumerGroupsConfig) -> consumer::Settings {
 }
 
 /// The settings of a coordinator.
-#[doc(hidden)]
 pub fn settings(config: &Config, snapshot: snapshot::Settings) -> Settings {
     let groups = &config.groups;
     Settings {

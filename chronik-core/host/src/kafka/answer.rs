@@ -39,7 +39,6 @@ pub struct Close(pub String);
 /// Lets an exclusive request report that it has taken effect, so that later requests need not wait for its response.
 ///
 /// It wakes no task: the report comes from the request's future, and the connection looks for it after each poll.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Effect(Arc<AtomicBool>);
 
@@ -74,13 +73,11 @@ pub trait Dispatch: Send + Sync + 'static {
     }
 
     /// Where the traffic is counted, if it is.
-    #[doc(hidden)]
     fn connection(&self) -> Option<&Arc<ConnectionContext>> {
         None
     }
 
     /// Where exclusive requests report their effect. Without it, they block later requests until they are complete.
-    #[doc(hidden)]
     fn effect(&self) -> Option<&Effect> {
         None
     }

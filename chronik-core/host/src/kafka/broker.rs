@@ -60,14 +60,12 @@ pub struct Broker {
     /// From when topics that only count invalid records ask the registry's leader again.
     pub counting_asks: NotBefore,
     /// Batches do not wait for these engines.
-    #[doc(hidden)]
     pub hung_engines: HungEngines,
     pub creation: TopicCreator,
     pub groups: Arc<Groups>,
     pub transactions: Arc<Transactions>,
     pub commit_hold: CommitHold,
     pub operations: Operations,
-    #[doc(hidden)]
     pub connections: Arc<Connections>,
     pub share_states: Arc<ShareStates>,
     pub shares: Arc<Shares>,
@@ -84,16 +82,12 @@ pub struct Broker {
     pub balancing: Option<Arc<Balancing>>,
     /// Memory for fetch responses until they are sent.
     pub answer_memory: MemoryBudget,
-    #[doc(hidden)]
     pub callers: Callers,
     /// Permits for long computations: one per processor, since file reads need the same threads.
     pub computations: Arc<Semaphore>,
     /// True while the listeners must close all connections: see [`chronik_core::vitals::release`].
-    #[doc(hidden)]
     pub turns_away: watch::Receiver<bool>,
-    #[doc(hidden)]
     pub repairs: Arc<Repairs>,
-    #[doc(hidden)]
     pub disks: Arc<crate::partitions::disks::Disks>,
 }
 
@@ -120,7 +114,6 @@ impl Broker {
         named.into_iter().find(|node| image.is_active(*node))
     }
 
-    #[doc(hidden)]
     pub fn peers(&self) -> Peers {
         Peers { own: self.node, controller_client: self.cluster.as_ref().map(|it| it.controller_client.clone()) }
     }
@@ -185,7 +178,6 @@ impl Broker {
     }
 
     /// What only this node can find.
-    #[doc(hidden)]
     pub fn findings(&self) -> Findings {
         let wait = lock(&self.partitions.totals().longest_wait).clone();
         let image = self.metadata.image();

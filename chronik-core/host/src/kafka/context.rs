@@ -53,7 +53,6 @@ pub struct ConnectionContext {
     pub(super) effect: Effect,
     /// Set at its first read of uploaded records.
     pub(super) cold_reader: OnceLock<Reader>,
-    #[doc(hidden)]
     pub activity: Activity,
     pub(super) login: Login,
     is_own_command: AtomicBool,
@@ -114,12 +113,10 @@ impl ConnectionContext {
     }
 
     /// Notes that the client takes no more responses.
-    #[doc(hidden)]
     pub fn set_closed(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    #[doc(hidden)]
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Relaxed)
     }

@@ -7,19 +7,17 @@ use super::handlers::{self, api_versions};
 use super::{file_parts, loggers, operations};
 use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::forward;
-use crate::identity::{AuthenticationMethod, Identity};
+use crate::identity::Identity;
 use crate::kafka::authentication::session::Session;
 use crate::kafka::broker::Broker;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::sasl::newcomers::Newcomer;
 use bytes::Bytes;
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::metadata::requests::ForwardedClient;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{Decoder, Part, Request, RequestHeader, encode_response};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,8 +84,10 @@ impl Dispatch for Dispatcher {
             && let Some(cluster) = &self.broker.cluster
             && is_for_controller(&self.broker, api, api_version, &input)
             && !cluster.controller_client.is_controller()
-            && let Some(client) = self.forwarded_client(&cluster.controller_client, api.name)
         {
+            let Identity { principal, method } = &*self.identity;
+            let (method, address) = (method.name().to_owned(), self.connection.peer.ip());
+            let client = ForwardedClient { principal: principal.clone(), method, address };
             let controller_client = cluster.controller_client.clone();
             let listener = self.connection.listener.config.name.clone();
             let quotas = self.broker.quotas.of_client(&context);
@@ -145,60 +145,14 @@ impl Dispatcher {
         let response = file_parts::read_all(encoded).await.ok()?;
         (response.len() >= PREFIX_BYTES).then(|| response.slice(PREFIX_BYTES..))
     }
-
-    /// The client as the controller must know it to authorize a request. `None` if the controller cannot do that, because it
-    /// is of an earlier release. The request is then not forwarded, and the handler refuses it, since this node is not the
-    /// controller.
-    fn forwarded_client(&self, controller_client: &ControllerClient, api: &str) -> Option<Option<ForwardedClient>> {
-        let cluster = Forwarding {
-            release: self.broker.metadata.image().feature_level(RELEASE),
-            controller_knows_clients: controller_client.controller_knows_clients(),
-            uses_acls: self.broker.authorizer.uses_acls(),
-        };
-        let client = cluster.client(&self.identity, self.connection.peer.ip());
-        client.inspect_err(|why| tracing::warn!("{api} is refused: {why}")).ok()
-    }
 }
 
 /// Whether a node of a cluster leaves a request to the controller. `body` follows the request's header.
 pub(super) fn is_for_controller(broker: &Broker, api: &Api, version: i16, body: &Decoder) -> bool {
     (api.by_controller || operations::is_forwarded(broker, api.key, body))
-        // The controller may have another file, or a release without this key.
+        // The controller may have another file.
         && (api.key != DeleteTopicsRequest::KEY || broker.config.topics.allow_delete)
         && !loggers::concerns_only_loggers(api.key, version, body)
-        && broker.metadata.image().metadata_version() >= api.level
-}
-
-/// What decides whether the controller can authorize a forwarded request.
-struct Forwarding {
-    /// The finalized level of [`RELEASE`].
-    release: i16,
-    controller_knows_clients: bool,
-    uses_acls: bool,
-}
-
-impl Forwarding {
-    /// The client to send with the request, if the controller needs one. The error says why nothing can be sent.
-    fn client(&self, identity: &Identity, address: IpAddr) -> Result<Option<ForwardedClient>, &'static str> {
-        let Identity { principal, method } = identity;
-        // A controller of an earlier release does not know this method, and would not answer.
-        if *method == AuthenticationMethod::Gssapi && self.release < RELEASE_0_4 {
-            return Err("requests of Kerberos users reach the controller only after the upgrade is finalized; run \
-                        `chronik cluster upgrade --finalize` with another login");
-        }
-        if self.controller_knows_clients {
-            return Ok(Some(ForwardedClient {
-                principal: principal.clone(),
-                method: method.name().to_owned(),
-                address,
-            }));
-        }
-        if *method == AuthenticationMethod::None && !self.uses_acls {
-            return Ok(None);
-        }
-        Err("the node that controls the cluster runs an earlier release, which cannot check what clients may do; \
-             upgrade all nodes")
-    }
 }
 
 /// Forwards a request to the controller and returns its response. If there is none, the connection is closed. The
@@ -206,36 +160,15 @@ impl Forwarding {
 async fn forward_to_controller(
     controller_client: Arc<ControllerClient>,
     listener: String,
-    client: Option<ForwardedClient>,
+    client: ForwardedClient,
     frame: Bytes,
     name: &'static str,
     pause: impl FnOnce(&Bytes) + Send,
 ) -> Result<Option<Encoded>, Close> {
-    let answered = forward::to_controller(&controller_client, &listener, client, frame).await;
+    let answered = forward::to_controller(&controller_client, &listener, Some(client), frame).await;
     let response = answered.map_err(|why| Close(format!("{name} could not be handed on: {why}")))?;
     pause(&response);
     // This does not overflow, since forwarded requests and responses are much smaller.
     let length = (response.len() as i32).to_be_bytes();
     Ok(Some([Bytes::copy_from_slice(&length), response].map(Part::Bytes).into_iter().collect()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use chronik_core::security::Principal;
-
-    #[test]
-    fn only_kerberos_users_wait_for_the_feature_level_before_their_requests_are_forwarded() {
-        let forwarded = |method, release| {
-            let cluster = Forwarding { release, controller_knows_clients: true, uses_acls: true };
-            let identity = Identity { principal: Principal::user("alice"), method };
-            let client = cluster.client(&identity, IpAddr::from([127, 0, 0, 1]));
-            // As the controller reads it.
-            client.map(|client| AuthenticationMethod::of_name(&client.expect("ACLs need it").method))
-        };
-        let (kerberos, password) = (AuthenticationMethod::Gssapi, AuthenticationMethod::Scram);
-        assert!(forwarded(kerberos, 0).is_err_and(|why| why.contains("upgrade --finalize")));
-        assert_eq!(forwarded(kerberos, RELEASE_0_4), Ok(Some(kerberos)));
-        assert_eq!(forwarded(password, 0), Ok(Some(password)));
-    }
 }

@@ -3,7 +3,6 @@
 use super::context::{ConnectionContext, ListenerContext, NO_CONNECTION};
 use super::dispatch::Dispatcher;
 use super::handlers;
-use super::operations::earlier;
 use crate::cluster::node::Forwarded;
 use crate::identity::{AuthenticationMethod, Identity};
 use crate::kafka::broker::Broker;
@@ -19,7 +18,7 @@ use std::sync::Arc;
 /// by the node that receives them.
 pub fn is_for_controller(frame: &[u8]) -> bool {
     let key = frame.first_chunk().copied().map(i16::from_be_bytes);
-    !earlier::is_question(frame) && key.and_then(handlers::find).is_none_or(|api| api.by_controller)
+    key.and_then(handlers::find).is_none_or(|api| api.by_controller)
 }
 
 /// Who has sent a request, and from where. `None` if the client has authenticated in a way that this release does not know.
@@ -29,9 +28,7 @@ fn sender(listener: &str, client: Option<ForwardedClient>) -> Option<(Identity, 
         Some(ForwardedClient { principal, method, address }) => {
             Some((Identity { principal, method: AuthenticationMethod::of_name(&method)? }, address))
         }
-        None if listener.is_empty() => Some((Identity::node(), NOWHERE)),
-        // From a node of an earlier release, whose clients do not authenticate.
-        None => Some((Identity::anonymous(), NOWHERE)),
+        None => listener.is_empty().then(|| (Identity::node(), NOWHERE)),
     }
 }
 
@@ -49,10 +46,6 @@ impl Forwarded for Serve {
         client: Option<ForwardedClient>,
         frame: Bytes,
     ) -> Pin<Box<dyn Future<Output = Option<Bytes>> + Send>> {
-        if listener.is_empty() && client.is_none() && earlier::is_question(&frame) {
-            let broker = self.broker.clone();
-            return Box::pin(async move { earlier::answer(&broker, &frame) });
-        }
         let sender = sender(&listener, client);
         // The listener's name may not exist on this broker.
         let listener = self.listeners.get(&listener).or_else(|| self.listeners.values().next()).cloned();

@@ -134,9 +134,6 @@ where
     const ADVERTISED_FROM: i16 = *Self::VERSIONS.start();
     /// In a cluster, the request is forwarded to the controller.
     const BY_CONTROLLER: bool = false;
-    /// The `metadata.version` that its records need. Below it, no request is forwarded, since the controller may be an
-    /// earlier release, and the handler refuses.
-    const LEVEL: i16 = 0;
 
     fn handle(self, call: Call) -> Reply<Self::Response>;
 }
@@ -153,8 +150,6 @@ pub struct Api {
     pub served_from: i16,
     pub flexible_since: i16,
     pub by_controller: bool,
-    /// See [`Handler::LEVEL`].
-    pub level: i16,
     pub dispatch: fn(Call, Decoder, i32) -> Result<Answer, Close>,
     /// Reads the pause that a response imposes on the client.
     pub throttle_time_ms: fn(Bytes, i16) -> i32,
@@ -173,7 +168,6 @@ where
         served_from: *R::VERSIONS.start(),
         flexible_since: R::FLEXIBLE_SINCE,
         by_controller: R::BY_CONTROLLER,
-        level: R::LEVEL,
         dispatch: dispatch::<R>,
         throttle_time_ms: |response, version| {
             decode_response::<R>(response, version).map_or(0, |(_, response)| response.throttle_time_ms())

@@ -25,12 +25,10 @@ pub mod authentication;
 pub mod authorized;
 pub mod authorizer;
 pub mod broker;
-#[doc(hidden)]
 pub mod callers;
 pub mod commit_hold;
 pub mod committing;
 pub mod connection;
-#[doc(hidden)]
 pub mod connections;
 pub mod context;
 pub mod coordination;
@@ -41,7 +39,6 @@ pub mod file_parts;
 pub mod first_batches;
 pub mod forwarded;
 mod frames;
-#[doc(hidden)]
 pub mod group_lag;
 pub mod handler;
 pub mod handlers;

@@ -28,14 +28,14 @@ pub async fn moves(call: Call, _: DescribeMoves) -> Outcome<Moves> {
         nodes: image.brokers().keys().map(|node| node.0).collect(),
         drained: image.drained().iter().map(|node| node.0).collect(),
         departed: image.departed().keys().map(|node| node.0).collect(),
-        disk_percent: Some(image.disk_percent()),
+        disk_percent: image.disk_percent(),
         default_in_sync_min: image.effective_config(&Default::default()).min_insync_replicas.of(1),
         voters: voters.iter().map(|node| node.0).collect(),
         growing_topics: image.topics().filter(|topic| topic.config.replicas.is_some()).count(),
         default_replicas: usize::try_from(image.default_replication_factor()).unwrap_or(0),
         rate: image.move_rate().unwrap_or(0),
         rebalance: (!image.rebalancing().is_empty()).then_some(RunningRebalance { copies: copies.collect() }),
-        counts: Some(counts(&call, &image)),
+        counts: counts(&call, &image),
         hindrances: controller::hindrances(&image, &voters),
     })
 }

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use chronik_config::Authorization;
 use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::controller::{self, Decision, FirstStart, FirstUser, Lost, Registration};
+use chronik_core::metadata::migration::migration;
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image, Listener};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Refused, Wal, WalEngine, WalError};
@@ -187,7 +188,6 @@ pub trait MetadataListener: Send + Sync {
     async fn published(&self, _image: &Arc<Image>, _delta: &Delta) {}
 
     /// Returns when the logs are created and deleted that the other calls have left to the background. The caller may stop waiting.
-    #[doc(hidden)]
     async fn wait_for_logs(&self) {}
 }
 
@@ -277,7 +277,7 @@ impl MetadataLog {
     }
 
     /// Registers this process and returns its broker epoch. Everything that the node leads then gets a new leader
-    /// epoch, so logs must be opened after this call.
+    /// epoch, and older metadata is migrated. So logs must be opened after this call.
     pub async fn register(
         &self,
         rack: Option<String>,
@@ -298,7 +298,12 @@ impl MetadataLog {
             features: controller::supported_features(),
             after: None,
         };
-        self.propose_infallible(move |_| controller::register_broker(&registration)).await?;
+        self.propose_infallible(move |image| {
+            // In the same entry. An earlier one would move the broker epoch, beyond which logs are newer than the metadata.
+            let records = [controller::register_broker(&registration).records, migration(image)].concat();
+            Decision::new(records, ())
+        })
+        .await?;
         let image = self.image();
         Ok(image.broker(self.node).map_or(Offset::ZERO, |broker| broker.epoch))
     }

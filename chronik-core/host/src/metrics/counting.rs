@@ -238,7 +238,6 @@ pub struct Metrics {
     /// Closed because the client has not authenticated again in time (KIP-368).
     pub sessions_expired: Count,
     /// Keys that recent Kerberos tickets have asked for, and that the keytabs lack.
-    #[doc(hidden)]
     pub lacking_keys: Gauge,
     pub received_bytes: Count,
     pub sent_bytes: Count,
@@ -258,7 +257,6 @@ pub struct Metrics {
     /// Partitions hold references to the histograms of their engines.
     pub ack_stages: Arc<AckStages>,
     /// Empty without `http.listen`.
-    #[doc(hidden)]
     pub http: OnceLock<Arc<super::http::HttpMetrics>>,
 }
 

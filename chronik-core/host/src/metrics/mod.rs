@@ -9,9 +9,7 @@
 //! - [`stages`]: durations of the stages of acknowledged requests.
 
 pub mod counting;
-#[doc(hidden)]
 pub mod http;
-#[doc(hidden)]
 pub mod racks;
 pub mod remote;
 pub mod shares;
@@ -19,9 +17,8 @@ pub mod snapshot;
 pub mod stages;
 
 pub use counting::{ApiMetrics, Count, Gauge, Latency, Metrics, ThrottleCounts, Throttled, TopicMetrics};
-#[doc(hidden)]
 pub use remote::StreamSample;
-pub use remote::{RemoteFailure, RemotePartition, RemoteRequests, RemoteSample};
+pub use remote::{RemoteRequests, RemoteSample};
 pub use snapshot::{
     CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, LinkSample, MetricsSource,
     MovesSample, PartitionLag, PartitionSample, RegistrySample, ShareLags, ShareSample, Snapshot, ThrottleSample,

@@ -1,6 +1,6 @@
 //! The values of tiered storage on one node.
 
-pub use chronik_client::operations::reports::{RemoteFailure, RemotePartition};
+use chronik_client::operations::reports::{RemoteFailure, RemotePartition};
 
 use chronik_core::problems::{LostObject, RemoteFacts};
 
@@ -15,15 +15,12 @@ pub struct RemoteSample {
     /// The topics whose objects are being deleted.
     pub erased_topics: usize,
     /// `None` for a single broker.
-    #[doc(hidden)]
     pub stream: Option<StreamSample>,
     /// The cause of the longest failure, if that is a lost object.
-    #[doc(hidden)]
     pub lost: Option<LostObject>,
 }
 
 /// Replication through the store.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct StreamSample {
     pub requests: Vec<RemoteRequests>,

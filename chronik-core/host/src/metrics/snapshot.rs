@@ -23,10 +23,8 @@ pub struct Snapshot {
     pub partitions: Vec<PartitionSample>,
     pub groups: Vec<GroupSample>,
     /// The number of groups whose lag is unknown in some or all partitions.
-    #[doc(hidden)]
     pub groups_without_lag: usize,
     /// The number of open connections for each listener, software and version.
-    #[doc(hidden)]
     pub connections_by_software: BTreeMap<[String; 3], u64>,
     pub shares: Vec<ShareSample>,
     pub share_lags: ShareLags,
@@ -38,27 +36,18 @@ pub struct Snapshot {
     /// The number of logs that are kept although the metadata does not name them.
     pub stray_logs: u64,
     /// The used part of `replication.memory_bytes`.
-    #[doc(hidden)]
     pub sending_bytes: u64,
     /// The used part of `limits.producers_memory_bytes`, and that limit.
-    #[doc(hidden)]
     pub producers_bytes: [u64; 2],
     /// The number of replicas whose maintenance keeps failing.
-    #[doc(hidden)]
     pub unmaintained: u64,
-    #[doc(hidden)]
     pub findings: Findings,
-    #[doc(hidden)]
     pub disks: Vec<chronik_client::operations::disks::Disk>,
-    #[doc(hidden)]
     pub scrub: Totals,
-    #[doc(hidden)]
     pub rack_bytes: Vec<chronik_client::operations::racks::RackBytes>,
     /// The number of partitions that this node leads although their topics prefer other racks.
-    #[doc(hidden)]
     pub led_outside_racks: usize,
     /// The topics whose preferred racks have no node.
-    #[doc(hidden)]
     pub topics_with_empty_racks: usize,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,
@@ -68,7 +57,6 @@ pub struct Snapshot {
     pub cluster: Option<ClusterSample>,
     pub certificates: Vec<CertificateSample>,
     /// The number of failed reloads of certificates, and of files of Kerberos that cannot be used.
-    #[doc(hidden)]
     pub security_faults: u64,
     /// How long this node has supported levels of features that are not finalized.
     pub unfinalized_seconds: i64,

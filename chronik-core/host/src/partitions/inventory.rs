@@ -146,7 +146,6 @@ impl PartitionTable {
     }
 
     /// The last inventory in the log of this start.
-    #[doc(hidden)]
     pub fn logged_loss(&self) -> Option<Loss> {
         lock(&self.totals().logged_loss).clone()
     }

@@ -26,7 +26,7 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::topic_config::Tiering;
 use chronik_core::metadata::undo::{Hidden, Lowered};
 use chronik_core::partition::retention::{AppendTimes, Retention, Rolling, drop_old, is_outgrown, keep_newest};
-use chronik_core::partition::saving::{self, Unsaved};
+use chronik_core::partition::saving::Unsaved;
 use chronik_core::pending::Pending;
 use chronik_core::remote::Pointer;
 use chronik_core::remote::cover::Term;
@@ -38,8 +38,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use visit::Visit;
 
-/// Bytes appended to a partition after which a checkpoint is saved.
-pub const CHECKPOINT_EVERY_BYTES: u64 = saving::EVERY_BYTES;
 /// The first retention run after a start is not later than this, whatever the interval: otherwise a broker that is
 /// restarted often would never delete anything. Equal to Kafka's default interval.
 pub(crate) const FIRST_RETENTION_WITHIN: Duration = Duration::from_secs(5 * 60);

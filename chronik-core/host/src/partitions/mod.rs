@@ -41,15 +41,12 @@ pub mod ack_latency;
 pub mod compaction;
 pub(crate) mod cover;
 pub(crate) mod damage;
-#[doc(hidden)]
 pub mod data_directory;
-#[doc(hidden)]
 pub mod disks;
 #[cfg(test)]
 pub(crate) mod failing;
 pub(crate) mod gathering;
 pub(crate) mod inspecting;
-#[doc(hidden)]
 pub mod inventory;
 mod lists;
 mod lost_records;
@@ -64,7 +61,6 @@ mod spares;
 pub mod table;
 pub mod throttle;
 pub mod timer;
-#[doc(hidden)]
 pub mod totals;
 mod unrecorded_losses;
 pub(crate) mod watch;

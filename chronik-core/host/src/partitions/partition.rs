@@ -38,7 +38,6 @@ pub mod turns;
 mod undo;
 
 pub use self::appending::AppendOptions;
-#[doc(hidden)]
 pub use self::completions::complete_together;
 pub use self::tier::Source;
 pub(crate) use self::tier::{Unreadable, Uploaded};
@@ -87,7 +86,6 @@ pub struct PartitionContext {
     pub node: NodeId,
     pub channel: Arc<dyn ReplicationChannel>,
     pub throttling: Throttling,
-    #[doc(hidden)]
     pub totals: Arc<Totals>,
     pub sampling: Arc<Sampling>,
     pub runtime: Runtime,

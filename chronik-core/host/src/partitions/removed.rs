@@ -238,7 +238,7 @@ impl<'a> Keeper<'a> {
         let device = usage.device_total_bytes.zip(usage.device_free_bytes);
         let is_unlimited =
             self.node_bytes_max == NODE_BYTES_MAX && device.is_some_and(|it| has_room_to_spare(it, bytes));
-        lock(&self.removed.inventory).add_within(file, bytes, (!is_unlimited).then_some(self.node_bytes_max))?;
+        lock(&self.removed.inventory).add(file, bytes, (!is_unlimited).then_some(self.node_bytes_max))?;
         lock(&self.removed.disks).extend((disk != DATA_DIRECTORY).then_some((file, disk)));
         let written = self.on_disk(disk, move |files| files.write(&file.file_name(), &content)).await;
         if written.is_err() {
@@ -270,7 +270,7 @@ impl<'a> Keeper<'a> {
         let file = RemovedRange { is_kept: false, ..range };
         let offsets = in_words(&[file.offsets()]);
         tracing::error!(log = %file.log, "{offsets} may have been acknowledged, and cannot be kept aside: {why}");
-        let is_added = lock(&self.removed.inventory).add(file, 0).is_ok();
+        let is_added = lock(&self.removed.inventory).add(file, 0, None).is_ok();
         if is_added && self.write_name(file).await.is_err() {
             lock(&self.removed.unwritten).insert(file);
         }

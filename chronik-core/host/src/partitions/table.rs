@@ -191,7 +191,6 @@ impl PartitionTable {
         &self.context.runtime
     }
 
-    #[doc(hidden)]
     pub fn rack_traffic(&self) -> &crate::metrics::racks::RackTraffic {
         &self.context.totals.racks
     }

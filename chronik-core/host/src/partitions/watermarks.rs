@@ -15,7 +15,6 @@ use crate::runtime::lock;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::Lost;
-use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::metadata::log_comparison::LogEnd;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::watermark::StoredWatermark;
@@ -216,20 +215,20 @@ impl PartitionTable {
         has_changed
     }
 
-    /// Writes the file if a watermark has changed. Returns false if that must wait until the upgrade is finalized.
-    async fn store_watermarks(&self) -> io::Result<bool> {
+    /// Writes the file if a watermark has changed.
+    async fn store_watermarks(&self) -> io::Result<()> {
         let watermarks = &self.totals().watermarks;
-        let Some(directory_id) = watermarks.directory_id.get() else { return Ok(true) };
+        let Some(directory_id) = watermarks.directory_id.get() else { return Ok(()) };
         let mut is_unwritten = watermarks.is_unwritten.lock().await;
         *is_unwritten |= self.collect_watermarks().await;
-        if *is_unwritten && self.engines().has_release(RELEASE_0_4) {
+        if *is_unwritten {
             let mut all = lock(&watermarks.latest).clone();
             // Replicas may have been removed while the node was down.
             all.retain(|id, _| self.is_assigned(*id));
             self.engines().write_note(WATERMARKS, Content::of(&all, directory_id)).await?;
             *is_unwritten = false;
         }
-        Ok(!*is_unwritten)
+        Ok(())
     }
 
     /// At a stop. A replica without new records saves no checkpoint, although its watermark may have risen.
@@ -257,9 +256,9 @@ pub(crate) async fn run(table: Arc<PartitionTable>) {
         let stored = table.runtime().spawn_with_result(async move { writing.store_watermarks().await }).await;
         let stored = stored.unwrap_or_else(|ended| Err(io::Error::other(ended)));
         match &stored {
-            Ok(true) => table.totals().watermarks.has_changes.notified().await,
+            Ok(()) => table.totals().watermarks.has_changes.notified().await,
             Err(why) if !has_failed => warn_of_failure(why),
-            Ok(false) | Err(_) => {}
+            Err(_) => {}
         }
         has_failed = stored.is_err();
     }

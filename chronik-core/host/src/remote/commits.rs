@@ -8,10 +8,8 @@ use crate::cluster::controller_client::ControllerClient;
 use crate::runtime::lock;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::metadata::remote::{Commit, commit_all};
 use chronik_core::metadata::requests::{Answer, Request};
-use futures_util::future::try_join_all;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Mutex;
@@ -20,8 +18,6 @@ use tokio::sync::{Notify, oneshot};
 
 /// Commits in one request. It has about 25 KB, so it does not delay a heartbeat on the same connection.
 const BATCH_MAX: usize = 256;
-/// Requests at a time before the feature level. A controller of an earlier release needs a sync for each.
-const SINGLES_MAX: usize = 4;
 /// How long a batch waits for the controller, and then each commit for this node's metadata.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a commit waits for its answer while those before it make progress.
@@ -91,8 +87,7 @@ impl Remote {
     /// Runs forever.
     pub(super) async fn send_commits(&self) {
         loop {
-            let has_batches = self.controller.is_none() || self.metadata.image().feature_level(RELEASE) >= RELEASE_0_4;
-            let (commits, replies) = self.commits.take(if has_batches { BATCH_MAX } else { SINGLES_MAX });
+            let (commits, replies) = self.commits.take(BATCH_MAX);
             if commits.is_empty() {
                 self.commits.added.notified().await;
                 continue;
@@ -103,11 +98,7 @@ impl Remote {
                     let decide = move |image: &Image| commit_all(image, node, &commits);
                     self.metadata.propose_infallible::<_, Infallible>(decide).await.map_err(|why| why.to_string())
                 }
-                Some(controller) if has_batches => ask(controller, Request::RemoteBatch(commits)).await,
-                Some(controller) => {
-                    let singles = try_join_all(commits.into_iter().map(|it| ask(controller, Request::Remote(it))));
-                    singles.await.map(|answers| answers.concat())
-                }
+                Some(controller) => ask(controller, Request::RemoteBatch(commits)).await,
             };
             self.commits.answer(replies, decided);
         }
@@ -118,7 +109,6 @@ impl Remote {
 async fn ask(controller: &ControllerClient, request: Request) -> Result<Vec<bool>, String> {
     match controller.send(&request, TIMEOUT).await {
         Ok(Answer::RemoteBatch(hold)) => Ok(hold),
-        Ok(Answer::Remote(holds)) => Ok(vec![holds]),
         Ok(Answer::Refused(why)) => Err(why.to_string()),
         Ok(other) => Err(format!("unexpected answer: {other:?}")),
         Err(why) => Err(why.to_string()),

@@ -2,9 +2,10 @@
 
 use super::objects::Objects;
 use super::{Remote, RemoteError};
-use crate::metrics::{RemoteFailure, RemotePartition, RemoteSample};
+use crate::metrics::RemoteSample;
 use crate::runtime::{Runtime, lock};
 use chronik_client::operations::reports::{self, RemoteNode};
+use chronik_client::operations::reports::{RemoteFailure, RemotePartition};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::problems::LostObject;
 use chronik_core::problems::remedy::in_words;
@@ -310,9 +311,7 @@ impl Remote {
             generation: ownership.generation(),
             owner: self.verdict().map(|verdict| !matches!(verdict, Verdict::Refused(_))),
             claim: ownership.planned.map(|claim| claim.key()),
-            grant: image
-                .has_marks()
-                .then(|| Claim::grant(ownership.generation(), image.history(), ownership.planned).key()),
+            grant: Some(Claim::grant(ownership.generation(), image.history(), ownership.planned).key()),
             failures,
             erased_topics,
         };

@@ -90,7 +90,6 @@ impl Objects {
 
     /// In an older copy of the store, the last manifest before this missing one. Those of other generations may have other
     /// records. `None` if the store has the last object of the missing one: then only that manifest is needed.
-    #[doc(hidden)]
     pub async fn manifest_before(&self, log: LogId, missing: Name) -> Result<Option<Manifest>, RemoteError> {
         let is_of_generation = |name: &Name| generation_of(name.stamp.version) == generation_of(missing.stamp.version);
         let mut names = self.names(log, Kind::Manifest, |_| false).await?;
@@ -169,7 +168,6 @@ impl Objects {
     }
 
     /// The start offsets that this partition of `__share_group_state` has uploaded.
-    #[doc(hidden)]
     pub async fn share_starts(&self, partition: i32) -> Result<Vec<shares::Start>, RemoteError> {
         let key = keys::shares(partition);
         shares::decode(&self.of_state(&key).await?).map_err(|why| self.damaged(&key, why))

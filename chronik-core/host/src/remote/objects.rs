@@ -82,7 +82,6 @@ impl Objects {
     }
 
     /// For a command, which no task repeats: requests that the store refuses as too many are repeated, for the time-out of a request.
-    #[doc(hidden)]
     #[must_use]
     pub fn patient(self) -> Self {
         Self { is_patient: true, ..self }

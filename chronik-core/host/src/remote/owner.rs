@@ -9,7 +9,6 @@ use super::{CHANGES_EVERY, PAUSE, Remote, RemoteError};
 use crate::partitions::maintenance::Rules;
 use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::metadata::Image;
 use chronik_core::metadata::ownership::{self, Ownership};
 use chronik_core::metadata::schema_ids::record_rollback;
 use chronik_core::partition::retention::Retention;
@@ -116,7 +115,7 @@ impl Remote {
             partition.trims().generation.store(image.ownership().generation(), Ordering::Relaxed);
         }
         if let Some(tiering) = &mut rules.tiering
-            && !self.may_trim(&image, image.partition(log.topic, log.partition).map_or(&[], |it| &it.isr))
+            && !self.may_trim(image.partition(log.topic, log.partition).map_or(&[], |it| &it.isr))
         {
             tiering.local = Retention::default();
         }
@@ -124,13 +123,11 @@ impl Remote {
     }
 
     /// Whether local copies of uploaded records may be deleted: the cluster owns the store, and these replicas use it.
-    pub fn may_trim(&self, image: &Image, replicas: &[NodeId]) -> bool {
+    pub fn may_trim(&self, replicas: &[NodeId]) -> bool {
         lock(&self.owner.answered).as_ref().is_some_and(|Answered { look, at, .. }| {
             let is_shared =
                 replicas.iter().all(|node| *node == self.metadata.node() || look.keys.contains(&node_key(*node)));
-            look.verdict == Verdict::Owns
-                && self.runtime.monotonic() < *at + TRIMS_FOR
-                && (is_shared || !image.has_marks())
+            look.verdict == Verdict::Owns && self.runtime.monotonic() < *at + TRIMS_FOR && is_shared
         })
     }
 
@@ -181,7 +178,7 @@ impl Remote {
         let every = LOOK_EVERY.min(self.config.state_interval_ms.duration());
         let duties = || {
             let image = self.metadata.image();
-            (image.ownership(), image.uses_store(), image.has_marks(), self.is_controller())
+            (image.ownership(), image.uses_store(), self.is_controller())
         };
         let (mut images, mut claiming) = (self.metadata.subscribe(), Claiming::default());
         loop {
@@ -220,7 +217,6 @@ impl Remote {
         let look = self.look(Duration::ZERO).await?;
         match look.verdict {
             Verdict::Refused(why) => return Err(RemoteError::NotOwner(why)),
-            Verdict::Owns if !image.has_marks() => return Ok(()),
             Verdict::Owns if !self.is_controller() || claiming.position == Some(image.position().next) => {}
             Verdict::Owns => self.renew(&look, claiming).await?,
             _ if !self.is_controller() => return Err(RemoteError::Outdated),

@@ -8,7 +8,6 @@ use crate::share_states::ShareStates;
 use bytes::Bytes;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::metadata::names::SHARE_GROUP_STATE;
 use chronik_core::metadata::remote::purged;
 use chronik_core::remote::owner::Verdict;
@@ -74,14 +73,14 @@ pub(super) async fn save(remote: &Remote, groups: &Groups, share_states: Option<
         let removals = if is_controller { removals(&image) } else { Vec::new() };
         let has_removals = std::mem::replace(&mut last_removals, removals) != last_removals;
         // A share group that the store does not know would skip its jobs after a restore.
-        let has_queues = image.topic(SHARE_GROUP_STATE).is_some() && image.feature_level(RELEASE) >= RELEASE_0_4;
+        let has_queues = image.topic(SHARE_GROUP_STATE).is_some();
         let queues = share_states.filter(|_| has_topics && has_queues).map(started);
         let has_other_queues = queues != last_queues && next_for_queues <= remote.runtime.monotonic();
         if has_other_queues {
             last_queues = queues;
             next_for_queues = remote.runtime.monotonic() + RETRY_PAUSE;
         }
-        let keeps = is_controller && has_topics && image.has_marks();
+        let keeps = is_controller && has_topics;
         drop(image);
         if std::mem::replace(&mut last_duties, duties) != duties {
             saved.clear();
@@ -127,7 +126,6 @@ async fn save_once(
     if remote.verdict().is_some_and(|verdict| verdict != Verdict::Owns) {
         return Err(RemoteError::Outdated);
     }
-    let share_states = share_states.filter(|_| image.feature_level(RELEASE) >= RELEASE_0_4);
     let mut contents = Vec::new();
     if remote.is_controller() {
         let encode = move || seal(&Bytes::from(image.to_remote_backup()));

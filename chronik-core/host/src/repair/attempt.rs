@@ -397,11 +397,6 @@ impl<'a> Attempt<'a> {
         }
         let damaged = ranges(&self.survey(vec![WHOLE_LOG]).await?);
         let Some(patches) = patches(sources, damaged, substitutes).await? else { return Ok(false) };
-        if !self.repairs.metadata.image().has_marks() {
-            return Err(WalError::Io(Cause::new(
-                "a log in a plug-in is rebuilt only after `chronik cluster upgrade --finalize`",
-            )));
-        }
         let id = self.stored.id;
         self.repairs.partitions.rebuild(id, patches).await.map_err(|why| WalError::Io(Cause::new(why)))?;
         self.repairs.repaired.one();

@@ -15,9 +15,6 @@ use chronik_core::wal::ReadRange;
 impl Elsewhere for Repairs {
     async fn read_peer(&self, node: NodeId, log: LogId, from: Offset) -> Result<Piece, String> {
         let silent = || format!("node {node} does not return its records");
-        if !self.metadata.image().compares_with_peers(node) {
-            return Err(silent());
-        }
         let request = ReadCopy { from: Position::new(log, from), upto: Some(END.0) };
         let offer = self.peers.operate(node, &request, ANSWER_WITHIN).await.ok_or_else(silent)?;
         Ok(Piece {

@@ -11,7 +11,6 @@ use chronik_client::operations::reports::Text;
 use chronik_client::operations::{HandOverDamaged, Operation};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::controller::{LEADER_MOVES_PER_ROUND, replace_damaged_leader};
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,22 +32,16 @@ pub(crate) async fn run(repairs: Arc<Repairs>) {
             continue;
         }
         let image = repairs.metadata.image();
-        if image.feature_level(RELEASE) >= RELEASE_0_4 {
-            waiting.retain(|(id, _)| {
-                image.partition(id.topic, id.partition).is_some_and(|it| it.leader == Some(repairs.node))
-            });
-            // The parts take turns, since the controller may refuse all successors in one.
-            let part =
-                waiting.chunks(LEADER_MOVES_PER_ROUND).cycle().nth(round % waiting.len().max(1)).unwrap_or_default();
-            let successors = part.iter().map(|(id, node)| Successor {
-                topic_id: Text(id.topic),
-                partition: id.partition,
-                node: node.0,
-            });
-            let request = HandOverDamaged { node: repairs.node.0, successors: successors.collect() }.encode();
-            let _is_repeated = repairs.runtime.timeout(ASK_EVERY, call_controller(client, &request, 0)).await;
-            round += 1;
-        }
+        waiting.retain(|(id, _)| {
+            image.partition(id.topic, id.partition).is_some_and(|it| it.leader == Some(repairs.node))
+        });
+        // The parts take turns, since the controller may refuse all successors in one.
+        let part = waiting.chunks(LEADER_MOVES_PER_ROUND).cycle().nth(round % waiting.len().max(1)).unwrap_or_default();
+        let successors =
+            part.iter().map(|(id, node)| Successor { topic_id: Text(id.topic), partition: id.partition, node: node.0 });
+        let request = HandOverDamaged { node: repairs.node.0, successors: successors.collect() }.encode();
+        let _is_repeated = repairs.runtime.timeout(ASK_EVERY, call_controller(client, &request, 0)).await;
+        round += 1;
         repairs.runtime.sleep(ASK_EVERY).await;
     }
 }

@@ -6,7 +6,6 @@ use chronik_client::operations::repair::Position;
 use chronik_core::copies::inventory::{Holding, Inventory, Order};
 use chronik_core::copies::loss::{Loss, loss};
 use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::metadata::features::RELEASE_0_5;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,15 +18,7 @@ const LOGS_MAX: usize = 1_000;
 impl Repairs {
     /// Whether another node may be asked for its spares and other copies.
     pub(super) fn can_list_copies(&self, node: NodeId) -> bool {
-        self.why_not_asked(node).is_none()
-    }
-
-    fn why_not_asked(&self, node: NodeId) -> Option<&'static str> {
-        if self.metadata.image().broker(node).is_none_or(|broker| broker.fenced) {
-            return Some("the node is down");
-        }
-        let has_request = self.partitions.engines().has_release(RELEASE_0_5);
-        (!has_request).then_some("other nodes are examined only after `chronik cluster upgrade --finalize`")
+        self.metadata.image().broker(node).is_some_and(|broker| !broker.fenced)
     }
 
     /// It changes nothing, and never fails: what cannot be asked counts as not examined.
@@ -66,8 +57,8 @@ impl Repairs {
         if node == self.node {
             return self.partitions.holdings(logs).await;
         }
-        if let Some(why) = self.why_not_asked(node) {
-            return vec![Holding::unknown(why); logs.len()];
+        if !self.can_list_copies(node) {
+            return vec![Holding::unknown("the node is down"); logs.len()];
         }
         let request = ListCopies { logs: logs.iter().map(|log| Position::new(*log, Offset::ZERO)).collect() };
         self.peers.operate(node, &request, ANSWER_WITHIN).await.unwrap_or_default()

@@ -48,11 +48,10 @@ pub(crate) struct KnownDamage {
 }
 
 impl KnownDamage {
-    /// Nodes that are down, late, or of release 0.2.0 report nothing.
+    /// Nodes that are down or late report nothing.
     pub(crate) async fn collect(repairs: &Repairs, requested: &[Reassignment]) -> Self {
         let image = repairs.metadata.image();
-        let mut nodes = BTreeSet::from_iter(requested.iter().flat_map(|wanted| to_check(&image, wanted)));
-        nodes.retain(|node| *node == repairs.node || image.compares_with_peers(*node));
+        let nodes = BTreeSet::from_iter(requested.iter().flat_map(|wanted| to_check(&image, wanted)));
         let ask = |node| async move {
             let request = DescribeDamage { topic: None, retries: false };
             if node == repairs.node {

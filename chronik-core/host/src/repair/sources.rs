@@ -9,7 +9,6 @@ use chronik_client::operations::{ReadCopy, ReadSpare};
 use chronik_core::batch::{Batch, batches};
 use chronik_core::copies::{Kind, Place};
 use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::metadata::features::RELEASE_0_5;
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::payload::Payload;
@@ -30,7 +29,7 @@ pub(crate) const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
 pub(crate) async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) -> Result<Offer, WalError> {
     let engines = repairs.partitions.engines();
     // The asker learns of the disk when it asks for spares, and then waits for it unless the operator has said otherwise.
-    if engines.waits_for_disk(from.log()) && engines.has_release(RELEASE_0_5) {
+    if engines.waits_for_disk(from.log()) {
         let image = repairs.metadata.image();
         let compacts = image.topic_by_id(from.log().topic).is_some_and(|topic| topic.config.cleanup_policy.compact);
         return Ok(Offer { is_damaged: true, compacted_to: compacts.then_some(i64::MAX), ..Offer::default() });
@@ -154,7 +153,7 @@ pub(super) struct Sources<'a> {
 
 impl Sources<'_> {
     async fn ask(&mut self, node: NodeId, from: Offset, upto: Option<Offset>) -> Option<Offer> {
-        if !self.away.insert(node) || !self.repairs.metadata.image().compares_with_peers(node) {
+        if !self.away.insert(node) {
             return None;
         }
         let request = ReadCopy { from: Position::new(self.own.id, from), upto: upto.map(|upto| upto.0) };
@@ -264,13 +263,12 @@ impl Sources<'_> {
         Found::Nothing(after_damage.map_or(end, |next| end.min(Offset(next))))
     }
 
-    /// Lets a node check its whole log. One of an earlier release cannot, and is trusted, as that release does.
+    /// Lets a node check its whole log.
     pub async fn is_intact(&mut self, node: NodeId) -> bool {
         let (was_away, mut from) = (self.away.remove(&node), Offset::ZERO);
         let is_intact = loop {
             match self.ask(node, from, None).await {
-                None => break !self.repairs.metadata.image().compares_with_peers(node),
-                Some(Offer { is_damaged: true, .. }) => break false,
+                None | Some(Offer { is_damaged: true, .. }) => break false,
                 Some(Offer { next: None, .. }) => break true,
                 Some(Offer { next: Some(next), .. }) => from = Offset(next),
             }

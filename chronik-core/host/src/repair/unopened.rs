@@ -20,18 +20,17 @@ const CHECKS_MAX: usize = 4;
 /// A damaged leader is asked again after this time, and after four times as long as it has read.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
 
-/// `None` if the node does not answer. One of an earlier release cannot check its log, and is trusted, as that release does.
+/// `None` if the node does not answer.
 async fn is_intact(repairs: &Repairs, node: NodeId, log: LogId) -> Option<bool> {
     let mut from = Offset::ZERO;
-    while repairs.metadata.image().compares_with_peers(node) {
+    loop {
         let request = ReadCopy { from: Position::new(log, from), upto: None };
         match repairs.peers.operate(node, &request, ANSWER_WITHIN).await? {
             Offer { is_damaged: true, .. } => return Some(false),
             Offer { next: Some(next), .. } => from = Offset(next),
-            Offer { next: None, .. } => break,
+            Offer { next: None, .. } => return Some(true),
         }
     }
-    Some(true)
 }
 
 async fn advance(repairs: &Repairs, log: Unopened) {

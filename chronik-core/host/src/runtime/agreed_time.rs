@@ -58,7 +58,6 @@ impl Runtime {
 
     /// Like [`Runtime::now`], for checking the timestamps of records.
     #[inline]
-    #[doc(hidden)]
     pub fn now_with_leeway(&self) -> (Now, Leeway) {
         let own = self.own_now();
         let now = self.0.time.correct(own);
@@ -73,7 +72,6 @@ impl Runtime {
     }
 
     /// The time for each expiry that cannot be undone. Zero until the clocks have been compared.
-    #[doc(hidden)]
     pub fn expiry_time(&self) -> Timestamp {
         clock::expiry_time(self.now(), self.clocks().reached)
     }

@@ -19,7 +19,6 @@ pub mod memory_budget;
 pub(crate) mod platform;
 pub mod random;
 mod stall;
-#[doc(hidden)]
 pub mod tasks;
 pub mod watch;
 
@@ -49,7 +48,6 @@ pub trait Platform: Send + Sync + 'static {
     /// Both clocks.
     fn now(&self) -> Now;
     /// For how long the machine has been suspended since the monotonic clock began. That clock does not count this time.
-    #[doc(hidden)]
     fn slept(&self) -> Duration {
         Duration::ZERO
     }
@@ -65,7 +63,6 @@ pub trait Platform: Send + Sync + 'static {
         self.run_blocking(job);
     }
     /// The background job that is running may never end, so the further ones must not wait for it.
-    #[doc(hidden)]
     fn leave_background_job_behind(&self) {}
     /// Runs a short write of the current task, which may block if the disk is slow.
     fn write(&self, write: &mut dyn FnMut());
@@ -117,7 +114,6 @@ impl Runtime {
     }
 
     /// A new runtime on the same threads, whose panics are reported to `tasks`.
-    #[doc(hidden)]
     pub fn with_tasks(&self, tasks: Tasks) -> Self {
         Self::of(self.0.platform.clone(), tasks)
     }
@@ -128,7 +124,6 @@ impl Runtime {
     }
 
     /// Like [`Runtime::tokio`], if that runtime serves sockets. The completions of engines then wake fewer threads.
-    #[doc(hidden)]
     pub fn tokio_with_sockets(clock: Clock) -> std::io::Result<Self> {
         Self::tokio_with(clock, IdleSpawner::start())
     }

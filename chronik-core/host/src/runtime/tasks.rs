@@ -204,7 +204,6 @@ fn message_of(payload: &(dyn Any + Send)) -> String {
     text.and_then(|text| text.lines().next()).unwrap_or("no message").chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
-#[doc(hidden)]
 impl Runtime {
     pub fn tasks(&self) -> &Tasks {
         &self.0.tasks

@@ -34,7 +34,6 @@ pub enum Exchange {
         subject: Subject,
     },
     Bearer,
-    #[doc(hidden)]
     Gssapi(gssapi::Stage),
     /// The client has to confirm [`Step::Failed`].
     Failed(AuthenticationError),
@@ -122,10 +121,8 @@ pub enum AuthenticationError {
     /// The client gets no answer either.
     #[error("{0}")]
     TooManyConnections(#[from] TooManyOfUser),
-    #[doc(hidden)]
     #[error("{0}")]
     Kerberos(KerberosError),
-    #[doc(hidden)]
     #[error(
         "names that begin with {SSO_PREFIX} are reserved for the console's single sign-on: give the client another name"
     )]
@@ -173,7 +170,6 @@ pub struct Peer<'a> {
     /// Checks the tokens of OAUTHBEARER, if the listener has this mechanism.
     pub validator: Option<&'a TokenValidator>,
     /// Checks the tickets of GSSAPI, if the listener has this mechanism.
-    #[doc(hidden)]
     pub kerberos: Option<&'a Kerberos>,
     /// The user name that the client claims; empty until it has sent one. For the log and the limit of attempts.
     pub user: String,

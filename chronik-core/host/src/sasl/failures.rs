@@ -35,7 +35,6 @@ pub struct Failures {
 }
 
 /// One customer usually has a whole IPv6 network of 64 bits.
-#[doc(hidden)]
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),

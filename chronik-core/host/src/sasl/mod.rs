@@ -12,7 +12,6 @@ pub mod bearer;
 pub mod derived;
 pub mod exchange;
 pub mod failures;
-#[doc(hidden)]
 pub mod gssapi;
 pub mod newcomers;
 pub mod plain;
@@ -137,7 +136,6 @@ impl Authentication {
     }
 
     /// Gives the listeners with GSSAPI what they need, by their names. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn accept_tickets(&self, listeners: BTreeMap<String, Kerberos>) {
         self.kerberos.get_or_init(|| listeners);
     }

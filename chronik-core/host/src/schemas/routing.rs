@@ -10,7 +10,6 @@ use chronik_client::operations::{Operation, Schemas};
 use chronik_client::schemas::{Answer, Error, Forwarded, Request, code};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::features::SCHEMAS;
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::time::{Backoff, Monotonic};
 use chronik_schema::framing::SchemaId;
@@ -114,7 +113,7 @@ impl Registry {
             let (deadline, mut backoff) = (self.runtime.monotonic() + patience, BACKOFF);
             let mut last = None;
             loop {
-                let leader = self.leader()?;
+                let leader = leader_of(&self.metadata.image());
                 let mut images = self.metadata.subscribe();
                 let attempt = async {
                     // A leader that hangs would keep the request until the deadline.
@@ -139,20 +138,6 @@ impl Registry {
                 self.runtime.sleep_until(again).await;
             }
         })
-    }
-
-    /// See [`leader_of`]. Fails if the cluster cannot have a registry yet.
-    fn leader(&self) -> Result<Option<Option<NodeId>>, Error> {
-        let image = self.metadata.image();
-        if image.feature_level(SCHEMAS) > 0 {
-            return Ok(leader_of(&image));
-        }
-        if image.brokers().len() < self.replicas.cluster_size {
-            return Err(unavailable("the cluster is new, and not all of its nodes have started"));
-        }
-        let why = format!("The schema registry needs the feature {SCHEMAS}.");
-        let remedy = "When no node will return to an earlier release, run `chronik cluster upgrade --finalize`.";
-        Err(Error::new(code::OFF, format!("{why} {remedy}")))
     }
 
     async fn attempt(

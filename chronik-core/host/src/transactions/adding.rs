@@ -37,7 +37,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// held. So transactions share a request only when this many are waiting. The requests use the lane of Raft's heartbeats, and
 /// must not fill it.
 const REQUESTS_MAX: usize = 16;
-/// Coordinators of earlier releases refuse an addition instead of holding it. This is the first pause before another
+/// A coordinator may refuse an addition instead of holding it. This is the first pause before another
 /// attempt. It doubles up to the second value.
 const CONCURRENT_PAUSE_FIRST: Duration = Duration::from_millis(1);
 const CONCURRENT_PAUSE_MAX: Duration = Duration::from_millis(20);

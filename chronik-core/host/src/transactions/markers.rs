@@ -24,7 +24,6 @@ use crate::runtime::Runtime;
 use chronik_core::batch::EndMarker;
 use chronik_core::group::Reply;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, ProducerId};
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::metadata::{Image, Topic};
 use chronik_core::partition::leader::{Abandoned, Leader};
@@ -466,8 +465,7 @@ fn leader_epochs(image: &Image, topic: &str, partitions: &BTreeSet<i32>) -> Vec<
 }
 
 fn marker(entry: &Entry, image: &Image) -> WritableTxnMarker {
-    let names_epochs = entry.is_outdated
-        || entry.client_version < EPOCH_PER_TRANSACTION && image.feature_level(RELEASE) >= RELEASE_0_5;
+    let names_epochs = entry.is_outdated || entry.client_version < EPOCH_PER_TRANSACTION;
     let topics = entry.partitions.topics().map(|(name, partitions)| WritableTxnMarkerTopic {
         name: name.into(),
         partition_indexes: partitions.iter().copied().collect(),
@@ -492,7 +490,7 @@ mod tests {
     use chronik_core::metadata::records::*;
 
     /// The topic `t` has two partitions, with the leader epochs 4 and 9.
-    fn image(release: i16) -> Image {
+    fn image() -> Image {
         let topic_id = vec![1; 16];
         let feature = |name: &str, level: i16| {
             Record::FeatureLevel(FeatureLevelRecord { name: name.into(), level: level.into(), ..Default::default() })
@@ -504,7 +502,6 @@ mod tests {
         };
         let records = [
             feature(METADATA_VERSION, METADATA_VERSION_LATEST),
-            feature(RELEASE, release),
             Record::Topic(TopicRecord { topic_id: topic_id.clone(), name: "t".into() }),
             partition(0, 4),
             partition(1, 9),
@@ -515,8 +512,8 @@ mod tests {
     }
 
     #[test]
-    fn markers_that_keep_the_producers_epoch_name_the_leader_epochs_after_the_upgrade() {
-        let epochs = |client_version, release| {
+    fn markers_that_keep_the_producers_epoch_name_the_leader_epochs() {
+        let epochs = |client_version| {
             let entry = Entry {
                 shard: Weak::new(),
                 id: "id".into(),
@@ -530,10 +527,9 @@ mod tests {
                 is_outdated: false,
                 since: Monotonic::default(),
             };
-            marker(&entry, &image(release)).topics.remove(0).leader_epochs
+            marker(&entry, &image()).topics.remove(0).leader_epochs
         };
-        assert_eq!(epochs(0, RELEASE_0_5), [4, 9, -1]);
-        assert!(epochs(EPOCH_PER_TRANSACTION, RELEASE_0_5).is_empty());
-        assert!(epochs(0, RELEASE_0_5 - 1).is_empty());
+        assert_eq!(epochs(0), [4, 9, -1]);
+        assert!(epochs(EPOCH_PER_TRANSACTION).is_empty());
     }
 }

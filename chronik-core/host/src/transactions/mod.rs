@@ -38,7 +38,6 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::NewTopic;
 use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::names::TRANSACTION_STATE;
-use chronik_core::metadata::records::TRANSACTIONS_SINCE;
 use chronik_core::time::{Monotonic, Now};
 use chronik_core::txn::{Coordinator, Identity, Markers, Settings, State, TransactionError};
 use chronik_proto_kafka::api::describe_transactions::DescribeTransactionsRequest;
@@ -180,17 +179,8 @@ impl Transactions {
         })
     }
 
-    /// Whether all brokers support transactions. Earlier releases cannot join a cluster with this `metadata.version`. Their
-    /// leaders would refuse transactional records, and their followers would ignore markers.
-    pub fn are_supported(&self) -> bool {
-        self.metadata.image().metadata_version() >= TRANSACTIONS_SINCE
-    }
-
     /// The node that coordinates a transactional id; see [`CoordinatorLookup::coordinator`].
     pub async fn coordinator(&self, id: &str, deadline: Monotonic) -> Result<NodeId, ErrorCode> {
-        if !self.are_supported() {
-            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-        }
         self.lookup.coordinator(id, deadline).await
     }
 

@@ -39,8 +39,12 @@ fn refills_spares(_: &World, facts: &Facts, tried: &Tried) -> Step {
 /// Only serving logs take part in an election.
 fn elects_serving_logs(_: &World, facts: &Facts, tried: &Tried) -> Step {
     let mut facts = Facts { order: None, ..facts.clone() };
-    facts.replica.may_offer = false;
-    next_step(&facts, tried)
+    // So it offers no spare.
+    facts.replica.is_among_all = true;
+    match next_step(&facts, tried) {
+        Step::Promote { .. } if facts.replica.is_counted_on => Step::Leave(facts.replica.leader_epoch),
+        step => step,
+    }
 }
 
 /// The other log of a move is deleted unless damage is known.

@@ -179,7 +179,6 @@ impl World {
                 is_in_sync: node.is_in_sync,
                 is_eligible: node.is_eligible,
                 is_counted_on: node.is_in_sync || node.is_eligible || node.is_fallback,
-                may_offer: true,
                 is_among_all: node.is_fallback && self.nodes.iter().all(|it| it.is_fallback || it.is_eligible),
                 are_all_given_up: self.nodes.iter().all(|it| !it.works() && !it.is_eligible && !it.is_fallback),
                 compacts: self.deleted.is_some(),

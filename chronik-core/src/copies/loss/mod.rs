@@ -9,7 +9,6 @@ use super::Kind;
 use super::inventory::{Examined, Extent, Holding, Holdings, Inventory, Order};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::controller::forecast::{Candidate, after_order};
-use crate::metadata::features::{RELEASE, RELEASE_0_5};
 use crate::metadata::names::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_indispensable};
 use crate::metadata::{Image, Partition, Topic};
 use serde::{Deserialize, Serialize};
@@ -151,8 +150,7 @@ impl Case<'_> {
         match self.inventory.order {
             Order::GiveUpDisk { node: own, .. } if node.0 == *own => holding.serving().or_else(promotable),
             Order::GiveUpDisk { .. } => {
-                let is_asked = self.inventory.image.feature_level(RELEASE) >= RELEASE_0_5;
-                let promotes = is_asked && self.state.leader.is_none() && !self.is_eligible(node);
+                let promotes = self.state.leader.is_none() && !self.is_eligible(node);
                 promotable().filter(|_| promotes).or(holding.serving())
             }
             Order::Restore { .. } if self.resumes_without_disk(node) => holding.serving().or_else(promotable),

@@ -75,11 +75,6 @@ impl Topology {
         self.subtopologies.get(self.subtopologies.binary_search_by(|one| one.id.as_str().cmp(id)).ok()?)
     }
 
-    /// The active tasks that consume a topic.
-    pub fn active_tasks_of(&self, topic: &str) -> Option<Tasks> {
-        self.readers().get(topic).map(|readers| readers[0].active_tasks())
-    }
-
     /// The subtopologies that consume each topic.
     pub fn readers(&self) -> BTreeMap<&str, Vec<&Subtopology>> {
         let mut readers: BTreeMap<&str, Vec<_>> = BTreeMap::new();

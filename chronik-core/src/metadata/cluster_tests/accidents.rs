@@ -141,8 +141,7 @@ fn a_disk_that_failed_first_is_not_given_up_with_those_of_a_fallback_and_the_lea
 
 #[test]
 fn the_election_waits_for_the_spare_of_a_replica_that_is_given_up() {
-    let mut cluster = Cluster::with_undo(&[1, 2]);
-    cluster.set_level(crate::metadata::features::RELEASE, 1, UpdateKind::Upgrade).expect("supported");
+    let mut cluster = Cluster::of(&[1, 2]);
     let log = cluster.one(&[1, 2], &[]);
     cluster.fence(&[2]);
     let verdict = Verdict { offline: vec![(cluster.at(1), vec![log])], ..Verdict::default() };
@@ -166,7 +165,7 @@ fn the_election_waits_for_the_spare_of_a_replica_that_is_given_up() {
 
 #[test]
 fn a_heartbeat_may_name_all_logs_of_a_large_disk() {
-    let mut cluster = Cluster::with_undo(&[1]);
+    let cluster = Cluster::of(&[1]);
     let (node, broker_epoch) = cluster.at(1);
     let offline = Vec::from_iter((0..50_000).map(|partition| LogId { partition, ..LogId::default() }));
     let heartbeat = Heartbeat { broker_epoch, offline, ..Heartbeat::default() };
@@ -174,9 +173,6 @@ fn a_heartbeat_may_name_all_logs_of_a_large_disk() {
     assert!(request.to_bytes().len() < crate::metadata::requests::REQUEST_BYTES_MAX);
     let now = crate::time::Monotonic::default();
     let mut liveness = Liveness::new(now, SESSION_DEFAULT, &cluster.image, None, Default::default());
-    let before_the_level = liveness.heartbeat(now, node, heartbeat.clone(), &cluster.image);
-    assert!(matches!(before_the_level, Err(HeartbeatError::TooManyOffline(50_000))));
-    cluster.set_level(crate::metadata::features::RELEASE, 1, UpdateKind::Upgrade).expect("supported");
     assert!(liveness.heartbeat(now, node, heartbeat, &cluster.image).is_ok());
 }
 

@@ -1,9 +1,7 @@
 //! Sessions, registrations and feature levels of brokers, and the leaders that they get.
 
 use super::*;
-use crate::metadata::features::{GROUP_VERSION, LOG_FORMAT};
-use crate::metadata::names;
-use crate::metadata::records::{METADATA_VERSION, METADATA_VERSION_LATEST, TRANSACTION_VERSION};
+use crate::metadata::features::{FEATURES, Feature, RELEASE, RELEASE_0_5, RELEASE_0_6};
 use crate::time::Monotonic;
 use std::time::Duration;
 
@@ -277,175 +275,49 @@ fn pauses_of_the_controllers_process_end_no_session() {
 
 #[test]
 fn a_level_is_finalized_only_if_all_nodes_support_it() {
+    use UpdateFeaturesError::*;
     let mut cluster = Cluster::of(&[1, 2]);
     let members = BTreeSet::from([NodeId(1), NodeId(2)]);
-    let update = |level, kind| FeatureUpdate { name: METADATA_VERSION.into(), level, kind };
+    let update = |level| FeatureUpdate { name: RELEASE.into(), level, kind: UpdateKind::Upgrade };
     let refusal = |updates: &[FeatureUpdate]| update_features(&cluster.image, &members, updates).unwrap_err();
-    use UpdateFeaturesError::*;
-    let above = METADATA_VERSION_LATEST + 1;
-    assert!(matches!(refusal(&[update(above, UpdateKind::Upgrade)]), OutOfRange { .. }));
-    assert!(matches!(refusal(&[update(0, UpdateKind::UnsafeDowngrade)]), OutOfRange { .. }));
-    assert!(matches!(refusal(&[update(-1, UpdateKind::Upgrade)]), Negative { .. }));
-    let same = update(30, UpdateKind::Upgrade);
+    assert!(matches!(refusal(&[update(RELEASE_0_6 + 1)]), OutOfRange { .. }));
+    assert!(matches!(refusal(&[update(-1)]), Negative { .. }));
+    let same = update(RELEASE_0_5);
     assert!(matches!(refusal(&[same.clone(), same.clone()]), Repeated(_)));
     let other = FeatureUpdate { name: "kraft.version".into(), ..same.clone() };
     assert!(matches!(refusal(&[same.clone(), other]), Unsupported { .. }));
-    let none = update_features(&cluster.image, &members, std::slice::from_ref(&same)).expect("nothing to do");
-    assert_eq!(none.records, []);
+    assert_eq!(update_features(&cluster.image, &members, &[same]).expect("nothing to do").records, []);
 
-    // The first release only supports level 30.
-    let old = of_release(&mut cluster, 3, 30..=30);
+    let mut old = cluster.registration(3, CLEAN);
+    old.features.insert(RELEASE.into(), 0..=RELEASE_0_5);
     cluster.carry_out(admit_broker(&cluster.image, &old).expect("the current level is supported"));
-    let raise = [update(METADATA_VERSION_LATEST, UpdateKind::Upgrade)];
-    let refused = update_features(&cluster.image, &members, &raise);
-    assert!(matches!(refused, Err(Broker { broker: NodeId(3), .. })));
+    let raise = [update(RELEASE_0_6)];
+    assert!(matches!(update_features(&cluster.image, &members, &raise), Err(Broker { broker: NodeId(3), .. })));
     // The supported levels of a node that has never registered are unknown.
     cluster.carry_out(unregister_broker(&cluster.image, NodeId(3)).expect("registered"));
     let all = BTreeSet::from([NodeId(1), NodeId(2), NodeId(3)]);
-    let refused = update_features(&cluster.image, &all, &raise);
-    assert!(matches!(refused, Err(NotRegistered { node: NodeId(3), .. })));
+    assert!(matches!(update_features(&cluster.image, &all, &raise), Err(NotRegistered { node: NodeId(3), .. })));
     cluster.carry_out(update_features(&cluster.image, &members, &raise).expect("both brokers support the level"));
-    assert_eq!(cluster.image.metadata_version(), METADATA_VERSION_LATEST);
-    let not_admitted = |name, level, min, max| Err(AdmitError::UnsupportedVersion { name, level, min, max });
-    let refused = admit_broker(&cluster.image, &old);
-    assert_eq!(refused, not_admitted(METADATA_VERSION, METADATA_VERSION_LATEST, 30, 30));
-
-    let groups = FeatureUpdate { name: GROUP_VERSION.into(), level: 1, kind: UpdateKind::Upgrade };
-    cluster.carry_out(update_features(&cluster.image, &members, &[groups]).expect("both brokers support the level"));
-    assert_eq!(cluster.image.group_version(), 1);
-    let without = of_release(&mut cluster, 3, 30..=METADATA_VERSION_LATEST);
-    assert_eq!(admit_broker(&cluster.image, &without), not_admitted(GROUP_VERSION, 1, 0, 0));
+    let refused = AdmitError::UnsupportedVersion { name: RELEASE, level: RELEASE_0_6, min: 0, max: RELEASE_0_5 };
+    assert_eq!(admit_broker(&cluster.image, &old), Err(refused));
     cluster.check_replay(None);
 }
 
 #[test]
-fn transactions_need_a_level_that_the_first_release_does_not_support() {
+fn only_the_features_for_clients_can_be_lowered() {
     let mut cluster = Cluster::of(&[1, 2]);
-    let members = BTreeSet::from([NodeId(1), NodeId(2)]);
-    let update = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
-    let transactions = |level, kind| update(TRANSACTION_VERSION, level, kind);
-    let metadata = |level, kind| update(METADATA_VERSION, level, kind);
-    use UpdateKind::*;
-    let too_low = UpdateFeaturesError::Depends { name: TRANSACTION_VERSION, level: 2, requires: 31, metadata: 30 };
-    let refused = update_features(&cluster.image, &members, &[transactions(2, Upgrade)]);
-    assert_eq!(refused, Err(too_low.clone()));
-    let both = [transactions(2, Upgrade), metadata(31, Upgrade)];
-    cluster.carry_out(update_features(&cluster.image, &members, &both).expect("in any order"));
-    assert_eq!(cluster.image.features().get(TRANSACTION_VERSION), Some(&2));
-    let refused = update_features(&cluster.image, &members, &[metadata(30, SafeDowngrade)]);
-    assert_eq!(refused, Err(too_low.clone()));
-
-    cluster.topic(names::TRANSACTION_STATE, &[&[1, 2]], &[]);
-    let without = |kind| [metadata(30, kind), transactions(0, kind)];
-    let refused = update_features(&cluster.image, &members, &without(SafeDowngrade));
-    assert!(matches!(refused, Err(UpdateFeaturesError::HasTransactions { level: 30, .. })));
-    cluster.carry_out(update_features(&cluster.image, &members, &without(UnsafeDowngrade)).expect("as requested"));
-    assert_eq!(cluster.image.features().get(TRANSACTION_VERSION), None);
-    cluster.check_replay(None);
-}
-
-#[test]
-fn the_features_of_releases_cannot_be_lowered_and_the_error_names_them() {
-    use crate::metadata::features::{CHECKPOINTS, RELEASE};
-    let mut cluster = Cluster::with_undo(&[1, 2]);
-    let members = BTreeSet::from([NodeId(1), NodeId(2)]);
-    for name in [CHECKPOINTS, RELEASE] {
-        assert_eq!(cluster.image.feature_level(name), 0);
-        cluster.set_level(name, 1, UpdateKind::Upgrade).expect("supported");
-        let lower = FeatureUpdate { name: name.into(), level: 0, kind: UpdateKind::UnsafeDowngrade };
-        let why = update_features(&cluster.image, &members, &[lower]).expect_err("it is permanent").to_string();
-        assert!(
-            why.starts_with(&format!("Invalid update version 0 for feature {name}. It cannot be lowered")),
-            "{why}"
-        );
-    }
-}
-
-#[test]
-fn the_level_of_0_5_cannot_be_lowered_to_that_of_0_4() {
-    use crate::metadata::features::{RELEASE, RELEASE_0_4, RELEASE_0_5};
-    let mut cluster = Cluster::with_undo(&[1, 2]);
-    cluster.set_level(RELEASE, RELEASE_0_4, UpdateKind::Upgrade).expect("supported");
-    cluster.set_level(RELEASE, RELEASE_0_5, UpdateKind::Upgrade).expect("supported");
-    let lower = FeatureUpdate { name: RELEASE.into(), level: RELEASE_0_4, kind: UpdateKind::UnsafeDowngrade };
-    let refused = update_features(&cluster.image, &BTreeSet::from([NodeId(1), NodeId(2)]), &[lower]);
-    assert!(matches!(refused, Err(UpdateFeaturesError::IsPermanent { level: RELEASE_0_4, .. })), "{refused:?}");
-}
-
-#[test]
-fn groups_need_a_level_that_released_brokers_refuse() {
-    let mut cluster = Cluster::of(&[1, 2]);
-    let members = BTreeSet::from([NodeId(1), NodeId(2)]);
-    let update = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
-    use UpdateKind::*;
-    cluster
-        .carry_out(update_features(&cluster.image, &members, &[update(METADATA_VERSION, 33, Upgrade)]).expect("known"));
-    let enable = update(GROUP_VERSION, 1, Upgrade);
-    let refused = update_features(&cluster.image, &members, std::slice::from_ref(&enable)).expect_err("too low");
-    let text = refused.to_string();
-    assert!(text.starts_with("group.version 1 requires metadata.version 34 or higher, which would be 33."), "{text}");
-    let both = [enable, update(METADATA_VERSION, 34, Upgrade)];
-    cluster.carry_out(update_features(&cluster.image, &members, &both).expect("in any order"));
-    assert_eq!((cluster.image.group_version(), cluster.image.metadata_version()), (1, 34));
-
-    // As in Kafka, only the type of the update matters.
-    let disable = |kind| update(GROUP_VERSION, 0, kind);
-    let refused = update_features(&cluster.image, &members, &[disable(Upgrade)]);
-    assert!(matches!(refused, Err(UpdateFeaturesError::IsDowngrade { level: 0, .. })));
-    let refused = update_features(&cluster.image, &members, &[update(METADATA_VERSION, 33, SafeDowngrade)]);
-    assert!(matches!(refused, Err(UpdateFeaturesError::Depends { name: GROUP_VERSION, metadata: 33, .. })));
-    let both = [update(METADATA_VERSION, 33, SafeDowngrade), disable(SafeDowngrade)];
-    cluster.carry_out(update_features(&cluster.image, &members, &both).expect("in any order"));
-    assert_eq!((cluster.image.group_version(), cluster.image.metadata_version()), (0, 33));
-    cluster.check_replay(None);
-}
-
-#[test]
-fn the_log_format_cannot_be_lowered_and_keeps_earlier_releases_out() {
-    let mut cluster = Cluster::of(&[1, 2]);
-    let members = BTreeSet::from([NodeId(1), NodeId(2)]);
-    let update = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
-    use UpdateKind::*;
-    let refused = update_features(&cluster.image, &members, &[update(LOG_FORMAT, 2, Upgrade)]);
-    assert!(matches!(refused, Err(UpdateFeaturesError::Depends { name: LOG_FORMAT, requires: 34, .. })));
-    let both = [update(LOG_FORMAT, 2, Upgrade), update(METADATA_VERSION, 34, Upgrade)];
-    cluster.carry_out(update_features(&cluster.image, &members, &both).expect("in any order"));
-    for (level, kind) in [(1, SafeDowngrade), (0, UnsafeDowngrade)] {
-        let refused = update_features(&cluster.image, &members, &[update(LOG_FORMAT, level, kind)]);
-        assert_eq!(refused, Err(UpdateFeaturesError::HasLogFormat { level, was: 2 }));
-    }
-    let without = of_release(&mut cluster, 3, 30..=METADATA_VERSION_LATEST);
-    let refused = AdmitError::UnsupportedVersion { name: LOG_FORMAT, level: 2, min: 0, max: 0 };
-    assert_eq!(admit_broker(&cluster.image, &without), Err(refused));
-}
-
-/// The registration of a broker that supports these levels.
-fn of_release(cluster: &mut Cluster, id: i32, levels: std::ops::RangeInclusive<i16>) -> Registration {
-    let features = BTreeMap::from([(METADATA_VERSION.to_owned(), levels)]);
-    Registration { features, ..cluster.registration(id, CLEAN) }
-}
-
-#[test]
-fn a_new_cluster_starts_at_the_highest_common_level() {
-    let members = BTreeSet::from([NodeId(1), NodeId(2), NodeId(3)]);
-    for (levels_of_the_third, expected) in
-        [(30..=33, 33), (30..=30, 30), (30..=31, 31), (30..=99, METADATA_VERSION_LATEST)]
-    {
-        let mut cluster = Cluster::of(&[]);
-        assert_eq!(cluster.image.metadata_version(), 30, "all releases can apply the first records");
-        for id in [1, 2] {
-            cluster.up(id, CLEAN);
-            assert_eq!(first_level(&cluster.image, &members), None, "node 3 has not registered");
+    let mut lowered = Vec::new();
+    for &Feature { name, latest, .. } in FEATURES {
+        cluster.set_level(name, latest, UpdateKind::Upgrade).expect("supported");
+        // As in Kafka, only the type of the update matters.
+        let (name, level) = (name.to_owned(), latest - 1);
+        let refused = cluster.set_level(&name, level, UpdateKind::Upgrade);
+        assert_eq!(refused, Err(UpdateFeaturesError::IsDowngrade { name: name.clone(), level }));
+        match cluster.set_level(&name, level, UpdateKind::UnsafeDowngrade) {
+            Ok(()) => lowered.push(name),
+            Err(why) => assert_eq!(why, UpdateFeaturesError::IsPermanent { name, level }),
         }
-        let third = of_release(&mut cluster, 3, levels_of_the_third);
-        cluster.carry_out(admit_broker(&cluster.image, &third).expect("admitted"));
-        cluster.carry_out(first_level(&cluster.image, &members).expect("all have registered"));
-        assert_eq!(cluster.image.metadata_version(), expected);
-        assert_eq!(cluster.image.group_version(), 0, "node 3 does not support groups");
-        assert_eq!(
-            first_level(&cluster.image, &members).expect("as before").records,
-            [],
-            "the level is raised only once"
-        );
     }
+    assert_eq!(lowered, ["transaction.version", "group.version", "share.version", "streams.version"]);
+    cluster.check_replay(None);
 }

@@ -1,6 +1,7 @@
 //! Elections that compare the logs of their candidates.
 
 use super::*;
+use crate::metadata::features::{RELEASE, RELEASE_0_6};
 use crate::metadata::log_comparison::{Comparison, LogEnd, ReportedEnd};
 use crate::metadata::obstacles::Obstacles;
 use crate::metadata::undo::{Command, Restore};
@@ -20,7 +21,7 @@ type End = (i32, i32, i64);
 /// replica commits alone.
 fn finalized(configs: &[(&str, &str)]) -> (Cluster, LogId) {
     let mut cluster = Cluster::of(&[1, 2, 3]);
-    cluster.carry_out(first_level(&cluster.image, &BTreeSet::new()).expect("all are registered"));
+    cluster.set_level(RELEASE, RELEASE_0_6, UpdateKind::Upgrade).expect("supported");
     let log = cluster.one(&[1, 2, 3], &[&[("min.insync.replicas", "1")], configs].concat());
     (cluster, log)
 }

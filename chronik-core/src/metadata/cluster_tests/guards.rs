@@ -1,7 +1,6 @@
 //! Topics that cannot be deleted, and the minimum of replicas.
 
 use super::*;
-use crate::metadata::features::CHECKPOINTS;
 use crate::metadata::guards::{DELETE_PROTECTION, MIN_REPLICAS};
 use crate::metadata::moves::DEFAULT_REPLICAS;
 use crate::metadata::names::CONSUMER_OFFSETS;
@@ -12,19 +11,13 @@ fn set(value: &str) -> AlterOp {
     AlterOp::Set(Some(value.into()))
 }
 
-fn finalized() -> Cluster {
-    let mut cluster = Cluster::with_undo(&[1, 2, 3]);
-    cluster.set_level(CHECKPOINTS, 1, UpdateKind::Upgrade).expect("supported");
-    cluster
-}
-
 fn replicas_of(cluster: &Cluster, topic: NewTopic) -> Result<i16, CreateTopicError> {
     create_topics(&cluster.image, &[topic], || TopicId([77; 16])).reply.remove(0).1.map(|it| it.replication_factor)
 }
 
 #[test]
 fn guards_wait_until_no_earlier_release_can_be_the_controller() {
-    let mut cluster = Cluster::with_undo(&[1, 2]);
+    let mut cluster = Cluster::of(&[1, 2]);
     cluster.topic("t", &[&[1]], &[]);
     for (topic, name, value) in [("t", DELETE_PROTECTION, "true"), ("", MIN_REPLICAS, "2")] {
         assert!(cluster.alter(topic, name, set(value)).expect_err(name).contains("--finalize"));
@@ -36,7 +29,7 @@ fn guards_wait_until_no_earlier_release_can_be_the_controller() {
 
 #[test]
 fn a_guarded_topic_is_neither_deleted_nor_replaced() {
-    let mut cluster = finalized();
+    let mut cluster = Cluster::of(&[1, 2, 3]);
     let former = cluster.topic("t", &[&[1]], &[]);
     cluster.delete("t", 0);
     let id = cluster.topic("t", &[&[1]], &[(DELETE_PROTECTION, " TRUE")]);
@@ -58,7 +51,7 @@ fn a_guarded_topic_is_neither_deleted_nor_replaced() {
 
 #[test]
 fn new_topics_have_the_minimum_of_replicas() {
-    let mut cluster = finalized();
+    let mut cluster = Cluster::of(&[1, 2, 3]);
     cluster.alter("", MIN_REPLICAS, set("4")).expect_err("there are three nodes");
     cluster.alter("", MIN_REPLICAS, set("3")).expect("accepted");
     let with = |name: &str, replication_factor| NewTopic { replication_factor, ..NewTopic::with_defaults(name) };

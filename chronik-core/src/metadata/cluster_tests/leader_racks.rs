@@ -4,20 +4,10 @@ use super::balance_fixture::{POINT, World};
 use super::moves::set;
 use super::*;
 use crate::metadata::controller::balance::{Reason, propose_on_request};
-use crate::metadata::features::{GROUPS_SINCE, RELEASE, RELEASE_0_4};
 use crate::metadata::leader_racks::LEADER_RACKS;
 use crate::metadata::obstacles::{Obstacle, Obstacles};
 use crate::metadata::rebalancing::{Mode, Step};
-use crate::metadata::records::METADATA_VERSION;
 use std::sync::Arc;
-
-/// A cluster of the present release. Its nodes are numbered from 1.
-fn finalized(racks: &[&str]) -> Cluster {
-    let mut cluster = Cluster::in_racks(racks);
-    cluster.set_level(METADATA_VERSION, GROUPS_SINCE, UpdateKind::Upgrade).expect("supported");
-    cluster.set_level(RELEASE, RELEASE_0_4, UpdateKind::Upgrade).expect("supported");
-    cluster
-}
 
 fn leader(cluster: &Cluster, log: LogId) -> i32 {
     cluster.state(log).leader.expect("led").0
@@ -58,7 +48,7 @@ fn leads(cluster: &Cluster, name: &str) -> Vec<usize> {
 
 #[test]
 fn new_leaders_are_spread_over_the_preferred_racks_and_their_followers_over_all() {
-    let mut cluster = finalized(&["a", "a", "b", "b", "c", "c"]);
+    let mut cluster = Cluster::in_racks(&["a", "a", "b", "b", "c", "c"]);
     cluster.alter("", LEADER_RACKS, set("a, c")).expect("these racks exist");
     for (name, racks) in [("own", Some("b")), ("default", None), ("none", Some(""))] {
         create(&mut cluster, name, 3, racks).expect("created");
@@ -80,7 +70,7 @@ fn new_leaders_are_spread_over_the_preferred_racks_and_their_followers_over_all(
 
 #[test]
 fn a_topic_is_placed_elsewhere_while_its_rack_takes_no_records() {
-    let mut cluster = finalized(&["a", "b", "c"]);
+    let mut cluster = Cluster::in_racks(&["a", "b", "c"]);
     cluster.fence(&[1]);
     create(&mut cluster, "down", 1, Some("a")).expect("created");
     assert_eq!(leads(&cluster, "down"), [0, 6, 6]);
@@ -91,7 +81,7 @@ fn a_topic_is_placed_elsewhere_while_its_rack_takes_no_records() {
 
 #[test]
 fn the_leader_goes_to_the_rack_whenever_a_replica_there_can_lead() {
-    let mut cluster = finalized(&["a", "b", "c"]);
+    let mut cluster = Cluster::in_racks(&["a", "b", "c"]);
     let log = cluster.one(&[1, 2, 3], MIN_2);
     cluster.configure("t0", LEADER_RACKS, "c");
     assert_eq!(cluster.image.led_outside_racks(NodeId(1)), 1);
@@ -120,7 +110,7 @@ fn the_leader_goes_to_the_rack_whenever_a_replica_there_can_lead() {
 
 #[test]
 fn elections_prefer_the_rack_only_among_fit_replicas() {
-    let mut cluster = finalized(&["a", "b", "a"]);
+    let mut cluster = Cluster::in_racks(&["a", "b", "a"]);
     let log = cluster.one(&[1, 2, 3], &[(LEADER_RACKS, "a")]);
     let behind = cluster.one(&[1, 2, 3], &[(LEADER_RACKS, "a")]);
     cluster.in_sync(behind, &[1, 2]);
@@ -143,7 +133,7 @@ fn unknown_racks_are_refused_and_so_are_all_before_the_upgrade_is_finalized() {
     assert!(earlier.alter("", LEADER_RACKS, set("a")).is_err_and(|why| why.contains("--finalize")));
     create(&mut earlier, "t", 1, Some("")).expect("tools write back the values that they have read");
 
-    let mut cluster = finalized(&["a", "b"]);
+    let mut cluster = Cluster::in_racks(&["a", "b"]);
     let why = create(&mut cluster, "t", 1, Some("a,x")).expect_err("refused");
     assert!(why.contains("'x'") && why.contains("The racks are: a, b."), "{why}");
     create(&mut cluster, "t", 2, Some("b")).expect("created");
@@ -154,7 +144,7 @@ fn unknown_racks_are_refused_and_so_are_all_before_the_upgrade_is_finalized() {
 
 #[test]
 fn a_rack_is_empty_when_its_nodes_leave_and_not_while_they_are_down() {
-    let mut cluster = finalized(&["a", "b", "c"]);
+    let mut cluster = Cluster::in_racks(&["a", "b", "c"]);
     cluster.one(&[1, 2], &[(LEADER_RACKS, "a")]);
     cluster.one(&[1, 2], &[(LEADER_RACKS, "a,b")]);
     cluster.fence(&[1]);
@@ -166,14 +156,14 @@ fn a_rack_is_empty_when_its_nodes_leave_and_not_while_they_are_down() {
 
 #[test]
 fn drains_and_reductions_keep_a_replica_in_the_rack() {
-    let mut cluster = finalized(&["a", "b", "c", "a"]);
+    let mut cluster = Cluster::in_racks(&["a", "b", "c", "a"]);
     let log = cluster.one(&[1, 2], &[(LEADER_RACKS, "a")]);
     cluster.drain(1).expect("three nodes remain");
     cluster.settle();
     rebalance(&mut cluster);
     assert_eq!((leader(&cluster, log), &cluster.state(log).replicas), (4, &nodes(&[4, 2])));
 
-    let mut cluster = finalized(&["a", "b", "c"]);
+    let mut cluster = Cluster::in_racks(&["a", "b", "c"]);
     let log = cluster.one(&[1, 2, 3], &[]);
     cluster.configure("t0", LEADER_RACKS, "c");
     let asked = Reduction { topic: "t0".into(), replicas: 2, is_for_all: false };
@@ -183,7 +173,7 @@ fn drains_and_reductions_keep_a_replica_in_the_rack() {
 
 /// Three racks, and a topic with `count` equal partitions that prefers `racks`.
 fn world_of(racks: &str, count: usize, partition: (Vec<i32>, u64, u64)) -> World {
-    let mut world = World::of(finalized(&["a", "b", "c"]));
+    let mut world = World::of(Cluster::in_racks(&["a", "b", "c"]));
     world.add(&vec![partition; count]);
     world.cluster.configure("t0", LEADER_RACKS, racks);
     rebalance(&mut world.cluster);

@@ -1,7 +1,7 @@
 //! What the metadata makes of the logs that a node finds.
 
 use super::*;
-use crate::metadata::history::{branch, finalize_marks};
+use crate::metadata::history::branch;
 use crate::metadata::log_marks::{LogMark, Stray, Verdict as Log};
 
 const NODE: NodeId = NodeId(2);
@@ -9,7 +9,6 @@ const NODE: NodeId = NodeId(2);
 /// A cluster with the topic `t0` on nodes 1 and 2.
 fn marked() -> (Cluster, LogId) {
     let mut cluster = Cluster::of(&[1, 2, 3]);
-    cluster.carry_out(Decision::new(finalize_marks(&cluster.image), ()));
     let log = cluster.one(&[1, 2], &[]);
     (cluster, log)
 }
@@ -87,17 +86,6 @@ fn logs_of_other_nodes_histories_and_clusters_are_kept() {
     cluster.reassign("t0", Some(&[1])).expect("accepted");
     let [former, other] = [Stray::Former, Stray::OtherNode(NodeId(1))].map(Log::Stray);
     assert_eq!(verdicts(&cluster), [Log::Removed, former, other, rival, foreign]);
-}
-
-#[test]
-fn nothing_is_marked_before_the_feature_is_finalized() {
-    let mut cluster = Cluster::of(&[1, 2]);
-    let log = cluster.one(&[1], &[]);
-    cluster.reassign("t0", Some(&[1, 2])).expect("accepted");
-    assert!(cluster.state(log).adding_since.is_empty() && cluster.image.log_mark(NODE, log).is_none());
-    cluster.carry_out(Decision::new(finalize_marks(&cluster.image), ()));
-    cluster.fence(&[1]);
-    assert_eq!(cluster.judge(log, None), Log::Own, "the copy continues");
 }
 
 #[test]

@@ -4,7 +4,6 @@ use super::*;
 use crate::copies::Kind::{self, Serving, Spare};
 use crate::copies::inventory::{Examined, Extent, Holding, Inventory, Order, Unexamined};
 use crate::copies::loss::{Continues, Loss, OPEN, PartitionLoss, loss};
-use crate::metadata::features::{RELEASE, RELEASE_0_5};
 
 fn extent(end: i64, epoch: i32) -> Extent {
     Extent { start: 0, end, last_epoch: Some(epoch), high_watermark: end }
@@ -44,11 +43,8 @@ fn bounds(ranges: &[std::ops::Range<i64>]) -> Vec<(i64, i64)> {
 
 impl Cluster {
     /// Node 1 was the last one in sync when its disk failed. The others run.
-    fn after_failed_disk(replicas: &[i32], configs: &[(&str, &str)], level: i16) -> Self {
-        let mut cluster = Cluster::with_undo(&[1, 2, 3]);
-        if cluster.image.feature_level(RELEASE) < level {
-            cluster.set_level(RELEASE, level, UpdateKind::Upgrade).expect("supported");
-        }
+    fn after_failed_disk(replicas: &[i32], configs: &[(&str, &str)]) -> Self {
+        let mut cluster = Cluster::of(&[1, 2, 3]);
         let log = cluster.one(replicas, configs);
         cluster.fence(&[2, 3]);
         let verdict = Verdict { offline: vec![(cluster.at(1), vec![log])], ..Verdict::default() };
@@ -74,7 +70,7 @@ impl Cluster {
 
 #[test]
 fn the_best_spare_continues_when_a_disk_is_given_up() {
-    let cluster = Cluster::after_failed_disk(&[1, 2, 3], &[], RELEASE_0_5);
+    let cluster = Cluster::after_failed_disk(&[1, 2, 3], &[]);
     let holdings = [
         without_disk(Some(extent(10_000, 0)), logs(&[])),
         logs(&[(Serving, 100, 0), (Spare, 9_000, 0)]),
@@ -102,7 +98,7 @@ fn the_best_spare_continues_when_a_disk_is_given_up() {
 
 #[test]
 fn what_only_an_unexamined_place_can_show_may_be_lost() {
-    let cluster = Cluster::after_failed_disk(&[1, 2, 3], &[("cleanup.policy", "compact")], RELEASE_0_5);
+    let cluster = Cluster::after_failed_disk(&[1, 2, 3], &[("cleanup.policy", "compact")]);
     let mut behind = logs(&[(Serving, 100, 0)]);
     behind.copies[0].extent = Some(Extent { high_watermark: 90, ..extent(100, 0) });
     let holdings = [without_disk(None, logs(&[])), behind, logs(&[(Serving, 50, 0)])];
@@ -119,7 +115,7 @@ fn what_only_an_unexamined_place_can_show_may_be_lost() {
 
 #[test]
 fn an_only_copy_continues_with_its_spare_or_an_empty_log() {
-    let cluster = Cluster::after_failed_disk(&[1], &[], 0);
+    let cluster = Cluster::after_failed_disk(&[1], &[]);
     let had = Some(extent(30, 0));
     let empty = cluster.loss(&give_up(), &[without_disk(had, logs(&[]))]);
     assert_eq!((&empty.continues, bounds(&empty.lost)), (&Continues::Empty { node: 1 }, vec![(0, 30)]));
@@ -138,7 +134,7 @@ fn an_only_copy_continues_with_its_spare_or_an_empty_log() {
 #[test]
 fn a_restored_only_copy_continues_with_its_spare_if_its_disk_was_given_up() {
     for is_known_offline in [false, true] {
-        let mut cluster = Cluster::with_undo(&[1]);
+        let mut cluster = Cluster::of(&[1]);
         let log = cluster.one(&[1], &[]);
         cluster.delete("t0", 1);
         let offline = vec![(cluster.at(1), Vec::from_iter(is_known_offline.then_some(log)))];
@@ -157,7 +153,7 @@ fn a_restored_only_copy_continues_with_its_spare_if_its_disk_was_given_up() {
 
 #[test]
 fn no_log_continues_while_a_replica_waits_for_a_disk() {
-    let cluster = Cluster::after_failed_disk(&[1], &[], 0);
+    let cluster = Cluster::after_failed_disk(&[1], &[]);
     let serve_copy = Order::ServeCopy { node: 1, topics: vec!["t0".into()] };
     let other_disk = Order::GiveUpDisk { node: 1, path: "/c".into(), is_replaced: false };
     for order in [serve_copy, other_disk] {
@@ -169,7 +165,7 @@ fn no_log_continues_while_a_replica_waits_for_a_disk() {
 
 #[test]
 fn a_stopped_replica_with_all_records_keeps_an_order_harmless() {
-    let mut cluster = Cluster::after_failed_disk(&[1, 2], MIN_2, RELEASE_0_5);
+    let mut cluster = Cluster::after_failed_disk(&[1, 2], MIN_2);
     assert!(cluster.losses(&give_up(), &[]).partitions.is_empty(), "node 2 leads");
     cluster.fence(&[2]);
     let holdings = [without_disk(None, logs(&[]))];
@@ -202,7 +198,7 @@ fn damage_is_lost_unless_another_log_may_have_it() {
 
 #[test]
 fn a_node_that_was_not_examined_hides_no_loss() {
-    let cluster = Cluster::after_failed_disk(&[1], &[], 0);
+    let cluster = Cluster::after_failed_disk(&[1], &[]);
     assert_eq!(bounds(&cluster.loss(&give_up(), &[]).doubtful), [(0, OPEN)]);
     let order = Order::GiveUpDamage { topic: "t0".into(), found: vec![(0, 5..7), (1, 8..9)] };
     assert_eq!(bounds(&cluster.loss(&order, &[]).doubtful), [(5, 7)]);
@@ -210,14 +206,14 @@ fn a_node_that_was_not_examined_hides_no_loss() {
 
 #[test]
 fn a_new_data_directory_keeps_the_logs_on_further_disks() {
-    let cluster = Cluster::after_failed_disk(&[1, 2], &[], 0);
+    let cluster = Cluster::after_failed_disk(&[1, 2], &[]);
     let found = cluster.loss(&Order::ReplaceNode { node: 1 }, &[logs(&[(Serving, 12, 0)])]);
     assert!(found.is_harmless(), "{found:?}");
 }
 
 #[test]
 fn a_partition_without_any_log_continues_empty() {
-    let mut cluster = Cluster::after_failed_disk(&[1, 2], &[], RELEASE_0_5);
+    let mut cluster = Cluster::after_failed_disk(&[1, 2], &[]);
     let log = LogId { topic: cluster.image.topic("t0").expect("created").id, partition: 0 };
     let verdict = Verdict { offline: vec![(cluster.at(2), vec![log])], ..Verdict::default() };
     cluster.carry_out(update_broker_states(&cluster.image, &verdict));
@@ -268,7 +264,7 @@ fn the_text_is_short_for_thousands_of_partitions() {
 
 #[test]
 fn serving_a_copy_names_no_certain_loss_if_the_log_that_continues_is_unknown() {
-    let mut cluster = Cluster::with_undo(&[1]);
+    let mut cluster = Cluster::of(&[1]);
     cluster.one(&[1], &[]);
     let order = Order::ServeCopy { node: 1, topics: vec!["t0".into()] };
 

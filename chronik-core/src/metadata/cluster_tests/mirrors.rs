@@ -46,8 +46,7 @@ fn seen(version: u64, ends: &[(i64, i64)]) -> Seen {
 impl Cluster {
     /// With the mirrored topic `t` of two partitions.
     fn mirroring(ids: &[i32]) -> (Self, TopicId) {
-        let mut cluster = Cluster::with_undo(ids);
-        cluster.set_level(MIRROR, 1, UpdateKind::Upgrade).expect("supported");
+        let mut cluster = Cluster::of(ids);
         let id = cluster.create(&[wanted("t", &[3, -1])]).remove(0).expect("created").id;
         (cluster, id)
     }
@@ -121,7 +120,6 @@ fn a_mirrored_topic_begins_above_the_epochs_and_producer_ids_of_its_source() {
 
 #[test]
 fn a_topic_that_cannot_be_mirrored_is_refused_and_does_not_block_others() {
-    assert_eq!(Cluster::with_undo(&[1]).create(&[wanted("t", &[0])]), [Err(MirrorError::NotFinalized)]);
     let (mut cluster, id) = Cluster::mirroring(&[1]);
     cluster.topic("plain", &[&[1]], &[]);
     cluster.pass(id, &[Stopped]);
@@ -325,21 +323,16 @@ fn a_topic_is_not_deleted_while_changes_at_its_source_depend_on_it() {
 }
 
 #[test]
-fn a_restored_topic_never_follows_again_and_keeps_the_feature() {
+fn a_restored_topic_never_follows_again() {
     let (mut cluster, id) = Cluster::mirroring(&[1]);
     let late = cluster.mirrored(id).change_to(Switching);
     cluster.report_ends(id, seen(0, &[(1, 1), (0, 0)]), 0);
     cluster.delete("t", 0);
-    let lower = |cluster: &mut Cluster| cluster.set_level(MIRROR, 0, UpdateKind::UnsafeDowngrade);
-    assert_eq!(lower(&mut cluster), Err(UpdateFeaturesError::HasMirror("t".into())));
     assert_eq!(cluster.command("t", Command::Restore(id, Restore::default())), Ok(()));
     let Mirrored { mirror, seen, .. } = cluster.mirrored(id);
     assert_eq!((mirror.state, seen), (Restored, None));
     assert_eq!(own_epochs(&mirror), Vec::from_iter(cluster.epochs(id).into_iter().map(Some)));
     assert!(cluster.change(&[late]).is_err());
-    cluster.delete("t", 0);
-    assert_eq!(cluster.command("t", Command::Erase(id)), Ok(()));
-    assert_eq!(lower(&mut cluster), Ok(()));
 }
 
 #[test]
@@ -433,12 +426,9 @@ fn the_stored_records_of_level_1_are_read() {
 
 #[test]
 fn a_topic_that_is_restored_from_a_backup_is_no_mirror_and_only_its_own_restore_opens_it() {
-    use crate::metadata::features::{RELEASE, RELEASE_0_4};
     let (mut cluster, id) = (Cluster::mirroring(&[1]).0, TopicId([99; 16]));
     let new = wanted("r", &[3]);
     let begin = |image: &Image, new: &NewMirror| begin_restore(image, new, &[], Timestamp(0), || id);
-    assert!(begin(&cluster.image, &new).is_err_and(|why| why.to_string().contains(RELEASE)));
-    cluster.set_level(RELEASE, RELEASE_0_4, UpdateKind::Upgrade).expect("supported");
     let decision = begin(&cluster.image, &new).expect("created");
     cluster.carry_out_and_compare(decision);
     assert!(begin(&cluster.image, &new).expect("repeated").records.is_empty());

@@ -69,7 +69,7 @@ impl Cluster {
     fn of(ids: &[i32]) -> Self {
         let image = Image::empty(ClusterDefaults::default());
         let mut cluster = Cluster { image, entries: Vec::new(), seqs: BTreeMap::new(), starts: 0, topics: 0 };
-        cluster.carry_out(bootstrap_cluster(&cluster.image, FirstStart { cluster_id: [9; 16] }));
+        cluster.carry_out(bootstrap_at(&cluster.image, FirstStart { cluster_id: [9; 16] }, |feature| feature.floor));
         for id in ids {
             cluster.up(*id, CLEAN);
         }

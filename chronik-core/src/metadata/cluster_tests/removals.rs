@@ -2,11 +2,12 @@
 
 use super::moves::set;
 use super::*;
+use crate::metadata::features::{RELEASE, RELEASE_0_6};
 use crate::metadata::moves::REPLICAS;
 
 fn finalized(replicas: &[i32]) -> (Cluster, LogId) {
     let mut cluster = Cluster::of(&[1, 2, 3]);
-    cluster.carry_out(first_level(&cluster.image, &BTreeSet::new()).expect("all are registered"));
+    cluster.set_level(RELEASE, RELEASE_0_6, UpdateKind::Upgrade).expect("supported");
     let log = cluster.one(replicas, &[]);
     (cluster, log)
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 impl Cluster {
     fn at_release(ids: &[i32], level: i16) -> Self {
-        let mut cluster = Cluster::with_undo(ids);
+        let mut cluster = Cluster::of(ids);
         cluster.set_level(RELEASE, level, UpdateKind::Upgrade).expect("supported");
         cluster
     }
@@ -102,7 +102,6 @@ fn a_topic_gets_the_replica_of_a_cordoned_node_when_the_cordon_ends() {
 #[test]
 fn an_internal_topic_begins_without_a_cordoned_node() {
     let mut cluster = Cluster::at_release(&[1, 2, 3], RELEASE_0_6);
-    cluster.set_level(crate::metadata::features::SCHEMAS, 1, UpdateKind::Upgrade).expect("supported");
     cluster.cordon(2, set("*"));
     let replicas = CoordinatorReplicas { topic: names::SCHEMAS, key: "the.key", factor: 3, cluster_size: 3 };
     cluster.carry_out(create_registry_topic(&cluster.image, replicas, TopicId([7; 16])).expect("created"));

@@ -1,7 +1,7 @@
 //! A retention that falls on one node, by its file or by its defaults.
 
 use super::*;
-use crate::metadata::features::{OPERATIONS, RELEASE, RELEASE_0_6};
+use crate::metadata::features::{RELEASE, RELEASE_0_6};
 use crate::metadata::undo::{Command, Limits, Restore};
 use crate::time::Timestamp;
 use std::sync::Arc;
@@ -19,8 +19,7 @@ fn file(node: i32, settings: &[(&str, &str)]) -> ClusterDefaults {
 impl Cluster {
     /// Nodes 1 and 2 have stored these settings. Node 3 is new.
     fn with_files(settings: &[(&str, &str)]) -> Self {
-        let mut cluster = Cluster::with_undo(&[1, 2, 3]);
-        cluster.set_level(OPERATIONS, 1, UpdateKind::Upgrade).expect("supported");
+        let mut cluster = Cluster::of(&[1, 2, 3]);
         assert_eq!(cluster.store(&file(1, settings), 0), 0);
         assert!(cluster.image.retentions.is_empty(), "earlier releases do not know the record");
         cluster.set_level(RELEASE, RELEASE_0_6, UpdateKind::Upgrade).expect("supported");
@@ -84,7 +83,7 @@ fn a_restore_after_the_correction_of_the_file_sets_nothing() {
 
 #[test]
 fn a_lower_default_of_one_broker_is_undone_also_before_the_upgrade() {
-    for mut cluster in [Cluster::with_undo(&[1, 2]), Cluster::with_files(&[])] {
+    for mut cluster in [Cluster::of(&[1, 2]), Cluster::with_files(&[])] {
         let id = cluster.topic("t", &[&[1]], &[]);
         let configs = vec![("log.retention.ms".into(), AlterOp::Set(Some("1".into())))];
         let alteration = ResourceAlteration { resource: AlterResource { kind: 4, name: "2".into() }, configs };

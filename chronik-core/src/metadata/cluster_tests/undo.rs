@@ -2,10 +2,9 @@
 
 use super::*;
 use crate::ids::ProducerId;
-use crate::metadata::features::{CHECKPOINTS, GROUPS_SINCE, OPERATIONS, RELEASE, RELEASE_0_6};
+use crate::metadata::features::{RELEASE, RELEASE_0_6};
 use crate::metadata::image::ConfigResource;
-use crate::metadata::records::METADATA_VERSION;
-use crate::metadata::undo::{Command, Hidden, OUTCOMES_MAX, Restore, UNDO};
+use crate::metadata::undo::{Command, Hidden, OUTCOMES_MAX, Restore};
 use crate::time::Timestamp;
 use std::sync::Arc;
 
@@ -14,13 +13,6 @@ const PLAIN: Restore = Restore { replaces: false, allows_loss: false };
 const WITH_LOSS: Restore = Restore { allows_loss: true, ..PLAIN };
 
 impl Cluster {
-    pub(super) fn with_undo(ids: &[i32]) -> Self {
-        let mut cluster = Cluster::of(ids);
-        cluster.set_level(METADATA_VERSION, GROUPS_SINCE, UpdateKind::Upgrade).expect("supported");
-        cluster.set_level(UNDO, 1, UpdateKind::Upgrade).expect("supported");
-        cluster
-    }
-
     pub(super) fn set_level(&mut self, name: &str, level: i16, kind: UpdateKind) -> Result<(), UpdateFeaturesError> {
         let update = FeatureUpdate { name: name.into(), level, kind };
         self.carry_out(update_features(&self.image, &BTreeSet::new(), &[update])?);
@@ -66,7 +58,7 @@ impl Cluster {
 
 /// The images after a topic was created, after it was deleted and created again, and after the first one was restored.
 pub(crate) fn replaced_and_restored(name: &str) -> [Arc<Image>; 3] {
-    let mut cluster = Cluster::with_undo(&[1]);
+    let mut cluster = Cluster::of(&[1]);
     let id = cluster.topic(name, &[&[1]], &[]);
     let first = cluster.image.clone();
     cluster.delete(name, 0);
@@ -78,7 +70,7 @@ pub(crate) fn replaced_and_restored(name: &str) -> [Arc<Image>; 3] {
 
 #[test]
 fn a_restored_topic_has_its_configuration_and_replicas_in_a_later_epoch() {
-    let mut cluster = Cluster::with_undo(&[1, 2, 3]);
+    let mut cluster = Cluster::of(&[1, 2, 3]);
     let log = cluster.one(&[2, 3, 1], MIN_2);
     cluster.in_sync(log, &[2, 3]);
     let before = cluster.state(log).clone();
@@ -94,18 +86,11 @@ fn a_restored_topic_has_its_configuration_and_replicas_in_a_later_epoch() {
     let restored = cluster.image.topic("t0").expect("restored").undo.marks_of(0).restored.expect("marked");
     assert!(before.leader_epoch < restored && restored <= after.leader_epoch);
     assert_eq!(cluster.own_configs("t0"), ["min.insync.replicas=2"]);
-    assert_eq!(cluster.set_level(UNDO, 0, UpdateKind::SafeDowngrade), Err(UpdateFeaturesError::HasUndo));
 }
 
 #[test]
-fn a_deletion_is_final_without_the_feature_or_the_time_and_for_internal_topics() {
+fn a_deletion_is_final_without_the_time_and_for_internal_topics() {
     let mut cluster = Cluster::of(&[1]);
-    cluster.one(&[1], &[]);
-    cluster.alter_at("t0", "retention.ms", "1", 0);
-    cluster.delete("t0", 0);
-    assert!(cluster.entries.iter().flatten().all(|record| !matches!(record, Record::Undo(_))));
-    let mut cluster = Cluster::with_undo(&[1]);
-    cluster.set_level(CHECKPOINTS, 1, UpdateKind::Upgrade).expect("supported");
     cluster.topic("__consumer_offsets", &[&[1]], &[("chronik.delete.protection", "false")]);
     cluster.topic("secret", &[&[1]], &[("chronik.undo.ms", "0")]);
     for name in ["__consumer_offsets", "secret"] {
@@ -118,7 +103,7 @@ fn a_deletion_is_final_without_the_feature_or_the_time_and_for_internal_topics()
 
 #[test]
 fn a_name_can_be_deleted_several_times_and_is_only_taken_on_request() {
-    let mut cluster = Cluster::with_undo(&[1]);
+    let mut cluster = Cluster::of(&[1]);
     let first = cluster.topic("a.b", &[&[1]], &[("segment.ms", "5")]);
     cluster.delete("a.b", 10);
     let second = cluster.topic("a.b", &[&[1], &[1]], &[]);
@@ -143,7 +128,7 @@ fn a_name_can_be_deleted_several_times_and_is_only_taken_on_request() {
 #[test]
 fn replicas_that_have_lost_records_meanwhile_are_not_elected() {
     for loss in 0..4 {
-        let mut cluster = Cluster::with_undo(&[1, 2, 3]);
+        let mut cluster = Cluster::of(&[1, 2, 3]);
         let log = cluster.one(&[1, 2, 3], &[("chronik.durability", "replicated")]);
         cluster.in_sync(log, &[1, 2]);
         cluster.delete("t0", 0);
@@ -167,7 +152,7 @@ fn replicas_that_have_lost_records_meanwhile_are_not_elected() {
 
 #[test]
 fn a_restore_that_loses_records_must_be_allowed_and_is_an_unclean_election() {
-    let mut cluster = Cluster::with_undo(&[1, 2, 3]);
+    let mut cluster = Cluster::of(&[1, 2, 3]);
     let (alone, shared) = (cluster.one(&[1], &[]), cluster.one(&[2, 3], &[("unclean.leader.election.enable", "true")]));
     let gone = cluster.one(&[2], &[]);
     cluster.in_sync(shared, &[2]);
@@ -185,7 +170,7 @@ fn a_restore_that_loses_records_must_be_allowed_and_is_an_unclean_election() {
 
 #[test]
 fn a_restore_does_not_count_on_logs_that_lack_their_disk() {
-    let mut cluster = Cluster::with_undo(&[1, 2]);
+    let mut cluster = Cluster::of(&[1, 2]);
     let (alone, shared) = (cluster.one(&[1], &[]), cluster.one(&[1, 2], &[]));
     ["t0", "t1"].into_iter().for_each(|name| cluster.delete(name, 0));
     let verdict = Verdict { offline: vec![(cluster.at(1), vec![alone, shared])], ..Verdict::default() };
@@ -200,7 +185,7 @@ fn a_restore_does_not_count_on_logs_that_lack_their_disk() {
 
 #[test]
 fn the_oldest_topics_are_erased_beyond_the_limit() {
-    let mut cluster = Cluster::with_undo(&[1]);
+    let mut cluster = Cluster::of(&[1]);
     let half: Vec<&[i32]> = vec![&[1]; KEPT_PARTITIONS_MAX / 2];
     let ids = [("a", &half[..1]), ("b", &half[..]), ("c", &half[..])].map(|(name, of)| cluster.topic(name, of, &[]));
     cluster.delete("a", 1);
@@ -212,7 +197,7 @@ fn the_oldest_topics_are_erased_beyond_the_limit() {
 
 #[test]
 fn a_lower_retention_is_undone_up_to_the_highest_former_limits() {
-    let mut cluster = Cluster::with_undo(&[1]);
+    let mut cluster = Cluster::of(&[1]);
     let id = cluster.topic("t", &[&[1]], &[("cleanup.policy", "compact"), ("retention.bytes", "900")]);
     cluster.alter_at("t", "retention.bytes", "800", 0);
     assert!(cluster.restorable().is_empty(), "the limit has no effect");
@@ -244,7 +229,7 @@ fn a_lower_retention_is_undone_up_to_the_highest_former_limits() {
 
 #[test]
 fn the_first_outcome_of_each_producer_is_stored_for_a_deleted_topic() {
-    let mut cluster = Cluster::with_undo(&[1]);
+    let mut cluster = Cluster::of(&[1]);
     let id = cluster.topic("t", &[&[1]], &[]);
     let awaits = |cluster: &Cluster, producer, started| {
         let partitions = [("t", 0)].into_iter().collect();
@@ -276,7 +261,7 @@ fn the_first_outcome_of_each_producer_is_stored_for_a_deleted_topic() {
 
 #[test]
 fn a_second_deletion_keeps_the_outcomes_whose_markers_may_be_missing() {
-    let mut cluster = Cluster::with_undo(&[1]);
+    let mut cluster = Cluster::of(&[1]);
     cluster.set_level(RELEASE, RELEASE_0_6, UpdateKind::Upgrade).expect("supported");
     let (id, producer) = (cluster.topic("t", &[&[1]], &[]), ProducerId(7));
     let restored = [true, false].map(|commits| {
@@ -296,8 +281,7 @@ fn a_second_deletion_keeps_the_outcomes_whose_markers_may_be_missing() {
 
 #[test]
 fn the_stored_outcomes_and_retentions_of_level_3_are_read() {
-    let mut cluster = Cluster::with_undo(&[1]);
-    cluster.set_level(OPERATIONS, 1, UpdateKind::Upgrade).expect("supported");
+    let mut cluster = Cluster::of(&[1]);
     cluster.set_level(RELEASE, RELEASE_0_6, UpdateKind::Upgrade).expect("supported");
     let id = cluster.topic("t", &[&[1]], &[]);
     let undo = [

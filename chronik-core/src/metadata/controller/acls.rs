@@ -1,10 +1,9 @@
 //! CreateAcls and DeleteAcls: changes the rules for what clients may do.
 
 use super::Decision;
-use super::level::{LevelTooLow, require_level};
 use crate::metadata::access::acl_record;
 use crate::metadata::image::Image;
-use crate::metadata::records::{ACLS_SINCE, Record};
+use crate::metadata::records::Record;
 use crate::security::acl::{Acl, AclFilter};
 use std::collections::BTreeSet;
 
@@ -17,8 +16,6 @@ const REPORTED_MAX: usize = 10 * ACLS_PER_REQUEST_MAX;
 /// Why no rule of a request was created or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AlterAclsError {
-    #[error("{0}")]
-    Level(#[from] LevelTooLow),
     #[error("Unable to perform excessively large batch operation: one request may create {ACLS_PER_REQUEST_MAX} ACLs.")]
     TooManyCreated,
     #[error("Cannot remove more than {ACLS_PER_REQUEST_MAX} acls in a single delete operation.")]
@@ -27,7 +24,6 @@ pub enum AlterAclsError {
 
 /// Creates rules. Those that exist already stay as they are.
 pub fn create_acls(image: &Image, wanted: &[Acl]) -> Result<Decision<()>, AlterAclsError> {
-    require_level(image, ACLS_SINCE)?;
     let existing = image.access().acls();
     let new: BTreeSet<&Acl> = wanted.iter().filter(|acl| !existing.contains(acl)).collect();
     if new.len() > ACLS_PER_REQUEST_MAX {
@@ -38,7 +34,6 @@ pub fn create_acls(image: &Image, wanted: &[Acl]) -> Result<Decision<()>, AlterA
 
 /// Deletes the rules that the filters select. Replies with those of each filter. A rule may be selected by several.
 pub fn delete_acls(image: &Image, filters: &[AclFilter]) -> Result<Decision<Vec<Vec<Acl>>>, AlterAclsError> {
-    require_level(image, ACLS_SINCE)?;
     if filters.len() > ACLS_PER_REQUEST_MAX {
         return Err(AlterAclsError::TooManyDeleted);
     }

@@ -1,7 +1,6 @@
 //! AlterClientQuotas (49, KIP-546): sets and removes quotas.
 
 use super::Decision;
-use super::level::{LevelTooLow, require_level};
 use crate::metadata::client_quotas::{
     ADDRESS, CLIENT_ID, EntityName, QuotaEntity, QuotaKey, USER, address_name, quota_record,
 };
@@ -25,8 +24,6 @@ pub struct QuotaAlteration {
 /// Why the quotas of an entity were not changed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AlterQuotaError {
-    #[error(transparent)]
-    Level(#[from] LevelTooLow),
     #[error("Invalid empty client quota entity")]
     EmptyEntity,
     #[error("Invalid client quota entity, duplicate entity entry {0}")]
@@ -62,7 +59,6 @@ pub fn alter_client_quotas(image: &Image, asked: &[QuotaAlteration]) -> Decision
     }
     let mut records = Vec::new();
     let mut alter = |entity: &Result<QuotaEntity, AlterQuotaError>, ops: &[(String, Option<f64>)]| {
-        require_level(image, QUOTAS_LEVEL)?;
         let entity = entity.as_ref().map_err(Clone::clone)?;
         if times[entity] > 1 {
             return Err(AlterQuotaError::RepeatedEntity(entity.clone()));

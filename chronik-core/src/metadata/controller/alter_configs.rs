@@ -8,7 +8,6 @@
 //! `super.users` gives all rights. [`SuperUsers`] says who may change it, and the configurations that move replicas.
 
 use super::draft::Draft;
-use super::level::{LevelTooLow, require_level};
 use super::partition_state::Lead;
 use super::{Decision, moves, registry_topic};
 use crate::ids::{LogId, NodeId};
@@ -16,16 +15,15 @@ use crate::metadata::access::parse_super_users;
 use crate::metadata::apply::config_resource;
 use crate::metadata::config_roles::Role;
 use crate::metadata::engines::STORAGE;
-use crate::metadata::features::GROUPS_SINCE;
 use crate::metadata::image::{ConfigResource, Image, Partition};
 use crate::metadata::leader_racks;
 use crate::metadata::moves::NEED_ALTER;
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::records::Record;
-use crate::metadata::second_engine::{self, Refusal};
+use crate::metadata::second_engine::{self};
 use crate::metadata::snapshot::config_record;
 use crate::metadata::topic_config::{self, Durability, InvalidConfig, Kind, TopicConfig, TopicConfigDef, Valid};
-use crate::metadata::{broker_config, config_advice, cordons, dynamic_broker_config, group_config, guards};
+use crate::metadata::{broker_config, config_advice, cordons, dynamic_broker_config, group_config};
 use crate::security::SUPER_USERS;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,8 +106,6 @@ pub enum AlterConfigError {
     AllGroups,
     #[error("Unknown group config name: {0}{advice}", advice = group_config::advice(.0))]
     UnknownGroupConfig(String),
-    #[error("{0}")]
-    Level(#[from] LevelTooLow),
     #[error("Can't {operation} to key {name} because its type is not LIST.")]
     NotAList { operation: &'static str, name: String },
     #[error("Unknown operations type {0}")]
@@ -325,10 +321,7 @@ fn resolve(image: &Image, asked: &AlterResource) -> Result<ConfigResource, Alter
         (BROKER_LOGGER, _) => Err(AlterConfigError::Unsupported("loggers")),
         (CLIENT_METRICS, _) => Err(AlterConfigError::Unsupported("client metrics")),
         (GROUP, "") => Err(AlterConfigError::AllGroups),
-        (GROUP, name) => {
-            require_level(image, GROUPS_SINCE)?;
-            Ok(ConfigResource::Group(name.to_owned()))
-        }
+        (GROUP, name) => Ok(ConfigResource::Group(name.to_owned())),
         (kind, _) => Err(AlterConfigError::UnknownResource(kind)),
     }
 }
@@ -438,7 +431,6 @@ fn difference(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<Vec<Record>, AlterConfigError> {
-    guards::check_level(image, after)?;
     leader_racks::check_change(image, before, after)?;
     let engines = &image.defaults().storage;
     match resource {
@@ -446,10 +438,7 @@ fn difference(
             let text_of =
                 |def: &TopicConfigDef| after.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
             registry_topic::check_change(image, name, before, after)?;
-            second_engine::check_change(image, before, after).map_err(|refusal| match refusal {
-                Refusal::Invalid(why) => AlterConfigError::from(why),
-                Refusal::Level(why) => why.into(),
-            })?;
+            second_engine::check_change(image, before, after)?;
             topic_config::check_together(text_of)?;
             topic_config::check_tiering(image, name, &image.effective_config(after))?;
             topic_config::check_schemas(image, name, after)?;
@@ -464,7 +453,7 @@ fn difference(
             group_config::check_waits(image, after)?;
         }
         ConfigResource::AllBrokers | ConfigResource::Broker(_) => {
-            cordons::check_change(image, resource, after)?;
+            cordons::check_change(resource, after)?;
             if *resource == ConfigResource::AllBrokers {
                 moves::check_cluster_change(image, before, after)?;
             }

@@ -6,12 +6,12 @@ use crate::metadata::features::{FEATURES, Feature};
 use crate::metadata::image::{Image, Listener, Partition};
 use crate::metadata::names;
 use crate::metadata::records::{
-    ClusterRecord, FeatureLevelRecord, METADATA_VERSION, METADATA_VERSION_LATEST, METADATA_VERSION_MIN,
-    ProducerIdsRecord, Record, RegisterBrokerRecord,
+    ClusterRecord, FeatureLevelRecord, METADATA_VERSION, METADATA_VERSION_MIN, ProducerIdsRecord, Record,
+    RegisterBrokerRecord,
 };
 use crate::metadata::snapshot::{feature_records, listener_records, log_record, partition_record};
 use crate::partition::watermark::StoredWatermark;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// Number of producer ids that a broker reserves at a time. Kafka uses the same number; a restart then wastes few of
@@ -25,61 +25,25 @@ pub struct FirstStart {
     pub cluster_id: [u8; 16],
 }
 
-/// The records for the first start of a single node. Empty if the log already has them.
-pub fn bootstrap(image: &Image, first: FirstStart) -> Decision<()> {
-    bootstrap_at(image, first, METADATA_VERSION_LATEST)
-}
-
 /// The records for the first start of a cluster. Empty if the log already has them.
-///
-/// They use the lowest level, because the voters may run different releases and all of them apply these records.
-/// [`first_level`] raises it.
-pub fn bootstrap_cluster(image: &Image, first: FirstStart) -> Decision<()> {
-    bootstrap_at(image, first, METADATA_VERSION_MIN)
+pub fn bootstrap(image: &Image, first: FirstStart) -> Decision<()> {
+    bootstrap_at(image, first, |feature| feature.latest)
 }
 
-fn bootstrap_at(image: &Image, first: FirstStart, level: i16) -> Decision<()> {
+/// The same with other levels, as a cluster of an earlier release has them.
+pub fn bootstrap_at(image: &Image, first: FirstStart, level: fn(&Feature) -> i16) -> Decision<()> {
     let mut records = Vec::new();
     if image.cluster_id().is_empty() {
         records.push(Record::Cluster(ClusterRecord { cluster_id: names::cluster_id_text(first.cluster_id) }));
     }
     if image.metadata_version() == 0 {
-        records.push(feature_level(METADATA_VERSION, level));
-        records.extend(other_features(level).map(|feature| feature_level(feature.name, feature.latest)));
+        records.extend(FEATURES.iter().filter(|it| level(it) > 0).map(|it| feature_level(it.name, level(it))));
     }
     Decision::new(records, ())
 }
 
-/// The features other than `metadata.version` that a cluster at this level can have.
-fn other_features(level: i16) -> impl Iterator<Item = &'static Feature> {
-    FEATURES.iter().filter(move |feature| feature.name != METADATA_VERSION && feature.requires <= level)
-}
-
 pub(in crate::metadata) fn feature_level(name: &str, level: i16) -> Record {
     Record::FeatureLevel(FeatureLevelRecord { name: name.into(), level: i32::from(level), features_epoch: None })
-}
-
-/// Raises the features of a new cluster to the highest levels that all its nodes support. `None` until all `members`, the
-/// nodes of the metadata's Raft group, have registered and thereby reported their supported levels.
-///
-/// Only for clusters without data. In all others, an operator raises the level after an upgrade that will not be
-/// reverted, because earlier releases cannot read the metadata afterwards.
-pub fn first_level(image: &Image, members: &BTreeSet<NodeId>) -> Option<Decision<()>> {
-    if !members.iter().all(|node| image.broker(*node).is_some()) {
-        return None;
-    }
-    let common = |feature| image.brokers().values().map(move |broker| *levels(&broker.features, feature).end()).min();
-    let level = common(METADATA_VERSION)?.min(METADATA_VERSION_LATEST);
-    let mut records = Vec::new();
-    if level > image.metadata_version() {
-        records.push(feature_level(METADATA_VERSION, level));
-        let others = other_features(level).filter_map(|feature| {
-            let level = common(feature.name)?.min(feature.latest);
-            (level > 0).then(|| feature_level(feature.name, level))
-        });
-        records.extend(others);
-    }
-    Some(Decision::new(records, ()))
 }
 
 /// The levels of a feature that a broker with these features supports.
@@ -95,9 +59,7 @@ pub struct Lost {
     pub damaged: Vec<LogId>,
     /// Logs that are assigned to the broker but do not exist: they were never created, or were removed.
     pub missing: Vec<LogId>,
-    /// Logs that end before their stored high watermarks, or could not be compared with them. Empty before level 2 of
-    /// `chronik.release`.
-    #[doc(hidden)]
+    /// Logs that end before their stored high watermarks, or could not be compared with them.
     pub short: Vec<(LogId, StoredWatermark)>,
 }
 

@@ -72,7 +72,7 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
     continue_drain(image, node, registration.directory_id, &mut draft);
     let (all_damaged, all_missing): (BTreeSet<_>, BTreeSet<_>) =
         (registration.lost.damaged.iter().collect(), registration.lost.missing.iter().collect());
-    let may_lack_ends = !registration.clean && image.compares_logs();
+    let may_lack_ends = !registration.clean;
     let mut all_short = BTreeMap::from_iter(registration.lost.short.iter().copied());
     all_short.retain(|log, stored| image.expects_records(node, *log, *stored));
     let after_start = |log: LogId, state: &Partition| {

@@ -38,7 +38,6 @@ pub enum CreatePartitionsError {
          mirror finish`."
     )]
     Mirrored(String),
-    #[doc(hidden)]
     #[error("Topic {0} is being restored from a backup. Add partitions when that is complete.")]
     BeingRestored(String),
     /// The limit of a request or of the cluster is exceeded.

@@ -4,8 +4,7 @@ use super::placement::{self, BadAssignment, BadReplication};
 use super::{Decision, moves, no_room};
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::engines::{BUILT_IN, STORAGE};
-use crate::metadata::features;
-use crate::metadata::guards::{self, MIN_REPLICAS};
+use crate::metadata::guards::MIN_REPLICAS;
 use crate::metadata::image::{ConfigResource, Image};
 use crate::metadata::leader_racks::{self, LeaderRacks};
 use crate::metadata::moves::REPLICAS;
@@ -74,7 +73,6 @@ pub enum CreateTopicError {
     AssignmentAndNumber(&'static str),
     #[error("{0}")]
     InvalidConfig(#[from] InvalidConfig),
-    #[doc(hidden)]
     #[error(
         "The topic would have {wanted} replica(s), but {MIN_REPLICAS} is {min}. Ask for at least {min}, or leave the number \
          to the broker."
@@ -118,7 +116,7 @@ pub(super) fn create_any(
                 return Err(CreateTopicError::Duplicate);
             }
             check_name(image, &topic.name)?;
-            if topic.name == names::SCHEMAS && image.feature_level(features::SCHEMAS) > 0 && !is_for_registry {
+            if topic.name == names::SCHEMAS && !is_for_registry {
                 return Err(CreateTopicError::Prohibited(topic.name.clone()));
             }
             let key = names::collision_key(&topic.name);
@@ -275,7 +273,6 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
     topic_config::check_tiering(image, &topic.name, &image.effective_config(&configs))?;
     topic_config::check_schemas(image, &topic.name, &configs)?;
     topic_config::check_via(image, &topic.name, &configs)?;
-    guards::check_level(image, &configs)?;
     leader_racks::check_change(image, &BTreeMap::new(), &configs)?;
     second_engine::check_new(&configs)?;
     moves::check_replicas(image, &BTreeMap::new(), &configs)?;

@@ -9,7 +9,6 @@ use crate::metadata::snapshot::partition_record;
 
 /// Elects the successors for the partitions that `leader` leads, by the rules for a preferred replica. The former leader stays in
 /// sync, so writes continue.
-#[doc(hidden)]
 pub fn replace_damaged_leader(image: &Image, leader: NodeId, successors: &[(LogId, NodeId)]) -> Decision<()> {
     let mut draft = Draft::new(image);
     for &(log, successor) in successors {

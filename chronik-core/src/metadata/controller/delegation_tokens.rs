@@ -1,7 +1,6 @@
 //! Delegation tokens (KIP-48): creates, renews and expires them.
 
 use super::Decision;
-use super::level::{LevelTooLow, require_level};
 use crate::metadata::credentials::{ClusterSecret, secret_record, token_record};
 use crate::metadata::image::Image;
 use crate::metadata::records::{DelegationTokenRemovedRecord, Record};
@@ -46,8 +45,6 @@ pub struct NewToken {
 /// Why a request for a token is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    #[error("{0}")]
-    Level(#[from] LevelTooLow),
     #[error("there are {TOKENS_MAX} tokens, or {TOKENS_PER_OWNER_MAX} of this owner")]
     TooMany,
     #[error("a token has at most {RENEWERS_MAX} renewers")]
@@ -84,7 +81,6 @@ pub fn create_token(
     new_secret: ClusterSecret,
     wanted: NewToken,
 ) -> Result<Decision<DelegationToken>, TokenError> {
-    require_level(image, TOKENS_SINCE)?;
     let NewToken { id, owner, requester, renewers, lifetime_max_ms } = wanted;
     if renewers.len() > RENEWERS_MAX {
         return Err(TokenError::TooManyRenewers);
@@ -112,7 +108,6 @@ pub fn create_token(
 }
 
 fn existing<'a>(image: &'a Image, id: &str) -> Result<&'a DelegationToken, TokenError> {
-    require_level(image, TOKENS_SINCE)?;
     image.credentials().tokens().get(id).map(|token| &**token).ok_or(TokenError::NotFound)
 }
 

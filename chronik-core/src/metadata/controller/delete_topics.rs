@@ -45,12 +45,10 @@ pub enum DeleteTopicError {
          cancel it first; `chronik mirror status` says how."
     )]
     Mirror,
-    #[doc(hidden)]
     #[error(
         "Topic deletion is disabled: topics.allow_delete (delete.topic.enable) is false in the configuration file."
     )]
     Disabled,
-    #[doc(hidden)]
     #[error(
         "This topic has {DELETE_PROTECTION}=true. To delete it, first run `chronik topic configure NAME --reset \
          {DELETE_PROTECTION}`."

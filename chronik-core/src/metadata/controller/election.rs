@@ -23,8 +23,6 @@ pub(super) struct Election<'a> {
     pub was: &'a Partition,
     pub config: &'a TopicConfig,
     pub lead: Lead<'a>,
-    /// Whether the feature level allows comparisons.
-    pub compares_logs: bool,
     pub replicas: &'a [NodeId],
     pub eligible: &'a [NodeId],
     /// The eligible replicas that are not [`Comparison::unverified`].
@@ -62,7 +60,7 @@ impl Election<'_> {
         let Some(preferred) = elected.leader else { return Elected::default() };
         let expects_records = self.expects_records;
         let checks_only_candidate = expects_records && !elected.is_unclean && elected.candidates.len() == 1;
-        if !checks_only_candidate && (!self.compares_logs || elected.candidates.len() < 2) {
+        if !checks_only_candidate && elected.candidates.len() < 2 {
             elected.candidates.clear();
             return elected;
         }

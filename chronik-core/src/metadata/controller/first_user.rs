@@ -4,12 +4,9 @@
 use super::Decision;
 use crate::metadata::credentials::{ClusterSecret, scram_record, secret_record};
 use crate::metadata::image::ConfigResource;
-use crate::metadata::records::{METADATA_VERSION, Record};
+use crate::metadata::records::Record;
 use crate::metadata::snapshot::config_record;
 use crate::security::{Principal, SUPER_USERS, ScramCredential, ScramMechanism};
-
-/// The lowest `metadata.version` with credentials.
-const LEVEL: i32 = 31;
 
 /// A user with its credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,13 +22,6 @@ pub fn add_first_user(first: Decision<()>, secret: &ClusterSecret, user: &FirstU
     let Decision { mut records, reply } = first;
     if !records.iter().any(|record| matches!(record, Record::Cluster(_))) {
         return Decision::new(records, reply);
-    }
-    for record in &mut records {
-        if let Record::FeatureLevel(feature) = record
-            && feature.name == METADATA_VERSION
-        {
-            feature.level = feature.level.max(LEVEL);
-        }
     }
     records.push(secret_record(secret));
     let credentials = user.credentials.iter();

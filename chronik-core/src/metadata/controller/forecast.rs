@@ -6,7 +6,6 @@ use super::{Comparisons, LEADER_MOVES_PER_ROUND, give_up_logs, offer_spares, und
 use crate::copies::inventory::Order;
 use crate::ids::{LogId, NodeId, TopicId};
 use crate::metadata::Image;
-use crate::metadata::features::{RELEASE, RELEASE_0_5};
 use crate::metadata::log_comparison::{LogEnd, ReportedEnd};
 use crate::metadata::undo::{Command, Restore};
 use crate::time::{Monotonic, Timestamp};
@@ -60,12 +59,11 @@ fn give_up_disk(draft: &mut Draft, node: NodeId, candidates: &Candidates) {
     draft.set_state(node, |broker| broker.offline.extend(&on_disk));
     let others = Vec::from_iter(draft.image().brokers().keys().copied().filter(|other| *other != node));
     promote(draft, &others, candidates);
-    let may_offer = draft.image().feature_level(RELEASE) >= RELEASE_0_5;
     let mut offered = Vec::new();
     let mut counted_on = Vec::new();
     for log in on_disk {
         let Some(state) = draft.image().partition(log.topic, log.partition) else { continue };
-        if may_offer && state.leader.is_none() && candidates[&log].contains_key(&node) {
+        if state.leader.is_none() && candidates[&log].contains_key(&node) {
             offered.push((log, state.leader_epoch));
         } else if state.depends_on(node) {
             counted_on.push((log, state.leader_epoch));

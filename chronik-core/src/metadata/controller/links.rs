@@ -43,7 +43,7 @@ impl Links {
     }
 
     /// Returns the cut links. `reports` contains all active brokers, and which others they cannot reach; `None` if they
-    /// have not reported yet. Either end can report a cut link, since brokers of earlier releases report none.
+    /// have not reported yet. Either end can report a cut link.
     pub fn update(
         &mut self,
         now: Monotonic,

@@ -26,7 +26,6 @@
 use super::links::Links;
 use crate::ids::{LogId, NodeId, Offset};
 use crate::metadata::access::Rights;
-use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use crate::metadata::image::{Broker, Image};
 use crate::metadata::obstacles::{BrokerObstacles, Obstacles};
 use crate::time::{Monotonic, PauseDetector};
@@ -40,10 +39,8 @@ use std::time::Duration;
 pub const SESSION_DEFAULT: Duration = Duration::from_secs(2);
 /// Number of heartbeats per session. A broker keeps its partitions even if some are lost.
 pub const HEARTBEATS_PER_SESSION: u32 = 4;
-/// Maximum number of failed logs in a heartbeat. A broker with more failed logs counts as failed.
-pub const OFFLINE_LOGS_MAX: usize = 10_000;
-/// The same once brokers may have several disks, each of which fails with all its logs. So many fit into one request.
-const OFFLINE_LOGS_OF_DISKS_MAX: usize = 50_000;
+/// Maximum number of failed logs in a heartbeat. So many fit into one request. A broker with more failed logs counts as failed.
+pub const OFFLINE_LOGS_MAX: usize = 50_000;
 
 /// The controller checks the sessions at every tick of Raft's clock, at most 50 ms apart. Longer gaps between two
 /// checks do not count as time without heartbeats.
@@ -59,7 +56,7 @@ pub struct Heartbeat {
     /// All logs that have failed on the broker and are not open again.
     pub offline: Vec<LogId>,
     pub wants_shutdown: bool,
-    /// Why other replicas should lead. Brokers of earlier releases report nothing.
+    /// Why other replicas should lead.
     pub obstacles: BrokerObstacles,
     /// Active brokers with which this one has no replication session.
     pub unreachable: BTreeSet<NodeId>,
@@ -71,7 +68,7 @@ pub struct HeartbeatAnswer {
     pub fenced: bool,
     /// The broker can stop: it leads no partition that another broker could lead, and no partition relies on it.
     pub may_stop: bool,
-    /// The obstacles of all brokers. Empty for brokers of earlier releases.
+    /// The obstacles of all brokers.
     pub obstacles: Arc<Obstacles>,
 }
 
@@ -218,9 +215,7 @@ impl Liveness {
             Ordering::Greater => return Err(HeartbeatError::UnknownBrokerEpoch { current }),
             Ordering::Equal => {}
         }
-        let has_disks = image.feature_level(RELEASE) >= RELEASE_0_4;
-        let offline_max = if has_disks { OFFLINE_LOGS_OF_DISKS_MAX } else { OFFLINE_LOGS_MAX };
-        if heartbeat.offline.len() > offline_max {
+        if heartbeat.offline.len() > OFFLINE_LOGS_MAX {
             return Err(HeartbeatError::TooManyOffline(heartbeat.offline.len()));
         }
         let (fenced, may_stop) = (broker.fenced, heartbeat.wants_shutdown && broker.fenced);
@@ -234,7 +229,6 @@ impl Liveness {
     }
 
     /// Whether the registration of a new process must wait, for at most a session. See the module documentation.
-    #[doc(hidden)]
     pub fn defers_registration(&mut self, now: Monotonic, node: NodeId, image: &Image) -> bool {
         self.follow(now, image);
         let Some(session) = self.sessions.get_mut(&node).filter(|session| session.is_unheard(node, image)) else {
@@ -252,7 +246,7 @@ impl Liveness {
 
     /// Whether several registrations wait, and only for the fencing of their previous processes.
     fn have_all_returned(&self, image: &Image) -> bool {
-        self.unheard(image).count() > 1 && self.unheard(image).all(|it| it.is_superseded) && image.compares_logs()
+        self.unheard(image).count() > 1 && self.unheard(image).all(|it| it.is_superseded)
     }
 
     /// The obstacles of all brokers, as of the last heartbeat or [`Liveness::verdict`].

@@ -7,8 +7,8 @@ use crate::ids::{LeaderEpoch, Offset, TopicId};
 use crate::metadata::backup::PRODUCER_IDS_SKIPPED;
 use crate::metadata::image::{Image, Partition, Topic};
 use crate::metadata::mirror::{
-    BASE_EPOCH_DISTANCE, Ends, MIRROR, Mirror, MirrorChange, Mirrored, MirroredPartition, NewMirror, NewSourceEpochs,
-    Seen, SourceChange, State,
+    BASE_EPOCH_DISTANCE, Ends, Mirror, MirrorChange, Mirrored, MirroredPartition, NewMirror, NewSourceEpochs, Seen,
+    SourceChange, State,
 };
 use crate::metadata::names;
 use crate::metadata::records::{PartitionRecord, ProducerIdsRecord, Record};
@@ -33,8 +33,6 @@ const PRODUCER_ID_RANGES: i64 = 1 << 20;
 /// Why a topic was not mirrored or changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
-    #[error("this cluster has not finalized the feature {MIRROR}. Run `chronik cluster upgrade --finalize`")]
-    NotFinalized,
     #[error("the source of topic {0} is this cluster itself. Check --from and --bootstrap")]
     OwnCluster(String),
     #[error("topic {0} is internal, and cannot be mirrored")]
@@ -62,7 +60,6 @@ pub enum MirrorError {
     WrongState { name: String, from: State, to: State },
     #[error("the request for topic {name} is invalid: {why}")]
     Invalid { name: String, why: &'static str },
-    #[doc(hidden)]
     #[error("{0}")]
     Restore(String),
 }
@@ -135,9 +132,7 @@ fn first_producer_id(image: &Image) -> i64 {
 
 fn check_new(image: &Image, new: &NewMirror) -> Result<(), MirrorError> {
     let invalid = |why| Err(MirrorError::Invalid { name: cut(&new.name), why });
-    if image.feature_level(MIRROR) == 0 {
-        Err(MirrorError::NotFinalized)
-    } else if new.source.cluster_id == image.cluster_id() {
+    if new.source.cluster_id == image.cluster_id() {
         Err(MirrorError::OwnCluster(cut(&new.name)))
     } else if names::is_internal(&new.name) {
         Err(MirrorError::Internal(new.name.clone()))

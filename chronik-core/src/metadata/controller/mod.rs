@@ -28,7 +28,6 @@ mod given_up_logs;
 mod invariants;
 mod lacking_leaders;
 mod leader_return;
-mod level;
 mod links;
 mod liveness;
 mod mirrors;
@@ -59,18 +58,16 @@ pub use alter_partitions::{
 };
 pub(super) use bootstrap::feature_level;
 pub use bootstrap::{
-    FirstStart, Lost, PRODUCER_ID_BLOCK, ProducerIdBlock, ProducerIdsExhausted, Registration, bootstrap,
-    bootstrap_cluster, first_level, register_broker, reserve_producer_ids, start_leader_epochs, supported_features,
+    FirstStart, Lost, PRODUCER_ID_BLOCK, ProducerIdBlock, ProducerIdsExhausted, Registration, bootstrap, bootstrap_at,
+    register_broker, reserve_producer_ids, start_leader_epochs, supported_features,
 };
 pub use brokers::{
     AdmitError, LEADER_MOVES_PER_ROUND, NotRegistered, admit_broker, balance_leaders, hand_over_leaders, only_copies,
     registered_epoch, return_leaders, unregister_broker, update_broker_states,
 };
-#[doc(hidden)]
 pub use comparisons::{Compared, Comparisons};
 pub use create_partitions::{CreatePartitionsError, MorePartitions, create_partitions};
 pub use create_topics::{CreateTopicError, CreatedTopic, NewTopic, create_topics};
-#[doc(hidden)]
 pub use damaged_leaders::replace_damaged_leader;
 pub use delegation_tokens::{
     NewToken, TOKENS_SINCE, TokenError, TokenLifetimes, create_token, expire_token, remove_expired_tokens, renew_token,
@@ -81,7 +78,6 @@ pub use first_user::{FirstUser, add_first_user};
 pub(crate) use given_up_logs::{give_up_logs, offer_spares};
 pub use lacking_leaders::{can_replace_leader, replace_lacking_leaders};
 pub use leader_return::LeaderReturn;
-pub use level::{LevelTooLow, require_level};
 pub use liveness::{
     HEARTBEATS_PER_SESSION, Heartbeat, HeartbeatAnswer, HeartbeatError, Liveness, OFFLINE_LOGS_MAX, SESSION_DEFAULT,
     Verdict,
@@ -92,22 +88,18 @@ pub use moves::{
     cancel_drain, check_rebalance, hindrances, next_vote_move, plan_moves, reduce_replicas, remove_drained,
     remove_stopped,
 };
-#[doc(hidden)]
 pub use older_copy::skip_lost_numbers;
 pub use placement::{BadAssignment, BadReplication};
 pub use reassign::{ReassignError, ReassignReply, Reassigning, Reassignment, reassign_partitions, reassignments};
 pub use registry_topic::create_registry_topic;
-#[doc(hidden)]
 pub use removals::{DueRemoval, complete_removals, due_removals};
 pub use scram_credentials::{
     AlterScramError, AlterScramReply, OLD_PASSWORD_MAX, ScramAlteration, alter_scram_credentials, remove_old_passwords,
 };
-#[doc(hidden)]
 pub use sessions::{
     OpenSessionError, SESSIONS_MAX, SESSIONS_PER_USER_MAX, end_sessions, open_session, remove_expired_sessions,
 };
 pub use shortened_logs::{ShortenedLog, note_shortened_logs};
-#[doc(hidden)]
 pub use topic_restore::{begin_restore, end_restore};
 pub use undo::{
     KEPT_CONFIG_BYTES_MAX, KEPT_PARTITIONS_MAX, UndoError, erase_expired, keep_deleted_topics, keep_removed_records,

@@ -110,16 +110,14 @@ pub(super) fn next_state(
     if is.isr.iter().any(active) {
         is.isr.retain(active);
     }
-    // A leader of release 0.2.0 does not learn of the obstacle, and would ask for the replica again and again.
     if !obstacles.brokers.is_empty()
-        && is.isr.iter().all(|node| image.compares_with_peers(*node))
         && let Some(left) = obstacles.unimpaired(&is.isr, is.in_sync_min(config))
     {
         is.isr = left;
     }
     is.comparison.retained.retain(|node| !is.isr.contains(node) && has_log(node) && image.broker(*node).is_some());
     // Without a new copy, the remaining replicas must be checked for damage first: see `super::removals`.
-    let awaits_check = was.is_reassigning() && is.adding.is_empty() && image.checks_removals();
+    let awaits_check = was.is_reassigning() && is.adding.is_empty();
     if !awaits_check {
         complete_reassignment(&mut is, config.min_insync_replicas);
     }
@@ -197,7 +195,6 @@ pub(super) fn next_state(
             was,
             config,
             lead,
-            compares_logs: image.compares_logs(),
             replicas: &is.replicas,
             eligible: &eligible,
             verified: &verified,
@@ -251,7 +248,7 @@ pub(super) fn next_state(
     }
     // A log from before this epoch is not that of the added replica.
     is.adding_since.retain(|node, _| is.adding.contains(node));
-    let added = is.adding.iter().filter(|node| !was.replicas.contains(node) && image.has_marks());
+    let added = is.adding.iter().filter(|node| !was.replicas.contains(node));
     is.adding_since.extend(added.map(|node| (*node, was.partition_epoch.saturating_add(1))));
     debug_assert!(is.isr.iter().all(serves), "one of {:?} is in sync, but cannot serve {log}", is.isr);
     assert_sets(was, &is, config, loss, unclean);

@@ -26,7 +26,6 @@ pub enum BadReplication {
     TooFewBrokers { wanted: i16, brokers: usize },
     #[error("Unable to replicate the partition {wanted} time(s): All brokers are currently fenced.")]
     NoneActive { wanted: i16 },
-    #[doc(hidden)]
     #[error(
         "Unable to replicate the partition {wanted} time(s): only {brokers} broker(s) have a disk that is not cordoned. See \
          cordoned.log.dirs of the others."
@@ -58,7 +57,6 @@ pub enum BadAssignment {
     NotConsecutive,
     #[error("Attempted to add {added} additional partition(s), but only {given} assignment(s) were specified.")]
     WrongCount { added: usize, given: usize },
-    #[doc(hidden)]
     #[error("The manual partition assignment includes broker {0}, whose disks are all in its cordoned.log.dirs.")]
     Cordoned(NodeId),
 }

@@ -106,12 +106,10 @@ pub(super) fn taken_back(image: &Image, log: LogId) -> Option<Partition> {
     if remaining < target.in_sync_min(&topic.config).min(complete().count()) {
         return None;
     }
-    if image.checks_removals() {
-        let copies: Vec<NodeId> = complete().copied().filter(|node| !target.replicas.contains(node)).collect();
-        target.removing.extend(&copies);
-        target.replicas.extend(copies);
-        target.isr.clone_from(&was.isr);
-    }
+    let copies: Vec<NodeId> = complete().copied().filter(|node| !target.replicas.contains(node)).collect();
+    target.removing.extend(&copies);
+    target.replicas.extend(copies);
+    target.isr.clone_from(&was.isr);
     Some(target)
 }
 

@@ -8,7 +8,7 @@ use crate::metadata::engines::{BUILT_IN, STORAGE};
 use crate::metadata::image::Image;
 use crate::metadata::moves::REPLICAS;
 use crate::metadata::names::{self, SCHEMAS};
-use crate::metadata::second_engine::{self, MOVE, SHADOW};
+use crate::metadata::second_engine::{MOVE, SHADOW};
 use crate::metadata::topic_config::{InvalidConfig, MIN_INSYNC_REPLICAS};
 use crate::wal::Survives;
 use std::collections::BTreeMap;
@@ -79,9 +79,7 @@ pub(super) fn check_change(
         return Ok(());
     }
     for name in before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name)) {
-        if OF_ENGINES.contains(&name.as_str()) {
-            second_engine::require_release(image, SCHEMAS)?;
-        } else if !ALTERABLE.contains(&name.as_str()) {
+        if !OF_ENGINES.contains(&name.as_str()) && !ALTERABLE.contains(&name.as_str()) {
             return Err(InvalidConfig::Conflict(format!(
                 "{name} cannot be changed for {SCHEMAS}, which stores the schema registry. These can: {}.",
                 ALTERABLE.join(", ")

@@ -7,7 +7,6 @@ use super::draft::Draft;
 use super::partition_state::{Lead, complete_reassignment};
 use super::{Decision, LEADER_MOVES_PER_ROUND, Reassignment};
 use crate::ids::LogId;
-use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use crate::metadata::image::{Image, Partition};
 
 /// A reassignment that waits only for the check.
@@ -18,12 +17,7 @@ pub struct DueRemoval {
     partition_epoch: i32,
 }
 
-impl Image {
-    /// Whether such reassignments wait for the check. A controller of an earlier release would not complete them.
-    pub(super) fn checks_removals(&self) -> bool {
-        self.feature_level(RELEASE) >= RELEASE_0_4
-    }
-}
+impl Image {}
 
 /// The partition without its old replicas, if enough others are in sync.
 fn completed(image: &Image, log: LogId) -> Option<Partition> {

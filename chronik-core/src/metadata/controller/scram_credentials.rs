@@ -6,11 +6,10 @@
 
 use super::Decision;
 use super::delegation_tokens::after;
-use super::level::{LevelTooLow, require_level};
 use super::sessions::end_sessions;
 use crate::metadata::credentials::{ClusterSecret, OldCredential, old_scram_record, scram_record, secret_record};
 use crate::metadata::image::Image;
-use crate::metadata::records::{OLD_PASSWORDS_SINCE, Record, ScramCredentialRemovedRecord};
+use crate::metadata::records::{Record, ScramCredentialRemovedRecord};
 use crate::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use crate::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +38,6 @@ pub struct ScramAlteration {
 /// Why the credentials of a user were not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AlterScramError {
-    #[error("{0}")]
-    Level(#[from] LevelTooLow),
     #[error("A user credential cannot be altered twice in the same request")]
     Duplicate,
     #[error("Username must not be empty")]
@@ -114,7 +111,6 @@ pub fn alter_scram_credentials(
 
 fn decide(image: &Image, now: Timestamp, alteration: ScramAlteration) -> Result<Vec<Record>, AlterScramError> {
     let ScramAlteration { user, mechanism, credential, keep_old } = alteration;
-    require_level(image, 31)?;
     if user.is_empty() {
         return Err(AlterScramError::NoName);
     }
@@ -151,7 +147,6 @@ fn rotate(
     new: ScramCredential,
     keep: Duration,
 ) -> Result<Vec<Record>, AlterScramError> {
-    require_level(image, OLD_PASSWORDS_SINCE)?;
     let credentials = image.credentials();
     let present = credentials.scram(user, mechanism).ok_or(AlterScramError::NothingToKeep)?;
     let has_old = credentials.old_scram(user, mechanism, now).is_some();

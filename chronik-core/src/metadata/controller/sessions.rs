@@ -1,7 +1,6 @@
 //! Opens and ends the sessions of the console. A login never ends a valid session of another user.
 
 use super::Decision;
-use crate::metadata::features::{RELEASE, RELEASE_0_5};
 use crate::metadata::image::Image;
 use crate::metadata::records::Record;
 use crate::metadata::sessions::{Session, SessionId, SessionRemovedRecord};
@@ -20,11 +19,6 @@ const REMOVED_PER_ROUND: usize = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenSessionError {
     #[error(
-        "the upgrade of this cluster is not finalized, so it cannot store sessions yet. Upgrade all nodes, and run `chronik \
-         cluster upgrade --finalize`"
-    )]
-    NotFinalized,
-    #[error(
         "the cluster has {SESSIONS_MAX} sessions, which is the limit. Wait until some expire, or ask an operator to end some \
          with `chronik user logout`"
     )]
@@ -42,9 +36,6 @@ pub fn open_session(
     id: SessionId,
     session: &Session,
 ) -> Result<Decision<()>, OpenSessionError> {
-    if image.feature_level(RELEASE) < RELEASE_0_5 {
-        return Err(OpenSessionError::NotFinalized);
-    }
     if session.user.len() > USER_BYTES_MAX {
         return Err(OpenSessionError::LongName(session.user.len()));
     }

@@ -13,7 +13,6 @@ use crate::metadata::snapshot::partition_record;
 use crate::partition::watermark::StoredWatermark;
 
 /// An offline log that lacks records which its replica had confirmed.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShortenedLog {
     pub log: LogId,

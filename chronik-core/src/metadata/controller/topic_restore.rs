@@ -4,9 +4,8 @@
 use super::mirrors::{SOURCE_EPOCH_MAX, at_base_epoch, completed, cut, in_next_epoch, new_topic};
 use super::{Decision, MirrorError, create_topics};
 use crate::ids::TopicId;
-use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use crate::metadata::image::{Image, Partition};
-use crate::metadata::mirror::{MIRROR, Mirror, NewMirror, Source};
+use crate::metadata::mirror::{Mirror, NewMirror, Source};
 use crate::metadata::records::Record;
 use crate::metadata::snapshot::partition_record;
 use crate::metadata::{names, topic_config};
@@ -29,11 +28,6 @@ pub fn begin_restore(
 ) -> Result<Decision<TopicId>, MirrorError> {
     let name = cut(&new.name);
     let refuse = |why: String| Err(MirrorError::Restore(why));
-    if image.feature_level(RELEASE) < RELEASE_0_4 || image.feature_level(MIRROR) == 0 {
-        return refuse(format!(
-            "this needs the features {RELEASE} and {MIRROR}. Run `chronik cluster upgrade --finalize`"
-        ));
-    }
     if names::is_internal(&name) {
         return refuse(format!("{name} is the name of an internal topic. Choose another one with --as"));
     }

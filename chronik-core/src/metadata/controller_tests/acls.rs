@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::metadata::image::ConfigResource;
-use crate::metadata::records::METADATA_VERSION_MIN;
 use crate::security::acl::{Acl, AclFilter, AclOperation, Client, RawAcl, WithoutAcls};
 use crate::security::{Operation, Principal, Resource};
 use std::net::IpAddr;
@@ -54,16 +53,6 @@ fn rules_are_a_set_and_each_filter_reports_what_it_deletes() {
     assert!(cluster.may_write("a") && !cluster.may_write("b"));
     assert_eq!(cluster.delete_acls(&[AclFilter::ALL]), [[allow]]);
     assert!(cluster.image.access().acls().is_empty());
-}
-
-#[test]
-fn rules_need_a_level_that_earlier_releases_do_not_have() {
-    let mut cluster = Cluster::blank();
-    cluster.carry_out(bootstrap_cluster(&cluster.image, FirstStart { cluster_id: [9; 16] }));
-    assert_eq!(cluster.image.metadata_version(), METADATA_VERSION_MIN);
-    let refused = AlterAclsError::Level(LevelTooLow { needs: 31, level: METADATA_VERSION_MIN });
-    assert_eq!(create_acls(&cluster.image, &[acl("t", "a", 2, 3)]), Err(refused.clone()));
-    assert_eq!(delete_acls(&cluster.image, &[AclFilter::ALL]), Err(refused));
 }
 
 #[test]

@@ -480,22 +480,6 @@ fn sessions_are_longer_than_the_heartbeat_interval() {
 }
 
 #[test]
-fn configurations_of_groups_need_a_level_that_cannot_be_lowered_while_they_exist() {
-    let mut cluster = Cluster::with_format_1(&[1]);
-    let update = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
-    let lower = [("metadata.version", 33), ("group.version", 0), ("share.version", 0), ("streams.version", 0)]
-        .map(|(name, level)| update(name, level, UpdateKind::SafeDowngrade));
-    let config = "consumer.session.timeout.ms";
-    cluster.alter(32, "g", &[(config, set("50000"))]).expect("altered");
-    let refused = update_features(&cluster.image, &Default::default(), &lower);
-    assert!(matches!(refused, Err(UpdateFeaturesError::InUse { needs: 34, .. })), "{refused:?}");
-    cluster.alter(32, "g", &[(config, AlterOp::Delete)]).expect("removed");
-    cluster.carry_out(update_features(&cluster.image, &Default::default(), &lower).expect("nothing needs more"));
-    let refused = cluster.alter(32, "g", &[(config, set("50000"))]);
-    assert_eq!(refused, Err(AlterConfigError::Level(LevelTooLow { needs: 34, level: 33 })));
-}
-
-#[test]
 fn the_storage_engine_changes_only_within_a_move() {
     const MOVE: &str = "chronik.storage.move";
     let mut cluster = with_engines();

@@ -42,15 +42,13 @@ fn a_node_is_cordoned_while_the_list_has_all_its_disks() {
 }
 
 #[test]
-fn a_cordon_needs_one_broker_and_the_feature_level() {
+fn a_cordon_needs_one_broker() {
     let refusal = |cluster: &mut Cluster, broker: &str, value: &str| {
         cluster.alter(BROKER, broker, &[(CORDONED, set(value))]).expect_err("it is refused").to_string()
     };
     let mut cluster = Cluster::of(&[1]);
     assert!(refusal(&mut cluster, "", "/a").contains("only be set for one broker"));
     assert!(refusal(&mut cluster, "1", "/a,*").contains("nothing else"));
-    let mut earlier = Cluster::starting_with(&[1], |it| !matches!(it, Record::FeatureLevel(it) if it.name == RELEASE));
-    assert!(refusal(&mut earlier, "1", "/a").contains("--finalize"));
 }
 
 #[test]

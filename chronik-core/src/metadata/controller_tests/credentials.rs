@@ -1,7 +1,6 @@
 //! Users' credentials and delegation tokens.
 
 use super::*;
-use crate::metadata::records::METADATA_VERSION_MIN;
 use crate::metadata::{ClusterSecret, ConfigResource};
 use crate::security::{Principal, ScramCredential, ScramMechanism};
 use crate::time::Timestamp;
@@ -83,27 +82,6 @@ fn users_are_altered_each_as_a_whole() {
     assert!(cluster.image.credentials().users().is_empty());
 }
 
-#[test]
-fn credentials_need_a_metadata_version_that_earlier_releases_cannot_read() {
-    let mut cluster = Cluster::blank();
-    cluster.carry_out(bootstrap_cluster(&cluster.image, FirstStart { cluster_id: [9; 16] }));
-    cluster.start_broker(1);
-    let level = METADATA_VERSION_MIN;
-    let alice = || vec![set("alice", ScramMechanism::Sha256, 4_096)];
-    let refused = cluster.alter_users(alice());
-    assert_eq!(refused[0].1, Err(AlterScramError::Level(LevelTooLow { needs: 31, level })));
-    assert!(refused[0].1.as_ref().unwrap_err().to_string().contains("kafka-features.sh"), "it names the command");
-
-    let change = |level, kind| [FeatureUpdate { name: "metadata.version".into(), level, kind }];
-    let raise = change(31, UpdateKind::Upgrade);
-    cluster.carry_out(update_features(&cluster.image, &Default::default(), &raise).expect("raised"));
-    assert_eq!(cluster.alter_users(alice())[0].1, Ok(()));
-    for kind in [UpdateKind::SafeDowngrade, UpdateKind::UnsafeDowngrade] {
-        let lowered = update_features(&cluster.image, &Default::default(), &change(level, kind));
-        assert!(matches!(lowered, Err(UpdateFeaturesError::InUse { needs: 31, .. })), "the user would be lost");
-    }
-}
-
 /// Sets a password whose keys consist of this byte, and keeps the old one for 100 ms.
 fn rotate(key: u8, iterations: u32) -> ScramAlteration {
     let mechanism = ScramMechanism::Sha256;
@@ -155,24 +133,6 @@ fn an_old_password_stays_valid_for_the_time_that_is_given() {
     cluster.alter_users_at(300, vec![delete("alice", ScramMechanism::Sha256)]);
     assert_eq!(old(&cluster, 300), None);
     assert!(cluster.restored().has_same_content(&cluster.image));
-}
-
-#[test]
-fn old_passwords_wait_for_their_level_and_keep_it() {
-    let mut cluster = Cluster::with_format_1(&[1]);
-    cluster.alter_users(vec![ScramAlteration { keep_old: None, ..rotate(1, 4_096) }]);
-    let change = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
-    // Groups need the same level.
-    let lower = [("metadata.version", 33), ("group.version", 0), ("share.version", 0), ("streams.version", 0)]
-        .map(|(name, level)| change(name, level, UpdateKind::SafeDowngrade));
-    cluster.carry_out(update_features(&cluster.image, &Default::default(), &lower).expect("lowered"));
-    let refused = cluster.alter_users(vec![rotate(2, 4_096)]);
-    assert_eq!(refused[0].1, Err(AlterScramError::Level(LevelTooLow { needs: 34, level: 33 })));
-    let raise = [change("metadata.version", 34, UpdateKind::Upgrade)];
-    cluster.carry_out(update_features(&cluster.image, &Default::default(), &raise).expect("raised"));
-    assert_eq!(cluster.alter_users(vec![rotate(2, 4_096)])[0].1, Ok(()));
-    let lowered = update_features(&cluster.image, &Default::default(), &lower);
-    assert!(matches!(lowered, Err(UpdateFeaturesError::InUse { needs: 34, .. })));
 }
 
 #[test]
@@ -238,13 +198,13 @@ fn the_first_records_of_a_cluster_contain_its_first_user() {
     let credential = set("admin", mechanism, 4_096).credential.expect("set");
     let user = FirstUser { name: "admin".into(), is_super: true, credentials: vec![(mechanism, credential)] };
     let mut cluster = Cluster::blank();
-    let first = bootstrap_cluster(&cluster.image, FirstStart { cluster_id: [9; 16] });
+    let first = bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] });
     cluster.carry_out(add_first_user(first, &SECRET, &user));
     assert!(cluster.image.credentials().scram("admin", mechanism).is_some());
     let super_users = cluster.image.overrides(&ConfigResource::AllBrokers).get("super.users");
     assert_eq!(super_users.map(String::as_str), Some("User:admin"));
 
-    let again = bootstrap_cluster(&cluster.image, FirstStart { cluster_id: [8; 16] });
+    let again = bootstrap(&cluster.image, FirstStart { cluster_id: [8; 16] });
     assert_eq!(add_first_user(again, &SECRET, &user).records, [], "the cluster exists");
 }
 

@@ -76,29 +76,3 @@ fn an_entity_is_changed_only_if_the_request_names_it_once() {
     assert!(matches!(&reply[..], [Err(AlterQuotaError::RepeatedEntity(_)), Ok(()), Err(_)]), "{reply:?}");
     assert_eq!(cluster.image.to_records().iter().filter(|record| matches!(record, Record::ClientQuota(_))).count(), 1);
 }
-
-#[test]
-fn quotas_need_a_level_that_cannot_be_lowered_while_they_exist() {
-    let mut cluster = Cluster::with_format_1(&[1]);
-    let lower = |cluster: &mut Cluster, name: &str, level| {
-        let update = FeatureUpdate { name: name.into(), level, kind: UpdateKind::SafeDowngrade };
-        let decision = update_features(&cluster.image, &Default::default(), &[update])?;
-        cluster.carry_out(decision);
-        Ok::<_, UpdateFeaturesError>(())
-    };
-    let change = |cluster: &mut Cluster, level| lower(cluster, "metadata.version", level);
-    lower(&mut cluster, "transaction.version", 0).expect("there were no transactions");
-    for feature in ["group.version", "share.version", "streams.version"] {
-        lower(&mut cluster, feature, 0).expect("nothing depends on it");
-    }
-    let rate = [("producer_byte_rate", Some(1.0))];
-    cluster.alter_quotas(ALICE, &rate).expect("the level allows it");
-    let refused = change(&mut cluster, 30);
-    assert!(matches!(refused, Err(UpdateFeaturesError::InUse { level: 30, needs: 31, .. })), "{refused:?}");
-    change(&mut cluster, 31).expect("quotas can be stored at this level");
-    cluster.alter_quotas(ALICE, &[("producer_byte_rate", None)]).expect("removed");
-    change(&mut cluster, 30).expect("nothing needs more");
-    let why = cluster.alter_quotas(ALICE, &rate).expect_err("the level is too low");
-    assert_eq!(why, AlterQuotaError::Level(LevelTooLow { needs: 31, level: 30 }));
-    assert!(why.to_string().contains("kafka-features.sh"), "{why}");
-}

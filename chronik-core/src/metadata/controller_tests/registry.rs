@@ -11,13 +11,6 @@ fn create_registry(cluster: &mut Cluster) -> Result<(), String> {
     Ok(())
 }
 
-fn set_level(cluster: &mut Cluster, level: i16) -> Result<(), UpdateFeaturesError> {
-    let kind = if level > 0 { UpdateKind::Upgrade } else { UpdateKind::UnsafeDowngrade };
-    let update = FeatureUpdate { name: SCHEMAS.into(), level, kind };
-    cluster.carry_out(update_features(&cluster.image, &Default::default(), &[update])?);
-    Ok(())
-}
-
 fn delete(cluster: &mut Cluster) -> Result<DeletedTopic, DeleteTopicError> {
     let decision = delete_topics(&cluster.image, &[TopicRef { name: Some(TOPIC.into()), id: TopicId::NONE }]);
     cluster.carry_out(keep_deleted_topics(&cluster.image, decision, Timestamp(1))).0.remove(0)
@@ -45,7 +38,6 @@ fn only_the_registry_creates_its_topic_and_nothing_removes_its_records() {
     assert_eq!(config.durability, crate::metadata::topic_config::Durability::Fsync);
 
     assert_eq!(delete(&mut cluster), Err(DeleteTopicError::Registry));
-    assert_eq!(set_level(&mut cluster, 0), Err(UpdateFeaturesError::HasSchemas));
     for (name, change) in [
         ("retention.ms", set("1")),
         ("retention.ms", AlterOp::Delete),
@@ -63,9 +55,12 @@ fn only_the_registry_creates_its_topic_and_nothing_removes_its_records() {
 #[test]
 fn a_topic_of_a_user_with_that_name_stays_an_ordinary_one() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
-    set_level(&mut cluster, 0).expect("it is not used");
-    let id = cluster.create(named(TOPIC)).expect("created").id;
-    set_level(&mut cluster, 1).expect("finalized");
+    // A release without a registry has created it.
+    let id = TopicId([77; 16]);
+    let mut created = create_topics(&cluster.image, &[named("other")], || id);
+    let Record::Topic(topic) = &mut created.records[0] else { panic!("{:?}", created.records) };
+    topic.name = TOPIC.into();
+    cluster.carry_out(created);
     assert!(!cluster.image.topic(TOPIC).expect("it exists").internal && cluster.image.registry_topic().is_none());
     assert!(create_registry(&mut cluster).is_err());
     assert_eq!(cluster.alter(2, TOPIC, &[("retention.bytes", set("1000000"))]), Ok(()));

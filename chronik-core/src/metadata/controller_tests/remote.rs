@@ -94,10 +94,7 @@ fn only_the_leader_commits_and_pointers_outlive_their_topic() {
     assert!(
         snapshot.image.pointers().eq(cluster.image.pointers()) && snapshot.image.erased_remote_topics().eq([log.topic])
     );
-    let lower = [FeatureUpdate { name: REMOTE.into(), level: 0, kind: UpdateKind::SafeDowngrade }];
-    assert_eq!(update_features(&cluster.image, &Default::default(), &lower), Err(UpdateFeaturesError::HasRemote));
     cluster.carry_out(purged(&cluster.image, log.topic));
-    assert!(update_features(&cluster.image, &Default::default(), &lower).is_ok());
 }
 
 #[test]

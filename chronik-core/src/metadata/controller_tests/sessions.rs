@@ -2,7 +2,6 @@
 
 use super::credentials::{delete, set};
 use super::*;
-use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use crate::metadata::sessions::{Session, SessionId, SessionRecord, SessionRemovedRecord};
 use crate::security::ScramMechanism::{Sha256, Sha512};
 use crate::time::Timestamp;
@@ -89,14 +88,6 @@ fn sessions_are_in_snapshots_and_in_no_backup() {
     assert!(!rights.are_in(&cluster.image), "nodes report at once that they have applied it");
     assert_eq!(cluster.restored().sessions()[&id(1)], session("alice", 100).into());
     assert_eq!((cluster.image.to_backup(), cluster.image.to_remote_backup()), (backup, remote_backup));
-}
-
-#[test]
-fn sessions_wait_for_the_feature_level() {
-    let is_release = |record: &Record| matches!(record, Record::FeatureLevel(it) if it.name == RELEASE);
-    let mut cluster = Cluster::starting_with(&[1], |record| !is_release(record));
-    cluster.carry_out(Decision::new(vec![crate::metadata::controller::feature_level(RELEASE, RELEASE_0_4)], ()));
-    assert_eq!(cluster.log_in(0, 1, "alice", 100), Err(OpenSessionError::NotFinalized));
 }
 
 #[test]

@@ -12,7 +12,7 @@ pub use self::table::{GROUP_CONFIGS, GroupConfigDef, definition};
 
 use self::offset_reset::OffsetReset;
 use self::table::*;
-use super::features::{CHECKPOINTS, DEAD_LETTERS_SINCE, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
+use super::features::{DEAD_LETTERS_SINCE, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use super::image::{ConfigResource, Image};
 use super::names;
 use super::topic_config::InvalidConfig;
@@ -219,16 +219,9 @@ pub(super) fn check_change(
     Ok(())
 }
 
-/// Checks the back-off, the delay and the pause of a group. Leaders of releases without [`CHECKPOINTS`] would ignore them.
+/// Checks the back-off, the delay and the pause of a group.
 pub(super) fn check_waits(image: &Image, own: &BTreeMap<String, String>) -> Result<(), InvalidConfig> {
     let values = Values { defaults: &image.defaults().groups, own };
-    let set =
-        [BACKOFF.name, BACKOFF_MAX.name, DELAY.name, PAUSED.name].into_iter().find(|name| own.contains_key(*name));
-    if let Some(name) = set.filter(|_| image.feature_level(CHECKPOINTS) == 0) {
-        return Err(InvalidConfig::Conflict(format!(
-            "{name} needs the feature {CHECKPOINTS}: upgrade all nodes, and run `chronik cluster upgrade --finalize`."
-        )));
-    }
     let (first, max) = (values.millis(&BACKOFF).as_millis(), values.millis(&BACKOFF_MAX).as_millis());
     if own.contains_key(BACKOFF_MAX.name) && max < first {
         let (name, other) = (BACKOFF_MAX.name, BACKOFF.name);

@@ -108,7 +108,6 @@ pub(super) const DELAY: GroupConfigDef = millis(
     "0",
     "How many milliseconds after its timestamp a share group gets a record at the earliest.",
 );
-#[doc(hidden)]
 pub const PAUSED: GroupConfigDef = flag(
     "chronik.delivery.paused",
     "false",

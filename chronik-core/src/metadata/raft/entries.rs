@@ -32,14 +32,7 @@ pub enum Content {
     Membership(Bytes),
 }
 
-impl Content {
-    pub fn bytes_len(&self) -> usize {
-        match self {
-            Content::Empty => 0,
-            Content::Data(bytes) | Content::Membership(bytes) => bytes.len(),
-        }
-    }
-}
+impl Content {}
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -85,7 +85,6 @@ impl MetadataRaft {
     }
 
     /// Like [`Self::successor`], among the nodes that are fit.
-    #[doc(hidden)]
     pub fn successor_among(&self, is_fit: &dyn Fn(NodeId) -> bool) -> Option<NodeId> {
         let membership = self.membership();
         let mut others = self.other_active_voters();
@@ -95,7 +94,6 @@ impl MetadataRaft {
     }
 
     /// Like [`Self::successor`], also if this node reaches no majority of other voters. The successor may reach more.
-    #[doc(hidden)]
     pub fn successor_without_majority(&self) -> Option<NodeId> {
         most_complete(&self.membership().members, &self.other_active_voters())
     }

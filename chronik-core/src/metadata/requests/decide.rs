@@ -48,10 +48,6 @@ impl Request {
                 }))
             }
             Request::AllocateProducerIds { broker_epoch } => Some(allocate(image, from, *broker_epoch)),
-            Request::Remote(asked) => {
-                let Decision { records, reply } = remote::commit(image, from, asked);
-                Some(Ok(Decision::new(records, Outcome::Answer(Answer::Remote(reply)))))
-            }
             Request::RemoteBatch(asked) => {
                 let Decision { records, reply } = remote::commit_all(image, from, asked);
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::RemoteBatch(reply)))))

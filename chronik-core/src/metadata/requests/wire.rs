@@ -23,7 +23,7 @@ use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestEnvelope {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15")]
+    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 8, 9, 10, 11, 14, 15")]
     ask: Option<Ask>,
 }
 
@@ -41,8 +41,6 @@ enum Ask {
     Forward(ForwardAsk),
     #[prost(message, tag = "6")]
     Voter(VoterAsk),
-    #[prost(message, tag = "7")]
-    Remote(RemoteRecord),
     #[prost(message, tag = "8")]
     LogEnds(LogEndsAsk),
     #[prost(message, tag = "9")]
@@ -408,7 +406,6 @@ impl From<&Request> for RequestEnvelope {
                 broker_epoch: broker_epoch.0,
                 logs: logs.iter().map(ShortenedLogAsk::of).collect(),
             }),
-            Request::Remote(commit) => Ask::Remote(commit.into()),
             Request::RemoteBatch(commits) => {
                 Ask::RemoteBatch(RemoteBatchAsk { commits: commits.iter().map(RemoteRecord::from).collect() })
             }
@@ -463,7 +460,6 @@ impl TryFrom<RequestEnvelope> for Request {
                 let ends = asked.ends.iter().map(one).collect::<Result<_, NotARequest>>()?;
                 Request::LogEnds { broker_epoch: Offset(asked.broker_epoch), ends }
             }
-            Ask::Remote(record) => Request::Remote(record.to_commit(log_id(&record.log)?)),
             Ask::RemoteBatch(asked) => {
                 let one = |record: &RemoteRecord| log_id(&record.log).map(|log| record.to_commit(log));
                 Request::RemoteBatch(asked.commits.iter().map(one).collect::<Result<_, _>>()?)

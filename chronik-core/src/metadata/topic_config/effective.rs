@@ -82,9 +82,7 @@ pub struct TopicConfig {
     pub follower_throttled_replicas: ThrottledReplicas,
     pub index_interval_bytes: u32,
     /// Whether records reach followers in other racks through the object store.
-    #[doc(hidden)]
     pub is_via_store: bool,
-    #[doc(hidden)]
     pub leader_racks: LeaderRacks,
     pub leader_throttled_replicas: ThrottledReplicas,
     pub max_compaction_lag_ms: i64,

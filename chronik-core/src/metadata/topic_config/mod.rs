@@ -16,7 +16,6 @@ mod via;
 
 pub use effective::{CleanupPolicy, CompressionPolicy, Durability, ThrottledReplicas, TopicConfig};
 pub(super) use schemas::level_of_switch;
-#[doc(hidden)]
 pub use schemas::{CONTEXT as SCHEMA_CONTEXT, schema_context};
 pub use schemas::{SchemaLevel, SchemaRule, SchemaRules, SubjectStrategy, check_schemas};
 pub use table::{
@@ -25,7 +24,6 @@ pub use table::{
 };
 pub use tiering::{REMOTE_ENABLE, Tiering, check_tiering};
 pub use value::{Kind, Valid, Value, is_engine_name, normalised, split_list};
-#[doc(hidden)]
 pub use via::{REPLICATION_VIA, check_via};
 
 use std::collections::BTreeMap;
@@ -103,12 +101,6 @@ pub fn check_together(text_of: impl Fn(&TopicConfigDef) -> String) -> Result<(),
         )));
     }
     Ok(())
-}
-
-/// The configurations of `before` that concern storage engines.
-pub fn fixed(before: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let is_fixed = |name: &String| definition(name).is_some_and(|def| def.fixed);
-    before.iter().filter(|(name, _)| is_fixed(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
 }
 
 /// The default if none was set. Internal configurations are then absent, which is an empty text.

@@ -1,7 +1,6 @@
 //! The configurations that make a topic validate its records against the schema registry, and the rules between them.
 
 use super::{InvalidConfig, Value};
-use crate::metadata::features::SCHEMAS;
 use crate::metadata::{Image, names};
 use crate::schemas::subject;
 use std::collections::BTreeMap;
@@ -141,10 +140,6 @@ pub fn check_schemas(image: &Image, name: &str, own: &BTreeMap<String, String>) 
         Some(_) if names::is_internal(name) || image.topic(name).is_some_and(|topic| topic.internal) => {
             conflict(format!("The internal topic {name} cannot validate schemas: only the broker writes to it."))
         }
-        Some(_) if image.feature_level(SCHEMAS) == 0 => conflict(format!(
-            "The validation of schemas needs the feature {SCHEMAS}. When no node will return to an earlier release, run \
-             `chronik cluster upgrade --finalize`."
-        )),
         Some(_) if !image.defaults().has_registry && image.registry_topic().is_none() => conflict(
             "The validation of schemas needs the schema registry. Set registry.listen in the configuration of all nodes. If only \
              some nodes have it, register a schema first."
@@ -154,12 +149,7 @@ pub fn check_schemas(image: &Image, name: &str, own: &BTreeMap<String, String>) 
     }
 }
 
-impl Image {
-    /// A topic that validates schemas. It may be deleted and kept for an undo.
-    pub fn validating_topic(&self) -> Option<&str> {
-        self.topics().chain(self.kept_topics()).find(|topic| topic.config.schemas.is_some()).map(|topic| &*topic.name)
-    }
-}
+impl Image {}
 
 #[cfg(test)]
 mod tests {

@@ -57,7 +57,6 @@ pub struct TopicConfigDef {
     /// The default must be the same on all brokers and cannot be set for a single one.
     pub cluster_wide: bool,
     /// The key of the configuration file that sets the default.
-    #[doc(hidden)]
     pub key: Option<&'static str>,
 }
 

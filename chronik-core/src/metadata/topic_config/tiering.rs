@@ -2,7 +2,6 @@
 
 use super::{InvalidConfig, TopicConfig, Value};
 use crate::metadata::mirror::State;
-use crate::metadata::remote::REMOTE;
 use crate::metadata::{Image, names};
 use crate::partition::retention::Retention;
 
@@ -57,10 +56,6 @@ pub fn check_tiering(image: &Image, name: &str, config: &TopicConfig) -> Result<
         (Some(_), false) if !image.defaults().has_remote_store => conflict(
             "Tiered Storage functionality is disabled in the broker. Set remote.url in the configuration of all nodes.",
         ),
-        (Some(_), _) if image.feature_level(REMOTE) == 0 => conflict(format!(
-            "{REMOTE_ENABLE} needs the feature {REMOTE}. When no node will return to an earlier release, run `chronik cluster \
-             upgrade --finalize`."
-        )),
         (Some(_), _) if names::is_internal(name) => {
             conflict(format!("{REMOTE_ENABLE} cannot be set for the internal topic {name}."))
         }

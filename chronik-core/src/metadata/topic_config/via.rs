@@ -1,26 +1,19 @@
 //! The configuration that lets a topic replicate through the object store ([`crate::remote::stream`]).
 
 use super::InvalidConfig;
-use crate::metadata::features::{RELEASE, RELEASE_0_4};
 use crate::metadata::{Image, names};
 use std::collections::BTreeMap;
 
 pub const REPLICATION_VIA: &str = "chronik.replication.via";
 
-/// Checks the configuration of a new or changed topic. The frames of this way need no further check of the feature level, which
-/// cannot be lowered.
+/// Checks the configuration of a new or changed topic.
 pub fn check_via(image: &Image, name: &str, configs: &BTreeMap<String, String>) -> Result<(), InvalidConfig> {
     if !configs.contains_key(REPLICATION_VIA) {
         return Ok(());
     }
     let was_set = image.topic(name).is_some_and(|topic| topic.config.is_via_store);
     let begins = image.effective_config(configs).is_via_store && !was_set;
-    let why = if image.feature_level(RELEASE) < RELEASE_0_4 {
-        format!(
-            "{REPLICATION_VIA} needs the feature {RELEASE}. When no node will return to an earlier release, run `chronik cluster \
-             upgrade --finalize`."
-        )
-    } else if begins && names::is_internal(name) {
+    let why = if begins && names::is_internal(name) {
         format!(
             "{REPLICATION_VIA}=store cannot be set for the internal topic {name}: all its clients would wait for the store."
         )

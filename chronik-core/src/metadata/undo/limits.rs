@@ -4,7 +4,6 @@
 //! stores the part of its file in the metadata ([`FileRetention`]). So the controller sees when a retention falls on any node, and for
 //! whichever reason. Until a lower value is stored, the node applies the former one.
 
-use super::UNDO;
 use crate::ids::NodeId;
 use crate::metadata::apply::ApplyError;
 use crate::metadata::features::{RELEASE, RELEASE_0_6};
@@ -144,7 +143,7 @@ impl ClusterDefaults {
 impl Image {
     /// Whether nodes store the retention of their files.
     pub(in crate::metadata) fn stores_retention(&self) -> bool {
-        self.feature_level(RELEASE) >= RELEASE_0_6 && self.feature_level(UNDO) > 0 && self.has_operations()
+        self.feature_level(RELEASE) >= RELEASE_0_6
     }
 
     /// A new node has the highest retention of the others, until it has stored its own.

@@ -19,7 +19,6 @@ impl Follower {
 
     /// The records that the truncation in progress removes although they may have been acknowledged. Excludes those below the
     /// leader's log start, which were deleted on purpose.
-    #[doc(hidden)]
     pub fn to_keep_aside(&self) -> Option<Range<Offset>> {
         let from = self.keep_from?.max(self.log_start);
         (from < self.log_end).then_some(from..self.log_end)

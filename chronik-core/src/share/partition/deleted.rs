@@ -3,7 +3,6 @@
 use super::{SharePartition, State, len};
 use crate::share::state::Delivery;
 
-#[doc(hidden)]
 impl SharePartition {
     /// Gives up the available records before the start of the log. Returns how many of them waited for another delivery.
     /// Locked records are left to their members.

@@ -6,7 +6,6 @@ use crate::share::waits::{Delay, JITTER_RUN, Waiting, Waits};
 use crate::time::{Monotonic, Now, Timestamp};
 use std::ops::Range;
 
-#[doc(hidden)]
 impl SharePartition {
     /// Like [`SharePartition::new`]. The records that have failed before begin their back-off again.
     pub fn load(state: &ShareState, now: Monotonic, waits: Waits) -> Self {

@@ -152,7 +152,6 @@ pub fn record_calls(into: &Path) -> io::Result<()> {
 }
 
 /// Keeps the present result of [`recent_calls`], so that the calls that clean up after a failure do not displace it.
-#[doc(hidden)]
 pub fn keep_recent_calls() {
     if let Some(mut record) = record() {
         record.is_stopped = true;
@@ -176,7 +175,6 @@ pub fn interrupted_calls(file: &Path) -> io::Result<Vec<String>> {
 ///
 /// # Errors
 /// If the file cannot be read.
-#[doc(hidden)]
 pub fn recent_calls(file: &Path) -> io::Result<Vec<(u64, String)>> {
     let numbered = |line: &String| {
         let (number, call) = line.split_once(' ')?;

@@ -27,7 +27,6 @@ message! {
     name: Str [since(0)];
     partition_indexes: Vec<i32> [since(0)];
     /// Not in Kafka: for each partition, the only leader epoch in which the marker may be written. Empty allows any.
-    #[doc(hidden)]
     leader_epochs: Vec<i32> [since(2).tag(10_000)];
 }
 

@@ -192,10 +192,6 @@ impl Object {
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
-
-    pub fn into_members(self) -> Vec<(String, Value)> {
-        self.members.into()
-    }
 }
 
 /// Sorts members by the UTF-16 units of their keys.

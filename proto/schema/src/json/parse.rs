@@ -16,11 +16,13 @@ pub struct Options {
     pub values_max: usize,
     /// Whether `//` and `/* */` count as white space, as in Avro's schema files.
     pub comments: bool,
+    /// Whether half a surrogate pair is an error. Otherwise it becomes U+FFFD.
+    pub is_lossless: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { depth_max: JSON_DEPTH_MAX, values_max: RECORD_ITEMS_MAX, comments: false }
+        Self { depth_max: JSON_DEPTH_MAX, values_max: RECORD_ITEMS_MAX, comments: false, is_lossless: false }
     }
 }
 
@@ -166,8 +168,9 @@ impl Parser<'_> {
             let low =
                 self.utf16_unit().filter(|low| (0xd800..0xdc00).contains(&unit) && (0xdc00..0xe000).contains(low));
             self.at += if low.is_some() { 6 } else { 0 };
-            let decoded = char::decode_utf16([unit].into_iter().chain(low)).next();
-            return Ok(decoded.and_then(Result::ok).unwrap_or(char::REPLACEMENT_CHARACTER));
+            let decoded = char::decode_utf16([unit].into_iter().chain(low)).next().and_then(Result::ok);
+            let replacement = (!self.options.is_lossless).then_some(char::REPLACEMENT_CHARACTER);
+            return decoded.or(replacement).ok_or_else(|| self.expected("both halves of a surrogate pair"));
         }
         self.at += 1;
         let char = match self.peek() {

@@ -83,12 +83,12 @@ impl Schema {
     }
 
     pub fn check(&self, payload: &[u8]) -> Result<(), RecordError> {
-        self.check_value(&parse_record(payload)?, payload.len())
+        self.check_value(&parse_record(payload, false)?, payload.len())
     }
 
     /// The record is not checked: people also need to read those that are invalid.
     pub fn decode(&self, payload: &[u8], numbers: Numbers) -> Result<String, RecordError> {
-        let record = parse_record(payload)?;
+        let record = parse_record(payload, true)?;
         let mut line = String::with_capacity(payload.len());
         match numbers {
             Numbers::Plain => record.write(&mut line),
@@ -101,7 +101,7 @@ impl Schema {
         if message.is_some() {
             return Err(RecordError::new("only Protobuf has messages, and this is a JSON Schema; name no message"));
         }
-        let record = parse_record(json.as_bytes())?;
+        let record = parse_record(json.as_bytes(), true)?;
         let payload = record.to_string();
         self.check_value(&record, payload.len())?;
         Ok(payload.into_bytes())
@@ -123,10 +123,10 @@ fn print(schema: &Value, sorted: bool) -> String {
     text
 }
 
-fn parse_record(payload: &[u8]) -> Result<Value, RecordError> {
+fn parse_record(payload: &[u8], is_lossless: bool) -> Result<Value, RecordError> {
     let text = str::from_utf8(payload)
         .map_err(|error| RecordError::new(format!("invalid JSON: byte {} is not UTF-8", error.valid_up_to())))?;
-    Ok(json::parse_with(text, json::Options { depth_max: RECORD_DEPTH_MAX, ..json::Options::default() })?)
+    Ok(json::parse_with(text, json::Options { depth_max: RECORD_DEPTH_MAX, is_lossless, ..json::Options::default() })?)
 }
 
 fn write_wide_as_text(number: &Number, out: &mut String) {

@@ -59,7 +59,6 @@ impl HostDisk {
 
     /// Opens an existing directory without locking it. Another disk may later be mounted at its path, or none. All calls with a
     /// path then fail, and one that has already begun changes only this directory.
-    #[doc(hidden)]
     pub fn pin(root: PathBuf) -> io::Result<Self> {
         Self::unlocked(root)?.pinned()
     }
@@ -95,7 +94,6 @@ impl HostDisk {
     }
 
     /// Equal for two directories on one file system, also in different subvolumes. `None` if the directory is missing.
-    #[doc(hidden)]
     pub fn filesystem_of(directory: &Path) -> Option<u64> {
         platform::filesystem_device(directory).or_else(|| Some(fs::metadata(directory).ok()?.dev()))
     }

@@ -92,7 +92,6 @@ impl Log {
     }
 
     /// Like [`Self::order`], but lets pending appends complete for as long as the log is busy with them.
-    #[doc(hidden)]
     pub fn order_when_ready(&self, run: Run) -> Result<Pending<Result<Appended, WalError>>, Refused> {
         let began = Instant::now();
         loop {

@@ -382,7 +382,7 @@ const SCENARIOS = {
     await page.locator('h1:focus').waitFor()
     // The first button of this view explains the lag.
     await page.keyboard.press('Tab')
-    await page.locator('#explanation', { hasText: 'still has to read' }).waitFor()
+    await page.locator('#explanation', { hasText: 'between the position of the group and the end' }).waitFor()
     await page.keyboard.press('Escape')
     await page.locator('#explanation').waitFor({ state: 'hidden' })
     await checkPage(page, 'jump')

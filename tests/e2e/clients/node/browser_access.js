@@ -88,6 +88,8 @@ async function lookAtAll(browser, options) {
     await box(page).getByText('Checking …').waitFor({ state: 'detached' })
     await look(name)
     await page.keyboard.press('Escape')
+    // With a typed text, Escape leads to the button Cancel.
+    if (await box(page).isVisible()) await page.keyboard.press('Enter')
   }
   await see(page, 'fraud-detection')
   await look('acls')

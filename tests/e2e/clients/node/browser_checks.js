@@ -26,7 +26,7 @@ async function openFirefox(steps) {
   const firefoxUserPrefs = { 'browser.download.folderList': 2, 'browser.download.dir': downloads, 'dom.events.testing.asyncClipboard': true }
   const browser = await firefox.launch({ channel: 'moz-firefox', executablePath: onPath('firefox-esr'), firefoxUserPrefs })
   try {
-    await steps(await open(browser, DESKTOP), downloads)
+    await steps(await open(browser, { ...DESKTOP, colorScheme: null, contrast: null, forcedColors: null, reducedMotion: null }), downloads)
   } finally {
     await browser.close()
     fs.rmSync(downloads, { recursive: true })

@@ -12,6 +12,12 @@ const DAY_MS = 86400000
 const write = (to, records) => chronik(`produce ${to} --input json`, records.map(record => `${JSON.stringify(record)}\n`).join(''))
 const inBash = (line, cwd) => execFileSync('bash', ['-ec', `chronik() { "$CHRONIK_BIN" "$@"; }\n${line}`], { cwd, stdio: 'pipe', encoding: 'utf8' })
 
+// A new topic or group is missing until the broker's next sample.
+function checkNewPage(page, where) {
+  page.wrong = page.wrong.filter(text => !text.includes('status of 404'))
+  return checkPage(page, where)
+}
+
 async function toolsOf(page) {
   await page.goto(url)
   await see(page, 'Topics')
@@ -124,7 +130,7 @@ module.exports = {
     await press('Cancel')
     await page.locator('.records summary').first().click()
     assert.equal(await page.locator('.headers pre').innerText(), trace)
-    await checkPage(page, 'a long header')
+    await checkNewPage(page, 'a long header')
 
     // Only some records have a schema.
     chronik('schema register mixed-value - --format avro', '"long"')
@@ -185,7 +191,7 @@ module.exports = {
     for (const partition of '012') await page.getByRole('cell', { name: `orders: ${partition}`, exact: true }).waitFor()
     const readers = await page.getByRole('cell', { name: /^kafkajs on / }).allTextContents()
     assert.equal(new Set(readers).size, 3, readers.join())
-    await checkPage(page, 'members')
+    await checkNewPage(page, 'members')
     await Promise.all(consumers.map(consumer => consumer.disconnect()))
 
     chronik('group reset-offsets jobs -t orders --to-start --share')
@@ -203,6 +209,10 @@ module.exports = {
     await dialog.getByRole('alert').getByText('needs a unit').waitFor()
     assert.doesNotMatch(await shown(), /retention/)
     await dialog.getByLabel('Keep records for').fill('7 days')
+    await dialog.getByLabel('Further configuration').fill('retention.ms=1000')
+    await press('Create the topic')
+    await dialog.getByRole('alert').getByText('etention.ms is given twice').waitFor()
+    await dialog.getByLabel('Further configuration').fill('')
     await press('Create the topic')
 
     await press('Write a record')

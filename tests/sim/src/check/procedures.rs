@@ -3,9 +3,6 @@
 use super::cluster_state::ClusterState;
 use super::{Rule, Violation, violation};
 use crate::facts::{ALONE, Fact};
-use chronik_core::metadata::features::FEATURES;
-use chronik_core::metadata::names::TRANSACTION_STATE;
-use chronik_core::metadata::records::{METADATA_VERSION_LATEST, METADATA_VERSION_MIN, Record, TRANSACTIONS_SINCE};
 use chronik_core::metadata::{Image, Partition};
 use std::sync::Arc;
 
@@ -45,32 +42,24 @@ impl Rule for NoFork {
     }
 }
 
-/// All registered brokers support the finalized levels, and the metadata has nothing that needs higher ones.
+/// All registered brokers support the finalized levels, and none registers before the migration.
 pub struct Levels;
 
 impl Rule for Levels {
     fn observe(&mut self, fact: &Fact, cluster: &ClusterState) -> Result<(), Violation> {
         let Fact::Applied { index, image, .. } = fact else { return Ok(()) };
-        let level = image.metadata_version();
-        if *index != cluster.image_index || level == 0 {
+        if *index != cluster.image_index {
             return Ok(());
         }
-        let is_earlier = image.brokers().values().find(|broker| broker.features.len() < FEATURES.len());
-        if let Some(broker) = is_earlier.filter(|_| level > METADATA_VERSION_MIN) {
-            let what = format!("n{} has the earlier release, and the levels are {:?}", broker.id, image.features());
-            return violation("all nodes support the finalized levels", what);
-        }
-        if level == METADATA_VERSION_LATEST {
-            return Ok(());
-        }
-        let needs = image.to_records().iter().map(Record::since).max();
-        let needs = needs.max(image.topic(TRANSACTION_STATE).map(|_| TRANSACTIONS_SINCE));
-        match needs.filter(|needs| *needs > level) {
-            Some(needs) => {
-                violation("nothing is written above the finalized levels", format!("{needs} is needed at {level}"))
+        for broker in image.brokers().values() {
+            let supports = |(name, level)| broker.features.get(name).is_some_and(|levels| levels.contains(level));
+            if !image.is_migrated() || !image.features().iter().all(supports) {
+                let what =
+                    format!("n{} supports {:?}, and the levels are {:?}", broker.id, broker.features, image.features());
+                return violation("all nodes support the finalized levels", what);
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 }
 

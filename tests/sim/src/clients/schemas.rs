@@ -8,7 +8,7 @@ use crate::simulation::Simulation;
 use chronik_client::schemas::{Answer, Error, LATEST, Request, Schema};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::controller::{self, ElectionKind, Reassignment};
-use chronik_core::metadata::{Image, features, names};
+use chronik_core::metadata::{Image, names};
 use chronik_core::security::Principal;
 use chronik_host::identity::{AuthenticationMethod, Identity};
 use chronik_host::kafka::registry;
@@ -97,9 +97,6 @@ impl Simulation {
         };
         self.sim.log(|| format!("n{to} has registered version {number} of {subject} with id {id}"));
         self.rules.borrow_mut().count("schema registered");
-        if self.image().is_some_and(|image| image.feature_level(features::SCHEMAS) == 0) {
-            self.report(|_| violation("nothing is written above the finalized levels", format!("a schema on n{to}")));
-        }
         self.report(|known| {
             let version = Version { context, subject: subject.into(), number, id, text: text.into() };
             known.versions.extend(Some(version).filter(|version| !known.versions.contains(version)));

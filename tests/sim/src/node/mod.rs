@@ -32,7 +32,7 @@ use chronik_config::{ByteSize, Config, Durability, Millis, Principals, Voter, Vo
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::controller::supported_features;
-use chronik_core::metadata::features::RELEASE;
+use chronik_core::metadata::features::{Feature, RELEASE, RELEASE_0_5};
 use chronik_core::metadata::raft::{Member, Settings};
 use chronik_core::metadata::{EngineTraits, Image, Listener, StorageEngines};
 use chronik_core::problems::remedy::{Refused, Remedy, remedies_of};
@@ -137,8 +137,8 @@ pub struct NodeSettings {
     pub moves: bool,
     /// Set if [`SECOND_ENGINE`] is a [`plugin`].
     pub plugin: Option<plugin::SharedFaults>,
-    /// The highest level of the feature [`RELEASE`] that the nodes register with, if it is not the latest.
-    pub release_max: Option<i16>,
+    /// The levels with which the cluster begins.
+    pub first_level: fn(&Feature) -> i16,
     /// The nodes that are started without [`SECOND_ENGINE`] at present.
     pub without_second_engine: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Set if disks are balanced.
@@ -252,7 +252,7 @@ pub struct Launch {
     pub begins: bool,
     /// `--replace`.
     pub replaces: bool,
-    /// It supports only the lowest feature levels.
+    /// It supports only the feature levels of release 0.5.0.
     pub has_earlier_release: bool,
 }
 
@@ -471,6 +471,7 @@ impl Node {
             channels,
             bootstrap: launch.begins,
             first_user: None,
+            first_level: settings.first_level,
             replace: launch.replaces,
             is_for_controller,
             metrics: metrics.clone(),
@@ -495,8 +496,8 @@ impl Node {
         };
         self.started.borrow_mut().cluster = Some(handles.clone());
         let mut features = supported_features();
-        if let Some(level) = settings.release_max {
-            features.insert(RELEASE.to_owned(), 0..=level);
+        if launch.has_earlier_release {
+            features.insert(RELEASE.to_owned(), 0..=RELEASE_0_5);
         }
         let parts = ClusterParts {
             handles,
@@ -505,7 +506,7 @@ impl Node {
             clean,
             listeners: vec![registered_listener(node)],
             replication_address: Some(format!("n{node}:9192")),
-            features: if launch.has_earlier_release { BTreeMap::new() } else { features },
+            features,
         };
         Ok((metadata, Joined { parts, forwarded: handle.forwarded }))
     }

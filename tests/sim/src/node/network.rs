@@ -10,7 +10,8 @@ use chronik_core::raft_transport::{Message, Peer, RaftTransport};
 use chronik_core::replication::{self, ReplicationChannel};
 use chronik_host::cluster::network::RaftNetwork;
 use chronik_host::runtime::{Runtime, lock};
-use chronik_link::handshake::{PROTOCOL_REVISION, Replaced};
+use chronik_link::handshake::Replaced;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -83,8 +84,8 @@ impl RaftNetwork for SimNetwork {
         self.reachable.is_up(self.own.node(), node)
     }
 
-    fn revision(&self, _: NodeId) -> u32 {
-        PROTOCOL_REVISION
+    fn earlier_releases(&self) -> BTreeMap<NodeId, String> {
+        BTreeMap::new()
     }
 
     fn announced(&self, _: NodeId, _: &[u8; 16]) -> Option<String> {

@@ -4,8 +4,8 @@ use super::*;
 use chronik_core::metadata::Partition;
 
 /// The third replica has stopped with 3 records. The other two have committed 5, and have then lost power.
-fn after_a_crash(release_max: Option<i16>, script: impl AsyncFnOnce(Cluster, [NodeId; 3]) + 'static) {
-    run_with_replicas(3, release_max, &[("min.insync.replicas", "2")], async move |cluster| {
+fn after_a_crash(script: impl AsyncFnOnce(Cluster, [NodeId; 3]) + 'static) {
+    run_with_replicas(3, RELEASE_0_6, &[("min.insync.replicas", "2")], async move |cluster| {
         let [first, second] = cluster.replicas;
         let third = cluster.state(first).replicas[2];
         cluster.produce(first, 3).await;
@@ -46,7 +46,7 @@ impl Cluster {
 
 #[test]
 fn a_replica_that_lacks_records_waits_for_the_intact_one_also_after_a_second_restart() {
-    after_a_crash(None, async |cluster, [first, second, third]| {
+    after_a_crash(async |cluster, [first, second, third]| {
         cluster.empty_segment(first);
         cluster.start_and_wait(&[first, third]).await;
         assert_eq!(cluster.state(third).comparison.lacking, [first].into());
@@ -70,7 +70,7 @@ fn a_replica_that_lacks_records_waits_for_the_intact_one_also_after_a_second_res
 
 #[test]
 fn the_best_log_leads_if_two_replicas_lack_records_and_their_values_end_with_that() {
-    after_a_crash(None, async |cluster, [first, second, third]| {
+    after_a_crash(async |cluster, [first, second, third]| {
         cluster.empty_segment(first);
         cluster.empty_segment(second);
         let outdated = cluster.read(first, WATERMARKS).expect("it names offset 5");
@@ -98,7 +98,7 @@ fn the_best_log_leads_if_two_replicas_lack_records_and_their_values_end_with_tha
 
 #[test]
 fn a_value_beyond_the_log_ends_when_the_replica_is_in_sync() {
-    after_a_crash(None, async |cluster, [first, second, third]| {
+    after_a_crash(async |cluster, [first, second, third]| {
         // No eligible replica knows of the loss, so the election is clean.
         [first, second, third].into_iter().for_each(|node| cluster.empty_segment(node));
         for node in [first, second] {
@@ -109,16 +109,5 @@ fn a_value_beyond_the_log_ends_when_the_replica_is_in_sync() {
         cluster.start_and_wait(&[third]).await;
         assert_eq!((cluster.state(third).isr.len(), cluster.state(third).unclean_epoch), (3, None));
         assert!(!cluster.stores(third, 3));
-    });
-}
-
-#[test]
-fn a_replica_that_lacks_records_leads_before_the_upgrade_is_finalized() {
-    after_a_crash(Some(1), async |cluster, [first, _, third]| {
-        cluster.empty_segment(first);
-        cluster.start_and_wait(&[first, third]).await;
-        let state = cluster.state(third);
-        assert_eq!((state.leader, state.comparison.committed), (Some(first), None));
-        assert!(!cluster.stores(first, 5));
     });
 }

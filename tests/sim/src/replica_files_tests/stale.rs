@@ -171,7 +171,7 @@ impl Cluster {
 
 #[test]
 fn a_replica_that_was_away_for_longer_than_tombstones_stay_is_filled_again_and_keeps_its_log_until_then() {
-    run_with_replicas(3, None, COMPACTED, async |cluster| {
+    run_with_replicas(3, RELEASE_0_6, COMPACTED, async |cluster| {
         let [leader, away] = cluster.replicas;
         cluster.miss_tombstones().await;
         assert_eq!(cluster.tombstones(leader).await, 1, "only the producer's last marker stays for an absent node");
@@ -186,7 +186,7 @@ fn a_replica_that_was_away_for_longer_than_tombstones_stay_is_filled_again_and_k
 
 #[test]
 fn a_new_replica_knows_the_removals_of_its_source_after_a_power_cut() {
-    run_without_records(None, COMPACTED, async |cluster| {
+    run_without_records(COMPACTED, async |cluster| {
         let [first, away] = cluster.replicas;
         let new = cluster.simulation.ids().into_iter().find(|node| !cluster.replicas.contains(node)).expect("three");
         cluster.miss_tombstones().await;
@@ -208,7 +208,7 @@ fn a_new_replica_knows_the_removals_of_its_source_after_a_power_cut() {
 
 #[test]
 fn tombstones_stay_for_an_absent_replica_until_the_upgrade_is_finalized() {
-    run_with_replicas(3, Some(RELEASE_0_5), COMPACTED, async |cluster| {
+    run_with_replicas(3, RELEASE_0_5, COMPACTED, async |cluster| {
         let [leader, away] = cluster.replicas;
         cluster.miss_tombstones().await;
         assert_eq!(cluster.tombstones(leader).await, 3);
@@ -222,7 +222,7 @@ fn tombstones_stay_for_an_absent_replica_until_the_upgrade_is_finalized() {
 
 #[test]
 fn a_slowly_filled_replica_gets_the_tombstone_of_a_key_that_it_has_copied() {
-    run_without_records(None, COMPACTED, async |cluster| {
+    run_without_records(COMPACTED, async |cluster| {
         let [leader, follower] = cluster.replicas;
         let new = cluster.simulation.ids().into_iter().find(|node| !cluster.replicas.contains(node)).expect("three");
         cluster.put("deleted", Some(b"value")).await;
@@ -244,7 +244,7 @@ fn a_slowly_filled_replica_gets_the_tombstone_of_a_key_that_it_has_copied() {
 
 #[test]
 fn a_replica_that_has_compacted_records_which_an_unclean_election_loses_gets_the_earlier_values_back() {
-    run_without_records(None, COMPACTED, async |cluster| {
+    run_without_records(COMPACTED, async |cluster| {
         let [first, second] = cluster.replicas;
         cluster.configure(2, TOPIC, "unclean.leader.election.enable", "true");
         cluster.put("committed", Some(b"value")).await;
@@ -267,7 +267,7 @@ fn a_replica_that_has_compacted_records_which_an_unclean_election_loses_gets_the
 
 #[test]
 fn the_former_log_of_a_stale_replica_serves_if_the_leader_is_lost_before_it_is_filled() {
-    run_without_records(None, COMPACTED, async |cluster| {
+    run_without_records(COMPACTED, async |cluster| {
         let [leader, away] = cluster.replicas;
         for number in 0..40 {
             cluster.put(&number.to_string(), Some(&[7; 900])).await;

@@ -113,7 +113,6 @@ impl Stream {
 }
 
 impl Simulation {
-    /// A cluster that has not finalized its upgrade refuses both configurations.
     fn set_config(&self, name: String, key: &str, value: &str) {
         let Some(node) = self.controller() else { return };
         self.sim.log(|| format!("set {key}={value} for {name}"));

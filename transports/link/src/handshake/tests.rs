@@ -17,7 +17,6 @@ fn hello() -> Hello {
         lane: 1,
         lanes: 3,
         to: 1,
-        other_transport: "quic".into(),
         address: "host-2:9093".into(),
         your_directories: Vec::new(),
         as_of: 0,
@@ -52,11 +51,24 @@ fn a_valid_hello_is_accepted() {
     let peer = Peer { cluster_id: String::new(), ..peer };
     assert_eq!(checked(&joining, None), Ok((peer.clone(), place)), "of no cluster yet");
     let peer = Peer { commit: String::new(), ..peer };
-    assert_eq!(checked(&Hello { commit: "01\n".into(), ..joining.clone() }, None), Ok((peer.clone(), place)));
-    let joining = Hello { commit: String::new(), ..joining };
-    let first_release = Hello { protocol_revision: 0, address: String::new(), release: String::new(), ..joining };
-    let peer = Peer { protocol_revision: 0, address: String::new(), release: String::new(), ..peer };
-    assert_eq!(checked(&first_release, None), Ok((peer, place)), "of the first release");
+    assert_eq!(checked(&Hello { commit: "01\n".into(), ..joining }, None), Ok((peer, place)));
+}
+
+#[test]
+fn releases_before_0_5_are_refused_and_noted() {
+    let own = own();
+    let check = |release: &str, cluster_id: &str| {
+        let hello = Hello { release: release.into(), cluster_id: cluster_id.into(), ..hello() };
+        check_hello(&hello, None, &own, "mine", |_, _| Ok(())).map(drop)
+    };
+    assert!(check("0.4.0", "other").is_err() && own.refused_releases().is_empty(), "it is of another cluster");
+    for old in ["", "0.1.0", "0.4.0", "0.4.10"] {
+        assert!(check(old, "mine").is_err_and(|why| why.contains("works only with 0.5.0 or later: stop all")), "{old}");
+        assert_eq!(own.refused_releases(), [(NodeId(2), old.to_owned())].into());
+    }
+    for new in ["0.5.0", "0.10.0", "1.0.0-rc.1"] {
+        assert_eq!((check(new, "mine"), own.refused_releases()), (Ok(()), BTreeMap::new()));
+    }
 }
 
 #[test]
@@ -95,6 +107,6 @@ fn an_invalid_hello_is_refused_with_a_reason() {
 
 #[test]
 fn a_hello_has_a_limited_length() {
-    let long = Hello { cluster_id: "c".repeat(200), other_transport: "t".repeat(200), ..hello() };
+    let long = Hello { cluster_id: "c".repeat(200), commit: "t".repeat(200), ..hello() };
     assert!(long.encoded_len() < crate::link::GREETING_BYTES_MAX / 4);
 }

@@ -60,9 +60,6 @@ impl Session {
     /// Why the peer does not accept a transport, if that is known.
     pub(super) fn refuses(&self, transport: &str) -> Option<String> {
         let node = self.peer.node;
-        if !self.knows_transports() {
-            return Some(format!("node {node} runs an older release, which cannot change or test transports"));
-        }
         let lacks = lock(&self.announced).as_ref().is_some_and(|it| !it.accepts.iter().any(|name| name == transport));
         lacks.then(|| lacks_transport(node, transport))
     }
@@ -263,7 +260,7 @@ pub(super) async fn announce(hub: Weak<Hub>) {
         let inform = |session: &Session| {
             session.send(0, Frame::new(ANNOUNCEMENT, 0).with(last.encode_to_vec().into()), Order::Alone).is_ok()
         };
-        let listeners = sessions.iter().filter(|session| session.knows_transports());
-        informed = listeners.filter(|it| informed.contains(&it.number) || inform(it)).map(|it| it.number).collect();
+        informed =
+            sessions.iter().filter(|it| informed.contains(&it.number) || inform(it)).map(|it| it.number).collect();
     }
 }

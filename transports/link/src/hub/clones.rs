@@ -15,7 +15,7 @@ use std::time::Duration;
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 impl Hub {
-    /// The session with another process that has the same data directory. Earlier releases do not name their process.
+    /// The session with another process that has the same data directory.
     pub(super) fn session_of_twin(&self, peer: &Peer) -> Option<Arc<Session>> {
         let is_twin = |live: &Peer| {
             live.directory_id == peer.directory_id

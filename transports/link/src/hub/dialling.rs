@@ -46,7 +46,7 @@ struct Attempts {
 /// Runs as long as the hub exists.
 pub(super) async fn maintain_session(hub: Weak<Hub>, node: NodeId, endpoints: Vec<Endpoint>) {
     // The index of the address where the peer was reached last.
-    let (mut pause, mut first, mut knows_probes) = (Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX), 0, false);
+    let (mut pause, mut first, mut was_connected) = (Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX), 0, false);
     loop {
         let Some(session) = hub.upgrade().map(|hub| hub.session(node)) else { return };
         let Some(session) = session else {
@@ -54,11 +54,11 @@ pub(super) async fn maintain_session(hub: Weak<Hub>, node: NodeId, endpoints: Ve
             tokio::select! {
                 () = connect(&hub, node, &endpoints, &mut first, &mut pause, &attempts) => {}
                 () = find_other_transport(&hub, node, &endpoints, &attempts) => pause.reset(),
-                never = notice_exit(&hub, node, &endpoints), if knows_probes => match never {},
+                never = notice_exit(&hub, node, &endpoints), if was_connected => match never {},
             }
             continue;
         };
-        knows_probes = session.knows_transports();
+        was_connected = true;
         let ready = tokio::select! {
             () = session.is_over() => None,
             ready = changing::due(&hub, &session) => Some(ready),

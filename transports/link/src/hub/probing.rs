@@ -13,7 +13,6 @@ use bytes::Bytes;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_proto_cluster::frames::{CHECK, CHECKED};
-use chronik_proto_cluster::greeting::{LANES_SINCE, TRANSPORTS_SINCE};
 use chronik_proto_cluster::transports::{Checked, Probed};
 use prost::Message;
 use std::collections::{BTreeMap, VecDeque};
@@ -37,14 +36,13 @@ pub(super) struct Proven {
     pub round_trip: Duration,
     pub mtu_bytes: Option<u32>,
     pub is_encrypted: bool,
-    /// The lane, if the peer answers further pings.
-    lane: Option<Lane>,
+    lane: Lane,
 }
 
 impl Proven {
     /// Returns the shortest round trip that is found in this time.
     async fn measure(self, time: Duration) -> Duration {
-        let Self { mut round_trip, lane: Some(mut lane), .. } = self else { return self.round_trip };
+        let Self { mut round_trip, mut lane, .. } = self;
         let pings = async {
             for _ in 0..MEASURING_PINGS {
                 tokio::time::sleep(MEASURING_PAUSE).await;
@@ -105,15 +103,15 @@ async fn ping(lane: &mut Lane, body: &'static [u8]) -> Result<Duration, Handshak
 }
 
 impl Hub {
-    /// Returns the lane, the peer's revision, and the time of the handshake.
-    async fn dial_probe(&self, link: &dyn Link, to: &Endpoint) -> Result<(Lane, u32, Duration), HandshakeError> {
+    /// Returns the lane and the time of the handshake.
+    async fn dial_probe(&self, link: &dyn Link, to: &Endpoint) -> Result<(Lane, Duration), HandshakeError> {
         let mut lane = link.dial(to, LaneClass::Control).await?;
         self.check_encryption(&lane)?;
         let place = Place { session: random(), lane: 0, lanes: self.settings.lanes, is_probe: true };
         let began = Instant::now();
-        let peer = handshake::greet(&mut lane, &self.own, to, place).await?;
+        handshake::greet(&mut lane, &self.own, to, place).await?;
         lane.receiver.set_frame_bytes_max(PINGS[1].len());
-        Ok((lane, peer.protocol_revision, began.elapsed()))
+        Ok((lane, began.elapsed()))
     }
 
     /// See [`chronik_core::replication::ReplicationChannel::passes_large_packets`].
@@ -122,11 +120,8 @@ impl Hub {
             self.session(to).map(|it| it.transport).or_else(|| Some(self.peers().dialled.get(&to)?.transport))?;
         let link = lock(&self.transports).links.iter().find(|link| link.name() == transport)?.clone();
         let at = self.endpoint(to)?;
-        let dial = || async {
-            let dialled = running_time::timeout(PACKETS_WITHIN, self.dial_probe(&*link, &at)).await;
-            dialled?.ok().filter(|(_, revision, _)| *revision >= TRANSPORTS_SINCE)
-        };
-        let (mut lane, _, round_trip) = dial().await?;
+        let dial = || async { running_time::timeout(PACKETS_WITHIN, self.dial_probe(&*link, &at)).await?.ok() };
+        let (mut lane, round_trip) = dial().await?;
         match running_time::timeout(PACKETS_WITHIN + 8 * round_trip, ping(&mut lane, &PINGS[1][..PACKET_BYTES])).await {
             Some(pong) => pong.ok().map(|_| true),
             // The peer may have stopped in between.
@@ -138,15 +133,12 @@ impl Hub {
     pub(super) async fn probe(&self, link: &dyn Link, to: &Endpoint) -> Result<Proven, String> {
         let mut is_greeted = false;
         let probed = async {
-            let (mut lane, revision, mut round_trip) = self.dial_probe(link, to).await?;
+            let (mut lane, mut round_trip) = self.dial_probe(link, to).await?;
             is_greeted = true;
-            if revision >= TRANSPORTS_SINCE {
-                for body in PINGS {
-                    round_trip = round_trip.min(ping(&mut lane, body).await?);
-                }
+            for body in PINGS {
+                round_trip = round_trip.min(ping(&mut lane, body).await?);
             }
             let (mtu_bytes, is_encrypted) = (route::mtu_bytes(lane.remote), lane.certified.is_some());
-            let lane = (revision >= LANES_SINCE).then_some(lane);
             Ok(Proven { round_trip, mtu_bytes, is_encrypted, lane })
         };
         let probed = self.in_time(probed).await;
@@ -209,7 +201,7 @@ impl Hub {
         let peers: Vec<NodeId> = self.peers().dialled.keys().copied().collect();
         let ask = |peer: NodeId| {
             let (number, (sender, answer)) = (random(), oneshot::channel());
-            if let Some(session) = self.session(peer).filter(|session| session.knows_transports()) {
+            if let Some(session) = self.session(peer) {
                 lock(&self.checks.awaited).insert(number, sender);
                 let _ = session.send(0, Frame::new(CHECK, number), Order::Alone);
             }

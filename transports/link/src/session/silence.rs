@@ -9,7 +9,6 @@ use crate::handshake::PING;
 use crate::lane::Order;
 use crate::link::Frame;
 use chronik_core::time::{Monotonic, PauseDetector};
-use chronik_proto_cluster::greeting::LANES_SINCE;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -45,8 +44,6 @@ pub(super) async fn watch(session: &Session, settings: &Settings) -> String {
     let mut timer = tokio::time::interval(settings.ping_every);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut lives = vec![Life::default(); session.lanes.len()];
-    // Earlier releases send pings only on the first lane.
-    let watches_lanes = session.peer.protocol_revision >= LANES_SINCE;
     let mut tick = 0;
     // A tick may be late by one period on a busy machine.
     let gap_max = 2 * settings.ping_every;
@@ -68,11 +65,11 @@ pub(super) async fn watch(session: &Session, settings: &Settings) -> String {
             return format!("nothing was received for {} ms", shortest.as_millis());
         }
         let (silence, lane) = longest;
-        if watches_lanes && silence > settings.silence_max.saturating_mul(LANE_FACTOR) {
+        if silence > settings.silence_max.saturating_mul(LANE_FACTOR) {
             let ms = silence.as_millis();
             return format!("lane {lane} was silent for {ms} ms while others worked: a firewall may drop its packets");
         }
-        for lane in 0..if watches_lanes && tick == 0 { lives.len() } else { 1 } {
+        for lane in 0..if tick == 0 { lives.len() } else { 1 } {
             // Not needed if the lane is full, since the peer then gets other frames.
             let _ = session.send(lane, Frame::new(PING, session.elapsed_us()), Order::Alone);
         }

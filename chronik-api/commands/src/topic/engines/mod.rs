@@ -2,10 +2,10 @@
 
 mod report;
 
+use crate::ClientArgs;
 use crate::configs::{self, Operation, Owner};
 use crate::follow::follow;
 use crate::output::{self, Failure, print_json};
-use crate::{ClientArgs, earlier};
 use chronik_client::Client;
 use chronik_client::operations::RestartShadow;
 use chronik_core::metadata::engines::STORAGE;
@@ -94,7 +94,7 @@ pub(super) fn shadow(args: &ShadowArgs) -> Result<(), Failure> {
         }
         (None, Some(_)) if args.restart || args.kill => {
             let request = RestartShadow { topic: name.clone(), kills: args.kill };
-            earlier::operate(&mut client, &request, &format!("restarting the shadow of topic {name}"))?;
+            client.operate(&request, &format!("restarting the shadow of topic {name}"))?;
             format!(
                 "the shadow of topic {name} will be {} and checked. {see}",
                 if args.kill { "killed" } else { "restarted" }

@@ -1,7 +1,6 @@
 //! The state of a topic's shadow or move, from all brokers that have a replica.
 
 use crate::configs::{self, Owner};
-use crate::earlier;
 use crate::hints::explained;
 use crate::output::{Table, printable, size};
 use chronik_client::operations::DescribeSecondLogs;
@@ -47,8 +46,7 @@ impl Report {
         let all = described.partitions.iter().flat_map(|partition| &partition.replica_nodes);
         all.filter(|_| second.is_some()).for_each(|node| *replicas.entry(*node).or_default() += 1);
         let ask = |(node, replicas): (i32, u64)| {
-            let answer =
-                earlier::operate_at(client, To::Node(node), &DescribeSecondLogs { topic: topic.into() }, &doing);
+            let answer = client.operate_at(To::Node(node), &DescribeSecondLogs { topic: topic.into() }, &doing);
             let current = |report: SecondLogs| match report.of == second.as_ref().map(ToString::to_string) {
                 true => Ok(report),
                 false => Err("it has not begun".into()),

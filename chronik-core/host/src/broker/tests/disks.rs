@@ -7,9 +7,8 @@ use crate::partitions::disks::Refusal;
 use crate::runtime::lock;
 use chronik_config::Rebalance;
 use chronik_core::disks::DiskState;
-use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::log_comparison::ComparisonRecord;
-use chronik_core::metadata::records::{FeatureLevelRecord, PartitionRecord};
+use chronik_core::metadata::records::PartitionRecord;
 use std::fs;
 use std::path::Path;
 
@@ -57,22 +56,6 @@ async fn swapped_mounts_are_served() {
     let node = cluster.start_on(BOTH).await;
     assert_eq!((node.end(), &node.lost, node.was_clean), (Some(Offset(1)), &Lost::NOTHING, true));
     assert_eq!(node.disks.path_of(LOG), cluster.path("b"));
-}
-
-#[tokio::test]
-async fn further_disks_wait_for_the_feature_level() {
-    let mut cluster = Cluster::new(&[1]);
-    let level =
-        |level| vec![Record::FeatureLevel(FeatureLevelRecord { name: RELEASE.into(), level, features_epoch: None })];
-    cluster.apply(level(0));
-    let node = cluster.start_on(&["a"]).await;
-    assert_eq!((node.disk("a").state, cluster.holders(LOG)), (DiskState::NotFinalized, vec!["data"]));
-    assert!(!Path::new(&cluster.path("a")).exists());
-    add_record(&node.replicas).await;
-    let delta = cluster.apply(level(1));
-    cluster.tell(&node.replicas, delta).await;
-    node.until("the data directory is drained", |node| node.disk("data").left_to_drain == 0).await;
-    assert_eq!((node.end(), cluster.holders(LOG)), (Some(Offset(1)), vec!["a"]));
 }
 
 #[tokio::test]

@@ -48,8 +48,11 @@ async fn the_copy_of_a_move_that_has_ended_before_the_deletion_is_deleted() {
     for is_unmounted in [false, true] {
         let (mut cluster, node, own, other) = running(&[1]).await;
         let engines = node.replicas.partitions.engines();
-        let place = Place::Disk(node.disk(other).number.expect("it is in use")).to_string();
-        engines.open_copy(&place, LOG, &engines.paired_log(LOG).expect("open"), 1 << 20).await.expect("created");
+        let place = Place::Disk(node.disk(other).number.expect("it is in use"));
+        Copies::of(engines, LOG)
+            .open_copy(&place, &engines.paired_log(LOG).expect("open"), 1 << 20)
+            .await
+            .expect("created");
         delete(&mut cluster, &node).await;
         if is_unmounted {
             unmount(&cluster, &node, other).await;

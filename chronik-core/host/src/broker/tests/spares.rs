@@ -7,8 +7,7 @@ use crate::engines::copies::Copies;
 use crate::engines::disks::IDENTITY_FILE;
 use chronik_core::copies::Place;
 use chronik_core::disks::DiskState;
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
-use chronik_core::metadata::records::{FeatureLevelRecord, PartitionRecord};
+use chronik_core::metadata::records::PartitionRecord;
 use std::fs;
 use std::path::PathBuf;
 
@@ -39,7 +38,7 @@ async fn copy_to_b(node: &Node, records: usize) {
     let engines = node.replicas.partitions.engines();
     let place = Place::Disk(node.disk("b").number.expect("it is in use"));
     let serving = engines.paired_log(LOG).expect("open");
-    let copy = Copies::of(engines, LOG).open_copy_in(&place, &serving, 1 << 20).await.expect("created");
+    let copy = Copies::of(engines, LOG).open_copy(&place, &serving, 1 << 20).await.expect("created");
     for _ in 0..records {
         append(&*copy.log).await;
     }
@@ -88,7 +87,7 @@ async fn the_copy_of_a_failed_move_leaves_no_remains() {
 
 /// The disk has three records, its snapshot has one, and a former log on the other disk has two.
 #[tokio::test]
-async fn an_only_copy_continues_with_its_best_log_also_before_the_upgrade_is_finalized() {
+async fn an_only_copy_continues_with_its_best_log() {
     for (state, has_former_log, end) in [
         (DiskState::Absent, false, 0),
         (DiskState::Absent, true, 2),
@@ -104,8 +103,6 @@ async fn an_only_copy_continues_with_its_best_log_also_before_the_upgrade_is_fin
         if has_former_log {
             copy(&cluster.folder("a"), &cluster.folder("b"));
         }
-        let level = FeatureLevelRecord { name: RELEASE.into(), level: RELEASE_0_4.into(), features_epoch: None };
-        cluster.apply(vec![Record::FeatureLevel(level)]);
         cluster.write("a/logs", 1, None).await;
         if state == DiskState::Unidentified {
             fs::remove_file(cluster.home.path().join("a/logs").join(IDENTITY_FILE)).expect("removed");

@@ -1,8 +1,7 @@
 //! The controller's queue for the commits of partitions with a remote tier.
 //!
 //! Only one entry with commits is on its way at a time, and the next one has those that all nodes have sent meanwhile. So any
-//! other change waits for at most one such entry. A request is only queued when it arrives, so a heartbeat behind thousands of
-//! them is not delayed. Nodes of earlier releases send that many: one for each partition.
+//! other change waits for at most one such entry.
 
 use super::Node;
 use super::controller::PROPOSALS_PER_ENTRY;

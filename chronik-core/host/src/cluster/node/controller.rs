@@ -7,7 +7,7 @@
 
 use super::commits::QueuedCommits;
 use super::copies::Unstarted;
-use super::members::participants;
+use super::migration::Migration;
 use super::moves::MoveRounds;
 use super::reply::Reply;
 use super::{Node, NodeError, place};
@@ -54,8 +54,7 @@ pub(super) struct ControllerState {
     pub(super) moves: MoveRounds,
     /// The obstacles of brokers have changed: partitions may have to move.
     hands_over: bool,
-    /// The cluster had no topics when this term began, and its initial `metadata.version` is not set yet.
-    is_new: bool,
+    pub(super) migration: Migration,
 }
 
 impl ControllerState {
@@ -123,7 +122,7 @@ impl Node {
                 has_resigned: false,
                 has_deferred: false,
                 moves: MoveRounds::default(),
-                is_new: self.image.topics_count() == 0,
+                migration: Migration::new(now),
             });
         }
         // A new leader needs its predecessor until it is the controller.
@@ -167,9 +166,10 @@ impl Node {
         let Some(state) = &mut self.controller else { return Ok(()) };
         if state.image.cluster_id().is_empty() || state.image.metadata_version() == 0 {
             let first = FirstStart { cluster_id: self.runtime.identity() };
+            let level = self.first_level;
             let user = self.first_user.clone().map(|user| (self.runtime.cluster_secret(), user));
             self.propose_internal("the cluster's first records", move |image| {
-                let records = controller::bootstrap_cluster(image, first);
+                let records = controller::bootstrap_at(image, first, level);
                 match &user {
                     Some((secret, user)) => controller::add_first_user(records, secret, user),
                     None => records,
@@ -177,17 +177,9 @@ impl Node {
             });
             return self.run_effects();
         }
-        if state.is_new
-            && let Some(first) = controller::first_level(&state.image, &participants(&self.raft))
-        {
-            if !first.records.is_empty() {
-                tracing::info!(
-                    "all nodes of the new cluster are registered: raising metadata.version to the latest that all support"
-                );
-                self.propose_internal("the cluster's first metadata.version", |_| first);
-                return self.run_effects();
-            }
-            state.is_new = false;
+        if !state.image.is_migrated() {
+            self.migrate();
+            return self.run_effects();
         }
         let verdict = state.liveness.verdict(now, &state.image);
         if state.liveness.obstacles() != state.image.obstacles() {
@@ -233,7 +225,7 @@ impl Node {
 
     /// Decides this proposal and the queued ones, as one entry.
     pub(super) fn propose(&mut self, first: Box<dyn Proposal>) {
-        let Some(mut batch) = self.new_batch() else {
+        let Some(mut batch) = self.new_batch().filter(|_| !self.awaits_migration()) else {
             return first.answer(Err(ProposeError::NotController { leader: self.raft.role().leader }));
         };
         batch.take(first);
@@ -320,7 +312,7 @@ impl Node {
         {
             return self.serve_forwarded(request, reply, None);
         }
-        if self.controller.is_none() {
+        if self.controller.is_none() || self.awaits_migration() {
             let leader = self.raft.role().leader.filter(|leader| *leader != self.raft.own().node());
             return self.reply(reply, &Answer::Refused(RequestError::NotController { leader }));
         }
@@ -360,7 +352,7 @@ impl Node {
                 let proposal = self.proposal(from, request, reply);
                 self.propose(proposal);
             }
-            Request::Remote(_) | Request::RemoteBatch(_) => self.queue_commits(from, request, reply),
+            Request::RemoteBatch(_) => self.queue_commits(from, request, reply),
             Request::LogEnds { broker_epoch, ends } => {
                 let Some(state) = &mut self.controller else { return };
                 state.comparisons.report(now, &state.image, from, broker_epoch, &ends);

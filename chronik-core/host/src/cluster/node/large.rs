@@ -1,17 +1,11 @@
 //! Snapshots and entries that grow with the cluster.
 //!
 //! A change is one entry at any size. So no node and no later controller sees half of a fencing or of a registration.
-//!
-//! Earlier releases drop large entries and snapshots, so these wait for the feature [`CHECKPOINTS`].
 
 use super::{Node, encode};
 use bytes::Bytes;
-use chronik_core::metadata::features::CHECKPOINTS;
 use chronik_core::metadata::raft::{Input, Settings};
 use futures_util::future::BoxFuture;
-
-/// The largest change and the largest image that earlier releases make.
-const EARLIER_BYTES_MAX: usize = 8 << 20;
 
 pub(super) struct Large {
     entry_bytes_max: usize,
@@ -34,12 +28,8 @@ impl Large {
 }
 
 impl Node {
-    fn allows_large(&self) -> bool {
-        self.image.feature_level(CHECKPOINTS) > 0
-    }
-
     pub(super) fn entry_bytes_max(&self) -> usize {
-        if self.allows_large() { self.large.entry_bytes_max } else { EARLIER_BYTES_MAX }
+        self.large.entry_bytes_max
     }
 
     /// Encodes the image on another thread, so that Raft's heartbeats do not wait for it.
@@ -53,14 +43,6 @@ impl Node {
     }
 
     pub(super) fn snapshot_encoded(&mut self, index: u64, image: Bytes) {
-        if image.len() <= EARLIER_BYTES_MAX || self.allows_large() {
-            return self.raft.handle(self.now(), Input::SnapshotTaken { index, image });
-        }
-        tracing::error!(
-            "a snapshot of the metadata has {} bytes, which needs the feature {CHECKPOINTS}: the metadata log stays long, and \
-             no node can join. Run `chronik cluster upgrade --finalize`",
-            image.len()
-        );
-        self.raft.handle(self.now(), Input::SnapshotFailed);
+        self.raft.handle(self.now(), Input::SnapshotTaken { index, image });
     }
 }

@@ -7,16 +7,15 @@ use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{
-    Answers, CAUGHT_UP_ENTRIES, Change, Input, JoinContext, JoinError, JoinNext, Joining, Member, MetadataRaft, RaftId,
-    VoterChange, VoterDelay, VoterNext, VoterStep, join, superfluous,
+    Answers, CAUGHT_UP_ENTRIES, Change, Input, JoinContext, JoinError, JoinNext, Joining, Member, RaftId, VoterChange,
+    VoterDelay, VoterNext, VoterStep, join, superfluous,
 };
 use chronik_core::metadata::{Image, Position, controller};
 use chronik_core::raft_transport::Endpoint;
 use chronik_core::raft_transport::{Message, Peer};
 use chronik_core::time::Monotonic;
 use chronik_proto_cluster::frames::{ASK_IDENTITY, ASK_TO_JOIN};
-use chronik_proto_cluster::greeting::LEADER_ADDRESS_SINCE;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
@@ -27,15 +26,8 @@ const PROBE_RESULT_LIFETIME: Duration = Duration::from_secs(5);
 /// The first byte of an answer to a join request that names the leader: its id (4 bytes) and its address follow. Other answers
 /// begin with 0 (refused), 1 or [`HAS_ONLY_COPY`].
 pub(super) const ASK_THE_LEADER: u8 = 2;
-/// The first byte of a refusal with [`JoinError::OnlyCopy`]. Earlier releases read it as any other refusal.
+/// The first byte of a refusal with [`JoinError::OnlyCopy`].
 pub(super) const HAS_ONLY_COPY: u8 = 3;
-
-/// The nodes that are voters or learners of the group.
-pub(super) fn participants(raft: &MetadataRaft) -> BTreeSet<NodeId> {
-    let membership = raft.membership();
-    let members = membership.members.iter().filter(|member| membership.configuration.contains(member.id()));
-    members.map(|member| member.node()).collect()
-}
 
 type Probe = Pin<Box<dyn Future<Output = (Joining, Answers)> + Send>>;
 
@@ -73,7 +65,7 @@ impl Node {
 
     /// Handles a join request of a node with a new data directory. The node repeats it until it is a member.
     pub(super) fn handle_join_request(&mut self, from: NodeId, number: u64, body: &[u8]) {
-        if let Some(leader) = self.other_leader().filter(|_| self.transport.revision(from) >= LEADER_ADDRESS_SINCE) {
+        if let Some(leader) = self.other_leader() {
             let body = [&[ASK_THE_LEADER][..], &leader.node().0.to_be_bytes(), leader.address().as_bytes()].concat();
             return self.answer(from, number, ASK_TO_JOIN, &body);
         }

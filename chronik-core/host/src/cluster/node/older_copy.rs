@@ -4,7 +4,7 @@
 //! and the process ends. At its next start the node joins like one with a new disk, and keeps its logs.
 //!
 //! **No Raft message passes between this process and another node before that node has named the last registration that it
-//! knows.** Nodes of earlier releases cannot name it, and are not asked.
+//! knows.**
 
 use super::{Node, NodeError};
 use bytes::Bytes;
@@ -13,7 +13,6 @@ use chronik_core::metadata::raft::{Input, Member};
 use chronik_core::metadata::starts::last_registration;
 use chronik_core::raft_transport::Message;
 use chronik_proto_cluster::frames::ASK_REGISTRATION;
-use chronik_proto_cluster::greeting::COPIES_SINCE;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What shows that a data directory is an older copy.
@@ -38,10 +37,7 @@ pub(super) struct Comparisons {
 impl Node {
     /// Whether Raft messages may pass between this node and the other one.
     pub(super) fn is_compared_with(&self, node: NodeId) -> bool {
-        // The revision is also zero without a session, which may begin or end on another thread.
-        let is_up = || self.transport.is_up(node);
-        let is_earlier = || is_up() && self.transport.revision(node) < COPIES_SINCE && is_up();
-        self.comparisons.passed.contains(&node) || is_earlier()
+        self.comparisons.passed.contains(&node)
     }
 
     /// Passes a message to Raft, or holds it until the comparison.
@@ -72,7 +68,7 @@ impl Node {
     }
 
     fn ask_for_registration(&self, node: NodeId) {
-        if self.transport.is_up(node) && self.transport.revision(node) >= COPIES_SINCE {
+        if self.transport.is_up(node) {
             self.transport.send(node, Message::Ask { number: 0, body: Bytes::from_static(&[ASK_REGISTRATION]) });
         }
     }

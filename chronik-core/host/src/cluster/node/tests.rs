@@ -17,6 +17,7 @@ use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::raft_transport::{Event, Message, Peer, RaftNetwork, RaftTransport, Replaced};
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, oneshot};
@@ -44,8 +45,8 @@ impl RaftNetwork for Unconnected {
         false
     }
 
-    fn revision(&self, _: NodeId) -> u32 {
-        0
+    fn earlier_releases(&self) -> BTreeMap<NodeId, String> {
+        BTreeMap::new()
     }
 
     fn announced(&self, _: NodeId, _: &[u8; 16]) -> Option<String> {
@@ -99,6 +100,7 @@ async fn open(dir: &Path, network: Arc<Unconnected>, events: mpsc::Receiver<Even
         bootstrap: false,
         has_logs: false,
         first_user: None,
+        first_level: |feature| feature.latest,
         replace: false,
         is_for_controller: |_| false,
         metrics: Arc::default(),

@@ -13,7 +13,6 @@ use chronik_core::vitals::clock::{Clocks, Reading, Trouble, roughly};
 use chronik_core::vitals::storage::Waits;
 use chronik_core::vitals::{Episode, REPORT_AGE_MAX, Report};
 use chronik_proto_cluster::frames::ASK_VITALS;
-use chronik_proto_cluster::greeting::VITALS_SINCE;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,8 +21,6 @@ use std::time::Duration;
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// If all clocks are set one after the other, the first seems wrong until the next reports.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a node waits for voters that can report, while it reaches only those of earlier releases.
-const EARLIER_RELEASE_PATIENCE: Duration = Duration::from_secs(10);
 /// A node whose metadata log hangs for this time lets itself be fenced. Changes of rights and stopping nodes would wait for it.
 const FENCED_AFTER: Duration = Duration::from_secs(10);
 /// The time between two attempts to hand over the controller's role, and the time that one gets.
@@ -47,8 +44,6 @@ pub(super) struct Vitals {
     /// The number of the first request after the last step of the own clock.
     first_valid_request: u64,
     pauses: PauseDetector,
-    /// Since when voters of earlier releases have prevented a comparison.
-    incomparable_since: Option<Monotonic>,
     waits: Waits,
     slow_storage: Episode,
     /// What the longest recent wait was for.
@@ -66,7 +61,6 @@ impl Vitals {
             wrong_clock: Episode::new(CLOCK_PATIENCE),
             first_valid_request: 0,
             pauses: PauseDetector::default(),
-            incomparable_since: None,
             waits: Waits::default(),
             slow_storage: Episode::new(Duration::ZERO),
             slowest: String::new(),
@@ -86,7 +80,7 @@ impl Node {
         if self.vitals.ask_at <= now || self.serving.clocks() == Reading::UNKNOWN {
             self.vitals.ask_at = now + ASK_EVERY;
             let tests = self.vitals.waits.needs_reports() && !self.vitals.slow_storage.is_on();
-            for node in self.member_nodes(!tests).into_iter().filter(|node| self.reports(*node) == Some(true)) {
+            for node in self.member_nodes(!tests).into_iter().filter(|node| self.is_connected_to(*node)) {
                 let (number, body) = (now.0.as_millis() as u64, vec![ASK_VITALS, tests.into()].into());
                 self.transport.send(node, Message::Ask { number, body });
             }
@@ -101,16 +95,14 @@ impl Node {
         }
     }
 
-    fn member_nodes(&self, only_voters: bool) -> Vec<NodeId> {
+    pub(super) fn member_nodes(&self, only_voters: bool) -> Vec<NodeId> {
         let membership = self.raft.membership();
         let members = membership.members.iter().filter(|it| !only_voters || membership.configuration.is_voter(it.id()));
         Vec::from_iter(members.map(|member| member.node()).collect::<BTreeSet<_>>())
     }
 
-    /// Whether another node's release sends reports. `None` without a session.
-    fn reports(&self, node: NodeId) -> Option<bool> {
-        let is_up = node != self.raft.own().node() && self.transport.is_up(node);
-        is_up.then(|| self.transport.revision(node) >= VITALS_SINCE)
+    fn is_connected_to(&self, node: NodeId) -> bool {
+        node != self.raft.own().node() && self.transport.is_up(node)
     }
 
     /// `asks_at`: the time of the requests that may follow.
@@ -121,16 +113,8 @@ impl Node {
             self.vitals.ask_at = asks_at;
             self.vitals.first_valid_request = asks_at.0.as_millis() as u64;
         }
-        let earlier = voters.iter().filter(|node| self.reports(**node) == Some(false)).count();
-        let reporting = voters.iter().filter(|node| **node == own || self.reports(**node) == Some(true)).count();
         let vitals = &mut self.vitals;
-        let is_incomparable = earlier > 0 && 2 * reporting <= voters.len();
-        vitals.incomparable_since = vitals.incomparable_since.or(Some(now.monotonic)).filter(|_| is_incomparable);
-        let is_final = |since| 2 * earlier >= voters.len() || since + EARLIER_RELEASE_PATIENCE <= now.monotonic;
-        let reading = match vitals.clocks.compare(now, voters) {
-            Reading::UNKNOWN if vitals.incomparable_since.is_some_and(is_final) => Reading::OWN,
-            reading => reading,
-        };
+        let reading = vitals.clocks.compare(now, voters);
         self.serving.set_clocks(own, reading);
         let fault = reading.trouble.and_then(|trouble| {
             let Trouble::Wrong { by, is_ahead } = trouble else { return None };
@@ -156,7 +140,7 @@ impl Node {
         let is_explained = client.own_obstacles.has(|it| it == Obstacle::NoRoom) || self.disk.unwritable().is_some();
         let wait = own.chain(lock(&client.storage_wait).clone()).max_by_key(Wait::length).filter(|_| !is_explained);
         let mut peers = self.member_nodes(false);
-        peers.retain(|node| self.reports(*node) == Some(true));
+        peers.retain(|node| self.is_connected_to(*node));
         let Vitals { waits, slow_storage, slowest, .. } = &mut self.vitals;
         waits.look(now, wait.as_ref().map(|wait| wait.during.clone()));
         if let Some(wait) = wait.filter(|wait| wait.length() >= waits.longest()) {
@@ -166,7 +150,7 @@ impl Node {
             let seconds = waits.longest().as_secs_f32();
             format!("its {slowest} hangs or is slow, unlike those of other nodes: a write has waited for {seconds:.1} s or more")
         });
-        // Earlier releases know this obstacle, and it also moves the controller's role.
+        // This obstacle also moves the controller's role.
         let error = lock(&client.data_directory_error).clone();
         let fault = error.map(|why| format!("its data directory cannot be written: {why}")).or(fault);
         client.own_obstacles.observe(Obstacle::SlowStorage, slow_storage, now, fault);
@@ -211,7 +195,7 @@ impl Node {
         let hangs = self.writes_metadata_since()? + FENCED_AFTER <= self.now() && self.vitals.slow_storage.is_on();
         let client = &self.controller_client;
         let is_known = || client.obstacles().has(self.raft.own().node(), Obstacle::impairs);
-        (hangs && (is_known() || !client.controller_knows(VITALS_SINCE))).then_some(Unwritable::Failing)
+        (hangs && is_known()).then_some(Unwritable::Failing)
     }
 
     fn writes_metadata_since(&self) -> Option<Monotonic> {
@@ -228,7 +212,7 @@ impl Node {
             return now < at + HAND_OVER_WITHIN;
         }
         let obstacles = client.obstacles();
-        let is_fit = |node| self.reports(node) == Some(true) && !obstacles.has(node, Obstacle::concerns_controller);
+        let is_fit = |node| self.is_connected_to(node) && !obstacles.has(node, Obstacle::concerns_controller);
         let Some(to) = self.raft.successor_among(&is_fit) else { return false };
         tracing::warn!(node = to.0, "transferring leadership to node {to}, because this node has an obstacle");
         self.vitals.handed_over_at = Some(now);

@@ -5,9 +5,7 @@ use crate::engines::Unsynced;
 use crate::runtime::Runtime;
 use crate::runtime::clock::Clock;
 use chronik_core::batch::{Builder, EndMarker, Header, RecordOut};
-use chronik_core::ids::{NodeId, ProducerId, TopicId};
-use chronik_core::metadata::records::{FeatureLevelRecord, METADATA_VERSION, METADATA_VERSION_LATEST};
-use chronik_core::metadata::{Delta, Image, Record};
+use chronik_core::ids::{ProducerId, TopicId};
 use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
@@ -22,25 +20,14 @@ struct Node {
 }
 
 impl Node {
-    async fn start(home: &Path, level: i16) -> Self {
-        Self::with(SegmentEngine::start(home.to_owned(), SegmentOptions::default()).expect("it starts"), level).await
+    async fn start(home: &Path) -> Self {
+        Self::with(SegmentEngine::start(home.to_owned(), SegmentOptions::default()).expect("it starts")).await
     }
 
-    async fn with(engine: SegmentEngine, level: i16) -> Self {
+    async fn with(engine: SegmentEngine) -> Self {
         let engines = Engines::only("segment", Arc::new(engine));
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 1 << 20 };
         let log = engines.open("segment", None, ID, options, Unsynced::Later).await.expect("it opens");
-        let levels = [(METADATA_VERSION, METADATA_VERSION_LATEST), (CHECKPOINTS, level)];
-        let records = levels.map(|(name, level)| {
-            Record::FeatureLevel(FeatureLevelRecord {
-                name: name.into(),
-                level: level.into(),
-                features_epoch: Default::default(),
-            })
-        });
-        let mut image = Image::empty(Default::default());
-        image.apply_entry(Offset::ZERO, LeaderEpoch(0), &records, &mut Delta::default()).expect("known levels");
-        engines.follow(NodeId(1), &Arc::new(image));
         Self { engines, log }
     }
 
@@ -85,14 +72,10 @@ fn with_producers(count: i64) -> Checkpoint {
 #[tokio::test]
 async fn a_large_checkpoint_needs_the_feature_and_survives_a_restart() {
     let (home, checkpoint) = (tempfile::tempdir().expect("a directory"), with_producers(16_000));
-    let node = Node::start(home.path(), 0).await;
-    let why = node.saved().store(&checkpoint, Vec::new()).await.expect_err("it is too large");
-    assert!(with_causes(&why).contains("upgrade --finalize") && node.logs().await == [ID], "{why:?}");
-    node.engines.close().await.expect("closed");
-    let node = Node::start(home.path(), 1).await;
+    let node = Node::start(home.path()).await;
     node.store(&checkpoint).await;
     node.engines.close().await.expect("closed");
-    let node = Node::start(home.path(), 1).await;
+    let node = Node::start(home.path()).await;
     assert!(node.load().await == checkpoint.encode());
     node.engines.delete("segment", ID).await.expect("deleted");
     assert_eq!(node.logs().await, []);
@@ -101,7 +84,7 @@ async fn a_large_checkpoint_needs_the_feature_and_survives_a_restart() {
 #[tokio::test]
 async fn a_small_change_writes_little_and_unused_parts_are_deleted() {
     let (home, mut checkpoint) = (tempfile::tempdir().expect("a directory"), with_producers(10_000));
-    let (node, whole) = (Node::start(home.path(), 1).await, checkpoint.encode().len() as u64);
+    let (node, whole) = (Node::start(home.path()).await, checkpoint.encode().len() as u64);
     let used = || node.engines.usage().bytes;
     node.store(&checkpoint).await;
     let before = used();
@@ -130,7 +113,7 @@ async fn a_small_change_writes_little_and_unused_parts_are_deleted() {
 #[tokio::test]
 async fn parts_whose_head_was_not_stored_do_not_accumulate() {
     let (home, checkpoint) = (tempfile::tempdir().expect("a directory"), with_producers(3_000));
-    let node = Node::start(home.path(), 1).await;
+    let node = Node::start(home.path()).await;
     for _ in 0..4 {
         let too_large = vec![("other".to_owned(), Some(Bytes::from(vec![0; 2 << 20])))];
         node.saved().store(&checkpoint, too_large).await.expect_err("the values are refused");
@@ -144,7 +127,7 @@ async fn parts_whose_head_was_not_stored_do_not_accumulate() {
 async fn parts_that_wait_for_room_block_neither_retention_nor_a_deletion() {
     let (disk, options, mut checkpoint) = (SimDisk::with_holes(), SegmentOptions::default(), with_producers(3_000));
     let threads = Arc::new(ThreadPools::new(options.read_threads, options.sync.threads));
-    let node = Node::with(SegmentEngine::over(Arc::new(disk.clone()), threads, options).expect("it starts"), 1).await;
+    let node = Node::with(SegmentEngine::over(Arc::new(disk.clone()), threads, options).expect("it starts")).await;
     node.store(&checkpoint).await;
     let last = checkpoint.encode();
     abort(&mut checkpoint, 100..110);
@@ -165,7 +148,7 @@ async fn parts_that_wait_for_room_block_neither_retention_nor_a_deletion() {
 async fn format_1_is_read_and_other_parts_give_the_stand_in() {
     for (second, expected) in [(Some("1234"), "123456789"), (Some("4321"), "stand-in"), (None, "stand-in")] {
         let home = tempfile::tempdir().expect("a directory");
-        let node = Node::start(home.path(), 1).await;
+        let node = Node::start(home.path()).await;
         if let Some(second) = second {
             let options = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 1 << 20 };
             let log = node.engines.metadata.open(LogId { partition: -1, ..ID }, options).await.expect("created");

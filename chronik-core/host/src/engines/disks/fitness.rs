@@ -75,7 +75,6 @@ impl Engines {
     }
 
     /// Runs a test write to the data directory, and notes what it shows. It may block.
-    #[doc(hidden)]
     pub fn test_data_directory(&self, reserved_bytes: u64, test: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let outcome = test();
         self.with_fitness(DATA_DIRECTORY, |fitness| fitness.tested(!outcome.as_ref().is_err_and(is_lack_of_room)));

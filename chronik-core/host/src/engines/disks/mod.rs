@@ -113,7 +113,6 @@ pub fn engine_of(place: &str) -> &str {
 
 impl Engines {
     /// Gives the node several disks. They need [`Self::notes`], and are started with the replicas.
-    #[doc(hidden)]
     pub fn set_disks(&mut self, setup: Setup) {
         self.disks = Some(DiskSet {
             turns: setup.directories.iter().map(|_| Arc::default()).collect(),

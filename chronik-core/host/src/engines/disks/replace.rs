@@ -77,7 +77,7 @@ impl Engines {
         check().await?;
         // After the time limit, the disk may still get an identity. The list does not name that, so it is not used.
         runtime.timeout(timeout, disks.add(row, runtime)).await.or(Err(STILL_HANGS))??;
-        self.take_into_use(row, false, runtime).await;
+        self.take_into_use(row, runtime).await;
         Ok(())
     }
 }

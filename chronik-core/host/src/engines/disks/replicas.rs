@@ -70,7 +70,6 @@ impl Engines {
     }
 
     /// Whether the replica has no other log than one in its topic's engine, and is not to get one on another disk.
-    #[doc(hidden)]
     pub fn is_settled(&self, id: LogId, engine: &str) -> bool {
         let places = Copies::of(self, id).listed();
         places.len() <= 1

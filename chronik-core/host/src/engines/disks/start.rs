@@ -27,7 +27,6 @@ use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_4};
 use chronik_core::problems::Refused;
 use chronik_core::room::Room;
 use chronik_core::wal::{Cause, EngineError, WalEngine};
@@ -147,7 +146,7 @@ pub fn examine(notes: &dyn Notes, node: NodeId, directories: &[Arc<dyn Directory
                 );
                 DiskState::Online
             }
-            Verdict::New => DiskState::NotFinalized,
+            Verdict::New => DiskState::New,
             Verdict::Offline(state, _) => state,
         };
         let why = match found {
@@ -276,10 +275,9 @@ impl Engines {
         let timeout = storage.disk_timeout_ms.duration();
         let recorded = runtime.blocking(move || Recorded::read(&*notes)).await;
         let recorded = recorded.map_err(|why| Refused::of(&why))?;
-        let _others_are_offline = runtime.timeout(timeout, self.in_each_directory(None, runtime)).await;
+        let _others_are_offline = runtime.timeout(timeout, self.in_each_directory(false, runtime)).await;
         let is_rebuilt = self.take_over(recorded, (node, image), is_alone, storage, runtime)?;
-        let may_add = image.feature_level(RELEASE) >= RELEASE_0_4;
-        if runtime.timeout(timeout, self.in_each_directory(Some(may_add), runtime)).await.is_err() {
+        if runtime.timeout(timeout, self.in_each_directory(true, runtime)).await.is_err() {
             let _others_join_later =
                 runtime.timeout(timeout * (START_TIMEOUTS - 1), disks.await_engines(timeout)).await;
         }
@@ -312,11 +310,8 @@ impl Engines {
                 .into());
             }
             for row in &state.rows {
-                match state.state_of_row(row) {
-                    // A new cluster finalizes its features when all its nodes have registered.
-                    (DiskState::NotFinalized, _) if image.topics_count() == 0 => {}
-                    (_, Some(why)) => tracing::warn!(path = row.path, "the node starts without this disk: {why}"),
-                    (_, None) => {}
+                if let (_, Some(why)) = state.state_of_row(row) {
+                    tracing::warn!(path = row.path, "the node starts without this disk: {why}");
                 }
             }
             let in_data_dir = found.iter().filter(|(_, numbers)| numbers.contains(&DATA_DIRECTORY));
@@ -368,17 +363,17 @@ impl Engines {
         missing
     }
 
-    /// Looks at all directories, or with `may_add` takes them into use. That continues if the result is dropped.
-    async fn in_each_directory(self: &Arc<Self>, may_add: Option<bool>, runtime: &Runtime) {
+    /// Looks at all directories, or with `uses` takes them into use. That continues if the result is dropped.
+    async fn in_each_directory(self: &Arc<Self>, uses: bool, runtime: &Runtime) {
         let Some(disks) = &self.disks else { return };
         let mut visits = Vec::new();
         for (row, turn) in disks.turns.iter().enumerate() {
             let Ok(turn) = turn.clone().try_lock_owned() else { continue };
             let (engines, own_runtime) = (self.clone(), runtime.clone());
             visits.push(runtime.spawn_with_result(async move {
-                match (&engines.disks, may_add) {
-                    (Some(disks), None) => _ = disks.look(row).await,
-                    (_, may_add) => engines.take_into_use(row, may_add == Some(true), &own_runtime).await,
+                match &engines.disks {
+                    Some(disks) if !uses => _ = disks.look(row).await,
+                    _ => engines.take_into_use(row, &own_runtime).await,
                 }
                 drop(turn);
             }));

@@ -213,7 +213,7 @@ impl State {
         let state = match row.verdict {
             Verdict::Own(number) if self.is_online(number) => return (DiskState::Online, None),
             Verdict::Own(_) => DiskState::Failed,
-            Verdict::New => DiskState::NotFinalized,
+            Verdict::New => DiskState::New,
             Verdict::Offline(state, _) => state,
         };
         let cause = match (&row.found, row.verdict) {

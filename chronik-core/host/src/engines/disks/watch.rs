@@ -18,7 +18,6 @@ use chronik_core::copies::Place;
 use chronik_core::disks::identity::{Found, Identity, Known, Verdict};
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::{LogId, TopicId};
-use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::wal::{Cause, Usage, Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -231,11 +230,11 @@ impl Engines {
         tested
     }
 
-    /// Waits until the new disks are online, once the feature level allows them. A new cluster reaches that level with its first
-    /// topics, which would otherwise all be in the data directory. All calls together wait for one time-out at most.
+    /// Waits until the new disks are online. New logs would otherwise all be in the data directory.
+    /// All calls together wait for one time-out at most.
     pub(super) async fn await_new_disks(&self) {
         let (Some(disks), Some(runtime)) = (&self.disks, self.runtime.get()) else { return };
-        while self.has_release(RELEASE_0_4) {
+        loop {
             let now = runtime.monotonic();
             {
                 let mut state = lock(&disks.state);
@@ -326,7 +325,7 @@ impl Engines {
         if let Some(number) = online {
             self.test(disks, row, number, runtime).await;
         } else if !is_closing && disks.look(row).await.is_ok() {
-            self.take_into_use(row, self.has_release(RELEASE_0_4), runtime).await;
+            self.take_into_use(row, runtime).await;
         }
     }
 
@@ -363,15 +362,10 @@ impl Engines {
     }
 
     /// Starts the engine in a directory that has a disk of this node, or may become one. The caller has its turn.
-    ///
-    /// `may_add` is false while an earlier release may still run this node. That would take the logs on further disks for lost.
-    pub(super) async fn take_into_use(&self, row: usize, may_add: bool, runtime: &Runtime) {
+    pub(super) async fn take_into_use(&self, row: usize, runtime: &Runtime) {
         let Some(disks) = &self.disks else { return };
         let is_new = lock(&disks.state).rows[row].verdict == Verdict::New;
-        if is_new
-            && may_add
-            && let Err(why) = disks.add(row, runtime).await
-        {
+        if is_new && let Err(why) = disks.add(row, runtime).await {
             let mut state = lock(&disks.state);
             state.rows[row].found = Found::Unreadable(why);
             state.judge();

@@ -11,5 +11,4 @@ mod failure;
 pub mod http;
 pub mod revocation;
 pub mod session;
-#[doc(hidden)]
 pub mod sessions;

@@ -23,8 +23,6 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use chronik_client::operations::{EndSession, OpenSession, Operation};
 use chronik_core::ids::Offset;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::controller::OpenSessionError;
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 use chronik_core::metadata::sessions::SessionId;
 use chronik_core::security::{Principal, SSO_PREFIX};
 use chronik_core::time::Timestamp;
@@ -62,8 +60,6 @@ pub struct Opened {
 pub enum SessionError {
     #[error("{}", .0.for_client())]
     Login(AuthenticationError),
-    #[error("No session was opened: {}.", OpenSessionError::NotFinalized)]
-    NotFinalized,
     #[error("No session was opened: {0}.")]
     Refused(String),
     #[error("Logins and logouts need the cluster's controller: {0}. Try again, or check `chronik cluster status`.")]
@@ -134,9 +130,6 @@ async fn open_until(
     until: Option<Timestamp>,
     passwords: Option<Vec<u8>>,
 ) -> Result<Opened, SessionError> {
-    if broker.metadata.image().feature_level(RELEASE) < RELEASE_0_5 {
-        return Err(SessionError::NotFinalized);
-    }
     let secret = BASE64_URL_SAFE_NO_PAD.encode([broker.runtime.identity(), broker.runtime.identity()].concat());
     let now = broker.runtime.credential_time();
     let lifetime_ms = until.map_or(LIFETIME_MS, |until| until.0.saturating_sub(now.0).clamp(0, LIFETIME_MS));

@@ -18,7 +18,6 @@ use super::{dispatch, handlers};
 use crate::runtime::lock;
 use bytes::{Buf, Bytes};
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 use chronik_core::quota::Expires;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::api::fetch::FetchRequest;
@@ -33,11 +32,6 @@ pub type Slices = smallvec::SmallVec<[Bytes; 4]>;
 /// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallerError {
-    #[error(
-        "the upgrade of this cluster is not finalized, so its nodes cannot pass on such requests yet. Upgrade all nodes, and \
-         run `chronik cluster upgrade --finalize`"
-    )]
-    NotFinalized,
     #[error("this user has exceeded a quota. Wait {} ms, or raise the quota", .0.as_millis().max(1))]
     Throttled(Duration),
     #[error("node {0} cannot be reached, or serves no clients now. Try again")]
@@ -95,14 +89,6 @@ impl CallerRequests {
         Self { obeys_pauses: false, ..self }
     }
 
-    /// Fails while a node may have an earlier release. That also holds for requests to this node, so that all answer alike.
-    pub fn check_cluster(&self) -> Result<(), CallerError> {
-        if self.broker.cluster.is_some() && self.broker.metadata.image().feature_level(RELEASE) < RELEASE_0_5 {
-            return Err(CallerError::NotFinalized);
-        }
-        Ok(())
-    }
-
     /// How long the caller must wait before its next request of this API, because it has exceeded a quota on any node.
     pub fn pause<R: Request>(&self) -> Option<Duration> {
         self.pause_of(R::KEY)
@@ -130,7 +116,6 @@ impl CallerRequests {
 
     /// Like [`CallerRequests::send`], for an encoded request without its length. The response's throttle time belongs into
     /// [`CallerRequests::remember_pause`].
-    #[doc(hidden)]
     pub fn send_frame(
         &self,
         node: NodeId,
@@ -141,7 +126,6 @@ impl CallerRequests {
         Box::pin(async move {
             let broker = &self.broker;
             let deadline = broker.runtime.monotonic() + timeout;
-            self.check_cluster()?;
             let bytes = frame.iter().map(Bytes::len).sum();
             let bytes_max = broker.config.limits.request_bytes.as_usize();
             if bytes > bytes_max {
@@ -192,7 +176,6 @@ impl CallerRequests {
         (pause.quotas == quotas && now < pause.until).then(|| pause.until.0 - now.0)
     }
 
-    #[doc(hidden)]
     pub fn remember_pause(&self, api_key: i16, throttle_time_ms: i32) {
         let Ok(millis @ 1..) = u64::try_from(throttle_time_ms) else { return };
         let Some(quotas) = self.broker.quotas.generation() else { return };

@@ -73,7 +73,6 @@ impl Connections {
         lock(&self.open).values().cloned().collect()
     }
 
-    #[doc(hidden)]
     pub fn list(&self, node: NodeId, query: &Query) -> Listing {
         let now = Instant::now();
         let on_node = |row: Row| Row { nodes: [node.0].into(), ..row };
@@ -92,7 +91,6 @@ impl Connections {
 
 impl Broker {
     /// Lists the connections of this node. That takes long for many of them, so it runs in the blocking pool.
-    #[doc(hidden)]
     pub async fn list_connections(&self, query: Query) -> Listing {
         let (table, node) = (self.connections.clone(), self.node);
         let listing = in_pool(self, move || table.list(node, &query)).await;

@@ -12,7 +12,6 @@ use crate::audit::{Action, ActionResult};
 use crate::error_codes::{CodeAndMessage, KafkaError, code_and_message, with_message};
 use crate::kafka::authorizer::with_a_record;
 use crate::kafka::handler::{Call, Handler, Reply};
-use chronik_core::metadata::records::ACLS_SINCE;
 use chronik_core::metadata::{Image, controller};
 use chronik_core::security::acl::{Acl, AclFilter, PatternFilter, RawAcl, ResourcePattern, UnknownFilter};
 use chronik_core::security::{Operation, Resource};
@@ -29,12 +28,6 @@ fn check(call: &Call, operation: Operation) -> Result<(), CodeAndMessage> {
         return Err(with_message(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured."));
     }
     Ok(())
-}
-
-/// Like [`check`], for changes.
-fn check_change(call: &Call) -> Result<(), CodeAndMessage> {
-    check(call, Operation::Alter)?;
-    controller::require_level(&call.broker.metadata.image(), ACLS_SINCE).map_err(|why| why.code_and_message())
 }
 
 impl Handler for DescribeAclsRequest {
@@ -84,11 +77,10 @@ fn describe(call: &Call, filter: &AclFilter) -> Vec<DescribeAclsResource> {
 
 impl Handler for CreateAclsRequest {
     const BY_CONTROLLER: bool = true;
-    const LEVEL: i16 = ACLS_SINCE;
 
     fn handle(self, call: Call) -> Reply<CreateAclsResponse> {
         let result = |(error_code, error_message): CodeAndMessage| AclCreationResult { error_code, error_message };
-        if let Err(refused) = check_change(&call) {
+        if let Err(refused) = check(&call, Operation::Alter) {
             actions::refused(&call, self.creations.iter().map(asked_creation), &refused);
             let results = self.creations.iter().map(|_| result(refused.clone())).collect();
             return Reply::Now(CreateAclsResponse { results, ..Default::default() });
@@ -134,7 +126,6 @@ fn acl(creation: &AclCreation) -> Result<Acl, chronik_core::security::acl::Inval
 
 impl Handler for DeleteAclsRequest {
     const BY_CONTROLLER: bool = true;
-    const LEVEL: i16 = ACLS_SINCE;
 
     fn handle(self, call: Call) -> Reply<DeleteAclsResponse> {
         let refused = |(error_code, error_message): CodeAndMessage| DeleteAclsFilterResult {
@@ -142,7 +133,7 @@ impl Handler for DeleteAclsRequest {
             error_message,
             matching_acls: Vec::new(),
         };
-        if let Err(why) = check_change(&call) {
+        if let Err(why) = check(&call, Operation::Alter) {
             let asked = self.filters.iter().map(|asked| asked_deletion(&filter(asked.clone())));
             actions::refused(&call, asked, &why);
             let filter_results = self.filters.iter().map(|_| refused(why.clone())).collect();

@@ -14,7 +14,6 @@ use std::convert::Infallible;
 
 impl Handler for AlterClientQuotasRequest {
     const BY_CONTROLLER: bool = true;
-    const LEVEL: i16 = controller::QUOTAS_LEVEL;
 
     fn handle(self, call: Call) -> Reply<AlterClientQuotasResponse> {
         if let Err((code, words)) = call.require_with_message(Operation::AlterConfigs, Resource::Cluster) {
@@ -24,16 +23,6 @@ impl Handler for AlterClientQuotasRequest {
             return Reply::Now(respond(self.entries, outcomes));
         }
         let asked: Vec<QuotaAlteration> = self.entries.iter().map(alteration).collect();
-        let image = call.broker.metadata.image();
-        if controller::require_level(&image, Self::LEVEL).is_err() {
-            // The reply states the reason for each entity.
-            let refused = controller::alter_client_quotas(&image, &asked).reply;
-            let outcomes: Vec<_> = refused.iter().map(code_and_message).collect();
-            if let Some(first) = outcomes.first() {
-                actions::refused(&call, asked_changes(&self), first);
-            }
-            return Reply::Now(respond(self.entries, outcomes));
-        }
         Reply::exclusive(async move {
             let audited = Actions::begin(&call, asked_changes(&self));
             let validate_only = self.validate_only;

@@ -18,7 +18,7 @@ use crate::identity::AuthenticationMethod;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::metadata::ProposeError;
 use crate::sasl::derived;
-use chronik_core::metadata::controller::{self, Decision, LevelTooLow, NewToken, TOKENS_SINCE, TokenError};
+use chronik_core::metadata::controller::{self, Decision, NewToken, TokenError};
 use chronik_core::metadata::{Credentials, Image};
 use chronik_core::security::{DelegationToken, Operation, Principal, Resource, USER};
 use chronik_core::time::Timestamp;
@@ -44,8 +44,6 @@ enum TokenRequestError {
     #[error("owners and renewers of tokens have the type {USER}")]
     PrincipalType,
     #[error("{0}")]
-    Level(#[from] LevelTooLow),
-    #[error("{0}")]
     Change(#[from] ProposeError<TokenError>),
 }
 
@@ -56,7 +54,6 @@ impl KafkaError for TokenRequestError {
             Self::Disabled => ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED,
             Self::Owner => ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED,
             Self::PrincipalType => ErrorCode::INVALID_PRINCIPAL_TYPE,
-            Self::Level(why) => why.code(),
             Self::Change(why) => why.code(),
         }
     }
@@ -96,12 +93,6 @@ fn check_enabled(call: &Call) -> Result<(), TokenRequestError> {
     if call.broker.config.delegation_tokens.enabled { Ok(()) } else { Err(TokenRequestError::Disabled) }
 }
 
-/// Like [`check_enabled`], for changes.
-fn check_change(call: &Call) -> Result<(), TokenRequestError> {
-    check_enabled(call)?;
-    Ok(controller::require_level(&call.broker.metadata.image(), TOKENS_SINCE)?)
-}
-
 fn lifetimes(call: &Call) -> controller::TokenLifetimes {
     let settings = &call.broker.config.delegation_tokens;
     controller::TokenLifetimes { max: settings.max_lifetime_ms.duration(), renewal: settings.expiry_time_ms.duration() }
@@ -122,7 +113,6 @@ fn parts(principal: &Principal) -> (Str, Str) {
 
 impl Handler for CreateDelegationTokenRequest {
     const BY_CONTROLLER: bool = true;
-    const LEVEL: i16 = TOKENS_SINCE;
 
     fn handle(self, call: Call) -> Reply<CreateDelegationTokenResponse> {
         Reply::exclusive(async move {
@@ -178,7 +168,7 @@ async fn create(
     if &*owner.kind != USER || renewers.iter().any(|renewer| &*renewer.principal_type != USER) {
         return Err(TokenRequestError::PrincipalType);
     }
-    check_change(call)?;
+    check_enabled(call)?;
     let runtime = &call.broker.runtime;
     let mut id = runtime.identity();
     // Ids begin with a letter, since tools take a hyphen for an option.
@@ -206,7 +196,7 @@ async fn change(
     decide: impl FnOnce(&Image, Timestamp, &str, &Principal) -> Result<Decision<Timestamp>, TokenError> + Send + 'static,
 ) -> Result<Timestamp, TokenRequestError> {
     check_client(call)?;
-    check_change(call)?;
+    check_enabled(call)?;
     let image = call.broker.metadata.image();
     let proved = image.credentials().secret().and_then(|secret| derived::token_of_proof(secret, hmac));
     let id = proved.ok_or(ProposeError::Refused(TokenError::NotFound))?.to_string();
@@ -221,7 +211,6 @@ async fn change(
 
 impl Handler for RenewDelegationTokenRequest {
     const BY_CONTROLLER: bool = true;
-    const LEVEL: i16 = TOKENS_SINCE;
 
     fn handle(self, call: Call) -> Reply<RenewDelegationTokenResponse> {
         Reply::exclusive(async move {
@@ -236,7 +225,6 @@ impl Handler for RenewDelegationTokenRequest {
 
 impl Handler for ExpireDelegationTokenRequest {
     const BY_CONTROLLER: bool = true;
-    const LEVEL: i16 = TOKENS_SINCE;
 
     fn handle(self, call: Call) -> Reply<ExpireDelegationTokenResponse> {
         Reply::exclusive(async move {

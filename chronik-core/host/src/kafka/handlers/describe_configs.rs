@@ -9,7 +9,6 @@ pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsRequest;
 use crate::engines::Stored;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER, check_own_id};
-use crate::kafka::operations::earlier;
 use crate::kafka::resolve;
 use crate::metadata::settings;
 use chronik_core::ids::NodeId;
@@ -45,27 +44,17 @@ pub(super) fn secured(kind: i8, name: &str) -> Resource<'_> {
 
 impl Handler for DescribeConfigsRequest {
     fn handle(self, call: Call) -> Reply<DescribeConfigsResponse> {
-        let Some(key) = earlier::report_key(&self.resources) else {
-            return Reply::Now(describe(self, &call, |image, resource| entries(&call, image, resource)));
-        };
-        Reply::in_turn(async move {
-            let report = earlier::report(call.clone(), key, self.resources[0].resource_name.to_string()).await;
-            describe(self, &call, |_, _| report.clone())
-        })
+        Reply::Now(describe(self, &call))
     }
 }
 
-fn describe(
-    mut request: DescribeConfigsRequest,
-    call: &Call,
-    entries: impl Fn(&Image, &DescribeConfigsResource) -> Result<Vec<ConfigEntry>, (ErrorCode, String)>,
-) -> DescribeConfigsResponse {
+fn describe(mut request: DescribeConfigsRequest, call: &Call) -> DescribeConfigsResponse {
     let resources = std::mem::take(&mut request.resources);
     let resources =
         resolve::without_duplicates(resources, |requested| (requested.resource_type, requested.resource_name.clone()));
     let image = call.broker.metadata.image();
     let results = resources.iter().map(|resource| {
-        let (entries, error_code, error_message) = match entries(&image, resource) {
+        let (entries, error_code, error_message) = match entries(call, &image, resource) {
             Ok(entries) if call.context.connection.is_own_command() => {
                 (describe_config::with_real_sources(&image, entries), ErrorCode::NONE, None)
             }

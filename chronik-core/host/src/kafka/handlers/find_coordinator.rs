@@ -21,9 +21,6 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 const SHARE_SINCE: i16 = 6;
 const BATCHED_SINCE: i16 = 4;
-/// The level is [`TRANSACTIONS_SINCE`](chronik_core::metadata::records::TRANSACTIONS_SINCE) or higher.
-const TRANSACTIONS_NEED_LEVEL: &str = "transactions need metadata.version 31 or higher: when all brokers have been upgraded, run \
-                                       `chronik cluster upgrade --finalize` or kafka-features.sh upgrade --feature metadata.version=34";
 
 impl Handler for FindCoordinatorRequest {
     fn handle(self, call: Call) -> Reply<FindCoordinatorResponse> {
@@ -82,11 +79,6 @@ async fn of_group(call: &Call, group: &str, deadline: Monotonic) -> Result<NodeI
 async fn of_transaction(call: &Call, id: &str, deadline: Monotonic) -> Result<NodeId, (ErrorCode, &'static str)> {
     let allowed = call.require(Operation::Describe, Resource::TransactionalId(id));
     allowed.map_err(|code| (code, "not allowed to describe the transactional id"))?;
-    if !call.broker.transactions.are_supported() {
-        // Clients retry. So they work as soon as the upgrade is complete.
-        let code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
-        return Err((code, TRANSACTIONS_NEED_LEVEL));
-    }
     let found = call.broker.transactions.coordinator(id, deadline).await;
     found.map_err(|code| (code, "the transactional id's coordinator is not available now"))
 }

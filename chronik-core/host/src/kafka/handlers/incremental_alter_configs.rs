@@ -6,7 +6,6 @@ use super::alter_configs::{Outcome, alter, response};
 use super::sent_back;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER};
-use crate::kafka::operations::earlier;
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
@@ -25,8 +24,6 @@ impl Handler for IncrementalAlterConfigsRequest {
                 self.resources.into_iter().partition(|resource| resource.resource_type == BROKER_LOGGER);
             let of_loggers = loggers.into_iter().map(|resource| alter_loggers(&call, resource, self.validate_only));
             let mut outcomes: Vec<Outcome> = of_loggers.collect();
-            let (commands, others): (Vec<_>, Vec<_>) = others.into_iter().partition(earlier::is_command);
-            outcomes.extend(earlier::carry_out(&call, commands, self.validate_only).await);
             if !others.is_empty() {
                 let mut asked: Vec<_> = others.into_iter().map(alteration).collect();
                 sent_back::clean_alterations(&call, &mut asked, set_value);

@@ -81,7 +81,6 @@ fn described(image: &Image, now: Timestamp, user: &Str) -> DescribeUserScramCred
 
 impl Handler for AlterUserScramCredentialsRequest {
     const BY_CONTROLLER: bool = true;
-    const LEVEL: i16 = 31;
 
     fn handle(self, call: Call) -> Reply<AlterUserScramCredentialsResponse> {
         let Self { deletions, upsertions } = self;

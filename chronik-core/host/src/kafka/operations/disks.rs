@@ -17,7 +17,6 @@ use std::time::Duration;
 const PATHS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Broker {
-    #[doc(hidden)]
     pub fn describe_disks(&self) -> Vec<Disk> {
         let moves = self.disks.moves();
         let all = self.disks.report();

@@ -1,14 +1,9 @@
 //! ChronikOperation (20001): checks the rights of the operations in [`chronik_client::operations`], and calls their handlers.
 //!
 //! - `handlers`: the handlers of the host. The server adds its own with [`Operations::serve`].
-//! - `earlier`: the forms that operations had in earlier releases.
-//!
-//! Nodes send each other this API only when the feature `chronik.operations` is finalized, or if the receiver has registered
-//! with it.
 
 mod compaction;
 mod disks;
-pub(super) mod earlier;
 mod handlers;
 mod mirrors;
 mod moves;
@@ -30,7 +25,6 @@ use chronik_core::metadata::requests::Answer;
 use chronik_core::security::Resource;
 use chronik_proto_kafka::api::chronik_operation::{ChronikOperationRequest, ChronikOperationResponse};
 use chronik_proto_kafka::{Decoder, ErrorCode, Request, decode_request, decode_response};
-use earlier::EarlierForm;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -105,9 +99,7 @@ fn begin<O: Operation, F>(call: Call, request: O, handler: impl Fn(Call, O) -> F
 pub(super) fn is_forwarded(broker: &Broker, key: i16, body: &Decoder) -> bool {
     let place =
         || Some(broker.operations.find(&decode_request::<ChronikOperationRequest>(&mut body.clone(), 0).ok()?.name)?.0);
-    key == ChronikOperationRequest::KEY
-        && broker.metadata.image().has_operations()
-        && place() == Some(Place::Controller)
+    key == ChronikOperationRequest::KEY && place() == Some(Place::Controller)
 }
 
 impl Handler for ChronikOperationRequest {
@@ -127,11 +119,7 @@ async fn run(ChronikOperationRequest { name, request }: ChronikOperationRequest,
     let unsupported =
         |why| with_message(ErrorCode::UNSUPPORTED_VERSION, format!("the operation {:.100} {why}", &*name));
     let found = call.broker.operations.find(&name);
-    let (place, handler) =
-        found.ok_or_else(|| unsupported("is not in this node's release. Upgrade all nodes first"))?;
-    if place == Place::Controller && !call.broker.is_controller() && !call.broker.metadata.image().has_operations() {
-        return Err(unsupported("cannot be forwarded to the controller before `chronik cluster upgrade --finalize`"));
-    }
+    let (_, handler) = found.ok_or_else(|| unsupported("is not in this node's release. Upgrade all nodes first"))?;
     let bytes_max = if LARGE.contains(&&*name) { LARGE_BYTES_MAX } else { REQUEST_BYTES_MAX };
     if request.len() > bytes_max && !call.is_node() {
         return Err(invalid(format!("the request has {} bytes; the limit is {bytes_max}", request.len())));
@@ -140,24 +128,19 @@ async fn run(ChronikOperationRequest { name, request }: ChronikOperationRequest,
 }
 
 /// Sends an operation of this node to another one, or to the controller if none is named.
-pub(super) async fn ask<O: EarlierForm>(
+pub(super) async fn ask<O: Operation>(
     broker: &Broker,
     node: Option<NodeId>,
     request: &O,
     timeout: Duration,
 ) -> Result<O::Report, String> {
     let client = &broker.cluster.as_ref().ok_or("this is a single broker")?.controller_client;
-    let is_finalized = broker.metadata.image().has_operations();
-    let frame = if is_finalized { forward::frame(&request.encode(), 0) } else { request.frame() };
-    let forward = forward::own_request(frame);
+    let forward = forward::own_request(forward::frame(&request.encode(), 0));
     let answer = match node {
         Some(node) => client.send_to(node, &forward, timeout).await,
         None => Some(client.forward(&forward, timeout).await.map_err(|why| why.to_string())?),
     };
     let Some(Answer::Forwarded { frame }) = answer else { return Err("the node does not serve it now".into()) };
-    if !is_finalized {
-        return O::report(frame);
-    }
     let (_, response) = decode_response::<ChronikOperationRequest>(frame, 0).map_err(|why| why.to_string())?;
     O::decode(&response, O::NAME).map_err(|why| why.to_string())
 }

@@ -6,7 +6,6 @@ use crate::kafka::handler::Call;
 use chronik_client::operations::PromoteLogs;
 use chronik_client::operations::repair::Position;
 use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::metadata::features::RELEASE_0_5;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,9 +36,6 @@ pub(super) async fn promote(call: Call, PromoteLogs { logs, dry_run }: PromoteLo
 /// A node that does not answer at all takes part with its serving log, so that no wait blocks the operator. It fails if a node is
 /// still promoting. Promotions stay, so each repetition advances.
 pub(super) async fn before_loss(broker: &Broker, path: &str, is_replaced: bool) -> Result<(), String> {
-    if !broker.partitions.engines().has_release(RELEASE_0_5) {
-        return Ok(());
-    }
     let mut answering = BTreeSet::new();
     let by_node = broker.disks.without_leader(path, is_replaced, &broker.metadata.image());
     let (peers, mut starts) = (broker.peers(), BTreeMap::<LogId, Offset>::new());

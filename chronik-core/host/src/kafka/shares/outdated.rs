@@ -42,8 +42,7 @@ pub(super) async fn unload_at_leaders(own: &OwnRequests, group: &str, logs: Vec<
     let image = own.broker.metadata.image();
     let leaders: BTreeSet<NodeId> =
         logs.iter().filter_map(|log| image.partition(log.topic, log.partition)?.leader).collect();
-    let others =
-        Vec::from_iter(leaders.into_iter().filter(|it| *it != own.broker.node && image.compares_with_peers(*it)));
+    let others = Vec::from_iter(leaders.into_iter().filter(|it| *it != own.broker.node));
     let peers = own.broker.peers();
     let request = DescribeWaits { group: group.to_owned() };
     let asked = Vec::from_iter(others.into_iter().map(|node| peers.operate(node, &request, 2 * ANSWER_WITHIN)));

@@ -5,8 +5,6 @@
 pub mod retention;
 pub mod task;
 
-pub use super::operations::earlier::{carry_out, is_command, list};
-
 use super::broker::Broker;
 use super::handler::Call;
 use super::operations::Outcome;

@@ -205,7 +205,7 @@ async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) 
             let log = LogId { topic: topic.id, partition };
             // The eligible replicas are those that a restore puts in sync.
             if let Some(pointer) = image.pointer(log).filter(|pointer| pointer.has_records())
-                && broker.remote.may_trim(image, &state.elr)
+                && broker.remote.may_trim(&state.elr)
                 && let Some(local_start) = broker.partitions.start_of_kept(log).await
             {
                 let asked_at = broker.runtime.monotonic();

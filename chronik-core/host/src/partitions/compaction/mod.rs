@@ -159,7 +159,6 @@ impl Compactions {
     }
 
     /// Like [`Self::configured`], but only the logs of this topic are examined.
-    #[doc(hidden)]
     pub fn topic_configured(&self, topic: &Topic) {
         let logs = (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition });
         lock(&self.changed).extend(logs);

@@ -9,7 +9,6 @@ use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
-use chronik_core::metadata::features::RELEASE_0_4;
 use std::path::Path;
 
 /// An error names at most so many partitions.
@@ -158,9 +157,6 @@ impl Disks {
             ));
         }
         let row = row.ok_or_else(|| format!("storage.disks does not name {path}. Run `chronik disk forget` for it"))?;
-        if !self.engines().has_release(RELEASE_0_4) {
-            return Err("an earlier release may still run this node: run `chronik cluster upgrade --finalize`".into());
-        }
         Ok((row, number))
     }
 

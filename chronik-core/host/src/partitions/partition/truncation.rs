@@ -10,7 +10,6 @@ use bytes::Bytes;
 use chronik_core::compaction::{Progress, progress};
 use chronik_core::driver::Cut;
 use chronik_core::ids::Offset;
-use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::partition::checkpoint::Checkpoint;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::removed::{DIRECTORY, NODE_BYTES_MAX, RemovedRange, UNEXAMINED_BYTES_MAX};
@@ -108,11 +107,11 @@ impl Partition {
             is_kept: true,
             has_markers: false,
         };
-        let engines = self.engines().filter(|engines| engines.has_release(RELEASE_0_4));
+        let engines = self.engines();
         let keeper = engines.as_ref().and_then(|engines| Keeper::new(&self.context.totals.removed, engines));
         let copy = match keeper {
             Some(_) => format!("they are copied to a folder {DIRECTORY} first"),
-            None => "no copy is kept, which needs a data directory and a finalized upgrade".to_owned(),
+            None => "no copy is kept, which needs a data directory".to_owned(),
         };
         tracing::warn!(
             topic = self.topic,

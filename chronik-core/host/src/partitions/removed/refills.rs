@@ -8,7 +8,6 @@ use crate::partitions::table::Assignment;
 use crate::runtime::lock;
 use chronik_core::driver::Part;
 use chronik_core::ids::Offset;
-use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::partition::removed::RemovedRange;
 use chronik_core::partition::watermark::StoredWatermark;
 
@@ -28,7 +27,7 @@ impl PartitionTable {
     pub(in crate::partitions) fn note_refill(&self, wanted: &Assignment, from: Offset) {
         let Part::Follow { unclean_epoch, uncompared_epoch, .. } = wanted.role_change.part else { return };
         let Some(committed) = self.totals().watermarks.get(wanted.id) else { return };
-        if Some(committed.epoch) < unclean_epoch.max(uncompared_epoch) && self.engines().has_release(RELEASE_0_4) {
+        if Some(committed.epoch) < unclean_epoch.max(uncompared_epoch) {
             let removed = &self.totals().removed;
             lock(&removed.refills).entry(wanted.id).or_insert(Refill { committed, from });
             removed.added.notify_one();

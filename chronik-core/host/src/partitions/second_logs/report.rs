@@ -109,7 +109,6 @@ impl SecondLogs {
     }
 
     /// One problem for all replicas that have failed to move to their topics' engines.
-    #[doc(hidden)]
     pub fn problem(&self, node: NodeId) -> Option<Problem> {
         let failed = self.failed_moves();
         let first = failed.first()?;

@@ -187,7 +187,7 @@ impl Task {
                 if !copies.listed().contains(target) {
                     self.check_room()?;
                 }
-                copies.open_copy_in(target, log, wanted.segment_bytes).await.map_err(failed)?
+                copies.open_copy(target, log, wanted.segment_bytes).await.map_err(failed)?
             }
             (None, Some(shadow)) => self.open_shadow(shadow, wanted.segment_bytes).await?,
             (None, None) => return Ok(()),
@@ -280,7 +280,7 @@ impl Task {
                 "it needs {needed} free bytes in {disk}, which has {free}: make room"
             )));
         }
-        let copy = Copies::of(engines, self.id).open_copy_in(&place, log, wanted.segment_bytes).await;
+        let copy = Copies::of(engines, self.id).open_copy(&place, log, wanted.segment_bytes).await;
         self.fill(wanted, log, copy.map_err(|why| Stopped::Failed(with_causes(&why)))?).await
     }
 

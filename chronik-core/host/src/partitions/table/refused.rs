@@ -9,7 +9,6 @@ use chronik_core::causes::with_causes;
 use chronik_core::driver::Part;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
 use chronik_core::metadata::engines::BUILT_IN;
-use chronik_core::metadata::features::RELEASE_0_4;
 use chronik_core::problems::{LogFacts, MissingPlugin, RefusedLog, Unusable};
 use chronik_core::time::Monotonic;
 use chronik_core::wal::EngineError;
@@ -65,7 +64,7 @@ impl PartitionTable {
             let state = image.replica_of(node, id)?;
             let leader = state.leader.filter(|leader| *leader != node && !damage.holds(id))?;
             let is_damaged = kind == Unusable::Damaged;
-            let is_counted_on = state.depends_on(node) && self.engines.has_release(RELEASE_0_4);
+            let is_counted_on = state.depends_on(node);
             let waits =
                 if is_counted_on { is_damaged || kind == Unusable::Stray } else { is_damaged && damage.would_hold(id) };
             let has_damaged_end = storage == BUILT_IN && lock(&self.retries).damaged_ends.contains(&id);
@@ -158,7 +157,6 @@ impl PartitionTable {
         LogFacts {
             refused,
             refusals,
-            shortened: self.unreportable_losses(),
             strays: strays.collect(),
             plugins: plugins.into_values().collect(),
             unmaintained: self.totals().failures.lasting(self.runtime().monotonic()),

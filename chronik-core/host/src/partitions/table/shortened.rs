@@ -11,7 +11,6 @@ use crate::runtime::lock;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::ShortenedLog;
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 
 /// The logs of one report. Each takes at most 60 bytes, so the request stays small beside heartbeats.
 const REPORTED_MAX: usize = 2_000;
@@ -33,22 +32,10 @@ impl PartitionTable {
 
     /// The losses that the controller must be told of now.
     pub(crate) fn losses_to_report(&self, image: &Image) -> Vec<ShortenedLog> {
-        if image.feature_level(RELEASE) < RELEASE_0_5 {
-            return Vec::new();
-        }
         let mut logs = self.unrecorded_losses(image);
         logs.extend(self.eligible_shortened(image));
         logs.truncate(REPORTED_MAX);
         logs
-    }
-
-    /// The replicas whose losses only a registration can report, because the controller may have an earlier release.
-    pub(super) fn unreportable_losses(&self) -> Vec<String> {
-        let Some((_, image)) = self.engines.metadata().filter(|_| !self.engines.has_release(RELEASE_0_5)) else {
-            return Vec::new();
-        };
-        let name = |it: ShortenedLog| Some(format!("{}-{}", image.topic_by_id(it.log.topic)?.name, it.log.partition));
-        self.eligible_shortened(&image).into_iter().filter_map(name).collect()
     }
 
     /// Whether the replica has a shortened log, and the controller no longer counts that as complete. This cannot change while

@@ -2,8 +2,6 @@
 
 use super::*;
 use crate::metadata::controller::{ShortenedLog, note_shortened_logs};
-use crate::metadata::features::{RELEASE, RELEASE_0_4};
-use crate::metadata::records::FeatureLevelRecord;
 use crate::partition::watermark::StoredWatermark;
 use crate::rng::Rng;
 
@@ -288,13 +286,7 @@ fn a_late_replica_that_shows_a_loss_lets_all_replicas_take_part() {
 }
 
 #[test]
-fn nothing_changes_below_level_2_or_without_syncs_or_for_an_only_replica() {
-    let (mut below, log) = finalized(MIN_2);
-    let level = FeatureLevelRecord { name: RELEASE.into(), level: RELEASE_0_4.into(), features_epoch: None };
-    below.carry_out(Decision::new(vec![Record::FeatureLevel(level)], ()));
-    let mut story = Story::of((below, log));
-    assert_eq!(story.answer(&[(1, 0, 0)], 6), Some(1));
-
+fn nothing_changes_without_syncs_or_for_an_only_replica() {
     let (mut cluster, unsynced) = finalized(&[("chronik.durability", "replicated")]);
     let alone = cluster.one(&[1], &[]);
     cluster.fence(&[1, 2, 3]);
@@ -302,7 +294,7 @@ fn nothing_changes_below_level_2_or_without_syncs_or_for_an_only_replica() {
     cluster.up(1, Start { lost, ..CLEAN });
     assert_eq!([unsynced, alone].map(|log| cluster.state(log).leader), [Some(NodeId(1)); 2]);
 
-    for record in story.cluster.entries.iter().chain(&cluster.entries).flatten() {
+    for record in cluster.entries.iter().flatten() {
         if let Record::Partition(partition) = record
             && let Some(comparison) = &partition.comparison
         {

@@ -131,7 +131,6 @@ impl Proposal {
 
     /// Names the partitions whose leaders stay outside their preferred racks after all steps. Not a part of [`Self::advice`],
     /// because the user may not see each topic.
-    #[doc(hidden)]
     pub fn advice_on_racks(&self, image: &Image, is_shown: impl Fn(&str) -> bool) -> Option<String> {
         let steps: BTreeMap<LogId, Step> = self.steps.iter().map(|it| (it.log, it.step)).collect();
         let can_lead =

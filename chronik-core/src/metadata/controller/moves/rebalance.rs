@@ -32,7 +32,7 @@ pub enum NoRebalance {
     ReleasesDiffer,
     #[error("another rebalance is running. `chronik cluster rebalance --execute` shows its progress")]
     Running,
-    #[error("the load of {} is not known: no answer, or an earlier release. Try again, or upgrade", nodes(.0))]
+    #[error("the load of {} is not known: there was no answer. Try again", nodes(.0))]
     NoLoad(BTreeSet<NodeId>),
 }
 

@@ -13,7 +13,7 @@ use super::draft::Draft;
 use super::{AlterConfigError, Decision};
 use crate::metadata::image::{Image, Topic};
 use crate::metadata::records::{Record, TopicDeletedRecord};
-use crate::metadata::undo::{Command, UNDO, Undo};
+use crate::metadata::undo::{Command, Undo};
 use crate::problems::words;
 use crate::time::Timestamp;
 
@@ -49,14 +49,12 @@ pub enum UndoError {
     NoReplicas(i32),
     #[error("The former retention cannot be set: {0}")]
     Config(#[from] AlterConfigError),
-    #[doc(hidden)]
     #[error("The topic that has the name now cannot be replaced. {0}")]
     Guarded(super::DeleteTopicError),
 }
 
 impl UndoError {
     /// A single broker lacks the logs of these partitions.
-    #[doc(hidden)]
     pub fn without_logs(partitions: &[String]) -> Self {
         let remedy = "The logs are missing, or their disk is offline or was given up. If `chronik disk list` shows an offline disk, \
                       put it back, and repeat the command.";
@@ -119,6 +117,6 @@ pub fn erase_expired(image: &Image, now: Timestamp) -> Decision<Vec<String>> {
 }
 
 /// Whether anything is kept of this topic. Coordinators could not use an earlier state of their topics.
-fn has_undo(image: &Image, topic: &Topic) -> bool {
-    image.feature_level(UNDO) > 0 && topic.config.undo_ms > 0 && !topic.internal && !topic.is_being_restored()
+fn has_undo(topic: &Topic) -> bool {
+    topic.config.undo_ms > 0 && !topic.internal && !topic.is_being_restored()
 }

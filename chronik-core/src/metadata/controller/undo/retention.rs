@@ -32,7 +32,7 @@ pub fn keep_removed_records<R>(image: &Image, decision: Decision<R>, now: Timest
         false => draft.reconfigured(image),
     };
     for was in topics {
-        let Some(is) = after.existing_or_kept(was.id).filter(|is| has_undo(image, is)) else { continue };
+        let Some(is) = after.existing_or_kept(was.id).filter(|is| has_undo(is)) else { continue };
         let on_nodes = defaults.iter().map(|(old, new)| (image.limits_of(was, *old), after.limits_of(is, *new)));
         let changes = on_nodes.chain([(Limits::of(&was.config), Limits::of(&is.config))]);
         let former = changes.filter(|(was, is)| is.remove_more_than(was)).map(|(was, _)| was).reduce(Limits::highest);

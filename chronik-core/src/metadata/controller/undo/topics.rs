@@ -52,7 +52,7 @@ pub fn keep_deleted_topics<R>(image: &Image, decision: Decision<R>, now: Timesta
             _ => None,
         };
         let topic = topic.and_then(|id| image.topic_by_id(id)).filter(|topic| {
-            has_undo(image, topic) && used.add(topic, image.overrides(&ConfigResource::Topic(topic.name.to_string())))
+            has_undo(topic) && used.add(topic, image.overrides(&ConfigResource::Topic(topic.name.to_string())))
         });
         let Some(topic) = topic else {
             draft.push(record);

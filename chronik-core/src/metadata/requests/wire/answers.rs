@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerEnvelope {
-    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15")]
+    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7, 9, 15")]
     said: Option<Said>,
 }
 
@@ -35,8 +35,6 @@ enum Said {
     ProducerIds(ProducerIdsAnswer),
     #[prost(enumeration = "VoterCode", tag = "7")]
     Voter(i32),
-    #[prost(bool, tag = "8")]
-    Remote(bool),
     #[prost(message, tag = "9")]
     RemoteBatch(RemoteBatchAnswer),
     #[prost(message, tag = "15")]
@@ -186,7 +184,6 @@ impl From<&Answer> for AnswerEnvelope {
                 Said::ProducerIds(ProducerIdsAnswer { first: block.first.0, count: block.count })
             }
             Answer::Forwarded { frame } => Said::Forwarded(frame.clone()),
-            Answer::Remote(holds) => Said::Remote(*holds),
             Answer::RemoteBatch(hold) => Said::RemoteBatch(RemoteBatchAnswer { hold: hold.clone() }),
             Answer::Decided => Said::Decided(()),
             Answer::Voter(step) => Said::Voter(VoterCode::from(*step).into()),
@@ -223,7 +220,6 @@ impl TryFrom<AnswerEnvelope> for Answer {
                     VoterCode::try_from(code).map_err(|_| NotARequest::BadField("the state of a voter change"))?;
                 Answer::Voter(code.into())
             }
-            Said::Remote(holds) => Answer::Remote(holds),
             Said::RemoteBatch(answer) => Answer::RemoteBatch(answer.hold),
             Said::Decided(()) => Answer::Decided,
             Said::ProducerIds(ProducerIdsAnswer { first, count }) => {

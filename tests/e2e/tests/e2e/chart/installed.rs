@@ -133,6 +133,27 @@ fn releases_of_earlier_charts_keep_their_values_without_drift() {
 
 #[test]
 #[ignore = "needs helm: ./tests/run"]
+fn all_pods_of_an_older_release_stop_before_the_first_new_one_starts() {
+    let Some(kubernetes) = start("all_pods_of_an_older_release_stop_before_the_first_new_one_starts") else { return };
+    kubernetes.deploy(NAME, &Chart::released("9887af2"), CLUSTER);
+    kubernetes.pods(NAME);
+    kubernetes.report_ready(NAME, &[1, 2, 3]);
+    let claims = || kubernetes.run("kubectl get pvc -o jsonpath={.items[*].metadata.uid}");
+    let before = claims();
+
+    kubernetes.run("kubectl delete statefulset c --cascade=foreground");
+    assert_eq!(items(&kubernetes.get("pods")["items"]).len(), 0);
+    kubernetes.deploy(NAME, &Chart::new(), &set("image.tag=0.6.0"));
+    // All start together, although none is ready.
+    for node in kubernetes.pods(NAME).keys() {
+        let pod = kubernetes.get(&format!("pod c-{node}"));
+        assert!(text(&pod["spec"]["containers"][0]["image"]).ends_with(":0.6.0"), "{pod}");
+    }
+    assert_eq!((claims(), before.split(' ').count()), (before.clone(), 3));
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
 fn the_number_of_volumes_changes_as_the_readme_says() {
     let Some(kubernetes) = start("the_number_of_volumes_changes_as_the_readme_says") else { return };
     let chart = Chart::new();

@@ -137,7 +137,8 @@ fn a_reset_without_a_leader_names_the_cause_and_the_remedy() {
     site.nodes().kill(3);
     let reset = json!({ "change": "reset_group", "group": "billing", "to": "end", "preview": true });
     let refused = WAIT.until("the partition has lost its leader", || {
-        Some(admin.post("change", &reset)).filter(|answer| answer.body.contains("it has no leader"))
+        let answer = admin.post("change", &reset);
+        if answer.body.contains("it has no leader") { Ok(answer) } else { Err(answer.to_string()) }
     });
     assert!(refused.status == 503 && refused.body.contains("`chronik cluster status`"), "{refused}");
 }

@@ -105,7 +105,7 @@ fn two_users_who_poll_together_never_get_each_others_names() {
         (vec!["anna-orders"], vec!["anna-old"])
     );
     let counts =
-        ["/topics_count", "/partitions", "/internal/topics", "/deleted_count", "/groups_count", "/groups/0/lag"];
+        ["/topics_count", "/partitions", "/internal/topics", "/deleted_count", "/groups_count", "/groups/2/lag"];
     assert_eq!(counts.map(|at| state.pointer(at).and_then(Value::as_i64)), [1, 1, 0, 1, 3, 2].map(Some));
     // A new field needs a decision about its right.
     let fields = Vec::from_iter(state.as_object().expect("an object").keys().map(String::as_str)).join(" ");

@@ -107,19 +107,10 @@ fn add_fields(path: &str, json: &Value, fields: &mut BTreeSet<String>) {
     }
 }
 
-/// The errors of the nodes for an operation that the controller runs, sorted.
-fn errors_of_each_node(cluster: &Cluster) -> Vec<Option<ErrorCode>> {
-    let mut client = Client::connect(&cluster.bootstrap(), client::TIMEOUT).expect("it connects");
-    let mut ask = |node| client.operate_at(To::Node(node), &Rebalance { plan: None }, "stopping").err()?.code();
-    let mut errors = [1, 2, 3].map(&mut ask).to_vec();
-    errors.sort_by_key(Option::is_some);
-    errors
-}
-
 #[test]
 #[ignore = "run by tests/run"]
 fn both_command_lines_work_before_during_and_after_an_upgrade() {
-    let earlier = super::release("8d91dee");
+    let earlier = super::release(super::PREVIOUS);
     let present = binary();
     let mut cluster = Cluster::start_release(3, &earlier);
     let replace = |cluster: &mut Cluster, id, program| {
@@ -154,17 +145,11 @@ fn both_command_lines_work_before_during_and_after_an_upgrade() {
         replace(&mut cluster, last, &earlier);
     }
     operate(&cluster, "present-controller");
-    let missing = format!("the connections of node {last} are missing: it runs a release before 0.4.0");
-    let operator = Operator { program: &present, cluster: &cluster, is_mixed: true };
-    operator.repeat("client list", |it| !it.ok && it.stdout.contains("chronik-cli") && it.stderr.contains(&missing));
 
     replace(&mut cluster, last, &present);
     operate(&cluster, "not-finalized");
-    let unsupported = Some(ErrorCode::UNSUPPORTED_VERSION);
-    assert_eq!(errors_of_each_node(&cluster), [None, unsupported, unsupported], "nothing is forwarded yet");
     let (admin, bootstrap) = (cluster.admin(1), cluster.bootstrap());
     let (ok, said) = cluster.run(&["cluster", "upgrade", "--finalize", "--admin", &admin, "--bootstrap", &bootstrap]);
-    assert!(ok && said.contains("chronik.operations"), "{said}");
+    assert!(ok && said.contains("chronik.release"), "{said}");
     operate(&cluster, "finalized");
-    assert_eq!(errors_of_each_node(&cluster), [None; 3]);
 }

@@ -45,7 +45,7 @@ fn write_without(cluster: &mut Cluster, writer: &Writer, id: usize, stop: impl F
 #[test]
 #[ignore = "run by tests/run"]
 fn topics_of_0_5_take_writes_without_one_node_before_and_after_the_upgrade_is_finalized() {
-    let mut cluster = Cluster::start_release(3, &release("1565a012"));
+    let mut cluster = Cluster::start_release(3, &release(super::PREVIOUS));
     let bootstrap = cluster.bootstrap();
     let run = |line: &str| chronik(&bootstrap, &Vec::from_iter(line.split(' ')), "");
     run(&format!("topic create {TOPIC} --partitions {PARTITIONS} --replication-factor 3"));

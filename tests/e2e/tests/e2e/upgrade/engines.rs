@@ -21,13 +21,9 @@ const COMPACTED: [&str; 3] = [KEYS, "__consumer_offsets", "__transaction_state"]
 
 type Transactional = ThreadedProducer<DefaultProducerContext>;
 
-fn run(cluster: &Cluster, words: &str) -> (bool, String) {
-    let words = format!("{words} --bootstrap {}", cluster.bootstrap());
-    cluster.run(&words.split(' ').collect::<Vec<_>>())
-}
-
 fn must(cluster: &Cluster, words: &str) -> String {
-    let (ok, said) = run(cluster, words);
+    let words = format!("{words} --bootstrap {}", cluster.bootstrap());
+    let (ok, said) = cluster.run(&words.split(' ').collect::<Vec<_>>());
     assert!(ok, "{words}: {said}");
     said
 }
@@ -139,7 +135,7 @@ fn a_cluster_of_the_last_release_leaves_its_plugin_under_load() {
     let plugin = format!("storage.plugins=[{{ name = \"cold\", path = {library:?} }}]");
     let settings =
         [plugin.as_str(), "storage.engine=cold", "groups.offsets_partitions=4", "transactions.state_partitions=4"];
-    let mut cluster = Cluster::start_release_with(3, &release("d2f03bd"), &settings);
+    let mut cluster = Cluster::start_release_with(3, &release(super::PREVIOUS), &settings);
     create_topic(&cluster);
     let configs = "--config cleanup.policy=compact --config delete.retention.ms=0 --config min.insync.replicas=2";
     must(&cluster, &format!("topic create {KEYS} --partitions 1 --replication-factor 3 {configs}"));
@@ -149,10 +145,6 @@ fn a_cluster_of_the_last_release_leaves_its_plugin_under_load() {
     transactions.go_on("at the start");
     for id in cluster.ids() {
         replace(&mut cluster, &clients, id, &binary());
-    }
-    for topic in COMPACTED {
-        let (ok, said) = run(&cluster, &format!("topic move-storage {topic} segment --without-shadow"));
-        assert!(!ok && said.contains("chronik cluster upgrade --finalize"), "{topic}: {said}");
     }
     must(&cluster, "cluster upgrade --finalize");
 

@@ -1,4 +1,4 @@
-//! Release 0.4.0 leaves former logs and unfinished moves. Until the upgrade is finalized, it may also run again.
+//! Release 0.4.0 leaves former logs and unfinished moves.
 
 use super::release;
 use crate::several_disks::{
@@ -12,7 +12,6 @@ use rdkafka::client::DefaultClientContext;
 use std::fs;
 use std::path::Path;
 
-const EARLIER: &str = "9887af2";
 /// 3 MB, which a move copies in 30 s at the first rate.
 const RECORDS: i32 = 300;
 const FEW: i32 = 10;
@@ -37,7 +36,7 @@ fn restart(cluster: &mut Cluster, program: &Path, change: impl FnOnce()) {
 #[test]
 #[ignore = "run by tests/run"]
 fn a_former_log_and_an_unfinished_move_of_release_0_4_lose_nothing() {
-    let earlier = release(EARLIER);
+    let earlier = release(super::RELEASE_0_4);
     let settings = ["storage.refill_after_ms=1s", "storage.move_bytes_per_second=100KiB", "cluster.rebalance=off"];
     let mut cluster = Cluster::start_release_with(3, &earlier, &settings);
     let bootstrap = cluster.bootstrap_of(1);
@@ -70,6 +69,11 @@ fn a_former_log_and_an_unfinished_move_of_release_0_4_lose_nothing() {
     WAIT.until("a part is copied", || log_folders(&third) == 1 && bytes_below(&third) > 100_000);
 
     cluster.set(1, "storage.move_bytes_per_second=100MiB");
+    for id in [2, 3] {
+        cluster.kill(id);
+        cluster.install(id, &binary());
+        cluster.restart(id);
+    }
     restart(&mut cluster, &binary(), || {
         fs::rename(&away, &first).expect("mounted");
         assert_eq!([&first, &second, &third].map(|disk| log_folders(disk)), [1, 1, 1]);
@@ -88,8 +92,4 @@ fn a_former_log_and_an_unfinished_move_of_release_0_4_lose_nothing() {
     WAIT.until("it continues with its log", || serves(&third, "only"));
     check_numbered(&bootstrap, "only", RECORDS);
     assert!(fs::read_to_string(cluster.data(1).join("disks.json")).expect("read").contains("lossy_epoch"));
-    restart(&mut cluster, &earlier, || ());
-    check_numbered(&bootstrap, "only", RECORDS);
-    let problems = cluster.status(1).expect("it answers")["problems"].to_string();
-    assert!(!problems.contains("disks.json"), "{problems}");
 }

@@ -1,4 +1,4 @@
-//! Nodes of earlier releases and of this one connect over each transport and each codec of gRPC, in both directions.
+//! Nodes of the previous release and of this one connect over each transport and each codec of gRPC, in both directions.
 
 use chronik_e2e::broker::binary;
 use chronik_e2e::cluster::Cluster;
@@ -6,42 +6,14 @@ use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{check, create_topic};
 use std::time::Duration;
 
-/// Longer than a lane of this release may be silent. `8d91dee` sends no pings on most lanes.
+/// Longer than a lane of this release may be silent.
 const IDLE: Duration = Duration::from_secs(8);
 
-#[test]
-#[ignore = "run by tests/run"]
-fn nodes_of_0_5_connect_over_each_transport() {
-    connect_over_each_transport("1565a012");
-}
-
-#[test]
-#[ignore = "run by tests/run"]
-fn nodes_of_0_4_connect_over_each_transport() {
-    connect_over_each_transport("9887af2");
-}
-
-#[test]
-#[ignore = "run by tests/run"]
-fn nodes_of_0_3_connect_over_each_transport() {
-    connect_over_each_transport("d2f03bd");
-}
-
-#[test]
-#[ignore = "run by tests/run"]
-fn nodes_of_0_2_connect_over_each_transport() {
-    connect_over_each_transport("ed27464");
-}
-
-#[test]
-#[ignore = "run by tests/run"]
-fn nodes_of_0_1_connect_over_each_transport() {
-    connect_over_each_transport("8d91dee");
-}
-
 /// The node with the lower id dials a change of the transport. So the earlier release dials node 2, and node 2 dials it.
-fn connect_over_each_transport(release: &str) {
-    let mut cluster = Cluster::start_release(3, &super::release(release));
+#[test]
+#[ignore = "run by tests/run"]
+fn nodes_of_the_previous_release_connect_over_each_transport() {
+    let mut cluster = Cluster::start_release(3, &super::release(super::PREVIOUS));
     create_topic(&cluster);
     let restart_with = |cluster: &mut Cluster, setting| {
         cluster.terminate(2);
@@ -77,7 +49,6 @@ fn connect_over_each_transport(release: &str) {
     let written = writer.finish();
     std::thread::sleep(IDLE);
     assert!(!cluster.log(2).contains("was silent for"), "{}", cluster.log(2));
-    // `8d91dee` refuses another number of lanes, but this one accepts it.
     restart_with(&mut cluster, "replication.lanes=3");
     check(&cluster, &[written]);
 }

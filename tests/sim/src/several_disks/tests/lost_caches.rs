@@ -2,7 +2,6 @@
 
 use super::*;
 use chronik_core::metadata::controller::{AlterOp, AlterResource, ResourceAlteration, SuperUsers};
-use chronik_core::metadata::features::RELEASE_0_4;
 
 const OTHER: NodeId = OTHERS[0];
 
@@ -34,11 +33,6 @@ impl Script {
         self.until("the replica is eligible", || self.state(log).elr == [NODE]).await;
         log
     }
-
-    fn shortened(&self) -> Vec<String> {
-        let broker = self.simulation.node(NODE).and_then(|node| node.broker());
-        broker.map(|broker| broker.partitions.facts().shortened).unwrap_or_default()
-    }
 }
 
 #[test]
@@ -57,22 +51,4 @@ fn the_replica_rejoins_and_a_crashed_one_leads() {
             script.write(log, 1).await;
         });
     }
-}
-
-#[test]
-fn before_the_upgrade_is_finalized_the_loss_is_named_until_a_restart() {
-    let set_up = |scenario: &mut Scenario| {
-        never_refill(scenario);
-        scenario.node.release_max = Some(RELEASE_0_4);
-    };
-    run_with(set_up, async |script| {
-        let log = script.lose_cache().await;
-        script.simulation.mount_point(NODE, 0).put_back();
-        script.until("the loss is named", || script.shortened() == ["unsynced-0"]).await;
-        script.sleep(Duration::from_secs(2)).await;
-        assert_eq!(script.state(log).elr, [NODE]);
-        script.restart().await;
-        script.until_in_sync(log).await;
-        assert!(script.shortened().is_empty());
-    });
 }

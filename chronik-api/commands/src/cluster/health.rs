@@ -1,14 +1,11 @@
 //! `chronik cluster health`: whether the cluster is healthy or a node can stop, as an exit code.
 
-mod earlier;
-
 use super::source::{LookArgs, Source};
 use crate::follow::follow;
 use crate::output::{Failure, line, note, printable};
 use crate::values;
 use chronik_client::health::Health;
 use chronik_client::operations::{ClusterHealth, Operation};
-use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;
@@ -75,8 +72,5 @@ fn ask(source: &mut Source<'_>, can_stop: Option<i32>) -> Result<Health, Failure
         let query = can_stop.map(|node| format!("?can-stop={node}")).unwrap_or_default();
         return source.admin().get(&format!("/cluster/health{query}"), ClusterHealth::TAKES);
     };
-    match super::source::operate(client, node, &ClusterHealth { can_stop }, "asking for the health of the cluster") {
-        Err(why) if why.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => Ok(earlier::check(client, can_stop)?),
-        answer => Ok(answer?),
-    }
+    Ok(super::source::operate(client, node, &ClusterHealth { can_stop }, "asking for the health of the cluster")?)
 }

@@ -19,7 +19,6 @@ use chronik_client::operations::{DescribeRemote, Operation, RecordBackup};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
-use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::history::History;
 use chronik_host::runtime::clock::Clock;
 use chronik_proto_kafka::ErrorCode;

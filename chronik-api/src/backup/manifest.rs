@@ -177,7 +177,7 @@ impl Manifest {
         self.logs.iter().flat_map(of_log).collect()
     }
 
-    /// The first format while the cluster can return to an earlier release, unless that release would restore wrong records.
+    /// The lowest format that holds this state. A cluster that has not been migrated may have no marks.
     fn format(&self) -> u32 {
         if !self.selection.is_empty() {
             return FORMAT;

@@ -25,7 +25,6 @@ use chronik_commands::output::{printable_lines, rfc3339};
 use chronik_core::RELEASE;
 use chronik_core::batch::Compression;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::features::OPERATIONS;
 use chronik_core::metadata::rebalancing::PLAN;
 use chronik_core::metadata::topic_config::{self, Kind, Valid};
 use chronik_core::metadata::{ConfigResource, Image, dynamic_broker_config};

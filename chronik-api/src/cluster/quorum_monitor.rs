@@ -87,6 +87,7 @@ impl QuorumMonitor {
             reachable: voters.iter().copied().filter(is_reached).collect(),
             without_new_vote: voters.iter().copied().filter(has_new_directory).collect(),
             voters,
+            awaits_migration: !status.earlier_releases.is_empty(),
             kept_out: status.lacks_only_copy.then_some(self.own),
             controller: status.role.leader.filter(|_| status.silent_since.is_none()),
             without_controller: status.silent_since.map_or(Duration::ZERO, |since| now.0.saturating_sub(since.0)),

@@ -5,4 +5,3 @@
 
 pub mod child;
 
-use crate::supervisor::{IsolatedEngine, Launch, Setup};

@@ -14,7 +14,6 @@ use crate::certificates::{Probe, ProbeFailure, version_of};
 use crate::config::{Config, Gssapi, Listener, SaslMechanism};
 use crate::observed::Observed;
 use crate::observed::lacking_keys::{self, LackingKeys};
-use chronik_core::metadata::features::{RELEASE, RELEASE_0_5};
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::vitals::Episode;
 use chronik_gssapi::{Acceptor, ClaimedKey, ErrorKind};

@@ -20,6 +20,7 @@ use crate::shadow::ShadowProcesses;
 use crate::tls::credentials::ServerCredentials;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::ClusterDefaults;
+use chronik_core::metadata::migration::MIGRATING;
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::wal::Refused;
 use chronik_host::cluster::growth::Growth;
@@ -262,6 +263,11 @@ async fn open_metadata(
         why @ OpenError::Bootstrap(_) => lacks_room(0).unwrap_or_else(|| why.into()),
         why => why.into(),
     })?;
+    if !metadata.image().is_migrated() {
+        // A start that is refused must leave the way back open.
+        super::stored_acls::check(config.authorization.enabled || bound.options.ignores_acls, &metadata.image())?;
+        tracing::info!("{MIGRATING}");
+    }
     let registration = metadata.register(config.node.rack.clone(), listeners, false, Vec::new());
     registration.await.map_err(|why| {
         let is_full = matches!(why, ProposeError::Unavailable(Refused::Full));

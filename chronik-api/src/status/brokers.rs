@@ -10,7 +10,6 @@ use crate::config::Listener;
 use crate::observed::Observed;
 use chronik_client::{Client, ClientError};
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::features::OPERATIONS;
 use chronik_host::runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

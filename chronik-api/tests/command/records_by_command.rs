@@ -229,7 +229,7 @@ async fn a_partition_that_cannot_be_read_does_not_stop_the_others() {
         let mut lines: Vec<&str> = printed.lines().collect();
         lines.sort_unstable();
         assert_eq!((code, &lines[..]), (Some(1), &["left", "right"][..]), "{more:?}: {said}");
-        assert!(said.contains("t partition 1") && said.contains("LEADER_NOT_AVAILABLE"), "{said}");
+        assert!(said.contains("t partition 1") && said.contains("it has no leader"), "{said}");
     }
     broker.stop().await;
 }

@@ -4,7 +4,6 @@
 pub use crate::broker::unpack;
 use crate::broker::{Client, batch, run, sealed};
 use chronik_api::config::{Config, Engine};
-use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::path::Path;
 use std::time::Duration;
 
@@ -68,29 +67,20 @@ async fn the_data_set_of_format_2_is_read_whole_and_continued() {
 }
 
 #[tokio::test]
-async fn logs_use_format_2_only_after_the_feature_is_finalized_and_the_metadata_never_does() {
-    // `None` is a new directory.
-    for (finalizes, expected) in [(None, 1), (Some(false), 0), (Some(true), 1)] {
+async fn logs_use_format_2_also_after_a_migration_and_the_metadata_never_does() {
+    for is_old in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
-        finalizes.into_iter().for_each(|_| unpack(COMPACTED, directory.path()));
+        if is_old {
+            unpack(COMPACTED, directory.path());
+        }
         let broker = run(config_of(directory.path())).await;
         let mut client = Client::to(&broker).await;
         client.create_topic("medium", 1, &[]).await;
-        if finalizes == Some(true) {
-            let level = |(feature, max_version_level): (&str, _)| FeatureUpdateKey {
-                feature: feature.into(),
-                max_version_level,
-                upgrade_type: 1,
-                ..Default::default()
-            };
-            let feature_updates = [("metadata.version", 34), ("chronik.log.format", 2)].map(level).into();
-            assert_eq!(client.ask(UpdateFeaturesRequest { feature_updates, ..Default::default() }).await.error_code, 0);
-        }
         // The records of this topic make a batch of medium size in the metadata.
         client.create_topic("wide", 200, &[]).await;
         assert_eq!(client.produce("medium", -1, sealed(batch(&[&"x".repeat(MEDIUM_BYTES)]))).await.error_code, 0);
         broker.stop().await;
-        assert_eq!(logs_in_format_2(directory.path()), expected, "finalized: {finalizes:?}");
+        assert_eq!(logs_in_format_2(directory.path()), 1, "old: {is_old}");
     }
 }
 

@@ -430,7 +430,10 @@ async fn a_group_with_special_characters_in_its_name_is_shown_with_its_lag() {
     let encoded: String = HOSTILE.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let group = data(&broker, &format!("/page/group?name={encoded}")).await;
     assert_eq!((&group["group"], &group["members"]), (&json!(HOSTILE), &json!([])));
-    assert_eq!(group["partitions"][0], json!({ "topic": "t", "partition": 0, "committed": 1, "end": 3, "lag": 2 }));
+    assert_eq!(
+        group["partitions"][0],
+        json!({ "topic": "t", "partition": 0, "committed": 1, "end": 3, "lag": 2, "deleted": 0 })
+    );
     let path = format!("/page/group?name={encoded}");
     wait_for_data(&broker, &path, |group| group["history"].as_array().is_some_and(|points| !points.is_empty())).await;
     broker.stop().await;
@@ -455,7 +458,7 @@ async fn partitions_without_a_commit_make_the_lag_a_lower_bound() {
     let group = data(&broker, "/page/group?name=g").await;
     assert_eq!(counts(&group), json!([1, 1, 1]));
     let expected = json!([
-        { "topic": "t", "partition": 0, "committed": 1, "end": 2, "lag": 1 },
+        { "topic": "t", "partition": 0, "committed": 1, "end": 2, "lag": 1, "deleted": 0 },
         { "topic": "t", "partition": 1, "committed": null, "end": 3, "lag": null, "lag_max": 3 },
         { "topic": "t", "partition": 2, "committed": null, "end": 0, "lag": 0, "lag_max": 0 },
     ]);

@@ -5,8 +5,11 @@ use crate::data_sets;
 use crate::group_test::{GroupTest, TOPIC, at_once, on_disk};
 use crate::producer::{Producer, Protocol, all_ended};
 use chronik_api::config::{ByteSize, Config, Millis};
+use chronik_client::ClientError;
+use chronik_client::operations::reports::Text;
+use chronik_client::operations::{ListKept, Operation, Undo};
 use chronik_core::ids::{LogId, TopicId};
-use chronik_core::metadata::undo::{Command, Restore, UNDO};
+use chronik_core::metadata::undo::{Command, Restore};
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use std::path::{Path, PathBuf};
@@ -21,7 +24,12 @@ pub async fn delete(client: &mut Client, topic: &str) {
 }
 
 pub async fn send(client: &mut Client, topic: &str, command: Command) {
-    client.alter_topic(topic, UNDO, &command.to_string()).await;
+    try_send(client, topic, command).await.expect("it succeeds");
+}
+
+async fn try_send(client: &mut Client, topic: &str, command: Command) -> Result<(), ClientError> {
+    let request = Undo { commands: vec![(topic.to_owned(), Text(command))], dry_run: false };
+    Undo::decode(&client.ask(request.encode()).await, Undo::NAME)
 }
 
 pub async fn restore(client: &mut Client, topic: &str, id: Uuid) {
@@ -29,14 +37,8 @@ pub async fn restore(client: &mut Client, topic: &str, id: Uuid) {
 }
 
 async fn restorable(client: &mut Client) -> Vec<serde_json::Value> {
-    let configuration_keys = Some(vec![UNDO.into()]);
-    let resource =
-        describe_configs::DescribeConfigsResource { resource_type: 4, configuration_keys, ..Default::default() };
-    let request = describe_configs::DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let parse = |entry: &describe_configs::DescribeConfigsResourceResult| {
-        serde_json::from_str(entry.value.as_deref().expect("a value")).expect("JSON")
-    };
-    client.ask(request).await.results[0].configs.iter().map(parse).collect()
+    let kept = ListKept::decode(&client.ask(ListKept {}.encode()).await, ListKept::NAME).expect("it succeeds");
+    kept.iter().map(|kept| serde_json::json!(kept)).collect()
 }
 
 /// The names of the topics of which something can be restored.
@@ -123,16 +125,7 @@ async fn a_log_that_has_vanished_is_not_served_as_an_empty_one() {
     let mut test = GroupTest::again(on_disk(dir.path())).await;
     until("the topic without any log is erased", async || listed(&mut test.client).await == [TOPIC]).await;
     let restore = |allows_loss| Command::Restore(TopicId(first.0), Restore { replaces: false, allows_loss });
-    let value = Some(restore(false).to_string().into());
-    let set = incremental_alter_configs::AlterableConfig { name: UNDO.into(), config_operation: 0, value };
-    let resource = incremental_alter_configs::AlterConfigsResource {
-        resource_type: 2,
-        resource_name: TOPIC.into(),
-        configs: vec![set],
-    };
-    let request =
-        incremental_alter_configs::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    let refusal = test.client.ask(request).await.responses.remove(0).error_message.expect("it is refused");
+    let refusal = try_send(&mut test.client, TOPIC, restore(false)).await.expect_err("it is refused").to_string();
     assert!(refusal.contains(&format!("Partition {TOPIC}-0 has")) && refusal.contains("--allow-loss"), "{refusal:?}");
     send(&mut test.client, TOPIC, restore(true)).await;
     assert_eq!(test.client.fetch(TOPIC, 0, 0).await.error_code, ErrorCode::KAFKA_STORAGE_ERROR.0);

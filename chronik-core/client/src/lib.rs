@@ -415,7 +415,10 @@ impl Client {
                 checked => checked?,
             }
             for partition in topic.partitions.iter().filter(|_| with_leaders) {
-                check(partition.error_code, None, || format!("topic {name}, partition {}", partition.partition_index))?;
+                let why =
+                    (partition.error_code == ErrorCode::LEADER_NOT_AVAILABLE.0).then(|| "it has no leader".into());
+                let doing = || format!("topic {name}, partition {}", partition.partition_index);
+                check(partition.error_code, why.as_ref(), doing)?;
             }
             Ok(Ok(topic))
         })?

@@ -155,7 +155,9 @@ impl KafkaError for AlterConfigError {
             AlterConfigError::UnknownTopic(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             AlterConfigError::BadTopicName(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
             AlterConfigError::UnknownBroker(_) => ErrorCode::BROKER_ID_NOT_REGISTERED,
-            AlterConfigError::SuperUsersNeedAlter | AlterConfigError::MovesNeedAlter(_) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            AlterConfigError::SuperUsersNeedAlter | AlterConfigError::MovesNeedAlter(_) => {
+                ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+            }
             AlterConfigError::Invalid(_)
             | AlterConfigError::NotAList { .. }
             | AlterConfigError::OneBrokerOnly { .. }
@@ -170,7 +172,6 @@ impl KafkaError for AlterConfigError {
             | AlterConfigError::Fixed { .. }
             | AlterConfigError::LastSuperUser
             | AlterConfigError::AllGroups
-            // Not UNSUPPORTED_VERSION: Kafka's tools would report that the broker lacks the API.
             | AlterConfigError::UnknownOperation(_)
             | AlterConfigError::Unsupported(_)
             | AlterConfigError::UnknownResource(_) => ErrorCode::INVALID_REQUEST,

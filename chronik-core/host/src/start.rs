@@ -152,7 +152,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             coordinator_snapshots,
             compaction,
         } = parts;
-        // Nothing is stored before that, so the node can return to its earlier release.
+        // Only the Raft log is written before that, so the node can return to its earlier release.
         metadata.subscribe().wait_for(|image| image.is_migrated()).await.map_err(|_| StartError::MetadataStopped)?;
         let node = NodeId(config.node.id);
         let no_room = Arc::new(Notify::new());

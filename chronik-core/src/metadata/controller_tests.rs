@@ -13,14 +13,9 @@ mod sessions;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;
-use super::features::{CHECKPOINTS, OPERATIONS, RELEASE, SCHEMAS};
-use super::history::MARKS;
 use super::image::{ClusterDefaults, Image, Listener};
-use super::mirror::MIRROR;
 use super::names::BadTopicName;
 use super::records::{METADATA_VERSION_LATEST, Record};
-use super::remote::REMOTE;
-use super::undo::UNDO;
 use super::{ApplyError, Change, Delta};
 use crate::ids::{LeaderEpoch, NodeId, Offset, TopicId};
 use std::collections::BTreeMap;
@@ -40,21 +35,8 @@ impl Cluster {
 
     /// A new cluster with these brokers.
     fn of(brokers: &[i32]) -> Self {
-        Self::starting_with(brokers, |_| true)
-    }
-
-    /// A cluster whose logs have format 1 and that keeps no deleted topics, so that its features can be lowered.
-    fn with_format_1(brokers: &[i32]) -> Self {
-        Self::starting_with(
-            brokers,
-            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS, SCHEMAS, MIRROR, CHECKPOINTS, RELEASE].contains(&&*it.name)),
-        )
-    }
-
-    fn starting_with(brokers: &[i32], keeps: impl Fn(&Record) -> bool) -> Self {
         let mut cluster = Cluster::blank();
-        let mut first = bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] });
-        first.records.retain(keeps);
+        let first = bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] });
         cluster.carry_out(first);
         for id in brokers {
             cluster.start_broker(*id);

@@ -1,7 +1,6 @@
 //! Configurations that guard against mistakes: topics that cannot be deleted, and a minimum of replicas for new topics.
 //!
 //! Both are in the metadata, so each controller applies the same values.
-//! So they need [`CHECKPOINTS`], the feature of their release, which cannot be lowered.
 
 use super::image::{ConfigResource, Image};
 

@@ -9,6 +9,9 @@ use super::features::FEATURES;
 use super::image::Image;
 use super::records::Record;
 
+/// The line in the log.
+pub const MIGRATING: &str = "migrating the metadata: releases before 0.5.0 cannot open it again";
+
 /// The records that raise the levels which are below the floor. No node of an earlier release may run when they are written.
 pub fn migration(image: &Image) -> Vec<Record> {
     let low = FEATURES.iter().filter(|feature| image.feature_level(feature.name) < feature.floor);

@@ -28,8 +28,6 @@ pub const REPLICAS: &str = "chronik.replicas";
 pub const MOVE_RATE: &str = "chronik.move.rate";
 pub const MOVE_RATE_NEEDED: &str = "chronik.move.rate.needed";
 pub const DEFAULT_REPLICAS: &str = "default.replication.factor";
-/// The read-only entry of DescribeConfigs for all brokers that reports on the moves, as JSON.
-pub const REPORT: &str = "chronik.move.report";
 
 /// The configurations that need the same right as reassignments do.
 pub const NEED_ALTER: [&str; 3] = [DRAIN, rebalancing::MODE, rebalancing::PLAN];

@@ -112,12 +112,6 @@ pub(super) fn pointer_record((log, Pointer { start, head }): (LogId, Pointer)) -
     Record::Remote(RemoteRecord::from(&Commit { log, epoch: LeaderEpoch(0), start, head: Some(head) }))
 }
 
-/// Decides the commit of the broker `from`. Replies whether it holds.
-pub fn commit(image: &Image, from: NodeId, asked: &Commit) -> Decision<bool> {
-    let Decision { records, reply } = commit_all(image, from, std::slice::from_ref(asked));
-    Decision::new(records, reply == [true])
-}
-
 /// Decides commits of the broker `from`, each on the result of the earlier ones. Replies for each whether it holds.
 pub fn commit_all(image: &Image, from: NodeId, asked: &[Commit]) -> Decision<Vec<bool>> {
     let mut changed = BTreeMap::new();

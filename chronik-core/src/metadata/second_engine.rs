@@ -17,8 +17,6 @@ use std::fmt;
 
 pub const SHADOW: &str = "chronik.storage.shadow";
 pub const MOVE: &str = "chronik.storage.move";
-/// The read-only entry of DescribeConfigs in which a broker reports on its second logs, as JSON.
-pub const REPORT: &str = "chronik.storage.report";
 
 /// The value of [`SHADOW`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -117,6 +117,8 @@ pub struct Quorum {
     pub without_new_vote: BTreeSet<NodeId>,
     /// This node, if it may not join because its former data directory has the only copy of records.
     pub kept_out: Option<NodeId>,
+    /// Nodes of earlier releases keep this one from serving.
+    pub awaits_migration: bool,
 }
 
 impl Quorum {
@@ -264,6 +266,11 @@ pub fn not_ready(why: &str, quorum: Option<&Quorum>, status_command: &str) -> Pr
         _ => Kind::NotReady,
     };
     let remedies = match quorum {
+        Some(quorum) if quorum.awaits_migration => {
+            vec![Remedy::inspect(
+                "Stop all nodes and start them with this release, or return this node to its former one.",
+            )]
+        }
         Some(&Quorum { kept_out: Some(node), .. }) => {
             vec![Remedy::StartWithFormerDirectory { nodes: [node].into() }, Remedy::ReplaceNode { node }]
         }

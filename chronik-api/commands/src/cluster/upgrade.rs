@@ -9,6 +9,7 @@ use crate::output::{Failure, Table, or_dash, print_json, printable, rfc3339};
 use chronik_client::status::{Feature, Release, Status, Upgrade};
 use chronik_client::{Role, To, check};
 use chronik_core::time::Timestamp;
+use chronik_core::{OLDEST_PEER_RELEASE, RELEASE, release_numbers};
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use clap::Args;
 use serde_json::json;
@@ -34,14 +35,24 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     let mut source = args.source.open()?;
     let status = status_of_latest_release(&mut source)?;
     let Some(mut upgrade) = status.upgrade.clone() else {
+        if let Some(trouble) = status.quorum.and_then(|quorum| quorum.trouble) {
+            return Err(Failure::failed(format!("node {} does not serve: {}", status.node, printable(&trouble))));
+        }
         return Err(Failure::failed(format!(
             "node {} reports no upgrade: it has not started yet, or runs an earlier release\n  Name a node with the new \
              release in --admin.",
             status.node
         )));
     };
+    let is_too_old = |release| release_numbers(release) < release_numbers(OLDEST_PEER_RELEASE);
+    if let Some(release) = upgrade.nodes.iter().filter_map(|node| node.release.as_deref()).find(|it| is_too_old(it)) {
+        crate::output::note(&format!(
+            "chronik: warning: {} cannot be upgraded node by node. Stop all nodes, and start them with {RELEASE}.",
+            printable(release)
+        ));
+    }
     if args.finalize {
-        check_unknown_releases(&upgrade, status.node, env!("CARGO_PKG_VERSION"))?;
+        check_unknown_releases(&upgrade, status.node, RELEASE)?;
     }
     let mut finalized = Vec::new();
     if args.finalize && !upgrade.unfinalized.is_empty() {
@@ -83,7 +94,7 @@ fn status_of_latest_release(source: &mut Source<'_>) -> Result<Status, Failure> 
 /// A node with the highest version, if that is higher than the version of the asked node.
 fn node_with_later_release(status: &Status) -> Option<i32> {
     let nodes = &status.upgrade.as_ref()?.nodes;
-    let version = |node: &Release| chronik_core::release_numbers(node.release.as_deref()?);
+    let version = |node: &Release| release_numbers(node.release.as_deref()?);
     let asked = version(nodes.iter().find(|it| it.node == status.node)?)?;
     let latest = nodes.iter().max_by_key(|it| version(it))?;
     (version(latest)? > asked).then_some(latest.node)
@@ -93,7 +104,7 @@ fn node_with_later_release(status: &Status) -> Option<i32> {
 /// not connected may have features that it does not know.
 fn check_unknown_releases(upgrade: &Upgrade, asked: i32, own_release: &str) -> Result<(), Failure> {
     let release = upgrade.nodes.iter().find(|it| it.node == asked).and_then(|it| it.release.as_deref());
-    let is_older = release.and_then(chronik_core::release_numbers) < chronik_core::release_numbers(own_release);
+    let is_older = release.and_then(release_numbers) < release_numbers(own_release);
     let unknown: Vec<i32> =
         upgrade.nodes.iter().filter(|it| it.protocol_revision.is_none()).map(|it| it.node).collect();
     if !is_older || unknown.is_empty() {

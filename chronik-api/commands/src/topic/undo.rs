@@ -5,11 +5,14 @@ use crate::announce::DryRun;
 use crate::output::{self, Failure, Table, counted, date, printable};
 use crate::plans::{Refusal, Remark};
 use crate::{ClientArgs, acl};
+use chronik_client::To;
+use chronik_client::operations::Operation;
 use chronik_client::operations::reports::{Kept, Text};
 use chronik_client::operations::{ListKept, Undo};
 use chronik_client::{Client, ClientError};
 use chronik_core::copies::inventory::Order;
 use chronik_core::ids::TopicId;
+use chronik_core::metadata::undo::UNDO;
 use chronik_core::metadata::undo::{Command, Restore};
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
@@ -59,14 +62,25 @@ fn with_amount(kept: &Kept) -> String {
     format!("{} ({})", describe(kept), counted(kept.partitions, "partition"))
 }
 
-/// Apache Kafka keeps nothing of a deleted topic.
-fn or_nothing<T: Default>(outcome: Result<T, ClientError>) -> Result<T, ClientError> {
-    outcome.or_else(|why| if why.code() == Some(ErrorCode::UNSUPPORTED_VERSION) { Ok(T::default()) } else { Err(why) })
+/// Runs an operation on what is kept. Apache Kafka keeps nothing.
+fn on_kept<O: Operation<Report: Default>>(
+    client: &mut Client,
+    request: &O,
+    doing: &str,
+) -> Result<O::Report, ClientError> {
+    match client.operate(request, doing) {
+        Err(why)
+            if why.code() == Some(ErrorCode::UNSUPPORTED_VERSION) && !client.supports_feature(To::Any, UNDO)? =>
+        {
+            Ok(Default::default())
+        }
+        outcome => outcome,
+    }
 }
 
 /// Everything that can be restored, by name, and the newest first. The controller knows of the latest deletions.
 fn all_kept(client: &mut Client) -> Result<Vec<Kept>, ClientError> {
-    let mut all = or_nothing(client.operate(&ListKept {}, "listing deleted topics"))?;
+    let mut all = on_kept(client, &ListKept {}, "listing deleted topics")?;
     all.sort_by(|one, other| one.topic.cmp(&other.topic).then(other.since_ms.cmp(&one.since_ms)));
     Ok(all)
 }
@@ -257,5 +271,6 @@ pub(super) fn erase(args: &EraseArgs) -> Result<(), Failure> {
 
 /// Erases a topic that was just deleted.
 pub(super) fn erase_deleted(client: &mut Client, name: &str, id: TopicId) -> Result<(), ClientError> {
-    or_nothing(send(client, name, Command::Erase(id), false, &format!("topic {name} is deleted, but erasing it")))
+    let request = Undo { commands: vec![(name.to_owned(), Text(Command::Erase(id)))], dry_run: false };
+    on_kept(client, &request, &format!("topic {name} is deleted, but erasing it"))
 }

@@ -27,7 +27,7 @@ pub(super) use submissions::Submissions;
 pub(super) use work::{Threads, Use, Work};
 
 use super::guard::Visitor;
-use super::{Asker, DATA, Page, Person};
+use super::{Asker, Page, Person};
 use crate::cluster::StartOptions;
 use crate::config::Config;
 use crate::http::router::Takes;
@@ -36,7 +36,7 @@ use chronik_host::audit::{Action, ActionResult, AuditEvent, Kind, Outcome};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::context::RequestContext;
 use hyper::body::Incoming;
-use hyper::{Request, StatusCode, Uri};
+use hyper::{Request, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

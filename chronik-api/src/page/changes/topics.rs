@@ -6,7 +6,7 @@ use chronik_commands::announce::amount_of_topic;
 use chronik_commands::plans::Remark;
 use chronik_commands::topic::create::{self, NewTopic};
 use chronik_commands::topic::{change, delete, undo};
-use chronik_core::metadata::undo::{Restore, UNDO};
+use chronik_core::metadata::undo::Restore;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::delete_topics::DeleteTopicState;
 use chronik_proto_kafka::{ErrorCode, Uuid};

@@ -285,7 +285,7 @@ fn second_names_are_ignored_and_reported() {
         let text = format!("has {ignored}, which is a second name");
         assert!(warnings.contains(&text) && nodes.log(1).contains(&text), "{warnings}\n{}", nodes.log(1));
     }
-    assert!(!nodes.log(1).contains("starts without this disk"), "a new cluster finalizes its features itself");
+    assert!(!nodes.log(1).contains("starts without this disk"));
     nodes.run("topic create t --partitions 2", "");
     nodes.run("produce t", "kept\n");
     nodes.restart(1, &[]);

@@ -5,7 +5,6 @@ use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConf
 use chronik_proto_kafka::api::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
 /// Why a topic with these configurations is not created.
 async fn refusal(client: &mut Client, configs: &[(&str, &str)]) -> String {
@@ -24,14 +23,6 @@ async fn refusal_of_change(client: &mut Client, topic: &str, name: &str, value: 
     let resource = AlterConfigsResource { resource_type: 2, resource_name: topic.into(), configs: vec![set] };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     client.ask(request).await.responses.remove(0).error_message.expect("a reason").to_string()
-}
-
-/// Returns the error's message, which is empty after success.
-async fn lower_the_feature(client: &mut Client) -> String {
-    let feature = chronik_core::metadata::features::SCHEMAS.into();
-    let lower = FeatureUpdateKey { feature, max_version_level: 0, upgrade_type: 2, ..Default::default() };
-    let answer = client.ask(UpdateFeaturesRequest { feature_updates: vec![lower], ..Default::default() }).await;
-    answer.error_message.as_deref().unwrap_or_default().to_owned()
 }
 
 #[tokio::test]
@@ -67,18 +58,5 @@ async fn contradictions_and_internal_topics_are_refused() {
     assert!(refused.contains(&format!("chronik topic configure t {switch}=false --reset {VALUES}")), "{refused}");
     while crate::producer::coordinator(&mut client, 0, "group").await.is_error() {}
     assert!(refusal_of_change(&mut client, "__consumer_offsets", VALUES, "id").await.contains("internal topic"));
-    broker.stop().await;
-}
-
-#[tokio::test]
-async fn validation_needs_the_feature_and_keeps_it() {
-    let broker = start(with_registry).await;
-    let mut client = Client::to(&broker).await;
-    client.create_topic("t", 1, &[(VALUES, "id")]).await;
-    let refused = lower_the_feature(&mut client).await;
-    assert!(refused.contains("Topic t validates"), "{refused}");
-    client.alter_topic("t", VALUES, "none").await;
-    assert_eq!(lower_the_feature(&mut client).await, "");
-    assert!(refusal(&mut client, &[(VALUES, "id")]).await.contains("chronik cluster upgrade --finalize"));
     broker.stop().await;
 }

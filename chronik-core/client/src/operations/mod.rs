@@ -260,6 +260,12 @@ impl Client {
         })
     }
 
+    /// Whether the release of a broker has this feature.
+    pub fn supports_feature(&mut self, to: To, name: &str) -> Result<bool, ClientError> {
+        let versions = self.ask(to, &crate::connection::versions_request())?;
+        Ok(versions.supported_features.iter().any(|feature| *feature.name == *name))
+    }
+
     /// Runs an operation on the controller or on any node. Tries for the time-out, because nodes may change or stop.
     pub fn operate<O: Operation>(&mut self, request: &O, doing: &str) -> Result<O::Report, ClientError> {
         self.retry_at(O::PLACE, |client, to| client.operate_at(to, request, doing))
@@ -268,8 +274,7 @@ impl Client {
     /// Sends an operation to a node, once. Fails with `UNSUPPORTED_VERSION` if the node lacks it.
     pub fn operate_at<O: Operation>(&mut self, to: To, request: &O, doing: &str) -> Result<O::Report, ClientError> {
         // A broker without the API would close the connection.
-        let versions = self.ask(to, &crate::connection::versions_request())?;
-        if !versions.supported_features.iter().any(|feature| *feature.name == *OPERATIONS) {
+        if !self.supports_feature(to, OPERATIONS)? {
             return Err(unsupported(doing));
         }
         let response = match self.changes.sends_once(O::NAME) {

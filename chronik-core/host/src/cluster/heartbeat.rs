@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lack_of_a_disk_is_reported_only_when_all_nodes_understand_it() {
+    fn the_lack_of_a_disk_is_reported_unless_the_lack_of_room_is() {
         let reported = |others: &[Obstacle]| {
             let mut obstacles = others.iter().map(|it| (*it, String::new())).collect();
             add_lack_of_disk(&mut obstacles, Some("no inodes".into()));

@@ -138,7 +138,7 @@ fn nothing_begins_while_the_cluster_changes() {
     type Disturb = fn(&mut Cluster);
     let older: Disturb = |cluster| {
         let mut registration = cluster.registration(3, CLEAN);
-        registration.features.remove(crate::metadata::features::LOG_FORMAT);
+        registration.features.insert(crate::metadata::features::RELEASE.into(), 0..=2);
         cluster.carry_out(admit_broker(&cluster.image, &registration).expect("admitted"));
         cluster.unfence(&[3]);
     };

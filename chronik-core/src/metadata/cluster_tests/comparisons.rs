@@ -52,6 +52,13 @@ impl Cluster {
         comparisons
     }
 
+    /// Ends a comparison in which the active brokers have equal logs.
+    pub(super) fn compare_equal_logs(&mut self, log: LogId) {
+        let active = self.image.brokers().values().filter(|broker| broker.is_active());
+        let ends = Vec::from_iter(active.map(|broker| (broker.id.0, 0, 10)));
+        self.compare(log, &ends, DEADLINE);
+    }
+
     /// The leader at `now`, if these answers arrived at the start.
     fn compare(&mut self, log: LogId, ends: &[End], now: Monotonic) -> Option<i32> {
         self.carry_out(self.answers(log, ends).elect(now, &self.image));
@@ -75,17 +82,6 @@ fn the_highest_epoch_leads_and_then_the_highest_end() {
         cluster.in_sync(log, &[1, 2, 3]);
         assert_eq!(cluster.state(log).comparison, Comparison::default());
     }
-}
-
-#[test]
-fn nothing_is_compared_before_the_feature_is_finalized() {
-    let mut cluster = Cluster::of(&[1, 2, 3]);
-    let log = cluster.one(&[1, 2, 3], MIN_2);
-    cluster.fence(&[1, 2, 3]);
-    cluster.up(2, CRASHED);
-    assert_eq!(cluster.state(log).leader, Some(NodeId(2)));
-    let is_new = |record: &Record| matches!(record, Record::Partition(it) if it.comparison.is_some());
-    assert!(!cluster.entries.iter().flatten().any(is_new));
 }
 
 #[test]

@@ -16,18 +16,6 @@ fn replicas_of(cluster: &Cluster, topic: NewTopic) -> Result<i16, CreateTopicErr
 }
 
 #[test]
-fn guards_wait_until_no_earlier_release_can_be_the_controller() {
-    let mut cluster = Cluster::of(&[1, 2]);
-    cluster.topic("t", &[&[1]], &[]);
-    for (topic, name, value) in [("t", DELETE_PROTECTION, "true"), ("", MIN_REPLICAS, "2")] {
-        assert!(cluster.alter(topic, name, set(value)).expect_err(name).contains("--finalize"));
-    }
-    let configs = vec![(DELETE_PROTECTION.into(), Some("true".into()))];
-    let created = replicas_of(&cluster, NewTopic { configs, ..NewTopic::with_defaults("new") });
-    assert!(created.expect_err("too early").to_string().contains("--finalize"));
-}
-
-#[test]
 fn a_guarded_topic_is_neither_deleted_nor_replaced() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let former = cluster.topic("t", &[&[1]], &[]);

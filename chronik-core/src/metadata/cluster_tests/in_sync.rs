@@ -89,6 +89,7 @@ fn a_crashed_replica_stays_eligible_if_records_are_synced() {
     assert_eq!((state.leader, &state.isr, &state.elr), (Some(NodeId(2)), &nodes(&[2]), &nodes(&[1])));
     cluster.fence(&[2]);
     cluster.unfence(&[1]);
+    cluster.compare_equal_logs(log);
     assert_eq!(cluster.state(log).leader, Some(NodeId(1)));
     assert_eq!(cluster.state(log).unclean_epoch, None);
 }
@@ -181,9 +182,11 @@ fn a_replica_that_lost_records_is_not_eligible() {
     assert_eq!(holders(cluster.state(log)).len(), 0);
     cluster.unfence(&[1, 2]);
     assert_eq!(cluster.state(log).leader, None, "no replica has all committed records, so an operator must decide");
+    cluster.compare_equal_logs(other);
     assert_eq!(cluster.state(other).leader, Some(NodeId(1)));
     let epoch = cluster.state(log).leader_epoch;
     assert_eq!(cluster.elect(ElectionKind::Unclean, "t0"), Ok(()));
+    cluster.compare_equal_logs(log);
     let state = cluster.state(log);
     assert_eq!(state.leader, Some(NodeId(2)), "the last leader probably has the most records");
     assert_eq!(state.unclean_epoch, Some(state.leader_epoch));
@@ -276,6 +279,7 @@ fn unclean_elections_must_be_enabled() {
     let state = cluster.state(unclean);
     assert_eq!((state.leader, state.unclean_epoch), (Some(NodeId(2)), Some(state.leader_epoch)));
     cluster.configure("t0", "unclean.leader.election.enable", "true");
+    cluster.compare_equal_logs(clean);
     assert_eq!(cluster.state(clean).leader, Some(NodeId(2)), "elected when the configuration changes");
 }
 
@@ -381,7 +385,8 @@ fn in_sync_changes_have_a_reason_unless_the_leader_requested_them() {
     let restarted = |cluster: &mut Cluster| cluster.start(2, CRASHED).expect("admitted");
     assert_eq!(change(&mut cluster, &mut |cluster| restarted(cluster)), [(2, false, Restarted)]);
     cluster.unfence(&[2]);
-    assert_eq!(change(&mut cluster, &mut |cluster| cluster.fence(&[1])), [(1, false, Fenced), (2, true, Elected)]);
+    assert_eq!(change(&mut cluster, &mut |cluster| cluster.fence(&[1])), [(1, false, Fenced)]);
+    assert_eq!(change(&mut cluster, &mut |cluster| cluster.compare_equal_logs(log)), [(2, true, Elected)]);
     cluster.unfence(&[1]);
     cluster.in_sync(log, &[1, 2, 3]);
     let fail = |cluster: &mut Cluster| {
@@ -404,6 +409,7 @@ fn an_unclean_election_prefers_an_older_replica_to_one_that_is_being_added() {
     cluster.reassign("t", Some(&[3, 2])).expect("it begins");
     cluster.fence(&[1]);
     cluster.elect(ElectionKind::Unclean, "t").expect("elected");
+    cluster.compare_equal_logs(log);
     assert_eq!(cluster.state(log).leader, Some(NodeId(2)));
 }
 

@@ -127,12 +127,7 @@ fn elections_prefer_the_rack_only_among_fit_replicas() {
 }
 
 #[test]
-fn unknown_racks_are_refused_and_so_are_all_before_the_upgrade_is_finalized() {
-    let mut earlier = Cluster::in_racks(&["a"]);
-    assert!(create(&mut earlier, "t", 1, Some("a")).is_err_and(|why| why.contains("--finalize")));
-    assert!(earlier.alter("", LEADER_RACKS, set("a")).is_err_and(|why| why.contains("--finalize")));
-    create(&mut earlier, "t", 1, Some("")).expect("tools write back the values that they have read");
-
+fn unknown_racks_are_refused() {
     let mut cluster = Cluster::in_racks(&["a", "b"]);
     let why = create(&mut cluster, "t", 1, Some("a,x")).expect_err("refused");
     assert!(why.contains("'x'") && why.contains("The racks are: a, b."), "{why}");

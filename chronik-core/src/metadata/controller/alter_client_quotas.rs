@@ -9,9 +9,6 @@ use crate::metadata::records::Record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The `metadata.version` from which on quotas can be stored.
-pub const QUOTAS_LEVEL: i16 = 31;
-
 /// Changes of the quotas of one entity, as requested.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuotaAlteration {

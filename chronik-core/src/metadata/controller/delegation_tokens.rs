@@ -16,8 +16,6 @@ pub const TOKENS_PER_OWNER_MAX: usize = 10_000;
 pub const RENEWERS_MAX: usize = 100;
 /// The maximum size of the names of a token's owner, requester and renewers, so that tokens cannot exhaust the memory.
 pub const NAMES_BYTES_MAX: usize = 4_096;
-/// The lowest level with delegation tokens.
-pub const TOKENS_SINCE: i16 = 31;
 /// Tokens that are removed in one change.
 const REMOVED_PER_ROUND: usize = 1_000;
 

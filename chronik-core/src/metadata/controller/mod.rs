@@ -48,7 +48,7 @@ mod update_features;
 pub mod users;
 
 pub use acls::{ACLS_PER_REQUEST_MAX, AlterAclsError, create_acls, delete_acls};
-pub use alter_client_quotas::{AlterQuotaError, QUOTAS_LEVEL, QuotaAlteration, alter_client_quotas};
+pub use alter_client_quotas::{AlterQuotaError, QuotaAlteration, alter_client_quotas};
 pub use alter_configs::{
     AlterConfigError, AlterConfigsReply, AlterOp, AlterResource, ConfigChange, ResourceAlteration, SuperUsers,
     alter_configs, config_changes, replace_configs,
@@ -70,7 +70,7 @@ pub use create_partitions::{CreatePartitionsError, MorePartitions, create_partit
 pub use create_topics::{CreateTopicError, CreatedTopic, NewTopic, create_topics};
 pub use damaged_leaders::replace_damaged_leader;
 pub use delegation_tokens::{
-    NewToken, TOKENS_SINCE, TokenError, TokenLifetimes, create_token, expire_token, remove_expired_tokens, renew_token,
+    NewToken, TokenError, TokenLifetimes, create_token, expire_token, remove_expired_tokens, renew_token,
 };
 pub use delete_topics::{DeleteTopicError, DeletedTopic, TopicRef, delete_topics};
 pub use elect_leaders::{ElectLeaderError, ElectionKind, elect_all_leaders, elect_leaders};

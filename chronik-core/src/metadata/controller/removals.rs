@@ -17,8 +17,6 @@ pub struct DueRemoval {
     partition_epoch: i32,
 }
 
-impl Image {}
-
 /// The partition without its old replicas, if enough others are in sync.
 fn completed(image: &Image, log: LogId) -> Option<Partition> {
     let topic = image.topic_by_id(log.topic)?;

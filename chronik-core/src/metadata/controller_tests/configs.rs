@@ -459,10 +459,8 @@ fn groups_have_configurations_within_the_limits_of_the_file() {
 }
 
 #[test]
-fn the_waits_of_a_group_need_their_feature_and_a_maximum_that_fits() {
+fn the_waits_of_a_group_need_a_maximum_that_fits() {
     let first = [("chronik.retry.backoff.ms", set("7200000"))];
-    let why = Cluster::with_format_1(&[1]).alter(32, "g", &first).expect_err("refused").to_string();
-    assert!(why.contains("upgrade --finalize"), "{why}");
     let mut cluster = Cluster::of(&[1]);
     cluster.alter(32, "g", &first).expect("accepted");
     assert_eq!(cluster.image.share_group_config("g").limits.waits.backoff_max.as_secs(), 7_200);

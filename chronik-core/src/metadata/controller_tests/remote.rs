@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ids::LogId;
-use crate::metadata::remote::{Commit, commit, commit_all, purged};
+use crate::metadata::remote::{Commit, commit_all, purged};
 use crate::remote::Head;
 use crate::remote::keys::Stamp;
 use std::sync::Arc;
@@ -25,8 +25,6 @@ fn with_store(mut cluster: Cluster) -> (Cluster, LogId) {
 
 #[test]
 fn configurations_follow_the_rules_of_kafka() {
-    let (mut earlier, _) = with_store(Cluster::with_format_1(&[1]));
-    assert!(change(&mut earlier, ENABLE).is_err_and(|why| why.contains("--finalize")));
     let (mut cluster, _) = with_store(Cluster::of(&[1]));
     assert_eq!(change(&mut cluster, &format!("{ENABLE} retention.bytes=100 local.retention.ms=5")), Ok(()));
     let tiering = cluster.image.topic("t").and_then(|topic| topic.config.tiering).expect("enabled");
@@ -51,10 +49,8 @@ fn configurations_follow_the_rules_of_kafka() {
 }
 
 #[test]
-fn replication_through_the_store_needs_a_store_and_the_release() {
+fn replication_through_the_store_needs_a_store() {
     const VIA: &str = "chronik.replication.via=store";
-    let (mut earlier, _) = with_store(Cluster::with_format_1(&[1]));
-    assert!(change(&mut earlier, VIA).is_err_and(|why| why.contains("--finalize")));
     let (mut cluster, _) = with_store(Cluster::of(&[1]));
     assert_eq!(change(&mut cluster, VIA), Ok(()));
     assert!(cluster.image.topic("t").is_some_and(|topic| topic.config.is_via_store));
@@ -76,7 +72,8 @@ fn only_the_leader_commits_and_pointers_outlive_their_topic() {
         let head = Head { stamp, end: Offset(version * 10), objects: 1, ..Head::default() };
         Commit { log, epoch: stamp.epoch, start: Offset::ZERO, head: Some(head) }
     };
-    let holds = |cluster: &mut Cluster, node, asked| cluster.carry_out(commit(&cluster.image, NodeId(node), &asked)).0;
+    let holds =
+        |cluster: &mut Cluster, node, asked| cluster.carry_out(commit_all(&cluster.image, NodeId(node), &[asked])).0[0];
     assert!(!holds(&mut cluster, 1, asked(0, 1, 0)), "the topic has no remote tier");
     change(&mut cluster, ENABLE).expect("enabled");
     let attempts = [(2, 1, 0), (1, 2, 0), (1, 1, 0), (1, 1, 0), (1, 1, 7)];

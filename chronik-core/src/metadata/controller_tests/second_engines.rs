@@ -34,25 +34,14 @@ fn refusal(cluster: &mut Cluster, topic: &str, name: &str, value: &str) -> Strin
 }
 
 #[test]
-fn compacted_and_internal_topics_get_a_second_engine_at_the_level_of_the_release() {
-    let before_release = |record: &Record| !matches!(record, Record::FeatureLevel(it) if it.name == RELEASE);
-    let mut cluster = with_engines(&Cluster::starting_with(&[1], before_release), engines(true));
+fn compacted_and_internal_topics_get_a_second_engine() {
+    let mut cluster = with_engines(&Cluster::of(&[1]), engines(true));
     cluster.create(compacted(CONSUMER_OFFSETS)).expect("created");
     let replicas = CoordinatorReplicas { topic: names::SCHEMAS, key: "the.key", factor: 1, cluster_size: 1 };
     cluster.carry_out(create_registry_topic(&cluster.image, replicas, TopicId([200; 16])).expect("created"));
     let moves = [(CONSUMER_OFFSETS, "cold", "segment"), (names::SCHEMAS, "segment", "cold")];
-    for (topic, from, to) in moves {
-        for (name, value) in [(SHADOW, to.to_owned()), (MOVE, format!("{from},{to}"))] {
-            let why = refusal(&mut cluster, topic, name, &value);
-            assert!(why.contains("run `chronik cluster upgrade --finalize`"), "{why}");
-        }
-    }
     cluster.create(named("t")).expect("created");
     cluster.alter(2, "t", &[(MOVE, set("cold,segment"))]).expect("it is not compacted");
-    assert!(refusal(&mut cluster, "t", "cleanup.policy", "compact").contains("--finalize"));
-
-    let update = FeatureUpdate { name: RELEASE.into(), level: 1, kind: UpdateKind::Upgrade };
-    cluster.carry_out(update_features(&cluster.image, &Default::default(), &[update]).expect("finalized"));
     cluster.alter(2, "t", &[("cleanup.policy", set("compact"))]).expect("both engines can compact");
     for (topic, from, to) in moves {
         cluster.alter(2, topic, &[(SHADOW, set(to))]).expect("the shadow begins");

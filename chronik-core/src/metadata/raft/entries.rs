@@ -32,8 +32,6 @@ pub enum Content {
     Membership(Bytes),
 }
 
-impl Content {}
-
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {

@@ -149,8 +149,6 @@ pub fn check_schemas(image: &Image, name: &str, own: &BTreeMap<String, String>) 
     }
 }
 
-impl Image {}
-
 #[cfg(test)]
 mod tests {
     use super::super::{TopicConfig, table_default};

@@ -26,7 +26,11 @@ async function openFirefox(steps) {
   const firefoxUserPrefs = { 'browser.download.folderList': 2, 'browser.download.dir': downloads, 'dom.events.testing.asyncClipboard': true }
   const browser = await firefox.launch({ channel: 'moz-firefox', executablePath: onPath('firefox-esr'), firefoxUserPrefs })
   try {
-    await steps(await open(browser, { ...DESKTOP, colorScheme: null, contrast: null, forcedColors: null, reducedMotion: null }), downloads)
+    // Playwright always sets the colour scheme, and this Firefox does not know that command.
+    const session = browser._connection.toImpl(browser)._browserSession
+    const send = session.send.bind(session)
+    session.send = (method, ...rest) => (method === 'emulation.setMediaFeaturesOverride' ? Promise.resolve({}) : send(method, ...rest))
+    await steps(await open(browser, DESKTOP), downloads)
   } finally {
     await browser.close()
     fs.rmSync(downloads, { recursive: true })

@@ -113,8 +113,8 @@ module.exports = {
     chronik('topic delete many')
     await page.locator('.records').waitFor({ state: 'detached' })
     await press('Cancel')
-    chronik('produce many', 'the third one\n')
-    await see(page, 'the third one')
+    chronik('produce many', 'a third new one\n')
+    await see(page, 'a third new one')
     page.wrong.length = 0
 
     const now = Date.now()
@@ -267,7 +267,7 @@ module.exports = {
       }
       await press('Download')
       await dialog.getByRole('button', { name: 'Download' }).click()
-      await page.locator('#notice', { hasText: 'orders.jsonl has 2 records.' }).waitFor()
+      await page.locator('#notice', { hasText: 'orders.jsonl has 2 records.' }).waitFor({ state: 'attached' })
       const [file, printed] = [path.join(downloads, 'orders.jsonl'), chronik('consume orders --from-beginning -e --json')]
       for (let tries = 0; tries < 100 && !(fs.existsSync(file) && fs.statSync(file).size); tries += 1) await page.waitForTimeout(100)
       assert.equal(fs.readFileSync(file, 'utf8'), printed)

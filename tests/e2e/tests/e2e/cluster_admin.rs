@@ -184,7 +184,6 @@ fn leaders_follow_their_preferred_rack_and_the_bytes_between_racks_are_counted()
         partitions.filter(|it| it.leader() == node).count() == 3
     };
     cluster.wait("the topic is created", |it| run(it, "topic create near --partitions 3 --replicas 3"));
-    // A new cluster finalizes its features by itself.
     cluster.wait("the rack is accepted", |it| run(it, "topic configure near chronik.leader.racks=rack-2"));
     cluster.wait("node 2 leads", |_| all_led_by(2));
 

@@ -10,7 +10,8 @@ const NAME: &str = "chronik";
 
 /// Programs in whose arguments `chronik` names a package, a service or a user. After any other word, such as `sudo`, it
 /// begins a command.
-const NAMING_PROGRAMS: [&str; 9] = ["apt", "cargo", "cd", "chown", "git", "helm", "journalctl", "man", "systemctl"];
+const NAMING_PROGRAMS: [&str; 10] =
+    ["apt", "cargo", "cd", "chown", "git", "helm", "journalctl", "kubectl", "man", "systemctl"];
 
 /// Options of other programs whose value may be `chronik`.
 const NAMING_OPTIONS: [&str; 3] = ["--name", "--tag", "-u"];

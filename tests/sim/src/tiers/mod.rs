@@ -17,7 +17,6 @@ use bytes::Bytes;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration, SuperUsers, TopicRef};
-use chronik_core::metadata::remote::REMOTE;
 use chronik_core::metadata::topic_config::REMOTE_ENABLE;
 use chronik_core::record_fields::Field;
 use chronik_core::remote::keys::{CHECK, Kind, Name};
@@ -97,7 +96,7 @@ fn live_pointers(image: &Image) -> impl Iterator<Item = (LogId, Pointer)> {
 impl Simulation {
     /// Random settings of a topic with a remote tier. Empty if the cluster cannot have one.
     pub(crate) fn any_tiering(&self, may_expire: bool) -> Vec<(String, Option<String>)> {
-        if !self.scenario.node.tiers.is_on || self.image().is_none_or(|image| image.feature_level(REMOTE) == 0) {
+        if !self.scenario.node.tiers.is_on || self.image().is_none_or(|image| !image.is_migrated()) {
             return Vec::new();
         }
         let (local, total) = self.sim.roll(|rng| (rng.below(4) << 10, rng.between(4, 40) << 10));

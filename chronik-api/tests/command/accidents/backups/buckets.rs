@@ -1,6 +1,6 @@
 //! Backups in a bucket, and what they share with directories: joined files and first runs that continue.
 
-use super::{FORMAT_1, T, files_with, manifest, states, values, write};
+use super::{T, files_with, manifest, states, values, write};
 use crate::accidents::requests::Producer;
 use crate::accidents::s3::S3;
 use crate::accidents::site::{Site, ensure, files, until};
@@ -80,24 +80,6 @@ fn runs_leave_no_file_for_each_partition_and_all_states_can_be_restored() {
             assert_eq!([values(&site, T), values(&site, ("t", 4))], [(); 2].map(|()| Vec::from_iter(0..state)));
         }
     }
-}
-
-#[test]
-fn files_are_joined_in_the_first_format_until_the_upgrade_is_finalized() {
-    let mut site = Site::new();
-    unpack(FORMAT_1, &site.path(""));
-    site.start(&[1], &[]);
-    site.admin("topic create t");
-    let id = chronik_core::ids::TopicId(site.topics()["t"].topic_id.0).to_string();
-    for value in 0..5 {
-        write(&site, T, value..value + 1);
-        create(&site, "backup --keep 1");
-    }
-    assert!(manifest(&site).starts_with("chronik-backup 1 "));
-    assert_eq!((files_with(&site, "backup/records", &id).len(), states(&site).len()), (2, 2));
-    site.run("backup verify backup");
-    site.restore_backup("backup --no-retention");
-    assert_eq!(values(&site, T), [0, 1, 2, 3, 4]);
 }
 
 #[test]

@@ -154,6 +154,9 @@ impl Node {
     }
 
     pub(super) fn change(&mut self, change: Change) -> bool {
+        if self.awaits_migration() {
+            return false;
+        }
         let number = self.next_number;
         self.next_number += 1;
         self.raft.handle(self.now(), Input::Change { number, change });

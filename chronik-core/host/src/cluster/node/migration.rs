@@ -8,9 +8,9 @@ use crate::metadata::writer::DecisionProposal;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::Decision;
-use chronik_core::metadata::migration::migration;
+use chronik_core::metadata::migration::{MIGRATING, migration};
 use chronik_core::metadata::raft::Input;
-use chronik_core::time::Monotonic;
+use chronik_core::time::{Monotonic, PauseDetector};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -18,17 +18,20 @@ use tokio::sync::oneshot;
 
 /// The time between two attempts to hand over the controller's role.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(2);
+/// After a longer pause of this process, it knows nothing of the running nodes.
+const GAP_MAX: Duration = Duration::from_secs(1);
 
 /// The state of a controller that has not migrated yet.
 pub(super) struct Migration {
     /// Since when no node of an earlier release was seen.
     clear_since: Monotonic,
     hands_over_at: Monotonic,
+    pauses: PauseDetector,
 }
 
 impl Migration {
     pub(super) fn new(now: Monotonic) -> Self {
-        Self { clear_since: now, hands_over_at: now }
+        Self { clear_since: now, hands_over_at: now, pauses: PauseDetector::default() }
     }
 }
 
@@ -50,14 +53,17 @@ impl Node {
     }
 
     pub(super) fn migrate(&mut self) {
-        let (now, own, earlier) = (self.now(), self.raft.own().node(), self.transport.earlier_releases());
+        let (now, own) = (self.now(), self.raft.own().node());
         let are_all_up = self.member_nodes(false).into_iter().all(|node| node == own || self.transport.is_up(node));
+        // In this order, because sessions begin on other threads.
+        let earlier = self.transport.earlier_releases();
         let successor = self.raft.successor_among(&|node| earlier.contains_key(&node) && self.transport.is_up(node));
-        let Some(Migration { clear_since, hands_over_at }) = self.controller.as_mut().map(|it| &mut it.migration)
+        let Some(Migration { clear_since, hands_over_at, pauses }) =
+            self.controller.as_mut().map(|it| &mut it.migration)
         else {
             return;
         };
-        if !earlier.is_empty() {
+        if !pauses.missed(now, GAP_MAX).is_zero() || !earlier.is_empty() {
             *clear_since = now;
             if let Some(to) = successor.filter(|_| *hands_over_at <= now) {
                 *hands_over_at = now + HAND_OVER_EVERY;
@@ -71,10 +77,7 @@ impl Node {
             && let Some(mut batch) = self.new_batch()
         {
             // A member that has been absent for a session counts as stopped. The next round repeats an entry that fails.
-            tracing::info!(
-                "migrating the metadata: releases before {} cannot open it again",
-                chronik_core::OLDEST_PEER_RELEASE
-            );
+            tracing::info!("{MIGRATING}");
             let decide = |image: &Image| Ok::<_, Infallible>(Decision::new(migration(image), ()));
             batch.take(Box::new(DecisionProposal::new(decide, oneshot::channel().0)));
             self.write_batch(batch);

@@ -109,9 +109,9 @@ fn two_users_who_poll_together_never_get_each_others_names() {
     assert_eq!(counts.map(|at| state.pointer(at).and_then(Value::as_i64)), [1, 1, 0, 1, 3, 2].map(Some));
     // A new field needs a decision about its right.
     let fields = Vec::from_iter(state.as_object().expect("an object").keys().map(String::as_str)).join(" ");
-    let expected = "changes cluster_id deleted deleted_count deleted_topics_count groups groups_count history_since in_sync_known \
-                    internal node nodes not_in_sync not_in_sync_count now partitions person problems stored topics topics_count \
-                    version writes";
+    let expected = "changes changes_need_development cluster_id deleted deleted_count deleted_topics_count groups groups_count \
+                    history_since in_sync_known internal node nodes not_in_sync not_in_sync_count now partitions person \
+                    problems stored topics topics_count version writes";
     let sorted = |text: &str| std::collections::BTreeSet::from_iter(text.split(' ').map(str::to_owned));
     assert_eq!(sorted(&fields), sorted(expected));
     assert_eq!((&state["stored"]["bytes"], &state["topics"][0]["bytes"]), (&Value::Null, &Value::Null));

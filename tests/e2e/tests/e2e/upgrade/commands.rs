@@ -1,11 +1,8 @@
 //! The command lines of both releases work with the cluster in each stage of its upgrade.
 
-use chronik_client::operations::Rebalance;
-use chronik_client::{Client, To};
 use chronik_e2e::broker::binary;
 use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
-use chronik_proto_kafka::ErrorCode;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -114,13 +114,21 @@ fn kills_during_the_migration_lose_nothing() {
 #[ignore = "run by tests/run"]
 fn new_nodes_in_a_running_cluster_of_0_4_migrate_nothing_and_can_return() {
     let mut cluster = cluster_of(RELEASE_0_4);
+    assert!(must(&cluster, 1, "cluster upgrade").contains("0.4.0 cannot be upgraded node by node"));
     switch(&mut cluster, &[3], &binary());
     check_waiting(&cluster, &[3], "node 1 runs 0.4.0");
+    let (_, status) = cluster.run(&["cluster", "status", "--admin", &cluster.admin(3)]);
+    assert!(status.contains(REMEDY) && !status.contains("cluster recover"), "{status}");
+    assert!(cluster.run(&["cluster", "upgrade", "--admin", &cluster.admin(3)]).1.contains(REMEDY));
     check_topic(&cluster, 30);
     // They are a majority, and elect a controller.
     switch(&mut cluster, &[2], &binary());
     cluster
         .wait("one is the controller", |it| it.status(2).is_some_and(|it| it["quorum"]["without_controller_ms"] == 0));
+    // A pause is no time in which node 1 was absent.
+    [2, 3].into_iter().for_each(|id| cluster.pause(id));
+    std::thread::sleep(Duration::from_secs(11));
+    [2, 3].into_iter().for_each(|id| cluster.resume(id));
     check_waiting(&cluster, &[2, 3], "node 1 runs 0.4.0");
     switch(&mut cluster, &[2, 3], &release(RELEASE_0_4));
     cluster.wait("all nodes serve", Cluster::is_whole);
@@ -208,7 +216,7 @@ fn an_older_copy_of_the_metadata_of_a_single_broker_deletes_no_log() {
 #[test]
 #[ignore = "run by tests/run"]
 fn an_older_copy_of_the_metadata_of_an_only_voter_deletes_no_log() {
-    check_older_metadata(fill(Cluster::start_release(1, &release(RELEASE_0_4))), "raft");
+    check_older_metadata(fill(Cluster::start_release(1, &release(RELEASE_0_4))), "metadata");
 }
 
 #[test]

@@ -3,7 +3,6 @@
 //! There is one process per topic. Its files are in `shadows/` of the data directory, which is emptied at each start.
 //! [`crate::isolation`] runs the process.
 
-
 use crate::assemble::isolated::Plugins;
 use crate::config::{Config, ConfiguredPlugin, Engine, PluginOptions};
 use crate::supervisor::Setup;

@@ -4,4 +4,3 @@
 //! [`child`] starts the engine, and [`IsolatedEngine`] restarts and upgrades its process.
 
 pub mod child;
-

@@ -26,10 +26,10 @@ async function openFirefox(steps) {
   const firefoxUserPrefs = { 'browser.download.folderList': 2, 'browser.download.dir': downloads, 'dom.events.testing.asyncClipboard': true }
   const browser = await firefox.launch({ channel: 'moz-firefox', executablePath: onPath('firefox-esr'), firefoxUserPrefs })
   try {
-    // Playwright always sets the colour scheme, and this Firefox does not know that command.
+    // This Firefox cannot set the colour scheme, and Playwright does not report its downloads. So both stay with Firefox.
     const session = browser._connection.toImpl(browser)._browserSession
     const send = session.send.bind(session)
-    session.send = (method, ...rest) => (method === 'emulation.setMediaFeaturesOverride' ? Promise.resolve({}) : send(method, ...rest))
+    session.send = (method, ...rest) => (/setMediaFeaturesOverride|setDownloadBehavior/.test(method) ? Promise.resolve({}) : send(method, ...rest))
     await steps(await open(browser, DESKTOP), downloads)
   } finally {
     await browser.close()

@@ -13,9 +13,9 @@ use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::securing::{self};
 use chronik_e2e::workload::clients::Clients;
+use chronik_e2e::workload::create_topic;
 use chronik_e2e::workload::readers::Protocol;
 use chronik_e2e::workload::replicas::replicas_are_the_same;
-use chronik_e2e::workload::create_topic;
 use std::path::{Path, PathBuf};
 
 /// The commits of the releases.

@@ -143,11 +143,11 @@ fn all_pods_of_an_older_release_stop_before_the_first_new_one_starts() {
 
     kubernetes.run("kubectl delete statefulset c --cascade=foreground");
     assert_eq!(items(&kubernetes.get("pods")["items"]).len(), 0);
-    kubernetes.deploy(NAME, &Chart::new(), &set("image.tag=0.6.0"));
+    kubernetes.deploy(NAME, &Chart::new(), &set("image=new:0.6.0"));
     // All start together, although none is ready.
     for node in kubernetes.pods(NAME).keys() {
         let pod = kubernetes.get(&format!("pod c-{node}"));
-        assert!(text(&pod["spec"]["containers"][0]["image"]).ends_with(":0.6.0"), "{pod}");
+        assert!(text(&pod["spec"]["containers"][0]["image"]).ends_with("new:0.6.0"), "{pod}");
     }
     assert_eq!((claims(), before.split(' ').count()), (before.clone(), 3));
 }

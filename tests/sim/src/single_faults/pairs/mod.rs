@@ -237,6 +237,7 @@ mod tests {
 
     #[test]
     fn an_only_copy_that_has_lost_its_end_has_a_remedy() {
-        assert!(passed("lost-end/disk-old/one-node/before/1").contains_key("remedy: unclean election"));
+        assert!(passed("lost-end/power-cut/one-node/before/1").contains_key("remedy: unclean election"));
+        assert!(passed("lost-end/disk-old/one-node/before/1").contains_key("remedy: --serve-copy"));
     }
 }

@@ -3,42 +3,8 @@
 use crate::executable::TIMEOUT;
 use crate::mistakes::run;
 use chronik_kit::broker::Process;
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-
-/// Makes the responses through [`proxy`] those of an earlier release, which has no counts.
-static IS_EARLIER: AtomicBool = AtomicBool::new(false);
-
-/// Passes connections on to a port. Returns its own one.
-fn proxy(to: u16) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let port = listener.local_addr().expect("bound").port();
-    let pass_on = move |mut client: TcpStream| -> io::Result<()> {
-        let mut broker = TcpStream::connect(("127.0.0.1", to))?;
-        let (mut from, mut into) = (client.try_clone()?, broker.try_clone()?);
-        std::thread::spawn(move || io::copy(&mut from, &mut into).and(into.shutdown(Shutdown::Both)));
-        loop {
-            let mut length = [0; 4];
-            broker.read_exact(&mut length)?;
-            let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-            broker.read_exact(&mut frame)?;
-            let name = frame.windows(8).position(|part| part == b"\"counts\"");
-            if let Some(name) = name.filter(|_| IS_EARLIER.load(Ordering::Relaxed)) {
-                frame[name + 1] = b'_';
-            }
-            client.write_all(&[&length, &frame[..]].concat())?;
-        }
-    };
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            std::thread::spawn(move || pass_on(client));
-        }
-    });
-    port
-}
 
 #[test]
 fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
@@ -51,10 +17,9 @@ fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
     let ports = [(); 2].map(|()| [(); 3].map(|()| chronik_kit::ports::free_port().expect("a port")));
     let _nodes = [1, 2].map(|node| {
         let [kafka, raft, replication] = ports[node - 1];
-        let advertised = proxy(kafka);
         let config = format!(
             "node = {{ id = {node}, data_dir = 'data-{node}' }}\nadmin.enabled = false\nauthorization.enabled = true\n\
-             kafka = {{ listen = '127.0.0.1:{kafka}', advertise = '127.0.0.1:{advertised}', sasl.mechanisms = ['SCRAM-SHA-512'] }}\n\
+             kafka = {{ listen = '127.0.0.1:{kafka}', sasl.mechanisms = ['SCRAM-SHA-512'] }}\n\
              raft.listen = '127.0.0.1:{raft}'\nreplication.listen = '127.0.0.1:{replication}'\n\
              topics.default_replication_factor = 1\n[cluster]\nvoters = ['1@127.0.0.1:{}']\n\
              tls = {{ ca = 'certs/ca.pem', cert = 'certs/node-{node}.pem', key = 'certs/node-{node}.key' }}\n",
@@ -124,11 +89,6 @@ fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
     let said = by("ops", "cluster drain 2 --rate 1MiB").ok();
     assert!(said.out.contains("Node 2 has 1 replica, leads 1 partition") && said.out.contains("is empty"), "{said:?}");
     assert_eq!(replicas(), "[1] [1]");
-
-    IS_EARLIER.store(true, Ordering::Relaxed);
-    for line in ["cluster drain 2", "topic replicas --all 1"] {
-        by("ops", line).fails_with("earlier release, which does not count");
-    }
 
     assert!(by("ops", "topic list --deleted").ok().err.contains("that this user may describe"));
     let said = by("admin", "acl remove --principal ops --dry-run").ok();

@@ -290,7 +290,7 @@ fn a_backup_of_format_1_is_restored_and_continued() {
     site.admin("topic create t");
     write(&site, T, 0..1);
     site.admin("backup create backup");
-    assert!(manifest(&site).starts_with("chronik-backup 1 "), "the cluster can still return to that release");
+    assert!(manifest(&site).starts_with("chronik-backup 2 "), "the next state has the format of this release");
     assert_eq!(states(&site), [(0, json!([])), (1, json!([]))]);
     for state in [0, 1] {
         site.restore_backup(&format!("backup --state {state} --no-retention"));

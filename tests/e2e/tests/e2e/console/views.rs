@@ -116,7 +116,8 @@ fn two_users_who_poll_together_never_get_each_others_names() {
     assert_eq!(sorted(&fields), sorted(expected));
     assert_eq!((&state["stored"]["bytes"], &state["topics"][0]["bytes"]), (&Value::Null, &Value::Null));
     let of_all = all.data("state");
-    assert_eq!((of_all["topics"][0]["bytes"].is_i64(), &of_all["groups"][0]["lag"]), (true, &json!(7)));
+    let billing = of_all["groups"].as_array().expect("a list").iter().find(|group| group["group"] == "anna-billing");
+    assert_eq!((of_all["topics"][0]["bytes"].is_i64(), &billing.expect("the group")["lag"]), (true, &json!(7)));
     let person = ["name", "rights", "creates_topics"].map(|field| &state["person"][field]);
     assert_eq!(json!(person), json!(["User:anna", [], false]));
     assert_eq!(anna.data("topic?name=anna-orders")["rights"], json!(["Read", "Describe"]));

@@ -388,6 +388,7 @@ fn in_sync_changes_have_a_reason_unless_the_leader_requested_them() {
     assert_eq!(change(&mut cluster, &mut |cluster| cluster.fence(&[1])), [(1, false, Fenced)]);
     assert_eq!(change(&mut cluster, &mut |cluster| cluster.compare_equal_logs(log)), [(2, true, Elected)]);
     cluster.unfence(&[1]);
+    cluster.compare_equal_logs(log);
     cluster.in_sync(log, &[1, 2, 3]);
     let fail = |cluster: &mut Cluster| {
         let verdict = Verdict { offline: vec![(cluster.at(3), vec![log])], ..Verdict::default() };

@@ -172,7 +172,7 @@ fn a_node_of_0_4_that_returns_is_refused_and_keeps_its_data() {
 
     let before = segments(&cluster.data(3));
     cluster.restart(3);
-    cluster.wait("it is told the remedy", |it| it.log(3).contains("which works only with 0.5.0 or later: stop all"));
+    cluster.wait("node 3 logs its refusal", |it| it.log(3).contains("which works only with 0.5.0 or later: stop all"));
     std::thread::sleep(WATCHED_FOR);
     assert!(!cluster.is_ready(3) && cluster.is_ready(1) && cluster.is_ready(2));
     cluster.kill(3);

@@ -7,7 +7,7 @@ use crate::part::{matches, split};
 /// A pattern, and the tests that are not slow although they match it. Their names continue the pattern.
 #[rustfmt::skip]
 pub const SLOW: &[(&str, &[&str])] = &[
-    ("chronik accidents::backups::buckets::", &["backups_of_format_3", "files_are_joined", "of_two_runs_at_once"]),
+    ("chronik accidents::backups::buckets::", &["backups_of_format_3", "of_two_runs_at_once"]),
     ("chronik accidents::lost_objects::", &[]),
     ("chronik accidents::sequences::fixed", &[]),
     ("chronik amplified::repeated_elements", &[]),

@@ -1,9 +1,8 @@
-//! Measures the cost of latency samples (`chronik_host::partitions::ack_latency`): appends to a log in memory with and
+//! Measures the cost of latency samples (`chronik_replicas::partitions::ack_latency`): appends to a log in memory with and
 //! without sampling, alternately, and the duration of one sampled append.
 //!
 //! `cargo run --release -p chronik --example ack_latency`
 
-use chronik_api::assemble::engines::Engines;
 use chronik_core::batch::{Builder, CheckedBatch, RecordOut};
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
@@ -11,15 +10,15 @@ use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::{Acks, Durability};
 use chronik_core::partition::replicas::Membership;
 use chronik_core::time::Timestamp;
-use chronik_host::metrics::Metrics;
-use chronik_host::metrics::stages::AckStages;
-use chronik_host::partitions::ack_latency::{AckSample, AckSampleSlot, Arrival, Sampling};
-use chronik_host::partitions::partition::PartitionContext;
-use chronik_host::partitions::table::Assignment;
-use chronik_host::partitions::throttle::Throttling;
-use chronik_host::partitions::{NoPeers, Partition, PartitionTable};
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_node::assemble::engines::Engines;
+use chronik_replicas::partitions::ack_latency::{AckSample, AckSampleSlot, Arrival, Sampling};
+use chronik_replicas::partitions::partition::PartitionContext;
+use chronik_replicas::partitions::table::Assignment;
+use chronik_replicas::partitions::{NoPeers, Partition, PartitionTable};
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::metrics::Metrics;
+use chronik_runtime::metrics::stages::AckStages;
 use chronik_storage_memory::MemoryEngine;
 use std::error::Error;
 use std::sync::Arc;
@@ -36,14 +35,8 @@ const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 0 };
 async fn main() -> Result<(), Box<dyn Error>> {
     let (stages, clock) = (Arc::new(AckStages::default()), Clock::start());
     let context = PartitionContext {
-        node: NodeId(1),
-        channel: Arc::new(NoPeers),
-        throttling: Throttling::default(),
         sampling: Arc::new(Sampling::new(stages.clone())),
-        runtime: Runtime::tokio(clock)?,
-        totals: Default::default(),
-        no_room: Default::default(),
-        observer: None,
+        ..PartitionContext::new(NodeId(1), Arc::new(NoPeers), Runtime::tokio(clock)?)
     };
     let engines = Engines::only("memory", Arc::new(MemoryEngine::new(8 << 30)));
     let table = PartitionTable::new(Arc::new(engines), context);

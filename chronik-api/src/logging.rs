@@ -1,10 +1,10 @@
 //! Writes the log of this process to standard error.
 
-use crate::bundle::recent_lines::RecentLines;
 use crate::config::{Log, LogFormat};
-use crate::log_limit::LogLimit;
-use chronik_commands::output::Failure;
-use chronik_host::log_levels;
+use chronik_admin::failure::Failure;
+use chronik_node::log_limit::LogLimit;
+use chronik_runtime::log_levels;
+use chronik_web::bundle::recent_lines::RecentLines;
 use std::io::IsTerminal;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;

@@ -24,22 +24,22 @@ mod topics;
 pub mod trial;
 mod users;
 
-use crate::admin::access::TokenError;
-use crate::assemble;
-use crate::assemble::engines::Engines;
-use crate::audit::AuditError;
-use crate::cluster::directory::DirectoryError;
-use crate::cluster::{self, StartOptions};
 use crate::config::reach::Advertised;
 use crate::config::{Config, Listener};
 use crate::faults::{self, Control};
+use chronik_cluster::quorum::heartbeat::RegistrationError;
 use chronik_core::problems::Refused;
-use chronik_host::cluster::heartbeat::RegistrationError;
-use chronik_host::metadata;
-use chronik_host::metadata::super_users::NoSuperUser;
-use chronik_host::runtime::tasks::Panicked;
-use chronik_host::start::StartError;
+use chronik_kafka::start::StartError;
 use chronik_link::tls::TlsError;
+use chronik_node::assemble;
+use chronik_node::assemble::engines::Engines;
+use chronik_node::audit::AuditError;
+use chronik_node::cluster::directory::DirectoryError;
+use chronik_node::cluster::{self, StartOptions};
+use chronik_replicas::metadata;
+use chronik_replicas::metadata::super_users::NoSuperUser;
+use chronik_runtime::tasks::Panicked;
+use chronik_web::admin::access::TokenError;
 use futures_util::future::{BoxFuture, join};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -82,7 +82,7 @@ pub enum ServeError {
     #[error("the admin endpoint has no usable token")]
     Token(#[from] TokenError),
     #[error(transparent)]
-    Webhook(#[from] crate::records::write::signature::SecretError),
+    Webhook(#[from] chronik_web::records::write::signature::SecretError),
     #[error(transparent)]
     NoSuperUser(#[from] NoSuperUser),
     #[error(transparent)]

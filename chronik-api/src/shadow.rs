@@ -3,16 +3,16 @@
 //! There is one process per topic. Its files are in `shadows/` of the data directory, which is emptied at each start.
 //! [`crate::isolation`] runs the process.
 
-use crate::assemble::isolated::Plugins;
 use crate::config::{Config, ConfiguredPlugin, Engine, PluginOptions};
-use crate::supervisor::Setup;
 use async_trait::async_trait;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::wal::WalEngine;
-use chronik_host::engines::{ShadowStore, Shadows};
-use chronik_host::runtime::lock;
+use chronik_node::assemble::isolated::Plugins;
+use chronik_node::supervisor::Setup;
 use chronik_plugin_isolation::{Failure, Process};
+use chronik_replicas::engines::{ShadowStore, Shadows};
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

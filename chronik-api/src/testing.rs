@@ -22,12 +22,12 @@
 //! The broker has threads of its own, so the test may use any runtime or none. Each method panics with the reason if it fails,
 //! as an assertion does.
 
-use crate::cluster::StartOptions;
 use crate::config::{Config, Durability, Engine, ListenAddress, Millis};
 use crate::faults::copies::{Copy, Wanted};
 use crate::faults::{self, Control};
 use crate::server;
 use chronik_core::causes::with_causes;
+use chronik_node::cluster::StartOptions;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use tokio::runtime::Handle;
@@ -105,7 +105,7 @@ impl Broker {
 
     fn run(config: Config) -> Result<Self, String> {
         config.validate().map_err(|why| why.to_string())?;
-        crate::platform::prepare_test_process();
+        chronik_node::platform::prepare_test_process();
         let ((stop, stopped), (started, result)) = (oneshot::channel::<()>(), mpsc::channel());
         let serve = move || {
             let served = server::threads(&config).map_err(server::ServeError::Thread).and_then(|runtime| {

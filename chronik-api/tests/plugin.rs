@@ -3,9 +3,9 @@
 mod broker;
 
 use broker::*;
-use chronik_api::cluster::StartOptions;
 use chronik_api::config::{ByteSize, CleanupPolicy, Config, Durability, Engine, Millis, NamedPlugin};
 use chronik_api::server;
+use chronik_node::cluster::StartOptions;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};

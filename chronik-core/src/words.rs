@@ -1,5 +1,7 @@
 //! Phrases of messages.
 
+pub(crate) mod retained;
+
 use crate::ids::NodeId;
 use std::collections::BTreeSet;
 
@@ -16,7 +18,7 @@ pub(crate) fn named(partitions: &[String]) -> String {
 }
 
 /// Names topics in the middle of a sentence: all of a few, some of many.
-pub(super) fn topics(names: &[&str]) -> String {
+pub(crate) fn topics(names: &[&str]) -> String {
     match names {
         [one] => format!("topic {one}"),
         some if some.len() <= NAMED_MAX => format!("topics {}", some.join(", ")),
@@ -40,7 +42,7 @@ pub(crate) fn nodes(all: &BTreeSet<NodeId>) -> String {
 }
 
 /// Quotes a name as the last argument of a command for a shell.
-pub(super) fn shell_quoted(name: &str) -> String {
+pub(crate) fn shell_quoted(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if !name.is_empty() && name.chars().all(is_plain) && !name.starts_with('-') {
         return name.to_owned();
@@ -49,7 +51,7 @@ pub(super) fn shell_quoted(name: &str) -> String {
 }
 
 /// Quotes a path or a principal for a shell, if it needs that.
-pub(super) fn quoted(path: &str) -> String {
+pub(crate) fn quoted(path: &str) -> String {
     if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-@".contains(c)) {
         return path.to_owned();
     }
@@ -57,7 +59,7 @@ pub(super) fn quoted(path: &str) -> String {
 }
 
 /// The option `--topic`. Names of topics need no quotes, but may begin with a hyphen.
-pub(super) fn topic_option(topic: &str) -> String {
+pub(crate) fn topic_option(topic: &str) -> String {
     let separator = if topic.starts_with('-') { '=' } else { ' ' };
     format!("--topic{separator}{topic}")
 }

@@ -1,25 +1,23 @@
 //! Keys and values as the serializers of Kafka's Java client write them. Nothing in their bytes tells the type, so the user
 //! names it. The commands and the page share this.
 
-use chronik_client::schemas::decoder::Part;
 use chronik_schema::Guid;
 use chronik_schema::text::excerpt;
-use clap::ValueEnum;
+use chronik_wire::schemas::decoder::Part;
 
 /// What Java writes for every NaN.
 const NAN_BITS: u64 = 0x7ff8_0000_0000_0000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum JavaType {
-    /// A whole number in 8 bytes, as LongSerializer writes it
+    /// A whole number in 8 bytes, as LongSerializer writes it.
     Long,
-    /// A whole number in 4 bytes, as IntegerSerializer writes it
-    #[value(alias = "int")]
+    /// A whole number in 4 bytes, as IntegerSerializer writes it.
     Integer,
-    /// A number in 8 bytes, as DoubleSerializer writes it
+    /// A number in 8 bytes, as DoubleSerializer writes it.
     Double,
-    /// Text of 36 characters in lower case, as UUIDSerializer writes it
+    /// Text of 36 characters in lower case, as UUIDSerializer writes it.
     Uuid,
 }
 
@@ -40,11 +38,17 @@ impl Typed {
 impl JavaType {
     /// The type with this name in options.
     pub fn named(name: &str) -> Option<Self> {
-        Self::from_str(name, true).ok()
+        match name.to_ascii_lowercase().as_str() {
+            "long" => Some(Self::Long),
+            "integer" | "int" => Some(Self::Integer),
+            "double" => Some(Self::Double),
+            "uuid" => Some(Self::Uuid),
+            _ => None,
+        }
     }
 
     /// The option that names the type of this part.
-    pub(crate) fn option(part: Part) -> &'static str {
+    pub fn option(part: Part) -> &'static str {
         match part {
             Part::Key => "--key-type",
             Part::Value => "--value-type",

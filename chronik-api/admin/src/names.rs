@@ -5,7 +5,7 @@
 use crate::user;
 use chronik_client::Client;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::names::check_topic_name;
+use chronik_core::names::check_topic_name;
 use chronik_core::security::acl::{PatternType, ResourcePattern, WILDCARD};
 use chronik_core::security::{Principal, ResourceKind, SSO_PREFIX, USER};
 use std::collections::BTreeSet;

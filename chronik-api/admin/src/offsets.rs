@@ -1,8 +1,8 @@
 //! Selects an offset in each partition of a topic: where to begin to read, where to set a group, and up to where to
 //! delete.
 
-use super::output::Failure;
-use super::values;
+use crate::failure::Failure;
+use crate::values;
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, Topic};
 use std::collections::BTreeMap;
 

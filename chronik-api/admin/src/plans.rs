@@ -1,7 +1,8 @@
 //! What the commands share with the console. A change has a plan, which changes nothing, and a function that applies it. Both take
 //! a client, print nothing, and return values.
 
-use crate::output::{self, Failure};
+use crate::failure;
+use crate::failure::Failure;
 use chronik_client::ClientError;
 
 /// Why a change was not planned or not applied.
@@ -42,8 +43,8 @@ pub enum Remark {
 impl Remark {
     pub fn print(&self) {
         match self {
-            Self::Warning(text) => output::note(&format!("chronik: warning: {text}")),
-            Self::Note(text) => output::note(text),
+            Self::Warning(text) => failure::note(&format!("chronik: warning: {text}")),
+            Self::Note(text) => failure::note(text),
         }
     }
 
@@ -54,7 +55,7 @@ impl Remark {
 }
 
 /// A group's name for a command in a message. Clients choose these names, so one that a shell would interpret is left out.
-pub(crate) fn group_in_command(name: &str) -> &str {
+pub fn group_in_command(name: &str) -> &str {
     let is_plain = !name.starts_with('-') && name.chars().all(|c| c.is_alphanumeric() || "._-:@/+".contains(c));
     if is_plain { name } else { "GROUP" }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// The authorized operations in a response. Bit n stands for operation n.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rights(pub i32);
+pub struct Rights(pub i32);
 
 impl Rights {
     /// The broker has not named them.
@@ -27,7 +27,7 @@ impl Rights {
 }
 
 /// Leaves out the topics that do not exist, or that the user may not describe.
-pub(crate) fn on_topics(client: &mut Client, topics: &[&str]) -> Result<BTreeMap<String, Rights>, ClientError> {
+pub fn on_topics(client: &mut Client, topics: &[&str]) -> Result<BTreeMap<String, Rights>, ClientError> {
     let named = |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
     let request = MetadataRequest {
         topics: Some(topics.iter().map(named).collect()),

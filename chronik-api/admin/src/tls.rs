@@ -2,7 +2,7 @@
 
 pub use chronik_client::{TlsClient, connect_tls as connect};
 
-use crate::output;
+use crate::failure;
 use chronik_client::security::{BadSecurity, Tls};
 use chronik_core::text;
 use chronik_link::tls::files::{Authorities, KeyPair};
@@ -74,7 +74,7 @@ pub struct TlsSettings {
 }
 
 fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|warning| output::note(&format!("Warning: {warning}.")));
+    warnings.iter().for_each(|warning| failure::note(&format!("Warning: {warning}.")));
 }
 
 /// Names the parts of a file that look like certificates, and are not read.
@@ -88,10 +88,7 @@ pub fn certificates(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'stat
     certificates_without_warnings(pem, source)
 }
 
-pub(crate) fn certificates_without_warnings(
-    pem: &[u8],
-    source: &str,
-) -> Result<Vec<CertificateDer<'static>>, BadSecurity> {
+pub fn certificates_without_warnings(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'static>>, BadSecurity> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::without_mark(pem)).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),

@@ -22,7 +22,7 @@ const OF_BYTES: [&str; 5] = [".bytes", ".bytes.per.second", ".buffer.size", ".th
 
 /// The milliseconds since 1970.
 pub fn now_ms() -> i64 {
-    chronik_client::now().0
+    chronik_wire::now().0
 }
 
 /// Parses a number of bytes above 0.
@@ -83,7 +83,7 @@ pub fn any_time(text: &str, now_ms: i64) -> Result<i64, String> {
 }
 
 /// Why a number is probably not in milliseconds since 1970.
-pub(crate) fn doubt_about_time(time: i64) -> Option<&'static str> {
+pub fn doubt_about_time(time: i64) -> Option<&'static str> {
     match time {
         1..PLAUSIBLE_SINCE_MS => Some("is before 1990 in milliseconds, and may be in seconds or lack its unit"),
         PLAUSIBLE_UNTIL_MS.. => Some("is far in the future in milliseconds, and may be in a smaller unit"),

@@ -10,9 +10,9 @@
 //! | lacks records that are new since an unfinished run | the same, if the copy began more than `delete.retention.ms` ago |
 //! | has lost an object of its remote tier | gets batches without records there, and notes their offsets |
 
-use super::BackupError;
-use super::manifest::{Began, LogCopy, Missing, Part, Stored};
-use super::store::{Folder, Store};
+use crate::BackupError;
+use crate::manifest::{Began, LogCopy, Missing, Part, Stored};
+use crate::store::{Folder, Store};
 use chronik_client::check;
 use chronik_client::fetcher::not_now;
 use chronik_client::leaders::Led;

@@ -5,23 +5,23 @@
 //!
 //! A first run also stores its progress now and then, as an unfinished manifest. The next run continues from there.
 
-use super::copying::{Copy, Files, Taken};
-use super::cut::Cut;
-use super::location::Location;
-use super::manifest::{LogCopy, Manifest, Missing};
-use super::source::{self, View};
-use super::store::{Folder, Store};
-use super::topic::selection;
-use super::{BackupError, Progress, Report, merging, origin, states};
+use crate::copying::{Copy, Files, Taken};
+use crate::cut::Cut;
+use crate::location::Location;
+use crate::manifest::{LogCopy, Manifest, Missing};
+use crate::source::{self, View};
+use crate::store::{Folder, Store};
+use crate::topic::selection;
+use crate::{BackupError, Progress, Report, merging, origin, states};
 use chronik_client::fetcher::{Position, not_now};
 use chronik_client::leaders::{Led, by_leader};
-use chronik_client::operations::{DescribeRemote, Operation, RecordBackup};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
 use chronik_core::metadata::history::History;
-use chronik_host::runtime::clock::Clock;
 use chronik_proto_kafka::ErrorCode;
+use chronik_runtime::clock::Clock;
+use chronik_wire::operations::{DescribeRemote, Operation, RecordBackup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -309,7 +309,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Brings the [`super::outcomes`] of the partitions with a remote tier up to date.
+    /// Brings the [`crate::outcomes`] of the partitions with a remote tier up to date.
     fn find_outcomes(&mut self, cut: &Cut) -> Result<(), BackupError> {
         for partition in &cut.view.partitions {
             let Some(Copy { log, .. }) = self.copies.get_mut(&partition.id) else { continue };

@@ -13,18 +13,19 @@
 //!
 //! **Metadata.** It is read before and after the ends, and must have the same partitions and leaders both times.
 
-use super::BackupError;
-use super::source::{self, Offsets, View};
+use crate::BackupError;
+use crate::source::{self, Offsets, View};
 use chronik_client::fetcher::{Position, batches, not_now};
 use chronik_client::leaders::{Led, by_leader};
-use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, check, printable};
+use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, check};
 use chronik_core::batch::{Batch, Records};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
-use chronik_core::metadata::names::{SCHEMAS, TRANSACTION_STATE, is_internal};
+use chronik_core::names::{SCHEMAS, TRANSACTION_STATE, is_internal};
 use chronik_core::txn::{State, records};
-use chronik_host::kafka::commit_hold::HOLD_MAX;
+use chronik_kafka::commit_hold::HOLD_MAX;
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::printable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -180,7 +181,7 @@ impl<'a> Commits<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_core::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+    use chronik_core::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 
     #[test]
     fn the_ends_of_groups_are_read_before_those_of_records_and_that_of_schemas_after_them() {

@@ -3,10 +3,10 @@
 //! Retention deletes a log from its start, and stops at the first records that it keeps. So the first records of each partition
 //! decide.
 
-use super::manifest::LogCopy;
-use super::part::PartReader;
-use super::reading::Backup;
-use super::{BackupError, Progress, Report, some_of};
+use crate::manifest::LogCopy;
+use crate::part::PartReader;
+use crate::reading::Backup;
+use crate::{BackupError, Progress, Report, some_of};
 use chronik_core::metadata::Topic;
 use chronik_core::time::Timestamp;
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ impl Backup {
         expiry: Expiry,
         report: Report<'_>,
     ) -> Result<Deadlines, BackupError> {
-        let (mut deadlines, now) = (Deadlines::new(expiry), chronik_client::now());
+        let (mut deadlines, now) = (Deadlines::new(expiry), chronik_wire::now());
         let partitions_left = logs.len();
         for logs in logs.chunk_by(|one, next| one.topic_id == next.topic_id) {
             let topic = self.image.topic_by_id(logs[0].topic_id);

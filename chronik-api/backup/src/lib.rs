@@ -31,10 +31,11 @@ mod store;
 pub mod target;
 pub mod topic;
 
+use chronik_admin::failure::Failure;
 use chronik_client::ClientError;
-use chronik_commands::output::printable;
+use chronik_cluster::remote::RemoteError;
 use chronik_core::metadata::backup::NotABackup;
-use chronik_host::remote::RemoteError;
+use chronik_wire::printable;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -63,6 +64,18 @@ pub enum BackupError {
     /// The text has the cause and the remedy.
     #[error("{0}")]
     Refused(String),
+}
+
+impl From<BackupError> for Failure {
+    fn from(why: BackupError) -> Self {
+        match why {
+            BackupError::Client(why @ ClientError::NotServed { .. }) => {
+                Failure::failed(format!("{why}\n  Backups need a release of chronik that has them, on all nodes."))
+            }
+            BackupError::Client(why) => why.into(),
+            why => Failure::failed(why.to_string()),
+        }
+    }
 }
 
 /// What to do after a request to the store of tiered storage has failed. A lasting refusal names its own remedy.

@@ -1,12 +1,13 @@
 //! Where a backup is.
 
+use chronik_core::metadata::ownership;
 use chronik_core::remote::{keys, stream};
 use chronik_storage_remote::backups::Bucket;
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
 /// The folders below `remote.url` and a cluster id in which that cluster deletes objects.
-const SWEPT: [&str; 5] = [keys::STATE, keys::EARLIER, keys::OWNERS, keys::TOPICS, stream::FOLDER];
+const SWEPT: [&str; 5] = [keys::STATE, keys::EARLIER, ownership::OWNERS, keys::TOPICS, stream::FOLDER];
 
 pub enum Location {
     Directory(PathBuf),
@@ -39,7 +40,7 @@ impl Location {
     }
 }
 
-/// See [`chronik_core::metadata::names::cluster_id_text`].
+/// See [`chronik_core::names::cluster_id_text`].
 fn is_cluster_id(text: &str) -> bool {
     text.len() == 22 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }

@@ -1,12 +1,12 @@
 //! The list of a backup's files. Its first line has the format and a checksum, and the rest is JSON.
 
-use super::outcomes::Outcomes;
-use super::states::Earlier;
-use super::store::Index;
+use crate::outcomes::Outcomes;
+use crate::states::Earlier;
+use crate::store::Index;
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::history::Mark;
-use chronik_core::metadata::names;
+use chronik_core::names;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -3,9 +3,9 @@
 //! The last files are joined when they double the first of them. So a byte is copied a few times, and the number of small files
 //! grows with the logarithm of the number of runs.
 
-use super::BackupError;
-use super::manifest::{Inside, LogCopy, Manifest, Part};
-use super::store::{Folder, Store};
+use crate::BackupError;
+use crate::manifest::{Inside, LogCopy, Manifest, Part};
+use crate::store::{Folder, Store};
 use std::ops::Range;
 
 /// A file of this size stays as it is. A joined one has less than twice as much.
@@ -96,7 +96,7 @@ pub fn merge(store: &Store, manifest: &mut Manifest, copied_bytes: u64) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::manifest::Stored;
+    use crate::manifest::Stored;
 
     /// The files that are left after runs of these sizes, and the bytes that were joined.
     fn after(runs: impl Iterator<Item = u64>) -> (usize, u64) {

@@ -1,10 +1,10 @@
 //! Decides whether a cluster may continue a backup. A run deletes what the cluster lacks. That is right only if the cluster has
 //! all metadata that the backup has: the same history, at the same or a later position ([`chronik_core::metadata::history`]).
 
-use super::BackupError;
-use super::manifest::Manifest;
-use super::source::View;
-use super::store::Store;
+use crate::BackupError;
+use crate::manifest::Manifest;
+use crate::source::View;
+use crate::store::Store;
 use chronik_client::fetcher::not_now;
 use chronik_core::metadata::history::History;
 

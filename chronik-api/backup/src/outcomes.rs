@@ -9,9 +9,9 @@
 //! transaction that is open at such a place, a run asks the leader what consumers get. If the markers of the copy would give
 //! another result, the restore takes these batches out of their transaction. Offsets stay.
 
-use super::BackupError;
-use super::manifest::{LogCopy, Part};
-use super::store::Store;
+use crate::BackupError;
+use crate::manifest::{LogCopy, Part};
+use crate::store::Store;
 use chronik_core::batch::{Attributes, Batch, EndMarker};
 use chronik_core::compaction::gaps;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! Reads a file of batches, and checks each of them.
 
-use super::BackupError;
-use super::manifest::Part;
-use super::store::Content;
+use crate::BackupError;
+use crate::manifest::Part;
+use crate::store::Content;
 use chronik_core::batch::{Batch, HEADER_BYTES, Header};
 use chronik_core::crc32c::crc32c_append;
 use std::io::Read;

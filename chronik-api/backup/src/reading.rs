@@ -1,18 +1,18 @@
 //! Checks a backup, and restores a single broker from it. Neither needs a running broker, or changes the backup.
 
-use super::location::Location;
-use super::manifest::{LogCopy, Manifest};
-use super::states::Earlier;
-use super::store::{Folder, Store};
-use super::target::Target;
-use super::{BackupError, Progress, Report};
+use crate::location::Location;
+use crate::manifest::{LogCopy, Manifest};
+use crate::states::Earlier;
+use crate::store::{Folder, Store};
+use crate::target::Target;
+use crate::{BackupError, Progress, Report};
+use chronik_cluster::restore::Restore;
 use chronik_core::batch::Batch;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::backup::{NotABackup, Restored, is_backed_up};
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::metadata::{ConfigResource, Image};
-use chronik_host::restore::Restore;
-use chronik_host::runtime::clock::Clock;
+use chronik_core::names::CONSUMER_OFFSETS;
+use chronik_runtime::clock::Clock;
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -1,13 +1,11 @@
 //! The requests of a backup to its cluster. Each names the leader epoch that it expects, so that no other leader answers it.
 
-use super::BackupError;
-use super::manifest::Missing;
-use super::topic::selection;
+use crate::BackupError;
+use crate::manifest::Missing;
+use crate::topic::selection;
 use bytes::Bytes;
 use chronik_client::fetcher::{Fetcher, Position, millis, not_now};
 use chronik_client::leaders::{Led, by_leader, partitions_of};
-use chronik_client::operations::WhyUnreadable;
-use chronik_client::operations::reports::Unreadable;
 use chronik_client::{Client, ClientError, Isolation, To, check};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
@@ -15,6 +13,8 @@ use chronik_core::metadata::history::{History, Mark};
 use chronik_proto_kafka::api::chronik_backup::{ChronikBackupRequest, ChronikBackupResponse};
 use chronik_proto_kafka::api::fetch::PartitionData;
 use chronik_proto_kafka::{ErrorCode, Request};
+use chronik_wire::operations::WhyUnreadable;
+use chronik_wire::operations::reports::Unreadable;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

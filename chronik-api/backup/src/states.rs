@@ -2,9 +2,9 @@
 //!
 //! States share their files. An earlier state therefore needs room only for what the later ones lack.
 
-use super::BackupError;
-use super::manifest::{LogCopy, Manifest, Stored};
-use super::store::{Folder, Store};
+use crate::BackupError;
+use crate::manifest::{LogCopy, Manifest, Stored};
+use crate::store::{Folder, Store};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! The numbered files of a backup, in a [`directory`] or in the [`objects`] of a bucket.
 //!
-//! A file that was [merged](super::merging) lies inside a later one. Earlier states still name it, and it is looked up here.
+//! A file that was [merged](crate::merging) lies inside a later one. Earlier states still name it, and it is looked up here.
 
 mod directory;
 mod objects;
@@ -8,10 +8,10 @@ mod objects;
 pub use directory::{create_private, names};
 pub use objects::Index;
 
-use super::BackupError;
-use super::location::Location;
-use super::manifest::{Inside, LogCopy, Manifest, NotAManifest, Part, Stored};
-use super::part::PartReader;
+use crate::BackupError;
+use crate::location::Location;
+use crate::manifest::{Inside, LogCopy, Manifest, NotAManifest, Part, Stored};
+use crate::part::PartReader;
 use chronik_core::crc32c::{crc32c, crc32c_append};
 use chronik_core::ids::LogId;
 use directory::Directory;

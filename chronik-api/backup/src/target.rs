@@ -1,15 +1,15 @@
 //! The data directory that a restore writes.
 
-use super::expiry::Expiry;
-use super::{BackupError, store};
-use crate::assemble::{LOGS_DIRECTORY, Purpose, segment_engine};
+use crate::expiry::Expiry;
+use crate::{BackupError, store};
+use chronik_cluster::restore::{self, Restore, RestoreError};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::backup::NewBroker;
 use chronik_core::wal::WalEngine;
-use chronik_host::restore::{self, Restore, RestoreError};
-use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::random;
+use chronik_node::assemble::{LOGS_DIRECTORY, Purpose, segment_engine};
+use chronik_runtime::clock::Clock;
+use chronik_runtime::random;
 use chronik_storage_segment::SegmentOptions;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};

@@ -2,12 +2,14 @@
 //! and the line goes to standard error, so that scripts can use them.
 
 use super::ClientArgs;
-use super::output::{self, Failure, counted, printable};
-use chronik_client::operations::DescribeLoss;
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic};
-use chronik_core::causes::with_causes;
-use chronik_core::copies::inventory::Order;
+use super::output;
+use chronik_admin::announce::inventory_lines;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_client::Client;
 use chronik_core::copies::loss::Loss;
+use chronik_core::metadata::controller::forecast::Order;
+use chronik_wire::printable;
 use clap::Args;
 use serde_json::Value;
 
@@ -33,7 +35,7 @@ impl DryRun {
             true => format!("{place}: would {what}. Nothing is changed, because of --dry-run."),
             false => format!("{place}: about to {what}."),
         };
-        output::note(&printable(&line));
+        failure::note(&printable(&line));
     }
 
     /// With `--json`, prints this object or list of objects, each with the field `dry_run`.
@@ -50,29 +52,9 @@ impl DryRun {
 /// Prints the copies of the partitions that an order can harm, and what is lost. It never fails, so that nothing keeps an operator
 /// from giving the order.
 pub fn inventory(client: &mut Client, order: Order) {
-    inventory_lines(client, order).iter().for_each(|line| output::note(&printable(line)));
-}
-
-/// What [`inventory`] prints.
-pub(crate) fn inventory_lines(client: &mut Client, order: Order) -> Vec<String> {
-    let to = if let Order::GiveUpDisk { node, .. } = order { To::Node(node) } else { To::Any };
-    match client.operate_at(to, &DescribeLoss { order }, "listing the copies") {
-        Ok(loss) => loss.lines(),
-        Err(why) => vec![format!("Inventory: nothing was examined. {}", with_causes(&why))],
-    }
+    inventory_lines(client, order).iter().for_each(|line| failure::note(&printable(line)));
 }
 
 pub fn print_loss(loss: &Loss) {
-    loss.lines().iter().for_each(|line| output::note(&printable(line)));
-}
-
-/// How much a topic has, like "3 partitions and 120 offsets".
-pub fn amount_of_topic(client: &mut Client, name: &str) -> Result<String, ClientError> {
-    let topic = Topic::new(name, &client.describe_topic(name, false)?);
-    let [starts, ends] = [EARLIEST, LATEST].map(|end| client.known_offsets(&topic, end));
-    let offsets = |at: &i32| usize::try_from(ends.get(at)?.saturating_sub(*starts.get(at)?)).ok();
-    let known: Vec<usize> = topic.leaders.keys().filter_map(offsets).collect();
-    let at_least = if known.len() < topic.leaders.len() { "at least " } else { "" };
-    let offsets = counted(known.into_iter().fold(0, usize::saturating_add), "offset");
-    Ok(format!("{} and {at_least}{offsets}", counted(topic.leaders.len(), "partition")))
+    loss.lines().iter().for_each(|line| failure::note(&printable(line)));
 }

@@ -1,8 +1,11 @@
 //! `chronik broker list|describe|configure`: the brokers of a cluster, and their configuration.
 
 use super::ClientArgs;
-use super::configs::{self, ChangeArgs, Owner};
-use super::output::{self, Failure, Table};
+use super::configs::{self, ChangeArgs};
+use super::output::Table;
+use chronik_admin::configs::Owner;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
 use chronik_client::{Client, Role, To, check};
 use chronik_proto_kafka::api::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest};
 use clap::Subcommand;
@@ -87,14 +90,14 @@ fn describe(mut client: Client, node: Option<i32>, all: bool, args: &ClientArgs)
         )));
     }
     let mut configs = owner.describe(&mut client, to, &[])?;
-    configs.retain(|config| all || config.config_source != configs::DEFAULT);
+    configs.retain(|config| all || config.config_source != chronik_admin::configs::DEFAULT);
     if configs.is_empty() && !args.json {
         let hint = if node.is_none() {
             "`chronik broker describe ID` shows those of one broker"
         } else {
             "--all shows the defaults"
         };
-        output::note(&format!("Nothing was changed for {owner}. {hint}."));
+        failure::note(&format!("Nothing was changed for {owner}. {hint}."));
         return Ok(());
     }
     configs::print(configs, args)

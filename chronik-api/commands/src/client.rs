@@ -1,12 +1,15 @@
 //! `chronik client list`: the connections of clients. Each node is asked itself.
 
-use crate::output::{self, Failure, Table, counted, or_dash, size};
+use crate::output::Table;
 use crate::{ClientArgs, disk};
-use chronik_client::operations::ListConnections;
-use chronik_client::operations::connections::{Listing, Query, ROWS_MAX, Row, Sort};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{counted, or_dash, size};
 use chronik_client::security::Mechanism;
 use chronik_client::{Client, ClientError, To};
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::operations::ListConnections;
+use chronik_wire::operations::connections::{Listing, Query, ROWS_MAX, Row, Sort};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use std::net::IpAddr;
@@ -144,7 +147,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         && !listeners.is_empty()
         && !listeners.contains(wanted)
     {
-        let known = chronik_client::printable(&Vec::from_iter(listeners).join(", "));
+        let known = chronik_wire::printable(&Vec::from_iter(listeners).join(", "));
         return Err(Failure::usage(format!("no node has a listener {wanted:?}. The listeners are: {known}")));
     }
     for node in cluster {
@@ -156,10 +159,10 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     if omitted_rows > 0 {
         let (rows, connections) = (omitted_rows as usize, omitted_connections as usize);
         let left_out = format!("{} with {}", counted(rows, "row"), counted(connections, "connection"));
-        output::note(&format!("Left out: {left_out}. Use a filter, or raise --limit."));
+        failure::note(&format!("Left out: {left_out}. Use a filter, or raise --limit."));
     }
     if args.old_password && !args.closed {
-        output::note("Only open connections are listed. Add --closed for clients that have disconnected.");
+        failure::note("Only open connections are listed. Add --closed for clients that have disconnected.");
     }
     Failure::all(missing)
 }
@@ -276,7 +279,7 @@ fn rough_time(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_client::operations::unsupported;
+    use chronik_wire::operations::unsupported;
 
     #[test]
     fn nodes_without_a_list_are_named_with_the_cause() {

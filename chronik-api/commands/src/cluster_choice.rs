@@ -2,10 +2,10 @@
 //!
 //! **Invariant:** the login of a profile goes only to the profile's addresses, and no variable changes what a profile says.
 
-use crate::output::Failure;
 use crate::profile::{Profile, Profiles};
 use crate::security::{COMMAND_CONFIG_VARIABLE, SecurityArgs, variable};
 use crate::{ClientArgs, DEFAULT_BOOTSTRAP, password, properties};
+use chronik_admin::failure::Failure;
 use chronik_client::security::{BadSecurity, Secret, Security};
 
 const BOOTSTRAP_VARIABLE: &str = "CHRONIK_BOOTSTRAP";

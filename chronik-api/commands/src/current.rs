@@ -3,7 +3,8 @@
 //! All three ways to connect leave such a node for the controller. They differ if there is none.
 
 use crate::ClientArgs;
-use crate::output::{self, Failure};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
 use chronik_client::{Client, ClientError};
 use chronik_proto_kafka::ErrorCode;
 use std::sync::Once;
@@ -46,7 +47,7 @@ impl ClientArgs {
         // The command's own requests report other errors.
         if client.leave_cut_off_node().is_err_and(|why| lacks_controller(&why)) {
             WARNING.call_once(|| {
-                output::note(&format!("chronik: warning: the metadata may be outdated: {NO_CONTROLLER}. {REMEDY}"));
+                failure::note(&format!("chronik: warning: the metadata may be outdated: {NO_CONTROLLER}. {REMEDY}"));
             });
         }
         Ok(client)

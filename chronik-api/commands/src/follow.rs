@@ -1,6 +1,6 @@
 //! The loop of all commands that wait for the cluster.
 
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
 use std::time::{Duration, Instant};
 
 const PRINT_EVERY: Duration = Duration::from_secs(2);

@@ -11,18 +11,23 @@ pub mod reset;
 pub(crate) mod waits;
 
 use super::announce::DryRun;
-use super::configs::{self, ChangeArgs, Owner};
-use super::output::{self, Failure, Table, counted};
+use super::configs::{self, ChangeArgs};
+use super::output::{self, Table};
 use super::{ClientArgs, acl};
-use crate::hints::explained;
+use chronik_admin::configs::Owner;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::group::all;
+use chronik_admin::hints::explained;
+use chronik_admin::text::counted;
 use chronik_client::groups::{self, Group, GroupMember};
 use chronik_client::leaders::partitions_in;
 use chronik_client::offsets::{Offsets, Progress};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, Role, To, Topic, check};
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
+use chronik_core::names::CONSUMER_OFFSETS;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
-use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
+use chronik_proto_kafka::api::list_groups::ListedGroup;
 use clap::Subcommand;
 use clap::builder::Resettable;
 use serde_json::{Value, json};
@@ -116,20 +121,6 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
     }
 }
 
-/// The groups that the user may describe, by name.
-fn all(client: &mut Client) -> Result<Vec<ListedGroup>, ClientError> {
-    client.metadata(Some(&[]), false)?;
-    let mut groups: Vec<ListedGroup> = Vec::new();
-    for node in client.all_nodes() {
-        // Each node returns the groups that it coordinates.
-        groups.extend(client.call(Role::Fixed(node), &ListGroupsRequest::default(), |answer| {
-            check(answer.error_code, None, || "listing groups".into()).map(|()| answer.groups)
-        })?);
-    }
-    groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-    Ok(groups)
-}
-
 /// Warns if partitions of this internal topic are offline, because no node lists `what` they store. Returns whether none is.
 pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: &str) -> Result<bool, ClientError> {
     // A request for this topic alone would be logged as denied if the user may not describe it.
@@ -145,7 +136,7 @@ pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: 
         }
     }
     if missing > 0 {
-        output::note(&format!(
+        failure::note(&format!(
             "The list may lack {what}: {topic} is offline in {missing} of its partitions. `chronik cluster status` says why."
         ));
     }
@@ -235,7 +226,7 @@ fn note_without_offset(offsets: Offsets, partitions: &[(String, i32)]) {
         Offsets::Committed => "The auto.offset.reset of its consumers",
         Offsets::Start => "Its share.auto.offset.reset",
     };
-    output::note(&format!("The group has no offset in {names}. {setting} decides where it begins there."));
+    failure::note(&format!("The group has no offset in {names}. {setting} decides where it begins there."));
 }
 
 fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Failure> {
@@ -262,7 +253,7 @@ fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Fai
     let kind = if matches!(group.kind, "share" | "streams") { format!("{} ", group.kind) } else { String::new() };
     output::line(&format!("{kind}group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len()))?;
     if offsets == Offsets::Start && positions.iter().all(|at| at.progress.is_none()) {
-        output::note(&format!(
+        failure::note(&format!(
             "A group has no progress before its first fetch. If __share_group_state was deleted, its workers get no records: \
              stop them and run `chronik group reset-offsets {name} --topic TOPIC --to-start`, which also repeats finished jobs."
         ));
@@ -341,7 +332,7 @@ fn amount(client: &mut Client, name: &str) -> Result<(usize, usize), ClientError
 
 fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect_current_or_any()?;
-    let at_least = if acl::may_hide(&mut client) { "at least " } else { "" };
+    let at_least = if chronik_admin::acl::may_hide(&mut client) { "at least " } else { "" };
     for name in names {
         let offsets = match amount(&mut client, name) {
             Ok((1.., _)) if dry_run.is_on => {

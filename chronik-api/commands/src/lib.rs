@@ -1,13 +1,13 @@
-//! The commands that only talk to a cluster. The crate `chronik` puts them into its command line.
+//! The commands that only talk to a cluster: their flags and their output. The crate `chronik` puts them into its command line.
+//!
+//! They know no part of the broker. What they share with the console is in `chronik-admin`. Begin at the module of a command.
 //!
 //! - [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`broker`], [`cluster`], [`produce`], [`consume`],
 //!   [`schema`], [`mirror`], `client`, `disk`: one command each.
-//! - [`ClientArgs`], [`profile`], [`security`], [`properties`], [`tls`]: how the commands connect and log in.
+//! - [`ClientArgs`], [`profile`], [`security`], [`properties`]: how the commands connect and log in.
 //!   `current`: how they avoid a node that is cut off.
-//! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures, with their [`hints`].
-//! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
-//! - [`follow`]: waits for the cluster.
-//! - `plans`: what the commands share with the console. [`names`]: what a typed name means in both.
+//! - [`output`]: prints tables and JSON. [`announce`]: says what a command will destroy.
+//! - [`follow`]: waits for the cluster. [`moves`]: follows replicas that move.
 
 pub mod acl;
 pub mod announce;
@@ -21,36 +21,31 @@ mod current;
 pub mod disk;
 pub mod follow;
 pub mod group;
-pub mod hints;
-pub mod http;
-pub mod java_types;
 pub mod mirror;
 pub mod moves;
-pub mod names;
-mod offsets;
 pub mod output;
 mod password;
-pub mod plans;
 pub mod produce;
 pub mod profile;
 pub mod properties;
 pub mod quota;
-mod rights;
 pub mod schema;
 pub mod security;
 pub mod signals;
-pub mod tls;
 pub mod topic;
 mod topic_patterns;
 pub mod transaction;
 pub mod user;
-pub mod values;
 
+use chronik_admin::failure::Failure;
+use chronik_admin::java_types::JavaType;
+use chronik_admin::values;
 use chronik_client::Client;
 use chronik_client::security::Security;
 use chronik_core::text::{BadEscape, Escapes, unescape};
 use clap::Args;
-use output::{Failure, Table};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use output::Table;
 use serde_json::Value;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -61,6 +56,17 @@ pub const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 /// Reads an option in which escapes like \t stand for characters that are hard to type.
 fn unescaped(text: &str) -> Result<String, BadEscape> {
     unescape(text, Escapes::InOptions)
+}
+
+/// The values of `--key-type` and `--value-type`.
+fn java_type() -> impl TypedValueParser<Value = JavaType> {
+    let values = [
+        PossibleValue::new("long").help("A whole number in 8 bytes, as LongSerializer writes it"),
+        PossibleValue::new("integer").alias("int").help("A whole number in 4 bytes, as IntegerSerializer writes it"),
+        PossibleValue::new("double").help("A number in 8 bytes, as DoubleSerializer writes it"),
+        PossibleValue::new("uuid").help("Text of 36 characters in lower case, as UUIDSerializer writes it"),
+    ];
+    PossibleValuesParser::new(values).try_map(|name| JavaType::named(&name).ok_or("it is no type of Java"))
 }
 
 /// The options of all commands that are Kafka clients.

@@ -1,17 +1,16 @@
 //! Reads passwords: from a terminal without showing them, from standard input, or from a file. Never from an argument,
 //! which other users of the machine could see.
 
-use crate::output::{Failure, printable};
+use chronik_admin::failure::Failure;
+use chronik_admin::user::{PASSWORD_BYTES_MAX, check_password};
 use chronik_client::security::{self, BadSecurity, Secret};
 use chronik_core::text;
+use chronik_wire::printable;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
-
-/// The longest new password. SASL demands 255 bytes.
-const PASSWORD_BYTES_MAX: usize = 4_096;
 
 pub fn of_file(path: &Path) -> Result<Secret, BadSecurity> {
     decode(File::open(path).and_then(text::read_file), &path.display().to_string())
@@ -44,19 +43,8 @@ pub fn new(file: Option<&Path>, user: &str) -> Result<String, Failure> {
         None => decode(text::read_file(io::stdin()), "standard input"),
     };
     let password = password.map_err(|BadSecurity(why)| Failure::failed(why))?.reveal().to_owned();
-    check(&password)?;
+    check_password(&password)?;
     Ok(password)
-}
-
-/// Checks a new password.
-pub fn check(password: &str) -> Result<(), Failure> {
-    if password.len() > PASSWORD_BYTES_MAX {
-        return Err(Failure::failed(format!("the password is longer than {PASSWORD_BYTES_MAX} bytes")));
-    }
-    if password.is_empty() || password.contains('\0') {
-        return Err(Failure::failed("the password is empty or contains a null character"));
-    }
-    Ok(())
 }
 
 fn ask_twice(user: &str) -> Result<Secret, BadSecurity> {

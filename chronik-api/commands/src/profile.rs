@@ -3,9 +3,11 @@
 //! All profiles are in one TOML file that only its owner can read. It is replaced as a whole.
 
 use crate::cluster_choice::{addresses, without_protocols};
-use crate::output::{self, Failure, Table};
+use crate::output::{self, Table};
 use crate::password;
 use crate::security::SecurityArgs;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
 use chronik_client::security::{BadSecurity, Login, Secret};
 use chronik_core::text;
 use clap::{Args, Subcommand};
@@ -266,7 +268,7 @@ fn list(as_json: bool) -> Result<(), Failure> {
         );
     }
     if rows.is_empty() && !as_json {
-        output::note("There are no profiles. `chronik profile create NAME --bootstrap HOST:PORT` makes one.");
+        failure::note("There are no profiles. `chronik profile create NAME --bootstrap HOST:PORT` makes one.");
         return Ok(());
     }
     if as_json { output::json(rows) } else { table.show() }

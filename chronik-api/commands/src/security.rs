@@ -1,7 +1,7 @@
 //! The options with which commands encrypt their connections and log in. Variables and profiles have the same settings.
 
-use crate::tls::{TlsSettings, certificates, private_key};
 use crate::{password, properties};
+use chronik_admin::tls::{TlsSettings, certificates, private_key};
 use chronik_client::security::{BadSecurity, Kerberos, Login, Mechanism, Secret, Security, Tickets, Tls};
 use chronik_core::text;
 use clap::Args;

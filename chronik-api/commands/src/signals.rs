@@ -1,6 +1,6 @@
 //! The signals that ask a process to stop.
 
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //!
 //! An expression has the syntax of RE2 and must match the whole name, as in a subscription of Kafka's consumers.
 
-use crate::acl;
-use crate::output::{self, Failure};
+use chronik_admin::failure::Failure;
+use chronik_admin::{acl, failure};
 use chronik_client::Client;
 use chronik_config::expressions::{self, Dialect};
 use regex_automata::meta;
@@ -64,7 +64,7 @@ impl TopicPatterns {
         }
         for pattern in &self.0 {
             if !all.iter().any(|(name, is_internal)| pattern.selects(name, *is_internal)) {
-                output::note(&format!("chronik: warning: no topic matches '{}'", pattern.text));
+                failure::note(&format!("chronik: warning: no topic matches '{}'", pattern.text));
             }
         }
         names.sort();

@@ -1,18 +1,22 @@
 //! `chronik transaction list|describe|abort|complete`: transactional ids and their transactions.
 
 use super::announce::DryRun;
-use super::output::{self, Failure, Table, counted};
-use super::{ClientArgs, acl, values};
+use super::output::{self, Table};
+use super::{ClientArgs, acl};
 use crate::group::note_missing_coordinators;
-use chronik_client::operations::CompleteTransaction;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
+use chronik_admin::values;
 use chronik_client::{Client, ClientError, Role, To, check};
-use chronik_core::metadata::names::TRANSACTION_STATE;
+use chronik_core::names::TRANSACTION_STATE;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_producers::{DescribeProducersRequest, ProducerState, TopicRequest};
 use chronik_proto_kafka::api::describe_transactions::{DescribeTransactionsRequest, TransactionState};
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::api::list_transactions::ListTransactionsRequest;
 use chronik_proto_kafka::api::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest};
+use chronik_wire::operations::CompleteTransaction;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -133,7 +137,7 @@ fn being_committed(client: &mut Client, producer: i64) -> Option<String> {
         match listed.as_deref() {
             Ok([]) => {}
             Ok([first, ..]) => return Some(first.transactional_id.to_string()),
-            Err(why) => output::note(&format!(
+            Err(why) => failure::note(&format!(
                 "chronik: warning: a node does not tell whether it commits this transaction: {why}"
             )),
         }
@@ -186,7 +190,7 @@ fn abort(id: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
             format!("transactional id {id} has no transaction to abort: its state is {}", state.transaction_state);
         return Err(Failure::failed(what));
     }
-    let at_least = if acl::may_hide(&mut client) { "at least " } else { "" };
+    let at_least = if chronik_admin::acl::may_hide(&mut client) { "at least " } else { "" };
     let amount = counted(partitions(&state).len(), "partition");
     dry_run.announce(&mut client, &format!("abort the transaction of {id} in {at_least}{amount}"))?;
     if dry_run.is_on {

@@ -1,22 +1,21 @@
 //! Creates storage engines and transports from the configuration. No other code matches on their names.
 
 pub mod descriptors;
-pub(crate) mod disks;
+pub mod disks;
 pub mod engines;
 pub mod isolated;
-pub(crate) mod notes;
+pub mod notes;
 mod notes_reserve;
 pub mod owners;
-pub(crate) mod pinned;
+pub mod pinned;
 pub mod plugin;
-pub(crate) mod privacy;
+pub mod privacy;
 pub mod remote;
 mod removed_files;
 
-use crate::config::{ByteSize, Config, Congestion, GrpcCodec, Raft, Replication, SyncFilesystem as Wanted, Transport};
 use crate::platform::CONGESTION_ADVICE;
+use chronik_config::{ByteSize, Config, Congestion, GrpcCodec, Raft, Replication, SyncFilesystem as Wanted, Transport};
 use chronik_core::wal::EngineError;
-use chronik_host::partitions::partition::complete_together;
 use chronik_link::Link;
 use chronik_link::handshake::Plane;
 use chronik_link::in_place;
@@ -24,6 +23,7 @@ use chronik_link::tls::{Tls, TlsError};
 use chronik_link_grpc::GrpcLink;
 use chronik_link_quic::QuicLink;
 use chronik_link_tcp::TcpLink;
+use chronik_replicas::partitions::partition::complete_together;
 use chronik_storage_segment::disk::HostDisk;
 use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError, SyncFilesystem, SyncPolicy};
@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The directory of the segment engine in the data directory.
-pub(crate) const LOGS_DIRECTORY: &str = "logs";
+pub const LOGS_DIRECTORY: &str = "logs";
 
 /// What a storage engine is started for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -234,7 +234,7 @@ fn engines_on_disks(config: &Config) -> usize {
 
 /// The options of the engine on each disk. The memory, descriptors and threads of the configuration are totals for the node. An
 /// engine gets more than its share only if it could not start with that.
-pub(crate) fn segment_options(config: &Config) -> SegmentOptions {
+pub fn segment_options(config: &Config) -> SegmentOptions {
     let whole = options_of_node(config);
     let engines = engines_on_disks(config);
     let share = |total: usize, min: usize| (total / engines).max(min.min(total));

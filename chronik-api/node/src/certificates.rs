@@ -10,10 +10,10 @@
 
 use chronik_core::causes::with_causes;
 use chronik_core::time::Timestamp;
-use chronik_host::metrics::CertificateSample;
-use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::lock;
 use chronik_link::tls::{TlsError, Validity, skipped};
+use chronik_runtime::clock::Clock;
+use chronik_runtime::lock;
+use chronik_runtime::metrics::CertificateSample;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -94,10 +94,10 @@ struct Watched {
 }
 
 /// Checks a file that each login needs. It may block.
-pub(crate) type Probe = Box<dyn Fn() -> Result<(), ProbeFailure> + Send + Sync>;
+pub type Probe = Box<dyn Fn() -> Result<(), ProbeFailure> + Send + Sync>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct ProbeFailure {
+pub struct ProbeFailure {
     /// A sentence without a full stop.
     pub what: String,
     /// The process lacks descriptors or memory. Clients can cause that, so it never makes a failure lasting.
@@ -111,7 +111,7 @@ struct Probed {
 }
 
 /// Files that cannot be used now.
-pub(crate) struct Fault {
+pub struct Fault {
     /// A sentence without a full stop.
     pub what: String,
     /// Otherwise the former certificates are still in use.
@@ -119,7 +119,7 @@ pub(crate) struct Fault {
 }
 
 /// Identifies a version of a file: device, inode, size and times. `None` if the file does not exist.
-pub(crate) type Version = Option<[i64; 7]>;
+pub type Version = Option<[i64; 7]>;
 
 struct FileVersions {
     /// The versions that were read last.
@@ -130,7 +130,7 @@ struct FileVersions {
     skipped: Vec<(String, String)>,
 }
 
-pub(crate) fn version_of(path: &Path) -> Version {
+pub fn version_of(path: &Path) -> Version {
     let file = std::fs::metadata(path).ok()?;
     Some([
         file.dev().cast_signed(),
@@ -160,19 +160,19 @@ impl Certificates {
     }
 
     /// [`Self::watch`] repeats these probes.
-    pub(crate) fn with_probes(self, probes: Vec<Probe>) -> Self {
+    pub fn with_probes(self, probes: Vec<Probe>) -> Self {
         let probed = probes
             .into_iter()
             .map(|probe| Arc::new(Probed { probe, failure: Mutex::default(), failures_in_a_row: AtomicU32::new(0) }));
         Self { probed: probed.collect(), ..self }
     }
 
-    pub(crate) fn set_adoption_failure(&self, failure: Option<String>) {
+    pub fn set_adoption_failure(&self, failure: Option<String>) {
         *lock(&self.adoption_failure) = failure;
     }
 
     /// What the last check has found. It reads no file.
-    pub(crate) fn faults(&self) -> Vec<Fault> {
+    pub fn faults(&self) -> Vec<Fault> {
         let of_probes = self.probed.iter().map(|probed| (&probed.failure, true));
         let of_certificates = self.watched.iter().map(|watched| (&watched.failure, false));
         let mut faults = Vec::new();
@@ -183,7 +183,7 @@ impl Certificates {
     }
 
     /// The failure of a probe that keeps failing.
-    pub(crate) fn lasting_probe_failure(&self) -> Option<String> {
+    pub fn lasting_probe_failure(&self) -> Option<String> {
         let mut lasting =
             self.probed.iter().filter(|it| it.failures_in_a_row.load(Ordering::Relaxed) >= FAILURES_LASTING);
         lasting.find_map(|probed| lock(&probed.failure).clone())
@@ -191,12 +191,12 @@ impl Certificates {
 
     /// The parts of the files that look like certificates, and are not read. Each has its key, and a warning that continues a
     /// sentence which begins with the key. Blocks.
-    pub(crate) fn skipped(&self) -> Vec<(String, String)> {
+    pub fn skipped(&self) -> Vec<(String, String)> {
         self.watched.iter().flat_map(Watched::skipped).collect()
     }
 
     /// Logs [`Self::skipped`] at the start. Blocks.
-    pub(crate) fn warn_of_skipped(&self) {
+    pub fn warn_of_skipped(&self) {
         for watched in self.watched.iter() {
             watched.warn_of_skipped(&mut lock(&watched.versions), Repetition::Logged);
         }
@@ -270,7 +270,7 @@ impl Certificates {
 
     /// Reads the files that have changed and are the same as at the previous check. Returns whether new certificates are
     /// in use.
-    pub(crate) fn check(&self) -> bool {
+    pub fn check(&self) -> bool {
         self.watched.iter().fold(false, |is_any_new, watched| watched.check() | is_any_new)
     }
 }

@@ -1,7 +1,7 @@
-//! The part of the start options that makes a broker one for tests. [`crate::faults`] implements and exports it.
+//! The part of the start options that makes a broker one for tests. [`chronik_api::faults`] implements and exports it.
 
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
 use chronik_storage_memory::MemoryEngine;
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -3,15 +3,15 @@
 //! The keys come from a file or an HTTPS URL. They are read again periodically, and when a token names an unknown key. If that
 //! fails, the previous keys stay.
 
-use crate::config::OAuthBearer;
-use chronik_commands::http::{Get, HttpError};
-use chronik_commands::tls as client;
+use chronik_admin::tls as client;
+use chronik_cluster::sasl::KeysWanted;
+use chronik_cluster::sasl::bearer::keys::{BadKeySet, KeySet};
+use chronik_config::OAuthBearer;
 use chronik_core::time::Backoff;
-use chronik_host::runtime::tasks::Tasks;
-use chronik_host::sasl::KeysWanted;
-use chronik_host::sasl::bearer::keys::{BadKeySet, KeySet};
 use chronik_http::Proxy;
+use chronik_http::client::{Get, HttpError};
 use chronik_link::tls::TlsError;
+use chronik_runtime::tasks::Tasks;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;

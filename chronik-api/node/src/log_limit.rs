@@ -11,7 +11,7 @@
 //! Debug and trace lines are not limited, since an operator who enables them needs all of them. Lines that `log.level`
 //! disables do not reach this layer and cost nothing.
 
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex};
@@ -189,7 +189,7 @@ mod tests {
             limit.report();
             let of = |left_out: u32| {
                 format!(
-                    " WARN chronik_api::log_limit: more lines like this were left out: the disk is full partition=3 \
+                    " WARN crate::log_limit: more lines like this were left out: the disk is full partition=3 \
                      left_out={left_out} from=\"chronik_api::log_limit::tests\""
                 )
             };
@@ -200,7 +200,7 @@ mod tests {
             assert_eq!(output.take(), [of(7)]);
             limit.report();
             full(3);
-            assert_eq!(output.take(), [" WARN chronik_api::log_limit::tests: the disk is full partition=3"]);
+            assert_eq!(output.take(), [" WARN crate::log_limit::tests: the disk is full partition=3"]);
         });
     }
 
@@ -212,7 +212,7 @@ mod tests {
             assert_eq!(output.take().len(), PLACE_MAX as usize);
             (PLACE_MAX..500).for_each(offline);
             tracing::error!("something else");
-            assert_eq!(output.take(), ["ERROR chronik_api::log_limit::tests: something else"]);
+            assert_eq!(output.take(), ["ERROR crate::log_limit::tests: something else"]);
             limit.report();
             let report = output.take();
             assert!(report.len() == 1 && report[0].contains("partition=100 left_out=400"), "{report:?}");

@@ -6,16 +6,16 @@
 use crate::assemble::notes;
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::status::numbers;
-use chronik_client::status::{self, Feature, Release};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{Unfinalized, unfinalized};
 use chronik_core::problems::upgrade_summary;
 use chronik_core::time::Timestamp;
-use chronik_host::engines::notes::UNFINALIZED as FILE;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::runtime::{Runtime, lock, watch};
+use chronik_kafka::broker::Broker;
 use chronik_link::handshake::{PROTOCOL_REVISION, RELEASE};
+use chronik_replicas::engines::notes::UNFINALIZED as FILE;
+use chronik_runtime::{Runtime, lock, watch};
+use chronik_wire::status::{self, Feature, Release};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -119,7 +119,7 @@ impl Upgrade {
         json!(self.report(broker, links))
     }
 
-    pub(crate) fn report(&self, broker: &Broker, links: Option<&ClusterLinks>) -> status::Upgrade {
+    pub fn report(&self, broker: &Broker, links: Option<&ClusterLinks>) -> status::Upgrade {
         let (image, now) = (broker.metadata.image(), broker.runtime.wall());
         let peers = links.map(|links| links.raft.status()).unwrap_or_default();
         let node = |id: &NodeId| {

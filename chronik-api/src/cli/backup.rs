@@ -3,22 +3,24 @@
 mod topic;
 
 use super::{ConfigArgs, runtime};
-use crate::assemble;
-use crate::backup::create::{self, Created, Settings};
-use crate::backup::expiry::Expiry;
-use crate::backup::location::Location;
-use crate::backup::manifest::{LogCopy, Manifest};
-use crate::backup::reading::{Backup, RestoredBroker, States, Verified};
-use crate::backup::target::Target;
-use crate::backup::topic::selection;
-use crate::backup::{BackupError, Progress, some_of};
-use chronik_client::ClientError;
-use chronik_commands::hints::explained;
-use chronik_commands::output::{Failure, Table, counted, date, note, print_json, size};
-use chronik_commands::{ClientArgs, values};
+use chronik_admin::failure::{Failure, note};
+use chronik_admin::hints::explained;
+use chronik_admin::text::{counted, date, size};
+use chronik_admin::values;
+use chronik_backup::create::{self, Created, Settings};
+use chronik_backup::expiry::Expiry;
+use chronik_backup::location::Location;
+use chronik_backup::manifest::{LogCopy, Manifest};
+use chronik_backup::reading::{Backup, RestoredBroker, States, Verified};
+use chronik_backup::target::Target;
+use chronik_backup::topic::selection;
+use chronik_backup::{BackupError, Progress, some_of};
+use chronik_commands::ClientArgs;
+use chronik_commands::output::{Table, print_json};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ConfigResource;
 use chronik_core::text::scheme_of;
+use chronik_node::assemble;
 use clap::{Args, Subcommand, ValueHint};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -209,18 +211,6 @@ pub(super) fn run(command: BackupCommand) -> Result<(), Failure> {
             restore(&place.location()?, state, &target, json)
         }
         BackupCommand::RestoreTopic(args) => topic::restore(*args),
-    }
-}
-
-impl From<BackupError> for Failure {
-    fn from(why: BackupError) -> Self {
-        match why {
-            BackupError::Client(why @ ClientError::NotServed { .. }) => {
-                Failure::failed(format!("{why}\n  Backups need a release of chronik that has them, on all nodes."))
-            }
-            BackupError::Client(why) => why.into(),
-            why => Failure::failed(why.to_string()),
-        }
     }
 }
 

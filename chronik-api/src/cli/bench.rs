@@ -1,6 +1,6 @@
 //! `chronik bench …`: runs `chronik-bench`, a separate program with the C client, which the broker does not need.
 
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use clap::Args;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;

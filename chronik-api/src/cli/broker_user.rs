@@ -30,6 +30,6 @@ pub(super) fn become_owner(data_directory: &Path) -> io::Result<Option<String>> 
         fields.get(2)?.parse().ok().filter(|_| is_member)
     });
     let groups: Vec<u32> = [group].into_iter().chain(further).collect();
-    crate::platform::become_user(owner, group, &groups)?;
+    chronik_node::platform::become_user(owner, group, &groups)?;
     Ok(Some(name))
 }

@@ -2,11 +2,11 @@
 //!
 //! It asks the verifier that handshakes use. Only the proof of the private key is left out.
 
-use crate::admin;
 use crate::config::{self, Config, Sources};
-use crate::tls::credentials::ServerCredentials;
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_link::tls::files;
+use chronik_node::tls::credentials::ServerCredentials;
+use chronik_web::admin;
 use rustls::pki_types::CertificateDer;
 use serde_json::{Value, json};
 use std::fmt;
@@ -40,7 +40,7 @@ impl ClientCertificate {
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
         let chain = files::certificates(path)
             .map_err(|why| Failure::usage(format!("{why}. --client-certificate takes a certificate in PEM format")))?;
-        chronik_commands::tls::warn_of_skipped(path);
+        chronik_admin::tls::warn_of_skipped(path);
         Ok(Self { path: path.into(), chain })
     }
 
@@ -125,7 +125,7 @@ impl fmt::Display for Verdicts {
                 Verdict::Accepted { user, needs_login: false, is_super_user } => {
                     let rights = if *is_super_user { ", a super user who may do everything" } else { "" };
                     // Whoever made the certificate chose the name.
-                    writeln!(f, "Listener {listener} accepts {path} as {}{rights}", chronik_client::printable(user))?;
+                    writeln!(f, "Listener {listener} accepts {path} as {}{rights}", chronik_wire::printable(user))?;
                 }
                 Verdict::Accepted { needs_login: true, .. } => {
                     writeln!(

@@ -1,7 +1,7 @@
 //! `chronik completions` and the manual pages. Both are generated from the definition of the command line.
 
 use super::cannot;
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use clap::{Args, Command};
 use std::io::{self, Write};
 use std::path::PathBuf;

@@ -1,9 +1,9 @@
 //! `chronik serve --wait-for-disks`: gives the system time to mount the disks of a node when the machine starts.
 
-use crate::assemble::disks::{examine, leave_out_hanging};
 use crate::config::Config;
 use chronik_core::disks::DiskState;
 use chronik_core::problems::Remedy;
+use chronik_node::assemble::disks::{examine, leave_out_hanging};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 

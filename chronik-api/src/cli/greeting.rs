@@ -147,7 +147,7 @@ fn variables(listener: &Listener) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::assemble::engines::Engines;
+    use chronik_node::assemble::engines::Engines;
     use chronik_storage_segment::{SegmentEngine, SegmentOptions};
     use std::net::SocketAddr;
     use std::sync::Arc;

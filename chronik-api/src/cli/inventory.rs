@@ -1,22 +1,23 @@
 //! The inventory of a node that does not run. Nothing changes on its disks.
 
 use super::{ServeArgs, runtime};
-use crate::assemble::{self, LOGS_DIRECTORY, Purpose, engines};
-use crate::cluster::recovery::{RecoverError, StoppedNode};
 use crate::config::Config;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_cluster::quorum::recovery::RecoveryError;
 use chronik_commands::announce::print_loss;
-use chronik_commands::output::{self, Failure};
 use chronik_core::causes::with_causes;
-use chronik_core::copies::inventory::Order;
 use chronik_core::disks::DiskState;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
+use chronik_core::metadata::controller::forecast::Order;
 use chronik_core::wal::WalEngine;
-use chronik_host::cluster::recovery::RecoveryError;
-use chronik_host::metadata::{self, MetadataLog};
-use chronik_host::partitions::inventory::{StoppedDisk, loss_of_stopped};
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_node::assemble::{self, LOGS_DIRECTORY, Purpose, engines};
+use chronik_node::cluster::recovery::{RecoverError, StoppedNode};
+use chronik_replicas::metadata::{self, MetadataLog};
+use chronik_replicas::partitions::inventory::{StoppedDisk, loss_of_stopped};
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::Arc;
@@ -78,12 +79,12 @@ pub(super) fn instead_of_start(config: &Config, args: &ServeArgs) -> Result<(), 
                     print(config, &image, order).await;
                 }
             }
-            None => output::note(
+            None => failure::note(
                 "Inventory: nothing was examined, since the data directory has no metadata. `chronik cluster status` names the \
                  partitions that wait for this node.",
             ),
         }
-        output::note("The node was not started, because of --dry-run.");
+        failure::note("The node was not started, because of --dry-run.");
         Ok(())
     })
 }

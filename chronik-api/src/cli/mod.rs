@@ -38,7 +38,7 @@ mod signals;
 
 use crate::config::Sources;
 use crate::config::kafka_variables::Container;
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_commands::{acl, broker, consume, group, produce, quota, topic, transaction, user, with_commit};
 use chronik_core::text::{check_not_pem, check_path};
 use chronik_proto_kafka::Uuid;
@@ -188,7 +188,7 @@ struct ServeArgs {
     delete_log: Vec<String>,
     /// Before the start, wait at most this long for disks of storage.disks that are not mounted, like 30s. The broker then starts
     /// without them
-    #[arg(long, value_name = "TIME", value_parser = chronik_commands::values::timeout)]
+    #[arg(long, value_name = "TIME", value_parser = chronik_admin::values::timeout)]
     wait_for_disks: Option<Duration>,
     /// For tests: let everyone who can connect provoke errors, delays and outages, and start copies of the broker, over HTTP
     /// on the Kafka port. Includes --development
@@ -307,13 +307,13 @@ fn check_lengths(matches: &ArgMatches) -> Result<(), String> {
     let sends = matches.ids().any(|id| id == "timeout");
     let options = matches.ids().filter(|id| sends && !OF_RECORDS.contains(&id.as_str()));
     let mut texts = options.filter_map(|id| matches.get_raw(id.as_str())).flatten();
-    texts.try_for_each(|text| chronik_commands::values::check_length(text.as_encoded_bytes()))
+    texts.try_for_each(|text| chronik_admin::values::check_length(text.as_encoded_bytes()))
 }
 
 /// Prints the help or an error of the parser, and exits. The parser quotes arguments with their control characters.
 fn exit(wrong: &clap::Error) -> ! {
     if wrong.use_stderr() && std::env::args_os().any(|word| word.to_string_lossy().contains(char::is_control)) {
-        chronik_commands::output::note(wrong.to_string().trim_end());
+        chronik_admin::failure::note(wrong.to_string().trim_end());
         std::process::exit(wrong.exit_code());
     }
     wrong.exit()
@@ -396,7 +396,7 @@ pub fn main() -> ExitCode {
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|wrong| exit(&wrong));
     let command = cli.command.unwrap_or(Command::Serve(cli.serve));
     if matches!(command, Command::Serve(_) | Command::Backup(_) | Command::Remote(_)) {
-        crate::assemble::privacy::restrict_umask();
+        chronik_node::assemble::privacy::restrict_umask();
     }
     let done = match command {
         Command::Serve(args) => serve::run(args),

@@ -3,9 +3,9 @@
 //! It asks the rules that logins use. It needs neither a ticket nor the keytab.
 
 use crate::config::{self, Config, SaslMechanism, Sources};
-use chronik_client::printable;
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_core::security::Principal;
+use chronik_wire::printable;
 use serde_json::{Value, json};
 use std::fmt;
 

@@ -1,11 +1,11 @@
 //! Reads the configuration again while the broker runs, and applies what can be applied.
 
 use super::ConfigArgs;
-use crate::assemble::isolated::Plugins;
-use crate::cluster::StartOptions;
 use crate::config::{self, Config, Loaded};
 use chronik_core::causes::with_causes;
-use chronik_host::log_levels;
+use chronik_node::assemble::isolated::Plugins;
+use chronik_node::cluster::StartOptions;
+use chronik_runtime::log_levels;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -78,7 +78,7 @@ impl Reload {
     }
 
     fn apply(&mut self, loaded: &Loaded) {
-        crate::bundle::note_secrets(&loaded.config);
+        chronik_web::bundle::note_secrets(&loaded.config);
         loaded.warnings.iter().for_each(|warning| tracing::warn!("SIGHUP: {warning}"));
         let Config { log, .. } = &loaded.config;
         let mut wanted = values(loaded);

@@ -10,8 +10,8 @@ mod whole;
 use super::rule::Selection;
 use bytes::Bytes;
 use chronik_core::metadata::Image;
-use chronik_host::kafka::answer::Encoded;
-use chronik_host::kafka::resolve;
+use chronik_kafka::answer::Encoded;
+use chronik_kafka::resolve;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{
     Decoder, ErrorCode, Request, RequestHeader, Uuid, decode_request, decode_response, encode_request, encode_response,

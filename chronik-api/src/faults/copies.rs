@@ -3,14 +3,14 @@
 //! A copy is a whole broker in the same process and on the same threads. It starts on a copy of the memory engine, which has the
 //! metadata, too. For the copy, that is a restart after a crash. Records are shared, not copied.
 
-pub use crate::fault_options::Shared;
+pub use chronik_node::fault_options::Shared;
 
 use super::{Control, Options, Refusal, effects};
 use crate::config::{AdvertisedAddress, Config, Kafka, ListenAddress, Millis, Registry};
-use crate::kafka::listener::stopped;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::context::ListenerContext;
-use chronik_host::runtime::lock;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::context::ListenerContext;
+use chronik_node::kafka::listener::stopped;
+use chronik_runtime::lock;
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::{Value, json};

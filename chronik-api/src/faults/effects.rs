@@ -2,14 +2,14 @@
 
 use super::apis;
 use super::rule::Selection;
-use crate::cluster::node_requests::NodeRequests;
+use chronik_cluster::groups::GroupShard;
 use chronik_core::group::state::Group;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::metadata::leader_racks::LEADER_RACKS;
-use chronik_host::groups::GroupShard;
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
+use chronik_node::cluster::node_requests::NodeRequests;
 use chronik_proto_kafka::api::alter_partition_reassignments::*;
 use chronik_proto_kafka::api::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use chronik_proto_kafka::{Request, RequestHeader};

@@ -1,8 +1,8 @@
 //! Refuses `--faults` where the broker may be one that matters. Everyone who can connect to it can make it lose requests.
 
-use crate::assemble::notes;
 use crate::config::{Config, Listener, is_loopback};
-use chronik_host::engines::notes::FOR_TESTS;
+use chronik_node::assemble::notes;
+use chronik_replicas::engines::notes::FOR_TESTS;
 use std::path::PathBuf;
 use std::{fs, io};
 

@@ -17,13 +17,13 @@ pub mod routes;
 pub mod rule;
 mod share_sessions;
 
-pub use crate::fault_options::Options;
+pub use chronik_node::fault_options::Options;
 
-use crate::cluster::node_requests::NodeRequests;
-use crate::http::origin::Origins;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::context::ListenerContext;
-use chronik_host::runtime::lock;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::context::ListenerContext;
+use chronik_node::cluster::node_requests::NodeRequests;
+use chronik_runtime::lock;
+use chronik_web::http::origin::Origins;
 use copies::Copies;
 use rule::{Effect, Member, Rules, Wanted};
 use serde_json::Value;
@@ -61,7 +61,7 @@ impl Control {
         Arc::new(Self { requests, rules: Mutex::default(), origins, copies })
     }
 
-    pub(crate) fn broker(&self) -> &Arc<Broker> {
+    pub fn broker(&self) -> &Arc<Broker> {
         &self.requests.serve.broker
     }
 

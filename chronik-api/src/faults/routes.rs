@@ -5,11 +5,11 @@
 
 use super::copies::Wanted;
 use super::{Control, Refusal};
-use crate::http::router::{Request, Route, Router, Service, Takes};
-use crate::http::{Answer, Error, Response, json, refuse, server};
-use crate::kafka::listener::Http;
-use chronik_host::identity::Identity;
-use chronik_host::kafka::context::ListenerContext;
+use chronik_kafka::context::ListenerContext;
+use chronik_node::kafka::listener::Http;
+use chronik_runtime::identity::Identity;
+use chronik_web::http::router::{Request, Route, Router, Service, Takes};
+use chronik_web::http::{Answer, Error, Response, json, refuse, server};
 use hyper::{StatusCode, Uri};
 use serde_json::Value;
 use std::sync::Arc;

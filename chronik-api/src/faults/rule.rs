@@ -4,8 +4,8 @@
 use super::OBSERVER;
 use super::apis::{self, Part, Subject};
 use chronik_core::metadata::group_config::GroupType;
-use chronik_core::metadata::names::check_topic_name;
-use chronik_host::kafka::handlers::APIS;
+use chronik_core::names::check_topic_name;
+use chronik_kafka::handlers::APIS;
 use chronik_proto_kafka::api::{fetch::FetchRequest, produce::ProduceRequest, share_fetch::ShareFetchRequest};
 use chronik_proto_kafka::{ErrorCode, Request};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 //! A ShareFetch names only the partitions that it adds or acknowledges. Rules must see all that it reads, also if the session is older
 //! than the rule. And a partition that got an error has left the broker's session, of which the client knows nothing.
 
-use chronik_host::kafka::shares::sessions::OPEN;
+use chronik_kafka::shares::sessions::OPEN;
 use chronik_proto_kafka::api::share_acknowledge::{AcknowledgePartition, AcknowledgeTopic};
 use chronik_proto_kafka::api::share_fetch::ShareFetchRequest;
 use chronik_proto_kafka::{Str, Uuid};

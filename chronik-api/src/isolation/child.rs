@@ -1,10 +1,10 @@
 //! Starts the engine in the process of a shadow or of an isolated plug-in.
 
-use crate::assemble::{engines, owners, plugin};
 use crate::config::{Config, Engine};
 use crate::logging;
-use crate::supervisor::Setup;
 use chronik_core::causes::with_causes;
+use chronik_node::assemble::{engines, owners, plugin};
+use chronik_node::supervisor::Setup;
 use chronik_plugin_isolation::child::{self, Purpose, Started};
 use std::fs::File;
 use std::io::{self, Write};

@@ -3,15 +3,15 @@
 use super::ServeError;
 use super::clients::{self, BoundListener};
 use super::monitoring::Monitoring;
-use crate::audit::Audit;
-use crate::cluster::StartOptions;
 use crate::config::Config;
-use crate::http::listener;
-use crate::{console, records, registry};
-use chronik_host::metrics::Metrics;
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_node::audit::Audit;
+use chronik_node::cluster::StartOptions;
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::metrics::Metrics;
 use chronik_storage_memory::MemoryEngine;
+use chronik_web::http::listener;
+use chronik_web::{console, records, registry};
 use std::sync::Arc;
 use tokio::sync::watch;
 

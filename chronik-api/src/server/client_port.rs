@@ -2,19 +2,19 @@
 //!
 //! A node that receives nothing from clients asks two peers to test its advertised addresses. Nodes need not reach these addresses,
 //! so a failure counts only if the two reach each other there. A connection alone proves nothing: in a container, `localhost` is the
-//! peer itself. The expected node must answer ([`crate::kafka::probe`]).
+//! peer itself. The expected node must answer ([`chronik_node::kafka::probe`]).
 
 use crate::config::Config;
-use crate::kafka::admission::Admission;
-use crate::kafka::probe;
-use chronik_client::operations::reports::Reach;
-use chronik_client::operations::{ExpectProbe, ProbeListeners};
+use chronik_cluster::quorum::obstacles::OwnObstacles;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Listener;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::vitals::Episode;
-use chronik_host::cluster::obstacles::OwnObstacles;
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
+use chronik_node::kafka::admission::Admission;
+use chronik_node::kafka::probe;
+use chronik_wire::operations::reports::Reach;
+use chronik_wire::operations::{ExpectProbe, ProbeListeners};
 use futures_util::future::{join, join_all};
 use std::io;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! Gives the copies of a broker for tests the function that runs a broker.
 
 use super::{ServeError, Up};
-use crate::cluster::StartOptions;
 use crate::config::Config;
 use crate::faults::Options;
 use crate::faults::copies::{Announce, Copies, Failed, Ready, Shared};
 use chronik_core::causes::with_causes;
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
+use chronik_node::cluster::StartOptions;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use std::ops::RangeInclusive;

@@ -1,15 +1,15 @@
 //! The test write to the data directory, and the refusal of a start if that is full.
-//! [`chronik_host::partitions::data_directory`] decides what follows from a test.
+//! [`chronik_replicas::partitions::data_directory`] decides what follows from a test.
 
 use super::ServeError;
-use crate::assemble::pinned::check_is_same;
 use crate::config::Config;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::{Refused, Remedy};
 use chronik_core::wal::WalEngine;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::metadata::settings::absolute;
-use chronik_host::partitions::data_directory;
+use chronik_kafka::broker::Broker;
+use chronik_node::assemble::pinned::check_is_same;
+use chronik_replicas::metadata::settings::absolute;
+use chronik_replicas::partitions::data_directory;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

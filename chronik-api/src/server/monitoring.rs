@@ -3,25 +3,25 @@
 
 use super::ServeError;
 use super::clients::BoundListener;
-use crate::admin::access::Access;
-use crate::admin::{self, Admin, AdminState};
-use crate::bundle::Bundle;
-use crate::cluster::StartOptions;
-use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::config::Config;
-use crate::kafka::listener::stopped;
-use crate::metrics::exposition::{Exposition, Names};
-use crate::observed::Observed;
-use crate::page::Page;
-use crate::readiness::Readiness;
-use crate::status::Sampler;
-use crate::tls::credentials::ServerCredentials;
-use chronik_host::audit::AuditLog;
-use chronik_host::kafka::handlers;
-use chronik_host::metrics::Metrics;
-use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::tasks::Tasks;
+use chronik_kafka::handlers;
+use chronik_node::cluster::StartOptions;
+use chronik_node::cluster::quorum_monitor::QuorumMonitor;
+use chronik_node::kafka::listener::stopped;
+use chronik_node::readiness::Readiness;
+use chronik_node::tls::credentials::ServerCredentials;
 use chronik_proto_kafka::ErrorCode;
+use chronik_runtime::audit::AuditLog;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::metrics::Metrics;
+use chronik_runtime::tasks::Tasks;
+use chronik_web::admin::access::Access;
+use chronik_web::admin::{self, Admin, AdminState};
+use chronik_web::bundle::Bundle;
+use chronik_web::metrics::exposition::{Exposition, Names};
+use chronik_web::observed::Observed;
+use chronik_web::page::Page;
+use chronik_web::status::Sampler;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -118,7 +118,8 @@ impl Monitoring {
     }
 
     pub fn changes_need_development(&self, config: &Config) -> bool {
-        self.address.and(self.page.as_ref()).is_some_and(|page| !page.allows_changes) && crate::page::is_open(config)
+        self.address.and(self.page.as_ref()).is_some_and(|page| !page.allows_changes)
+            && chronik_web::page::is_open(config)
     }
 
     /// Waits until the endpoint has stopped.

@@ -4,32 +4,32 @@ use super::ServeError;
 use super::bind::Bound;
 use super::clients::{self, BoundListener};
 use super::{data_directory, kerberos};
-use crate::assemble::Purpose;
-use crate::assemble::engines::{self, Engines};
-use crate::assemble::isolated::Plugins;
-use crate::assemble::notes::NoteFiles;
-use crate::assemble::pinned::PinnedFiles;
-use crate::certificates::{Certificates, Probe};
-use crate::cluster::links::ClusterLinks;
-use crate::cluster::quorum_monitor::QuorumMonitor;
-use crate::cluster::replication::{self, Replication};
-use crate::cluster::{self, Cluster, ProcessContext, directory};
 use crate::config::Config;
-use crate::kafka::admission::{Admission, AlteredLimits};
 use crate::shadow::ShadowProcesses;
-use crate::tls::credentials::ServerCredentials;
+use chronik_cluster::quorum::growth::Growth;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::migration::MIGRATING;
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::wal::Refused;
-use chronik_host::cluster::growth::Growth;
-use chronik_host::kafka::authorizer;
-use chronik_host::kafka::broker::ClusterHandles;
-use chronik_host::metadata::{self, MetadataLog, OpenError, ProposeError, super_users};
-use chronik_host::partitions::{NoPeers, PartitionTable};
-use chronik_host::runtime::TaskHandle;
-use chronik_host::start::{self, ClusterParts, Running, StartError};
+use chronik_kafka::authorizer;
+use chronik_kafka::broker::ClusterHandles;
+use chronik_kafka::start::{self, ClusterParts, Running, StartError};
+use chronik_node::assemble::Purpose;
+use chronik_node::assemble::engines::{self, Engines};
+use chronik_node::assemble::isolated::Plugins;
+use chronik_node::assemble::notes::NoteFiles;
+use chronik_node::assemble::pinned::PinnedFiles;
+use chronik_node::certificates::{Certificates, Probe};
+use chronik_node::cluster::links::ClusterLinks;
+use chronik_node::cluster::quorum_monitor::QuorumMonitor;
+use chronik_node::cluster::replication::{self, Replication};
+use chronik_node::cluster::{self, Cluster, ProcessContext, directory};
+use chronik_node::kafka::admission::{Admission, AlteredLimits};
+use chronik_node::tls::credentials::ServerCredentials;
+use chronik_replicas::metadata::{self, MetadataLog, OpenError, ProposeError, super_users};
+use chronik_replicas::partitions::{NoPeers, PartitionTable};
+use chronik_runtime::TaskHandle;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -77,8 +77,8 @@ pub async fn open(
         // A node may wait for its cluster for a long time, and its status needs the key.
         bound.monitoring.open_page_key(config);
     }
-    let remote_store = crate::assemble::remote::store(config, Purpose::Serve)?;
-    let stream_store = crate::assemble::remote::for_replication(config)?;
+    let remote_store = chronik_node::assemble::remote::store(config, Purpose::Serve)?;
+    let stream_store = chronik_node::assemble::remote::for_replication(config)?;
     bound.options.node_certificates.load(config)?;
     watch_certificates(config, bound, kerberos::probes(config, &logins));
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
@@ -99,7 +99,7 @@ pub async fn open(
         (None, open_metadata(config, defaults, &engines, bound, registered.clone()).await?)
     };
 
-    crate::assemble::owners::check_cluster(config, &engines, metadata.image().cluster_id());
+    chronik_node::assemble::owners::check_cluster(config, &engines, metadata.image().cluster_id());
     let (mut cluster, mut channel): (_, Arc<dyn ReplicationChannel>) = (None, Arc::new(NoPeers));
     let lanes = Arc::new(replication::Channel::default());
     if let Some(joined) = &joined {
@@ -171,10 +171,10 @@ async fn open_engines(
 ) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
     let config = &plugins.config;
     let notes = config.has_data_dir().then(|| NoteFiles(config.node.data_dir.clone()));
-    let disks = crate::assemble::disks::setup(config).map_err(ServeError::Disks)?;
+    let disks = chronik_node::assemble::disks::setup(config).map_err(ServeError::Disks)?;
     // The engine refuses a directory that another process uses.
-    if let Some(notes) = notes.as_ref().filter(|_| !crate::assemble::is_in_use(config)) {
-        chronik_host::engines::notes::check_formats(notes).map_err(StartError::Notes)?;
+    if let Some(notes) = notes.as_ref().filter(|_| !chronik_node::assemble::is_in_use(config)) {
+        chronik_replicas::engines::notes::check_formats(notes).map_err(StartError::Notes)?;
         notes.remove_emptied_logs().map_err(StartError::Notes)?;
     }
     let mut engines = engines::start_all(plugins, Purpose::Serve, bound.memory.clone()).await?;
@@ -191,7 +191,7 @@ async fn open_engines(
         engines.notes = Some(files);
     }
     if let Some(disks) = disks {
-        crate::assemble::disks::forget_mistaken_disk(config);
+        chronik_node::assemble::disks::forget_mistaken_disk(config);
         engines.set_disks(disks);
     }
     engines.orders = bound.options.orders.clone();
@@ -232,7 +232,7 @@ async fn join(
         let built_in = engines.for_metadata().list().await?;
         options.has_logs = engines.has_found_logs()
             || built_in.iter().any(|log| log.topic != TopicId::METADATA)
-            || crate::assemble::disks::have_logs(config).map_err(StartError::Disks)?;
+            || chronik_node::assemble::disks::have_logs(config).map_err(StartError::Disks)?;
     }
     let replication = replication::bind(config, &options.node_certificates).await?;
     let monitor = quorum_monitor.clone();

@@ -1,9 +1,9 @@
 //! Closes this node's directories to other users, and reports those that stay open until the operator has closed them.
 
-use crate::assemble::privacy;
-use crate::observed::Observed;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::runtime::lock;
+use chronik_kafka::broker::Broker;
+use chronik_node::assemble::privacy;
+use chronik_runtime::lock;
+use chronik_web::observed::Observed;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Keeps a node without `authorization.enabled` from serving a cluster that has ACLs, as after a restore with a default file.
 
 use chronik_core::metadata::Image;
-use chronik_host::metadata::MetadataLog;
+use chronik_replicas::metadata::MetadataLog;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(

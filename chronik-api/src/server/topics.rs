@@ -3,9 +3,9 @@
 use super::ServeError;
 use crate::config::TopicAtStart;
 use crate::config::kafka_variables::Additions;
-use crate::readiness::Readiness;
 use chronik_core::metadata::controller::{self, NewTopic};
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
+use chronik_node::readiness::Readiness;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeMap;
 use std::time::Duration;

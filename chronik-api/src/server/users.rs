@@ -1,10 +1,10 @@
 //! Creates the users that the variables of Kafka's images name.
 
 use crate::config::kafka_variables::Additions;
+use chronik_cluster::sasl::{derived, scram};
 use chronik_core::metadata::controller::{self, ScramAlteration};
 use chronik_core::security::{ITERATIONS_MIN, ScramMechanism};
-use chronik_host::kafka::broker::Broker;
-use chronik_host::sasl::{derived, scram};
+use chronik_kafka::broker::Broker;
 use std::convert::Infallible;
 
 /// Sets the passwords of these users for all mechanisms. Other users stay as they are.

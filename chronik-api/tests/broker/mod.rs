@@ -5,18 +5,18 @@
 #![allow(dead_code, reason = "each test uses a part")]
 
 use bytes::Bytes;
-use chronik_api::cluster::StartOptions;
 use chronik_api::config::{Config, Durability, Engine};
 use chronik_api::server;
 use chronik_core::batch::{Batch, Builder, RecordOut, Records, batches};
 use chronik_core::ids::ProducerId;
 use chronik_core::payload::Payload;
 use chronik_core::time::Timestamp;
-use chronik_host::compression::inflate;
 use chronik_kit::http;
 use chronik_kit::wait::Wait;
+use chronik_node::cluster::StartOptions;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{Request, Uuid, decode_response, encode_request};
+use chronik_wire::compression::inflate;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;

@@ -2,7 +2,7 @@
 
 use crate::executable::{Broker, TIMEOUT};
 use chronik_client::Client;
-use chronik_client::schemas::{Answer, LATEST, Request, Schema, Source};
+use chronik_wire::schemas::{Answer, LATEST, Request, Schema, Source};
 use serde_json::json;
 use std::time::Instant;
 

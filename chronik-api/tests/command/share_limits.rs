@@ -4,7 +4,7 @@ use crate::broker::{Client, batch, sealed};
 use crate::executable::Broker;
 use crate::producer::coordinator;
 use chronik_core::group::limits::SHARE_GROUP_ID_BYTES_MAX;
-use chronik_host::kafka::shares::sessions::FOREIGN_PARTITIONS_MAX;
+use chronik_kafka::shares::sessions::FOREIGN_PARTITIONS_MAX;
 use chronik_proto_kafka::api::share_acknowledge::*;
 use chronik_proto_kafka::api::share_fetch::*;
 use chronik_proto_kafka::api::share_group_offsets::*;

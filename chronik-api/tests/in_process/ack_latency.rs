@@ -2,7 +2,6 @@
 //! one partition whose messages are delivered by the test.
 
 use crate::broker::*;
-use chronik_api::assemble::engines::Engines;
 use chronik_api::config::{Config, Engine};
 use chronik_core::batch::CheckedBatch;
 use chronik_core::driver::{Part, RoleChange};
@@ -12,15 +11,15 @@ use chronik_core::partition::leader::{Acks, Durability};
 use chronik_core::partition::replicas::Membership;
 use chronik_core::replication::{Event, Message, ReplicationChannel};
 use chronik_core::wal::WalEngine;
-use chronik_host::metrics::Metrics;
-use chronik_host::metrics::stages::{AckStages, Awaited, Stage};
-use chronik_host::partitions::ack_latency::{AckSample, AckSampleSlot, Arrival, Sampling};
-use chronik_host::partitions::partition::{AckReceiver, PartitionContext};
-use chronik_host::partitions::table::Assignment;
-use chronik_host::partitions::throttle::Throttling;
-use chronik_host::partitions::{Partition, PartitionTable};
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_node::assemble::engines::Engines;
+use chronik_replicas::partitions::ack_latency::{AckSample, AckSampleSlot, Arrival, Sampling};
+use chronik_replicas::partitions::partition::{AckReceiver, PartitionContext};
+use chronik_replicas::partitions::table::Assignment;
+use chronik_replicas::partitions::{Partition, PartitionTable};
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::metrics::Metrics;
+use chronik_runtime::metrics::stages::{AckStages, Awaited, Stage};
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::collections::BTreeMap;
@@ -154,14 +153,12 @@ impl Three {
             network.0.lock().expect("no test panics in here").insert(id, sender);
             let stages = Arc::new(AckStages::default());
             let context = PartitionContext {
-                node: id,
-                channel: Arc::new(Channel(id, network.clone())),
-                throttling: Throttling::default(),
                 sampling: Arc::new(Sampling::new(stages.clone())),
-                runtime: Runtime::tokio(clock).expect("a thread"),
-                totals: Default::default(),
-                no_room: Default::default(),
-                observer: None,
+                ..PartitionContext::new(
+                    id,
+                    Arc::new(Channel(id, network.clone())),
+                    Runtime::tokio(clock).expect("a thread"),
+                )
             };
             let engines = Arc::new(Engines::only("segment", engine(id.0)));
             let table = Arc::new(PartitionTable::new(engines, context));

@@ -6,7 +6,7 @@ use chronik_api::config::{Config, Engine};
 use chronik_core::batch::{Builder, Compression, RecordOut};
 use chronik_core::ids::ProducerId;
 use chronik_core::time::Timestamp;
-use chronik_host::compression::deflate;
+use chronik_wire::compression::deflate;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 use crate::broker::*;
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
 use chronik_core::time::Timestamp;
-use chronik_host::compression::deflate;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
+use chronik_wire::compression::deflate;
 
 const CODECS: [Compression; 4] = [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 

@@ -1,14 +1,14 @@
 //! Tests with a cluster in this process: group coordinators, data directories in the wrong mode, and growth.
 
 use crate::broker::*;
-use chronik_api::cluster::directory::DirectoryError;
 use chronik_api::config::units::Millis;
 use chronik_api::config::{Config, Durability, Engine, ListenAddress, Voters};
 use chronik_api::server::ServeError;
-use chronik_host::metadata::OpenError;
 use chronik_kit::ports::free_port;
+use chronik_node::cluster::directory::DirectoryError;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
+use chronik_replicas::metadata::OpenError;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tempfile::TempDir;

@@ -9,8 +9,8 @@ use chronik_core::metadata::group_config::GROUP_CONFIGS;
 use chronik_core::metadata::topic_config::{TOPIC_CONFIGS, TopicConfigDef, Valid};
 use chronik_core::metadata::unsupported::UNSUPPORTED;
 use chronik_core::problems::{self, Kind};
-use chronik_host::kafka::handlers::APIS;
-use chronik_host::kafka::rights;
+use chronik_kafka::handlers::APIS;
+use chronik_kafka::rights;
 use chronik_kit::manual::{self, root};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -260,14 +260,14 @@ fn the_manual_names_only_loggers_that_exist() {
     let commands = text.lines().filter(|line| line.contains("broker-loggers"));
     let named: Vec<&str> = commands.filter_map(|line| line.split_once("--add-config ")?.1.split('=').next()).collect();
     assert!(
-        !named.is_empty() && named.iter().all(|name| chronik_host::log_levels::LOGGERS.contains(name)),
+        !named.is_empty() && named.iter().all(|name| chronik_runtime::log_levels::LOGGERS.contains(name)),
         "{named:?}"
     );
 }
 
 #[test]
 fn the_list_of_the_files_of_a_data_directory_has_all_small_files() {
-    use chronik_host::engines::notes::{NOTES, OTHER_FILES};
+    use chronik_replicas::engines::notes::{NOTES, OTHER_FILES};
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/segment/README.md"))
         .expect("it exists");
     for name in NOTES.iter().chain(OTHER_FILES) {

@@ -1,12 +1,14 @@
-use crate::cluster::StartOptions;
-use crate::config::{Sources, load_text};
-use crate::server;
+//! Requests that a node sends to another one in the name of a caller.
+
+use chronik_api::config::{Sources, load_text};
+use chronik_api::server;
 use chronik_core::security::Principal;
-use chronik_host::identity::{AuthenticationMethod, Identity};
-use chronik_host::kafka::callers::{Caller, CallerRequests};
+use chronik_kafka::callers::{Caller, CallerRequests};
 use chronik_kit::ports::free_port;
 use chronik_kit::wait::Wait;
+use chronik_node::cluster::StartOptions;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreateTopicsRequest};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -1,20 +1,19 @@
 //! Tests of opening replicas on one node: each log is opened once, with the latest role, and a log that cannot be
 //! opened is reported as offline.
 
-use chronik_api::assemble::engines::Engines;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::Durability;
 use chronik_core::replication::{Attached, Event, Message, ReplicationChannel};
 use chronik_core::wal::WalEngine;
-use chronik_host::metrics::Metrics;
-use chronik_host::partitions::PartitionTable;
-use chronik_host::partitions::partition::PartitionContext;
-use chronik_host::partitions::table::Assignment;
-use chronik_host::partitions::throttle::Throttling;
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_node::assemble::engines::Engines;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_replicas::partitions::partition::PartitionContext;
+use chronik_replicas::partitions::table::Assignment;
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::metrics::Metrics;
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -63,16 +62,7 @@ impl ReplicationChannel for NearLeader {
 }
 
 fn context(channel: Arc<NearLeader>) -> PartitionContext {
-    PartitionContext {
-        node: NodeId(2),
-        channel,
-        throttling: Throttling::default(),
-        sampling: Arc::default(),
-        runtime: Runtime::tokio(Clock::start()).expect("a thread"),
-        totals: Default::default(),
-        no_room: Default::default(),
-        observer: None,
-    }
+    PartitionContext::new(NodeId(2), channel, Runtime::tokio(Clock::start()).expect("a thread"))
 }
 
 fn follows(partition: i32, epoch: i32, leader: Option<NodeId>) -> Assignment {

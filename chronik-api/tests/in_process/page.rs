@@ -8,11 +8,11 @@ use chronik_api::config::{
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
 use chronik_core::security::Principal;
 use chronik_core::time::Timestamp;
-use chronik_host::compression::deflate;
 use chronik_kit::authority::{Authority, Files};
 use chronik_kit::http::Request;
 use chronik_kit::wait::Wait;
 use chronik_proto_kafka::api::*;
+use chronik_wire::compression::deflate;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -4,9 +4,9 @@ use crate::broker::*;
 use chronik_api::config::{Config, Engine};
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
 use chronik_core::time::Timestamp;
-use chronik_host::compression::deflate;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
+use chronik_wire::compression::deflate;
 use std::path::Path;
 
 const LATEST: i64 = -1;

@@ -247,7 +247,7 @@ async fn lookups_by_timestamp_are_exact_inside_compressed_batches() {
         builder.push(&chronik_core::batch::RecordOut { timestamp, value: Some(b"v"), ..Default::default() });
     }
     let plain = builder.build();
-    let packed = chronik_host::compression::deflate(Compression::Zstd, &plain.records, None).expect("it compresses");
+    let packed = chronik_wire::compression::deflate(Compression::Zstd, &plain.records, None).expect("it compresses");
     let packed = plain.with_records(Compression::Zstd, packed);
     client.produce("t", -1, sealed(packed)).await;
     client.produce("t", -1, sealed(batch_at(began + 5_000, &["last"]))).await;
@@ -319,7 +319,7 @@ async fn topics_can_change_the_codec_and_the_timestamps() {
         client.create_topic(&name, 1, &[("compression.type", codec)]).await;
         let plain = batch(&["one", "two"]);
         let packed =
-            chronik_host::compression::deflate(Compression::Gzip, &plain.records, None).expect("it compresses");
+            chronik_wire::compression::deflate(Compression::Gzip, &plain.records, None).expect("it compresses");
         client.produce(&name, -1, sealed(plain.with_records(Compression::Gzip, packed))).await;
         let fetched = client.fetch(&name, 0, 10_000).await.records.expect("records").to_bytes();
         let stored = batches(&Payload::from(fetched)).next().expect("a batch").expect("whole");
@@ -412,7 +412,7 @@ async fn zstd_is_refused_in_old_versions() {
     let mut client = Client::to(&broker).await;
     client.create_topic("t", 1, &[]).await;
     let plain = batch(&["v"]);
-    let packed = chronik_host::compression::deflate(Compression::Zstd, &plain.records, None).expect("it compresses");
+    let packed = chronik_wire::compression::deflate(Compression::Zstd, &plain.records, None).expect("it compresses");
     let packed = sealed(plain.with_records(Compression::Zstd, packed));
     let old = client.ask_in(6, produce_to("t", -1, packed.clone())).await;
     assert_eq!(old.responses[0].partition_responses[0].error_code, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE.0);
@@ -428,7 +428,7 @@ async fn a_batch_that_is_too_large_without_compression_is_refused() {
     client.create_topic("t", 1, &[("compression.type", "uncompressed"), ("max.message.bytes", "2000")]).await;
     client.create_topic("as-it-comes", 1, &[("max.message.bytes", "2000")]).await;
     let plain = batch(&[&"x".repeat(3_000)]);
-    let packed = chronik_host::compression::deflate(Compression::Gzip, &plain.records, None).expect("it compresses");
+    let packed = chronik_wire::compression::deflate(Compression::Gzip, &plain.records, None).expect("it compresses");
     let packed = sealed(plain.with_records(Compression::Gzip, packed));
     assert!(packed.len() < 2_000);
     let refused = client.produce("t", -1, packed.clone()).await;
@@ -447,7 +447,7 @@ async fn decompression_stops_at_the_size_limit() {
     let zeros = Bytes::from(vec![0u8; 64 << 20]);
     let plain = batch(&["v"]);
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
-        let bomb = chronik_host::compression::deflate(codec, &zeros, None).expect("it compresses");
+        let bomb = chronik_wire::compression::deflate(codec, &zeros, None).expect("it compresses");
         let bomb = sealed(plain.clone().with_records(codec, bomb));
         assert_eq!(
             ErrorCode(client.produce("t", -1, bomb).await.error_code),

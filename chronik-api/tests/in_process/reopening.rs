@@ -1,21 +1,20 @@
 //! Tests of a single broker after a failed sync: the log is verified and reopened, and the partition gets a new leader
 //! epoch, without a restart.
 
-use chronik_api::assemble::engines::Engines;
+use chronik_cluster::broker::ReplicaManager;
 use chronik_core::batch::{Builder, CheckedBatch, RecordOut};
 use chronik_core::ids::{NodeId, Offset, TopicId};
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::controller::{self, NewTopic};
 use chronik_core::partition::leader::Acks;
 use chronik_core::wal::WalEngine;
-use chronik_host::broker::ReplicaManager;
-use chronik_host::metadata::{MetadataLog, Options};
-use chronik_host::partitions::partition::PartitionContext;
-use chronik_host::partitions::table::reopening;
-use chronik_host::partitions::throttle::Throttling;
-use chronik_host::partitions::{NoPeers, Partition, PartitionTable};
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_node::assemble::engines::Engines;
+use chronik_replicas::metadata::{MetadataLog, Options};
+use chronik_replicas::partitions::partition::PartitionContext;
+use chronik_replicas::partitions::table::reopening;
+use chronik_replicas::partitions::{NoPeers, Partition, PartitionTable};
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::disk::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, HostDisk, Wait};
 use chronik_storage_segment::threads::ThreadPools;
@@ -125,16 +124,7 @@ async fn a_partition_recovers_from_a_sync_that_failed_on_a_full_disk() {
     let engine = SegmentEngine::over(Arc::new(disk), Arc::new(ThreadPools::new(2, 2)), SegmentOptions::default());
     let engines = Arc::new(Engines::only("segment", Arc::new(engine.expect("starts"))));
     let (me, clock) = (NodeId(1), Clock::start());
-    let context = PartitionContext {
-        node: me,
-        channel: Arc::new(NoPeers),
-        throttling: Throttling::default(),
-        sampling: Arc::default(),
-        runtime: Runtime::tokio(clock).expect("a thread"),
-        totals: Default::default(),
-        no_room: Default::default(),
-        observer: None,
-    };
+    let context = PartitionContext::new(me, Arc::new(NoPeers), Runtime::tokio(clock).expect("a thread"));
     let table = Arc::new(PartitionTable::new(engines, context));
     // The metadata is in another engine without errors.
     let metadata_engine: Arc<dyn WalEngine> = Arc::new(MemoryEngine::new(1 << 20));

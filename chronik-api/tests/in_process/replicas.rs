@@ -5,7 +5,6 @@ mod files;
 mod opening;
 
 use bytes::Bytes;
-use chronik_api::assemble::engines::Engines;
 use chronik_core::batch::{self, Builder, CheckedBatch, RecordOut, Records};
 use chronik_core::driver::{AppendError, Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
@@ -18,13 +17,13 @@ use chronik_core::payload::Payload;
 use chronik_core::pending::Pending;
 use chronik_core::replication::{Event, Message, ReplicationChannel};
 use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, WalEngine};
-use chronik_host::metrics::{Metrics, ThrottleSample};
-use chronik_host::partitions::partition::PartitionContext;
-use chronik_host::partitions::table::{Assignment, OpenError};
-use chronik_host::partitions::throttle::Throttling;
-use chronik_host::partitions::{Partition, PartitionTable};
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_node::assemble::engines::Engines;
+use chronik_replicas::partitions::partition::PartitionContext;
+use chronik_replicas::partitions::table::{Assignment, OpenError};
+use chronik_replicas::partitions::{Partition, PartitionTable};
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::metrics::{Metrics, ThrottleSample};
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,16 +127,11 @@ impl Cluster {
         let (id, network) = (NodeId(id), &self.network);
         let (sender, mut inbox) = mpsc::unbounded_channel();
         network.inboxes.lock().expect("no test panics in here").insert(id, sender);
-        let context = PartitionContext {
-            node: id,
-            channel: Arc::new(Channel { me: id, network: network.clone() }),
-            throttling: Throttling::default(),
-            sampling: Arc::default(),
-            runtime: Runtime::tokio(self.clock).expect("a thread"),
-            totals: Default::default(),
-            no_room: Default::default(),
-            observer: None,
-        };
+        let context = PartitionContext::new(
+            id,
+            Arc::new(Channel { me: id, network: network.clone() }),
+            Runtime::tokio(self.clock).expect("a thread"),
+        );
         let table = Arc::new(PartitionTable::new(Arc::new(Engines::only("segment", engine)), context));
         let of_node = table.clone();
         tokio::spawn(async move {

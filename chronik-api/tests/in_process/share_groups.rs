@@ -9,7 +9,6 @@ use crate::producer::{Producer, Protocol, all_ended, coordinator};
 use chronik_api::config::{Config, Millis};
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut, Records};
 use chronik_core::time::Timestamp;
-use chronik_host::compression::deflate;
 use chronik_proto_kafka::api::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::incremental_alter_configs::*;
@@ -18,6 +17,7 @@ use chronik_proto_kafka::api::share_fetch::*;
 use chronik_proto_kafka::api::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use chronik_proto_kafka::api::share_group_offsets::*;
 use chronik_proto_kafka::{ErrorCode, Uuid};
+use chronik_wire::compression::deflate;
 use std::time::Duration;
 
 const GROUP: &str = "queue";

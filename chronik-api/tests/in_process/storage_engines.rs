@@ -1,18 +1,17 @@
 //! Tests of the logs that a restarted node reports as lost, by storage engine.
 
-use chronik_api::assemble::engines;
 use chronik_api::config::Config;
+use chronik_cluster::broker::ReplicaManager;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
 use chronik_core::metadata::controller::{self, FirstStart, Lost, NewTopic, Registration};
 use chronik_core::metadata::{Delta, Image, Record};
-use chronik_host::broker::ReplicaManager;
-use chronik_host::metadata::MetadataListener;
-use chronik_host::metadata::settings::cluster_defaults;
-use chronik_host::partitions::partition::PartitionContext;
-use chronik_host::partitions::throttle::Throttling;
-use chronik_host::partitions::{NoPeers, PartitionTable};
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
+use chronik_node::assemble::engines;
+use chronik_replicas::metadata::MetadataListener;
+use chronik_replicas::metadata::settings::cluster_defaults;
+use chronik_replicas::partitions::partition::PartitionContext;
+use chronik_replicas::partitions::{NoPeers, PartitionTable};
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -60,16 +59,8 @@ async fn logs_in_memory_are_reported_as_lost_at_every_start() {
     assert!(made.reply.iter().all(|(_, outcome)| outcome.is_ok()), "{:?}", made.reply);
     applied(&mut image, &made.records);
 
-    let context = PartitionContext {
-        node: NodeId(1),
-        channel: Arc::new(NoPeers),
-        throttling: Throttling::default(),
-        sampling: Arc::default(),
-        runtime: Runtime::tokio(Clock::start()).expect("a thread"),
-        totals: Default::default(),
-        no_room: Default::default(),
-        observer: None,
-    };
+    let context =
+        PartitionContext::new(NodeId(1), Arc::new(NoPeers), Runtime::tokio(Clock::start()).expect("a thread"));
     let follow = ReplicaManager {
         is_alone: true,
         node: NodeId(1),

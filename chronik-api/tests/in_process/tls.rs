@@ -7,15 +7,15 @@ mod records;
 mod registry;
 
 use crate::broker::{NAMED_FETCH, NAMED_PRODUCE, Running, batch, produce_to, start, until};
+use chronik_admin::tls::{self as client, TlsClient};
 use chronik_api::config::{
     AdminRecords, ClientAuth, Config, HostCertificate, Millis, PrincipalRules, Principals, ServerTls, TlsVersion,
 };
-use chronik_api::tls::credentials::ServerCredentials;
-use chronik_commands::tls::{self as client, TlsClient};
 use chronik_core::security::Principal;
 use chronik_kit::authority::{Authority, Files};
 use chronik_kit::http;
 use chronik_link::tls::files::{Authorities, KeyPair};
+use chronik_node::tls::credentials::ServerCredentials;
 use chronik_proto_kafka::api::{api_versions, create_topics, fetch};
 use chronik_proto_kafka::{Request, decode_response, encode_request};
 use rustls::pki_types::pem::PemObject;
@@ -110,7 +110,7 @@ fn versions(stream: &mut TlsClient) -> io::Result<i16> {
 /// The common name of the certificate that the broker presents.
 fn presented(stream: &mut TlsClient) -> io::Result<String> {
     let certificates = stream.conn.peer_certificates().expect("there is one");
-    Ok(chronik_api::tls::distinguished_name::of(&certificates[0]).expect("a name"))
+    Ok(chronik_node::tls::distinguished_name::of(&certificates[0]).expect("a name"))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,12 +6,12 @@ use crate::group_test::{GroupTest, TOPIC, at_once, on_disk};
 use crate::producer::{Producer, Protocol, all_ended};
 use chronik_api::config::{ByteSize, Config, Millis};
 use chronik_client::ClientError;
-use chronik_client::operations::reports::Text;
-use chronik_client::operations::{ListKept, Operation, Undo};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::undo::{Command, Restore};
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Uuid};
+use chronik_wire::operations::reports::Text;
+use chronik_wire::operations::{ListKept, Operation, Undo};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -4,21 +4,21 @@
 //! Nothing is cached. The node asks all nodes, then the controller, and then waits until its own metadata is as new as theirs.
 
 use crate::observed::Observed;
-use crate::readiness::Readiness;
 use crate::status::{Sampler, findings};
-use chronik_client::health::{Health, NodeHealth};
-use chronik_client::operations::{ClusterHealth, DescribeHealth, Operation};
+use chronik_cluster::quorum::forward::Peers;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::health::{self, NodeAnswer, Reason, Survey, Voter};
-use chronik_core::metadata::names::CLUSTER_METADATA;
+use chronik_core::names::CLUSTER_METADATA;
 use chronik_core::problems::Kind;
 use chronik_core::security::acl::WILDCARD;
 use chronik_core::security::{self, Resource};
-use chronik_host::cluster::forward::Peers;
-use chronik_host::error_codes::with_message;
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
+use chronik_node::readiness::Readiness;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_quorum::{DescribeQuorumRequest, PartitionData, TopicData};
+use chronik_replicas::error_codes::with_message;
+use chronik_wire::health::{Health, NodeHealth};
+use chronik_wire::operations::{ClusterHealth, DescribeHealth, Operation};
 use futures_util::future::{BoxFuture, join_all};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,24 +1,24 @@
 //! The data of the health, status and metrics endpoints from the start of the process, so that a node that waits for
 //! its cluster can report its state.
 
-pub(crate) mod lacking_keys;
+pub mod lacking_keys;
 
-use crate::certificates::{Certificates, Expiring, Fault};
-use crate::cluster::links::ClusterLinks;
-use crate::cluster::moves::Moves;
-use crate::cluster::node_requests::NodeRequests;
-use crate::cluster::quorum_monitor::QuorumMonitor;
-use crate::cluster::status;
-use crate::readiness::Readiness;
-use crate::upgrade::Upgrade;
 use async_trait::async_trait;
-use chronik_client::status::{MirrorStatus, Status};
 use chronik_core::problems::Quorum;
 use chronik_core::time::Timestamp;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::own_requests::OwnRequests;
-use chronik_host::kafka::{group_lag, share_lag};
-use chronik_host::metrics::{MetricsSource, Snapshot};
+use chronik_kafka::broker::Broker;
+use chronik_kafka::own_requests::OwnRequests;
+use chronik_kafka::{group_lag, share_lag};
+use chronik_node::certificates::{Certificates, Expiring, Fault};
+use chronik_node::cluster::links::ClusterLinks;
+use chronik_node::cluster::moves::Moves;
+use chronik_node::cluster::node_requests::NodeRequests;
+use chronik_node::cluster::quorum_monitor::QuorumMonitor;
+use chronik_node::cluster::status;
+use chronik_node::readiness::Readiness;
+use chronik_node::upgrade::Upgrade;
+use chronik_runtime::metrics::{MetricsSource, Snapshot};
+use chronik_wire::status::{MirrorStatus, Status};
 use lacking_keys::LackingKeys;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -38,9 +38,9 @@ pub struct Observed {
     listeners: OnceLock<Vec<SocketAddr>>,
     /// Set when they are read.
     certificates: OnceLock<Certificates>,
-    pub(crate) lacking_keys: Arc<LackingKeys>,
+    pub lacking_keys: Arc<LackingKeys>,
     /// The directories in which other users of the machine can read records.
-    pub(crate) open_directories: std::sync::Mutex<Vec<String>>,
+    pub open_directories: std::sync::Mutex<Vec<String>>,
     /// Set when the broker has started.
     node_requests: OnceLock<Arc<NodeRequests>>,
     /// Set when the broker has started.
@@ -54,11 +54,11 @@ impl Observed {
         Arc::new(Self { node, quorum_monitor, ..Self::default() })
     }
 
-    pub(crate) fn node(&self) -> i32 {
+    pub fn node(&self) -> i32 {
         self.node
     }
 
-    pub(crate) fn set_listeners(&self, addresses: Vec<SocketAddr>) {
+    pub fn set_listeners(&self, addresses: Vec<SocketAddr>) {
         let _ = self.listeners.set(addresses);
     }
 
@@ -88,7 +88,7 @@ impl Observed {
     }
 
     /// Why Kerberos logins fail, if several probes in a row have found that.
-    pub(crate) fn lasting_login_fault(&self) -> Option<String> {
+    pub fn lasting_login_fault(&self) -> Option<String> {
         self.certificates.get()?.lasting_probe_failure()
     }
 
@@ -160,7 +160,7 @@ impl Observed {
     }
 
     /// The status without problems and groups. `None` until a single broker has started.
-    pub(crate) fn report(&self) -> Option<Status> {
+    pub fn report(&self) -> Option<Status> {
         let Some((broker, links)) = self.broker.get() else {
             let quorum = Some(self.quorum_monitor.as_ref()?.report());
             return Some(Status { node: self.node, quorum, ..Status::default() });

@@ -1,10 +1,10 @@
 //! A client that sends no change twice. The second request could fail because the first has succeeded, or overwrite what somebody
 //! else has changed between the two.
 
-use crate::operations::{LogOutUser, Operation, RevokeUsers, Undo};
 use crate::{Client, ClientError, To};
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::*;
+use chronik_wire::operations::{LogOutUser, Operation, RevokeUsers, Undo};
 use std::time::Duration;
 
 /// The requests that change something, as far as such a client sends them.
@@ -74,7 +74,7 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::operations::ListKept;
+    use chronik_wire::operations::ListKept;
 
     #[test]
     fn operations_that_change_something_are_sent_once() {

@@ -3,7 +3,6 @@
 //! **Invariant:** a connection that has failed is never used again, so a late response is never taken for that of another
 //! request.
 
-use super::error::TlsFault;
 use super::security::{Login, Mechanism, Security};
 use super::stream::Stream;
 use super::{ClientError, check, kerberos, sasl};
@@ -16,6 +15,7 @@ use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::api::sasl_authenticate::SaslAuthenticateRequest;
 use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
 use chronik_proto_kafka::{ErrorCode, Request, Secret, decode_response, encode_request};
+use chronik_wire::error::TlsFault;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::marker::PhantomData;

@@ -4,11 +4,11 @@
 //! So the client asks the named node whether it is the controller, and otherwise asks the other nodes.
 
 use crate::connection::{Connection, versions_request};
-use crate::operations::{IsController, Operation};
 use crate::security::Security;
 use crate::{Client, ClientError, TlsFault, To};
 use chronik_core::metadata::features::OPERATIONS;
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::operations::{IsController, Operation};
 use std::io;
 use std::time::Duration;
 

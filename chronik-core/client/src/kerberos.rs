@@ -3,10 +3,11 @@
 //! The library waits for DNS and the KDC, and cannot be interrupted. So a thread of its own gets the ticket, and the client
 //! waits for that thread only until its timeout.
 
+use crate::ClientError;
 use crate::security::Kerberos;
-use crate::{ClientError, printable};
 use bytes::Bytes;
 use chronik_gssapi::{Error, ErrorKind, HostName, Initiator, Tickets};
+use chronik_wire::printable;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -1,58 +1,55 @@
 //! The Kafka client of the commands, backups, the page and the audit log. It blocks. Only [`kerberos`] starts threads.
 //!
+//! It knows no command line and no part of the broker. Begin at [`Client`].
+//!
 //! - [`connection`]: one connection to a broker, with its login ([`sasl`]) and its requests in flight. [`stream`]: what
-//!   carries them. [`error`]: why they fail.
+//!   carries them.
 //! - [`security`]: how to encrypt connections and log in. `changes`: a client that repeats no change.
 //! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups.
 //! - [`producer`]: writes records. [`partitioner`]: the partitions of keys.
-//! - [`operations`]: the commands and reports for which Kafka has no API. [`health`]: the report on health.
+//! - `operations`, `mirrors`, `registry`: the requests for which Kafka has no API.
 //! - [`leaders`]: the offsets of partitions. [`fetcher`]: their batches. [`records`]: the records in these. [`reader`]: follows
 //!   topics. [`member`]: shares their partitions in a consumer group. [`worker`]: shares their records in a share group.
 //!   [`uncommitted`]: which records are of aborted or open transactions.
-//! - [`schemas`]: the requests of the schema registry. [`mirrored`]: writes copied batches to mirrored topics.
-//! - [`compression`], [`scram`]: what clients and the broker both compute.
+//! - [`mirrored`]: writes copied batches to mirrored topics.
 //!
 //! It first requests each broker's versions (KIP-35), learns the leaders from metadata, sends each request to the right
 //! broker, and retries retriable errors until its timeout. Before it sends, it waits as long as the broker throttles it,
 //! replaces a connection that was closed, and logs in again if its session is about to end. All waits are limited.
 
 mod changes;
-pub mod compression;
 mod connection;
 mod controller;
-mod error;
 pub mod fetcher;
 pub mod groups;
-pub mod health;
 mod kerberos;
 pub mod leaders;
 pub mod member;
 pub mod mirrored;
+mod mirrors;
 pub mod offsets;
-pub mod operations;
+mod operations;
 pub mod partitioner;
 pub mod producer;
 pub mod reader;
 pub mod records;
+mod registry;
 mod sasl;
-pub mod schemas;
-pub mod scram;
 pub mod security;
 pub mod shares;
-pub mod status;
 mod stream;
 pub mod uncommitted;
 pub mod worker;
 
+pub use chronik_wire::error::{ClientError, TlsFault, check};
 pub use connection::Pending;
-pub use error::{ClientError, TlsFault, check, printable};
 pub use stream::{Connector, Stream, TlsClient, connect_tls};
 
 use connection::Connection;
 use security::Security;
 use stream::Sockets;
 
-use chronik_core::time::{Backoff, Timestamp};
+use chronik_core::time::Backoff;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
 use chronik_proto_kafka::api::metadata::{
@@ -62,7 +59,7 @@ use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{ErrorCode, Message, Request};
 use std::collections::BTreeMap;
 use std::io;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// The pauses before retries. The longest is short, since a new leader is elected within a fraction of a second.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(250));
@@ -70,15 +67,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_
 /// Special timestamps of ListOffsets for the ends of a log.
 pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
-
-/// The name of the listener at which a voter is reached by the other voters.
-pub const RAFT: &str = "RAFT";
-
-/// Milliseconds since 1970, or zero if the clock is set to an earlier time.
-pub fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-}
 
 /// The destination of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

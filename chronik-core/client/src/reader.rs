@@ -6,7 +6,6 @@
 //!
 //! A reader of committed records waits at an open transaction. If it is finite, it soon ends there: see [`Reader::blocked`].
 
-use crate::compression::records::StampedRecord;
 use crate::fetcher::{Fetcher, Position, not_now};
 use crate::leaders::{Led, OfPartition};
 use crate::member::Assigned;
@@ -16,6 +15,7 @@ use crate::{Client, ClientError, EARLIEST, Isolation, LATEST, check};
 use chronik_core::ids::LogId;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::fetch::PartitionData;
+use chronik_wire::compression::records::StampedRecord;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -1,12 +1,12 @@
 //! Reads the records in fetched batches, without the markers of transactions.
 
 use crate::Isolation;
-use crate::compression::records::{StampedRecord, inflate_batch, stamped_records};
 use crate::fetcher::batches;
 use crate::uncommitted::{Uncommitted, has_outcome};
 use chronik_core::batch::{Batch, EndMarker};
 use chronik_proto_kafka::Records;
 use chronik_proto_kafka::api::fetch::{AbortedTransaction, PartitionData};
+use chronik_wire::compression::records::{StampedRecord, inflate_batch, stamped_records};
 use std::collections::BTreeSet;
 
 /// The offsets of a partition that are still to be read.

@@ -1,12 +1,13 @@
 //! The client's side of SASL: PLAIN (RFC 4616), SCRAM ([`scram::Client`]), OAUTHBEARER (RFC 7628) and GSSAPI ([`kerberos`]).
 
 use super::security::{self, Login, Mechanism, Tickets};
-use crate::{ClientError, kerberos, scram};
+use crate::{ClientError, kerberos};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use chronik_core::security::ScramMechanism;
 use chronik_gssapi::HostName;
+use chronik_wire::scram;
 use std::time::Duration;
 
 /// The error for a login that has failed.

@@ -1,10 +1,10 @@
 //! What carries the frames of a connection: a socket, encrypted or not, or whatever else a [`Connector`] opens.
 
 use super::ClientError;
-use super::error::TlsFault;
 use super::security::Tls;
 use bytes::Bytes;
 use chronik_proto_kafka::api::metadata::MetadataResponseBroker;
+use chronik_wire::error::TlsFault;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};

@@ -7,6 +7,7 @@ use chronik_proto_kafka::api::metadata::{MetadataResponseBroker, MetadataRespons
 use chronik_proto_kafka::api::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
 use chronik_proto_kafka::{Decoder, RequestHeader, decode_request, encode_response, in_memory};
+use chronik_wire::error;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc;

@@ -5,7 +5,6 @@
 //!
 //! The group's configuration says whether it gets uncommitted records. Responses do not mark them, so the worker asks the leader.
 
-use crate::compression::records::StampedRecord;
 use crate::fetcher::{batches, millis, unreadable};
 use crate::groups::at_coordinator;
 use crate::leaders::{Led, by_leader};
@@ -21,6 +20,7 @@ use chronik_proto_kafka::api::share_acknowledge::{
 use chronik_proto_kafka::api::share_fetch::{FetchedPartition, ShareFetchRequest};
 use chronik_proto_kafka::api::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
+use chronik_wire::compression::records::StampedRecord;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};

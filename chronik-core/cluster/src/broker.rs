@@ -1,30 +1,29 @@
 //! Applies the metadata to this broker: opens logs, assigns roles, deletes logs, and starts and stops coordinators.
 
-use crate::engines::disks::is_loss_reported;
 use crate::groups::Groups;
-use crate::metadata::MetadataListener;
-use crate::metrics::Metrics;
-use crate::partitions::PartitionTable;
-use crate::partitions::compaction::Compactions;
-use crate::partitions::maintenance::Rules;
-use crate::partitions::table::Assignment;
 use crate::schemas::Registry;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use async_trait::async_trait;
-use chronik_core::copies::inventory::Order;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller::Lost;
+use chronik_core::metadata::controller::forecast::Order;
 use chronik_core::metadata::dynamic_broker_config::DynamicBrokerConfig;
 use chronik_core::metadata::features::{LOG_FORMAT, RELEASE, RELEASE_0_6};
 use chronik_core::metadata::undo::Undo;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::Durability;
-use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::partition::replicas::Membership;
 use chronik_core::wal::Survives;
+use chronik_replicas::engines::disks::is_loss_reported;
+use chronik_replicas::metadata::MetadataListener;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_replicas::partitions::compaction::Compactions;
+use chronik_replicas::partitions::maintenance::Rules;
+use chronik_replicas::partitions::table::Assignment;
+use chronik_runtime::metrics::Metrics;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -114,7 +113,7 @@ impl ReplicaManager {
             marks: topic.undo.marks_of(partition),
             outcomes: topic.undo.outcomes.clone(),
             tier: image.tier(topic, partition),
-            mirrored: topic.mirror.as_ref().and_then(|mirror| MirroredLog::of(mirror, partition)),
+            mirrored: topic.mirror.as_ref().and_then(|mirror| mirror.log(partition)),
         })
     }
 

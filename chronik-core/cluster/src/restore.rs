@@ -1,14 +1,12 @@
-//! Writes the data of a single broker from a backup, while no broker runs. [`crate::metadata::restoring`] keeps brokers from
+//! Writes the data of a single broker from a backup, while no broker runs. [`chronik_replicas::metadata::restoring`] keeps brokers from
 //! starting with a part of it.
 //!
 //! Batches are stored unchanged, so offsets, leader epochs and producers stay. A backup ends where no transaction is partly
 //! committed. So each transaction that is open at the end of a log is aborted here, with a marker.
 
-pub use crate::metadata::restoring::{RestoreError, check_is_free};
+pub use chronik_replicas::metadata::restoring::{RestoreError, check_is_free};
 
 use crate::coordinators::loading::replay;
-use crate::engines::checkpoints::{WHOLE_BYTES_MAX, stand_in};
-use crate::metadata::restoring::{RestoringLog, append, sync};
 use bytes::Bytes;
 use chronik_config::Config;
 use chronik_core::batch::{Batch, EndMarker};
@@ -22,6 +20,8 @@ use chronik_core::pending::Pending;
 use chronik_core::remote::offsets;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, Run, Wal, WalEngine};
+use chronik_replicas::engines::checkpoints::{WHOLE_BYTES_MAX, stand_in};
+use chronik_replicas::metadata::restoring::{RestoringLog, append, sync};
 use std::sync::Arc;
 
 /// Batches are collected up to this size for one write.

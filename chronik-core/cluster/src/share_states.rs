@@ -1,21 +1,21 @@
 //! The share coordinators of this broker: those of the partitions of `__share_group_state` that it leads.
 //!
-//! [`crate::coordinators`] runs them. The share partitions whose states they store are in [`crate::kafka::shares`].
+//! [`crate::coordinators`] runs them. The share partitions whose states they store are in [`chronik_kafka::shares`].
 
 use crate::coordinators::lookup::{CoordinatorLookup, LookupContext};
 use crate::coordinators::shard::Shard;
 use crate::coordinators::{Coordinators, Kind};
-use crate::metadata::settings::coordinator_replicas;
-use crate::partitions::PartitionTable;
-use crate::runtime::Runtime;
 use chronik_config::Config;
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::controller::NewTopic;
-use chronik_core::metadata::names::SHARE_GROUP_STATE;
+use chronik_core::names::SHARE_GROUP_STATE;
 use chronik_core::share::coordinator::{Coordinator, Reply};
 use chronik_core::time::Now;
 use chronik_core::wal::Survives;
+use chronik_replicas::metadata::settings::coordinator_replicas;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::Runtime;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;

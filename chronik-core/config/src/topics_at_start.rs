@@ -2,7 +2,7 @@
 
 use super::sections::CleanupPolicy;
 use super::setting::{Leaf, trimmed};
-use chronik_core::metadata::names::check_topic_name;
+use chronik_core::names::check_topic_name;
 use std::fmt;
 use std::str::FromStr;
 

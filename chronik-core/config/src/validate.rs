@@ -7,8 +7,8 @@ use super::{
     ClientAuth, Config, ConfiguredPlugin, Durability, Engine, Listener, OAuthBearer, Sasl, SaslMechanism, Secret,
     ServerTls, Transport,
 };
-use chronik_core::metadata::names::check_topic_name;
 use chronik_core::metadata::topic_config::is_engine_name;
+use chronik_core::names::check_topic_name;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An invalid combination of keys.

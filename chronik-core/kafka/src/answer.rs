@@ -1,10 +1,10 @@
 //! The results of requests, and the trait that produces them.
 
-use super::context::ConnectionContext;
-use crate::partitions::ack_latency::AckSampleSlot;
-use crate::sasl::newcomers::Newcomer;
+use crate::context::ConnectionContext;
 use bytes::Bytes;
+use chronik_cluster::sasl::newcomers::Newcomer;
 use chronik_proto_kafka::Parts;
+use chronik_replicas::partitions::ack_latency::AckSampleSlot;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,74 +1,72 @@
 //! The audit events of requests.
 
-use super::context::{ConnectionContext, RequestContext};
-use crate::audit::{AuditEvent, AuditLog, CONSOLE_LISTENER, Kind, Outcome};
-use crate::identity::Identity;
+use crate::context::{ConnectionContext, RequestContext};
 use chronik_core::metadata::ConfigResource;
 use chronik_core::metadata::controller::ConfigChange;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::list_offsets::ListOffsetsRequest;
+use chronik_runtime::audit::{AuditEvent, AuditLog, CONSOLE_LISTENER, Kind, Outcome};
+use chronik_runtime::identity::Identity;
 use std::borrow::Cow;
 
-impl AuditEvent {
-    /// The authorization of a request.
-    pub fn authorization(
-        context: &RequestContext,
-        operation: Operation,
-        resource: Resource<'_>,
-        outcome: Outcome,
-    ) -> Self {
-        let resource = Some(resource.type_and_name());
-        Self { operation: Some(operation), ..Self::request(context, resource, outcome, None) }
-    }
+/// The authorization of a request.
+pub fn authorization_event(
+    context: &RequestContext,
+    operation: Operation,
+    resource: Resource<'_>,
+    outcome: Outcome,
+) -> AuditEvent {
+    let resource = Some(resource.type_and_name());
+    AuditEvent { operation: Some(operation), ..request_event(context, resource, outcome, None) }
+}
 
-    /// A decision about a request that no right determines.
-    pub fn request(
-        context: &RequestContext,
-        resource: Option<(&'static str, String)>,
-        outcome: Outcome,
-        reason: Option<Cow<'static, str>>,
-    ) -> Self {
-        Self {
-            client_id: context.client_id.as_ref().map(ToString::to_string),
-            resource,
-            ..Self::authentication(&context.connection, &context.identity, context.api, outcome, reason)
-        }
+/// A decision about a request that no right determines.
+pub fn request_event(
+    context: &RequestContext,
+    resource: Option<(&'static str, String)>,
+    outcome: Outcome,
+    reason: Option<Cow<'static, str>>,
+) -> AuditEvent {
+    AuditEvent {
+        client_id: context.client_id.as_ref().map(ToString::to_string),
+        resource,
+        ..authentication_event(&context.connection, &context.identity, context.api, outcome, reason)
     }
+}
 
-    /// A request has changed a configuration.
-    pub fn config_change(context: &RequestContext, change: ConfigChange) -> Self {
-        let resource = match &change.resource {
-            ConfigResource::Topic(name) => ("Topic", name.clone()),
-            ConfigResource::Broker(node) => ("Broker", node.to_string()),
-            ConfigResource::AllBrokers => ("Broker", String::new()),
-            ConfigResource::Group(name) => ("Group", name.clone()),
-        };
-        let event = Self::authorization(context, Operation::AlterConfigs, Resource::Cluster, Outcome::Allowed);
-        Self { resource: Some(resource), change: Some(change), ..event }
-    }
+/// A request has changed a configuration.
+pub fn config_change_event(context: &RequestContext, change: ConfigChange) -> AuditEvent {
+    let resource = match &change.resource {
+        ConfigResource::Topic(name) => ("Topic", name.clone()),
+        ConfigResource::Broker(node) => ("Broker", node.to_string()),
+        ConfigResource::AllBrokers => ("Broker", String::new()),
+        ConfigResource::Group(name) => ("Group", name.clone()),
+    };
+    let event = authorization_event(context, Operation::AlterConfigs, Resource::Cluster, Outcome::Allowed);
+    AuditEvent { resource: Some(resource), change: Some(change), ..event }
+}
 
-    /// An authentication. `identity` is what the client has claimed if it failed, and `reason` why it did.
-    pub fn authentication(
-        connection: &ConnectionContext,
-        identity: &Identity,
-        api: &'static str,
-        outcome: Outcome,
-        reason: Option<Cow<'static, str>>,
-    ) -> Self {
-        Self {
-            principal: identity.principal.clone(),
-            method: identity.method,
-            peer: connection.peer,
-            listener: connection.audited_listener().to_owned(),
-            client_id: None,
-            api: api.into(),
-            operation: None,
-            resource: None,
-            outcome,
-            reason,
-            change: None,
-        }
+/// An authentication. `identity` is what the client has claimed if it failed, and `reason` why it did.
+pub fn authentication_event(
+    connection: &ConnectionContext,
+    identity: &Identity,
+    api: &'static str,
+    outcome: Outcome,
+    reason: Option<Cow<'static, str>>,
+) -> AuditEvent {
+    AuditEvent {
+        principal: identity.principal.clone(),
+        method: identity.method,
+        peer: connection.peer,
+        listener: connection.audited_listener().to_owned(),
+        client_id: None,
+        api: api.into(),
+        operation: None,
+        resource: None,
+        outcome,
+        reason,
+        change: None,
     }
 }
 
@@ -92,6 +90,6 @@ pub fn authorized(
 ) {
     let outcome = Outcome::of(is_allowed);
     if log.wants(kind_of(context), outcome) {
-        log.record(AuditEvent::authorization(context, operation, resource, outcome));
+        log.record(authorization_event(context, operation, resource, outcome));
     }
 }

@@ -1,6 +1,6 @@
 //! The operations that a client is authorized for, as a bit field (KIP-430): bit n stands for Kafka's operation n.
 
-use super::handler::Call;
+use crate::handler::Call;
 use chronik_core::security::{Operation, Resource};
 
 /// The value in a response if the client did not request the operations.

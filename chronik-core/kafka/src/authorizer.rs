@@ -1,19 +1,19 @@
 //! Decides what clients may do. Every handler asks before it reads or changes anything.
 //!
 //! The rules are part of the metadata, so each node decides with its own image. A change of them is acknowledged when all
-//! active brokers have applied it ([`crate::kafka::broker::Broker::applied_by_all`]).
+//! active brokers have applied it ([`crate::broker::Broker::applied_by_all`]).
 
-use super::context::RequestContext;
-use crate::identity::AuthenticationMethod;
-use crate::metadata::MetadataLog;
-use crate::runtime::watch;
+use crate::context::RequestContext;
 use chronik_config::Authorization;
 use chronik_core::metadata::controller::Decision;
-use chronik_core::metadata::names::SCHEMAS;
 use chronik_core::metadata::snapshot::config_record;
 use chronik_core::metadata::{ConfigResource, Image};
+use chronik_core::names::SCHEMAS;
 use chronik_core::security::acl::{Client, OperationSet, WithoutAcls};
 use chronik_core::security::{Operation, Principal, Resource, ResourceKind, SUPER_USERS};
+use chronik_replicas::metadata::MetadataLog;
+use chronik_runtime::identity::AuthenticationMethod;
+use chronik_runtime::watch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

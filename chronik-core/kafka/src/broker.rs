@@ -1,43 +1,43 @@
 //! The state that all request handlers share.
 
-use crate::audit::AuditLog;
-use crate::cluster::balancing::Balancing;
-use crate::cluster::controller_client::ControllerClient;
-use crate::cluster::forward::Peers;
-use crate::cluster::node::QuorumStatus;
-use crate::cluster::obstacles::OwnObstacles;
-use crate::cluster::{ProducerIds, TopicCreator};
-use crate::engines::hung::HungEngines;
-use crate::groups::Groups;
-use crate::kafka::authorizer::Authorizer;
-use crate::kafka::callers::Callers;
-use crate::kafka::commit_hold::CommitHold;
-use crate::kafka::connections::Connections;
-use crate::kafka::fetch_sessions::FetchSessions;
-use crate::kafka::first_batches::FirstBatches;
-use crate::kafka::operations::Operations;
-use crate::kafka::quotas::Quotas;
-use crate::kafka::shares::Shares;
-use crate::kafka::validation::NotBefore;
-use crate::metadata::{MetadataLog, ProposeError};
-use crate::metrics::{Metrics, PartitionSample, Snapshot};
-use crate::partitions::compaction::{self, Compactions};
-use crate::partitions::{PartitionTable, maintenance};
-use crate::remote::Remote;
-use crate::repair::Repairs;
-use crate::runtime::lock;
-use crate::runtime::memory_budget::MemoryBudget;
-use crate::runtime::{Runtime, watch};
-use crate::sasl::Authentication;
-use crate::schemas::Registry;
-use crate::share_states::ShareStates;
-use crate::transactions::Transactions;
+use crate::authorizer::Authorizer;
+use crate::callers::Callers;
+use crate::commit_hold::CommitHold;
+use crate::connections::Connections;
+use crate::fetch_sessions::FetchSessions;
+use crate::first_batches::FirstBatches;
+use crate::operations::Operations;
+use crate::quotas::Quotas;
+use crate::shares::Shares;
+use crate::validation::NotBefore;
+use chronik_cluster::groups::Groups;
+use chronik_cluster::quorum::balancing::Balancing;
+use chronik_cluster::quorum::controller_client::ControllerClient;
+use chronik_cluster::quorum::forward::Peers;
+use chronik_cluster::quorum::node::QuorumStatus;
+use chronik_cluster::quorum::obstacles::OwnObstacles;
+use chronik_cluster::quorum::{ProducerIds, TopicCreator};
+use chronik_cluster::remote::Remote;
+use chronik_cluster::repair::Repairs;
+use chronik_cluster::sasl::Authentication;
+use chronik_cluster::schemas::Registry;
+use chronik_cluster::share_states::ShareStates;
+use chronik_cluster::transactions::Transactions;
 use chronik_config::Config;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::names::TRANSACTION_STATE;
+use chronik_core::names::TRANSACTION_STATE;
 use chronik_core::problems::coordinators::HangingTransaction;
 use chronik_core::problems::findings::Findings;
+use chronik_replicas::engines::hung::HungEngines;
+use chronik_replicas::metadata::{MetadataLog, ProposeError};
+use chronik_replicas::partitions::compaction::{self, Compactions};
+use chronik_replicas::partitions::{PartitionTable, maintenance};
+use chronik_runtime::audit::AuditLog;
+use chronik_runtime::lock;
+use chronik_runtime::memory_budget::MemoryBudget;
+use chronik_runtime::metrics::{Metrics, PartitionSample, Snapshot};
+use chronik_runtime::{Runtime, watch};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -88,7 +88,7 @@ pub struct Broker {
     /// True while the listeners must close all connections: see [`chronik_core::vitals::release`].
     pub turns_away: watch::Receiver<bool>,
     pub repairs: Arc<Repairs>,
-    pub disks: Arc<crate::partitions::disks::Disks>,
+    pub disks: Arc<chronik_replicas::partitions::disks::Disks>,
 }
 
 /// The parts of a broker in a cluster.
@@ -208,7 +208,8 @@ impl Broker {
             waiting_letters: self.shares.waiting_letters(&self.config.groups.share.dead_letter_prefix),
             lost_letters: self.shares.lost_letters(self.runtime.monotonic()),
             disks: self.disk_facts(),
-            data_directory: fault.map(|fault| (crate::metadata::settings::absolute(&self.config.node.data_dir), fault)),
+            data_directory: fault
+                .map(|fault| (chronik_replicas::metadata::settings::absolute(&self.config.node.data_dir), fault)),
         }
     }
 
@@ -236,7 +237,7 @@ impl Broker {
     pub fn snapshot(&self) -> Snapshot {
         self.metrics.fetch_sessions.set(i64::try_from(self.sessions.len()).unwrap_or(i64::MAX));
         let (image, now) = (self.metadata.image(), self.runtime.monotonic());
-        let sample = |partition: Arc<crate::partitions::Partition>| {
+        let sample = |partition: Arc<chronik_replicas::partitions::Partition>| {
             let status = partition.status();
             let log = partition.log_state();
             let under_min_isr =

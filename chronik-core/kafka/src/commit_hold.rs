@@ -3,8 +3,8 @@
 //! Nothing depends on the delay: the backup checks in `__transaction_state` that no commit was decided meanwhile. The delay
 //! only lets that check succeed in a busy cluster.
 
-use crate::runtime::{Runtime, lock};
 use chronik_core::time::Monotonic;
+use chronik_runtime::{Runtime, lock};
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -41,7 +41,7 @@ impl CommitHold {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::clock::Clock;
+    use chronik_runtime::clock::Clock;
     use tokio::time::{Instant, sleep};
 
     #[tokio::test(start_paused = true)]

@@ -1,10 +1,10 @@
 //! The offsets in a request of a consumer group, for OffsetCommit and TxnOffsetCommit.
 
-use super::fetch_sessions::TopicRef;
-use super::handler::Call;
-use super::limits::with_warning;
-use super::resolve;
-use crate::groups::GroupShard;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::Call;
+use crate::limits::with_warning;
+use crate::resolve;
+use chronik_cluster::groups::GroupShard;
 use chronik_core::group::offsets::{Commit, OffsetToCommit};
 use chronik_core::group::{GroupError, Reply};
 use chronik_core::metadata::Topic;

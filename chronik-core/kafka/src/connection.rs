@@ -1,6 +1,6 @@
 //! One client connection: reads requests and writes responses, in the same order.
 //!
-//! **Order.** See [`super::requests`]. A waiting fetch or join delays only the responses of its own connection, and is
+//! **Order.** See [`crate::requests`]. A waiting fetch or join delays only the responses of its own connection, and is
 //! dropped when the client disconnects.
 //!
 //! **The end.** A producer with acks=0 closes its connection without waiting for anything. So all complete requests of a client
@@ -12,21 +12,21 @@
 //!
 //! **Time limits.** A wait for memory does not count as the client's delay. Nor does a pause because of a quota.
 //!
-//! **Bytes.** [`super::frames`] reads requests, and [`super::send`] sends responses.
+//! **Bytes.** [`crate::frames`] reads requests, and [`crate::send`] sends responses.
 //!
-//! **Encryption.** [`super::stream`] hides whether the connection uses TLS.
+//! **Encryption.** [`crate::stream`] hides whether the connection uses TLS.
 
-use super::answer::{Close, Dispatch};
-use super::frames::FrameReader;
-use super::late_requests::needs_open_connection;
-use super::requests::{PendingLimits, Requests};
-use super::send;
-use super::stream::ClientStream;
-use crate::metrics::Metrics;
-use crate::partitions::ack_latency::{AckSample, Arrival};
-use crate::partitions::gathering;
-use crate::runtime::memory_budget::MemoryBudget;
-use crate::sasl::newcomers::Newcomer;
+use crate::answer::{Close, Dispatch};
+use crate::frames::FrameReader;
+use crate::late_requests::needs_open_connection;
+use crate::requests::{PendingLimits, Requests};
+use crate::send;
+use crate::stream::ClientStream;
+use chronik_cluster::sasl::newcomers::Newcomer;
+use chronik_replicas::partitions::ack_latency::{AckSample, Arrival};
+use chronik_replicas::partitions::gathering;
+use chronik_runtime::memory_budget::MemoryBudget;
+use chronik_runtime::metrics::Metrics;
 use futures_util::future::{BoxFuture, FutureExt, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;

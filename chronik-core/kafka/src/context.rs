@@ -1,19 +1,19 @@
 //! The context of a request: its connection and its client.
 
-use super::answer::Effect;
-use super::authentication::revocation::Login;
-use super::connections::Activity;
-use super::last_topic::LastTopic;
-use super::quotas::ConnectionQuotas;
-use super::redirects::Redirects;
-use super::shares::sessions::ConnectionGuard;
-use crate::identity::Identity;
-use crate::partitions::ack_latency::AckSampleSlot;
-use crate::remote::reads::Reader;
-use crate::sasl::user_connections::{TooManyOfUser, UserConnections, UserPlace};
+use crate::answer::Effect;
+use crate::authentication::revocation::Login;
+use crate::connections::Activity;
+use crate::last_topic::LastTopic;
+use crate::quotas::ConnectionQuotas;
+use crate::redirects::Redirects;
+use crate::shares::sessions::ConnectionGuard;
+use chronik_cluster::remote::reads::Reader;
+use chronik_cluster::sasl::user_connections::{TooManyOfUser, UserConnections, UserPlace};
 use chronik_config::Listener;
 use chronik_core::security::Principal;
 use chronik_proto_kafka::Str;
+use chronik_replicas::partitions::ack_latency::AckSampleSlot;
+use chronik_runtime::identity::Identity;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};

@@ -1,9 +1,8 @@
 //! Functions that the handlers of group APIs share: finding the coordinator and converting its errors.
 
-use super::handler::Call;
-use super::limits::with_warning;
-use crate::error_codes::KafkaError;
-use crate::groups::GroupShard;
+use crate::handler::Call;
+use crate::limits::with_warning;
+use chronik_cluster::groups::GroupShard;
 use chronik_config::Config;
 use chronik_core::group::limits::{ELEMENT_BYTES, FIELD_BYTES_MAX, SHARE_GROUP_ID_BYTES_MAX};
 use chronik_core::group::state::Group;
@@ -12,6 +11,7 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::KafkaError;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 

@@ -1,23 +1,23 @@
 //! Dispatches a frame to its handler, after decoding its header and checking its version.
 
-use super::answer::{Answer, Close, Dispatch, Effect, Encoded};
-use super::context::{ConnectionContext, RequestContext};
-use super::handler::{Api, Call};
-use super::handlers::{self, api_versions};
-use super::{file_parts, loggers, operations};
-use crate::cluster::controller_client::ControllerClient;
-use crate::cluster::forward;
-use crate::identity::Identity;
-use crate::kafka::authentication::session::Session;
-use crate::kafka::broker::Broker;
-use crate::partitions::ack_latency::AckSampleSlot;
-use crate::sasl::newcomers::Newcomer;
+use crate::answer::{Answer, Close, Dispatch, Effect, Encoded};
+use crate::authentication::session::Session;
+use crate::broker::Broker;
+use crate::context::{ConnectionContext, RequestContext};
+use crate::handler::{Api, Call};
+use crate::handlers::{self, api_versions};
+use crate::{file_parts, loggers, operations};
 use bytes::Bytes;
+use chronik_cluster::quorum::controller_client::ControllerClient;
+use chronik_cluster::quorum::forward;
+use chronik_cluster::sasl::newcomers::Newcomer;
 use chronik_core::metadata::requests::ForwardedClient;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{Decoder, Part, Request, RequestHeader, encode_response};
+use chronik_replicas::partitions::ack_latency::AckSampleSlot;
+use chronik_runtime::identity::Identity;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 //! A client asks for leaders as soon as its connection to one of them ends. That is before the controller has fenced the
 //! node, so an immediate response would name the dead leader again. librdkafka would then ask again only after a second.
 
-use super::broker::Broker;
-use crate::runtime::watch::Closed;
+use crate::broker::Broker;
 use chronik_core::time::Monotonic;
+use chronik_runtime::watch::Closed;
 
 /// The latest end of the wait for new leaders, or `None` if none are expected.
 pub fn expected_until(broker: &Broker) -> Option<Monotonic> {

@@ -12,9 +12,9 @@ mod session;
 
 pub(crate) use session::{Session, View};
 
-use crate::runtime::lock;
 use chronik_core::ids::TopicId;
 use chronik_core::time::Timestamp;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,6 +1,6 @@
 //! Reads the parts of responses that lie in log files, for receivers that the kernel cannot send them to.
 
-use crate::runtime::platform;
+use crate::platform;
 use bytes::Bytes;
 use chronik_proto_kafka::{InFile, Part};
 use rustix::io::retry_on_intr;

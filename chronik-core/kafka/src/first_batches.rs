@@ -17,18 +17,18 @@
 //!
 //! Refusals are kept by the broker and not by the partition: the log may not be open yet, and the topic may be unknown.
 
-use super::broker::Broker;
-use super::fetch_sessions::TopicRef;
-use super::resolve;
-use crate::partitions::Partition;
-use crate::runtime::lock;
+use crate::broker::Broker;
+use crate::fetch_sessions::TopicRef;
+use crate::resolve;
 use chronik_core::batch::Header;
 use chronik_core::ids::{LogId, Offset, ProducerId};
-use chronik_core::metadata::names::check_topic_name;
+use chronik_core::names::check_topic_name;
 use chronik_core::partition::gaps::{Gaps, REMEMBERED_FOR, REMOVE_EVERY};
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest};
+use chronik_replicas::partitions::Partition;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

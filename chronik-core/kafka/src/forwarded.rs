@@ -1,13 +1,13 @@
-//! Serves requests that other brokers have forwarded. [`crate::cluster::forward`] sends them.
+//! Serves requests that other brokers have forwarded. [`chronik_cluster::quorum::forward`] sends them.
 
-use super::context::{ConnectionContext, ListenerContext, NO_CONNECTION};
-use super::dispatch::Dispatcher;
-use super::handlers;
-use crate::cluster::node::Forwarded;
-use crate::identity::{AuthenticationMethod, Identity};
-use crate::kafka::broker::Broker;
+use crate::broker::Broker;
+use crate::context::{ConnectionContext, ListenerContext, NO_CONNECTION};
+use crate::dispatch::Dispatcher;
+use crate::handlers;
 use bytes::Bytes;
+use chronik_cluster::quorum::node::Forwarded;
 use chronik_core::metadata::requests::ForwardedClient;
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

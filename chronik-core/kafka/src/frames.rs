@@ -8,12 +8,12 @@
 //! **Copies.** A large frame is read into its own buffer from the [`POOL`], and records are slices of it. A frame that is complete
 //! in the connection's read buffer (at most [`READ_BYTES_MAX`]) is copied, so that a record in memory does not keep the whole buffer.
 
-use super::answer::Dispatch;
-use super::stream::ClientStream;
-use crate::runtime::memory_budget::{MemoryBudget, MemoryPermit};
-use crate::sasl::newcomers::{self, Newcomer};
+use crate::answer::Dispatch;
+use crate::stream::ClientStream;
 use bytes::{Buf, Bytes, BytesMut};
+use chronik_cluster::sasl::newcomers::{self, Newcomer};
 use chronik_core::receive_buffers::{Buffer, POOL};
+use chronik_runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use std::io;
 
 /// The size of a read between large frames. Their bytes in it are copied once more.

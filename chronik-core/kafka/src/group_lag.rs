@@ -1,9 +1,9 @@
 //! The lag of groups in partitions of which their coordinator has no replica, for metrics.
 
-use super::own_requests::OwnRequests;
-use super::shares::states::{LATEST, Results, list_offsets};
-use crate::metrics::{GroupSample, PartitionLag};
+use crate::own_requests::OwnRequests;
+use crate::shares::states::{LATEST, Results, list_offsets};
 use chronik_core::ids::{LogId, NodeId};
+use chronik_runtime::metrics::{GroupSample, PartitionLag};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,16 +1,16 @@
 //! The trait for request handlers, and the conversion from a frame to a call.
 
-use super::answer::{Answer, Close, Encoded, Working};
-use super::context::RequestContext;
-use super::quotas::{self, MutationQuota};
-use super::{audited, rights};
-use crate::identity::AuthenticationMethod;
-use crate::kafka::broker::Broker;
-use crate::runtime::Runtime;
+use crate::answer::{Answer, Close, Encoded, Working};
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::quotas::{self, MutationQuota};
+use crate::{audited, rights};
 use bytes::Bytes;
 use chronik_core::security::{Operation, Resource, ResourceKind};
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::{Decoder, ErrorCode, Message, Request, decode_request, decode_response, encode_response};
+use chronik_runtime::Runtime;
+use chronik_runtime::identity::AuthenticationMethod;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

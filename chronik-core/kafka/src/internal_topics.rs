@@ -1,9 +1,9 @@
 //! Creates the internal topics of a streams group. The broker sends CreateTopics in the name of the client, so the controller
 //! applies the client's quota, and explains its refusals.
 
-use super::context::ConnectionContext;
-use super::dispatch::{Dispatcher, PREFIX_BYTES};
-use super::handler::Call;
+use crate::context::ConnectionContext;
+use crate::dispatch::{Dispatcher, PREFIX_BYTES};
+use crate::handler::Call;
 use chronik_core::group::streams::records::InternalTopic;
 use chronik_core::group::streams::topology::some_of;
 use chronik_core::security::{Operation, Resource};

@@ -1,10 +1,10 @@
 //! Remembers the last decision of the authorizer for each connection: most producers write to the same topic again and again,
 //! and looking up hundreds of rules takes about one percent of a small request.
 
-use crate::identity::Identity;
-use crate::runtime::lock;
 use chronik_core::metadata::Position;
 use chronik_core::security::acl::OperationSet;
+use chronik_runtime::identity::Identity;
+use chronik_runtime::lock;
 use std::sync::{Arc, Mutex};
 
 /// What the client of a connection may do with the topic that it has used last.

@@ -8,10 +8,9 @@
 //! **Closed connections.** Records and offsets may arrive before the client has sent any on its new connection. So they are also refused
 //! if the client is known to have closed their connection. It gets no answer, so it sends them again or aborts.
 
-use super::answer::Close;
-use super::context::NO_CONNECTION;
-use super::handler::Call;
-use crate::runtime::lock;
+use crate::answer::Close;
+use crate::context::NO_CONNECTION;
+use crate::handler::Call;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::txn::Identity;
 pub(super) use chronik_core::txn::late::Kind;
@@ -19,6 +18,7 @@ use chronik_core::txn::late::{Arrival, NewestConnections};
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::api::txn_offset_commit::TxnOffsetCommitRequest;
+use chronik_runtime::lock;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Mutex;
 

@@ -1,4 +1,7 @@
-//! Kafka requests.
+//! Serves Kafka's requests, and starts the parts of a node in order.
+//!
+//! The broker and the simulator give it streams, disks and configuration. It knows no listener, HTTP route or command line.
+//! Begin at [`dispatch`] for a request, or at [`start`] for a node.
 //!
 //! - [`connection`] reads requests (`frames`), [`requests`] keeps their responses in order, and [`send`] sends them. [`stream`]: plain
 //!   connections and those with [`tls`]. [`file_parts`]: parts of responses in log files.
@@ -51,6 +54,7 @@ mod move_report;
 pub mod nodes;
 pub mod operations;
 pub mod own_requests;
+mod platform;
 pub mod quotas;
 pub mod reading;
 pub mod recode;
@@ -62,6 +66,7 @@ pub mod rights;
 pub mod send;
 pub mod share_lag;
 pub mod shares;
+pub mod start;
 pub mod stream;
 pub mod tls;
 pub mod transactional;

@@ -2,11 +2,11 @@
 //!
 //! Each broker has its own, and keeps them until it ends. So the broker that is asked answers, and not the controller.
 
-use super::handler::Call;
-use crate::log_levels::{self, LOGGERS, ROOT};
+use crate::handler::Call;
 use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult;
 use chronik_proto_kafka::api::incremental_alter_configs::{AlterableConfig, IncrementalAlterConfigsRequest};
 use chronik_proto_kafka::{Decoder, ErrorCode, Request, Str, decode_request};
+use chronik_runtime::log_levels::{self, LOGGERS, ROOT};
 use tracing::level_filters::LevelFilter;
 
 /// Kafka's number for this kind of resource.

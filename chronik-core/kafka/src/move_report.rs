@@ -1,16 +1,14 @@
 //! The reports for `chronik cluster drain`, `chronik cluster rebalance` and `chronik topic replicas`: what other APIs do not
 //! tell about the moves.
 
-use super::handler::Call;
-use super::operations::Outcome;
-use chronik_client::operations::reports::{
-    Counts, Moves, Proposal, ProposedNode, ProposedStep, RunningRebalance, Usage,
-};
-use chronik_client::operations::{DescribeMoves, ProposeRebalance};
+use crate::handler::Call;
+use crate::operations::Outcome;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::balance::Share;
 use chronik_core::metadata::{Image, controller};
 use chronik_core::security::{Operation, Resource};
+use chronik_wire::operations::reports::{Counts, Moves, Proposal, ProposedNode, ProposedStep, RunningRebalance, Usage};
+use chronik_wire::operations::{DescribeMoves, ProposeRebalance};
 use std::collections::BTreeSet;
 
 pub async fn moves(call: Call, _: DescribeMoves) -> Outcome<Moves> {

@@ -1,8 +1,8 @@
 //! The addresses of brokers for clients: those of the listener that received the request.
 
-use super::fetch_sessions::TopicRef;
-use super::handler::Call;
-use super::resolve;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::Call;
+use crate::resolve;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{Broker, Image, Partition};
 use chronik_proto_kafka::{ErrorCode, Str};

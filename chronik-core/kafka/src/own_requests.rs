@@ -1,11 +1,11 @@
 //! Requests of this broker itself, to the handlers of any broker. They have all rights.
 
-use super::broker::Broker;
-use super::context::{ConnectionContext, ListenerContext, NO_CONNECTION, RequestContext};
-use super::handler::{Call, Handler, Reply};
-use crate::cluster::forward::Peers;
-use crate::identity::Identity;
+use crate::broker::Broker;
+use crate::context::{ConnectionContext, ListenerContext, NO_CONNECTION, RequestContext};
+use crate::handler::{Call, Handler, Reply};
+use chronik_cluster::quorum::forward::Peers;
 use chronik_core::ids::NodeId;
+use chronik_runtime::identity::Identity;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,13 +1,10 @@
 //! Reads batches for responses, from the local log or from the remote tier.
 
-use super::broker::Broker;
-use super::handler::Call;
-use super::resolve;
-use crate::partitions::Partition;
-use crate::partitions::partition::Source;
-use crate::remote::reads::ReaderId;
-use crate::runtime::memory_budget::MemoryPermit;
+use crate::broker::Broker;
+use crate::handler::Call;
+use crate::resolve;
 use bytes::Bytes;
+use chronik_cluster::remote::reads::ReaderId;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::mirrored::MirroredLog;
@@ -15,6 +12,9 @@ use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::payload::Payload;
 use chronik_core::wal::{self, Chunk, ReadRange, WalError};
 use chronik_proto_kafka::{ErrorCode, InFile, Records};
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::partition::Source;
+use chronik_runtime::memory_budget::MemoryPermit;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;

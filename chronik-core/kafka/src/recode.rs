@@ -7,13 +7,13 @@
 //! **A batch is decompressed once.** Its size is known before, and decides in which thread. The exceptions are a batch that states
 //! a false size or has several frames, and the beginning of one that must be renumbered.
 
-use crate::compression::{deflate, has_linked_blocks, inflate, limit_within, with_decompressor};
-use crate::kafka::broker::Broker;
+use crate::broker::Broker;
 use chronik_core::batch::{
     self, Batch, Checked, CheckedBatch, Compression, Header, Rejection, Rules, Validation, check_records, renumber,
 };
 use chronik_core::metadata::topic_config::CompressionPolicy;
 use chronik_core::time::Timestamp;
+use chronik_wire::compression::{deflate, has_linked_blocks, inflate, limit_within, with_decompressor};
 use std::io::{self, BufRead, Read};
 
 /// The number of decompressed bytes per request that are checked in the task of the connection. This takes 0.1 to 0.3

@@ -1,17 +1,17 @@
 //! Asks the schema registry in the name of a client: for the HTTP routes, the page, and the operation `Schemas`.
 
-use super::broker::Broker;
-use super::context::{ConnectionContext, ListenerContext, NO_CONNECTION, RequestContext};
-use super::handler::Call;
-use super::operations::Outcome;
-use crate::error_codes::with_message;
-use crate::identity::{AuthenticationMethod, Identity};
-use crate::schemas::{Access, Caller, Rights};
-use chronik_client::operations::{Operation as _, Schemas};
-use chronik_client::schemas::{Answer, Error, Request};
+use crate::broker::Broker;
+use crate::context::{ConnectionContext, ListenerContext, NO_CONNECTION, RequestContext};
+use crate::handler::Call;
+use crate::operations::Outcome;
+use chronik_cluster::schemas::{Access, Caller, Rights};
 use chronik_core::security::{Operation, Principal, Resource, ResourceKind};
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::{ErrorCode, Request as _};
+use chronik_replicas::error_codes::with_message;
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
+use chronik_wire::operations::{Operation as _, Schemas};
+use chronik_wire::schemas::{Answer, Error, Request};
 use futures_util::future::BoxFuture;
 use std::sync::{Arc, LazyLock};
 

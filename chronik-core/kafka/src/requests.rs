@@ -6,9 +6,7 @@
 //! complete or has reported its [`Effect`]. It runs while earlier ones wait for their responses, because it may hold what
 //! requests of other connections need. Every request keeps its memory permit until it is answered.
 
-use super::answer::{Answer, Close, Dispatch, Effect, Encoded, Working};
-use crate::partitions::ack_latency::{AckSample, AckSampleSlot};
-use crate::runtime::memory_budget::MemoryPermit;
+use crate::answer::{Answer, Close, Dispatch, Effect, Encoded, Working};
 use bytes::Bytes;
 use chronik_proto_kafka::Part;
 use chronik_proto_kafka::Request;
@@ -16,6 +14,8 @@ use chronik_proto_kafka::api::fetch::FetchRequest;
 use chronik_proto_kafka::api::join_group::JoinGroupRequest;
 use chronik_proto_kafka::api::share_fetch::ShareFetchRequest;
 use chronik_proto_kafka::api::sync_group::SyncGroupRequest;
+use chronik_replicas::partitions::ack_latency::{AckSample, AckSampleSlot};
+use chronik_runtime::memory_budget::MemoryPermit;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -232,7 +232,7 @@ impl Front<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::memory_budget::MemoryBudget;
+    use chronik_runtime::memory_budget::MemoryBudget;
     use futures_util::FutureExt;
     use std::sync::Mutex;
     use tokio::sync::oneshot;

@@ -1,14 +1,14 @@
 //! Looks up the topics, partitions and replicas that clients name.
 
-use crate::coordinators::leadership::Leadership;
-use crate::kafka::broker::Broker;
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::Call;
-use crate::partitions::Partition as Replica;
+use crate::broker::Broker;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::Call;
+use chronik_cluster::coordinators::leadership::Leadership;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::{Image, Partition, Topic};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::{ErrorCode, Uuid};
+use chronik_replicas::partitions::Partition as Replica;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

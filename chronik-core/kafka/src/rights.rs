@@ -1,6 +1,6 @@
 //! The rights that clients need, by API: the table that the documentation shows.
 //!
-//! [`super::handler::Call::allows`] checks in debug builds that handlers ask for nothing else. `tests/authorization` runs each API
+//! [`crate::handler::Call::allows`] checks in debug builds that handlers ask for nothing else. `tests/authorization` runs each API
 //! without its rights, with them, and with rules that deny them.
 
 use chronik_core::security::Operation::{self, *};
@@ -143,7 +143,6 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
             when(DescribeConfigs, Topic, "for topics"),
             when(DescribeConfigs, Cluster, "for brokers, loggers and client metrics"),
             when(DescribeConfigs, Group, "for groups"),
-            when(Describe, Topic, "to list what can be restored of a topic"),
         ],
     ),
     (
@@ -174,15 +173,10 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
     (
         IncrementalAlterConfigsRequest::KEY,
         &[
-            when(AlterConfigs, Topic, "for topics, and to undo a lower retention"),
+            when(AlterConfigs, Topic, "for topics"),
             when(AlterConfigs, Cluster, "for brokers, loggers and client metrics"),
             when(Alter, Cluster, "to change super.users, chronik.drain or chronik.rebalance and its plan"),
             when(AlterConfigs, Group, "for groups"),
-            when(Create, Cluster, "to restore a deleted topic"),
-            when(Create, Topic, "instead of the right on the cluster"),
-            when(Delete, Cluster, "to restore or erase what is kept of a topic, or to replace a topic by it"),
-            when(Delete, Topic, "instead of the right on the cluster"),
-            when(ClusterAction, Cluster, "for nodes, to hide the records that a lower retention removes"),
         ],
     ),
     (AlterPartitionReassignmentsRequest::KEY, &[to(Alter, Cluster)]),
@@ -244,7 +238,7 @@ pub fn contains(key: i16, operation: Operation, kind: ResourceKind) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::handlers::APIS;
+    use crate::handlers::APIS;
 
     #[test]
     fn every_api_is_in_the_table() {

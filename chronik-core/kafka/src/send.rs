@@ -1,10 +1,10 @@
 //! Sends responses: slices in memory with vectored writes, and file ranges in the way of the
-//! platform. [`super::tls`] does this for encrypted connections, which need all bytes in memory.
+//! platform. [`crate::tls`] does this for encrypted connections, which need all bytes in memory.
 //!
 //! Invariant: a response is sent completely and in order, or its connection is closed. It is also closed if a file
 //! ends early, as it does after its log has revoked the range. The client then reconnects and reads again.
 
-use crate::runtime::platform::Writer;
+use crate::platform::Writer;
 use bytes::Buf;
 use chronik_proto_kafka::Part;
 use std::collections::VecDeque;
@@ -141,7 +141,7 @@ mod tests {
         }
         // Other clients hold all pipes that may wait.
         #[cfg(all(target_os = "linux", not(feature = "portable")))]
-        let _all = crate::runtime::platform::occupy_pipes().await;
+        let _all = crate::platform::occupy_pipes().await;
         let (_, received) = send_to_client(parts, 8 << 10).await;
         assert!(received == expected, "{} of {} bytes", received.len(), expected.len());
     }

@@ -3,10 +3,10 @@
 //! The coordinator of a group reports it, since the leaders of partitions do not know groups without members. It needs
 //! the stored states and the ends of the logs, which may be on other nodes.
 
-use super::own_requests::OwnRequests;
-use crate::metrics::{GroupSample, PartitionLag, ShareLags};
+use crate::own_requests::OwnRequests;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_proto_kafka::api::share_group_offsets::{DescribeGroup, DescribeShareGroupOffsetsRequest};
+use chronik_runtime::metrics::{GroupSample, PartitionLag, ShareLags};
 use futures_util::{StreamExt, stream};
 use std::time::Duration;
 

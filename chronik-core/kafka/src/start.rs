@@ -9,38 +9,25 @@ mod lost_schemas;
 mod older_metadata;
 mod vitals;
 
-use crate::audit::AuditLog;
-use crate::broker::ReplicaManager;
-use crate::cluster::balancing::Balancing;
-use crate::cluster::heartbeat::{self, HeartbeatTask, RegistrationError};
-use crate::cluster::{ProducerIds, TopicCreator};
-use crate::coordinators::lookup::LookupContext;
-use crate::engines::Engines;
-use crate::groups::Groups;
-use crate::kafka::authorizer::Authorizer;
-use crate::kafka::broker::{Broker, ClusterHandles};
-use crate::kafka::callers::Callers;
-use crate::kafka::fetch_sessions::FetchSessions;
-use crate::kafka::quotas::Quotas;
-use crate::kafka::shares::Shares;
-use crate::metadata::MetadataLog;
-use crate::metrics::Metrics;
-use crate::observer::Observer;
-use crate::partitions::ack_latency::Sampling;
-use crate::partitions::disks::Disks;
-use crate::partitions::partition::PartitionContext;
-use crate::partitions::throttle::Throttling;
-use crate::partitions::totals::Totals;
-use crate::partitions::{PartitionTable, compaction};
-use crate::remote::Remote;
-use crate::remote::stream::StoreChannel;
-use crate::repair::Repairs;
-use crate::runtime::memory_budget::MemoryBudget;
-use crate::runtime::{Runtime, TaskHandle, watch};
-use crate::sasl::Authentication;
-use crate::schemas::Registry;
-use crate::share_states::ShareStates;
-use crate::transactions::Transactions;
+use crate::authorizer::Authorizer;
+use crate::broker::{Broker, ClusterHandles};
+use crate::callers::Callers;
+use crate::fetch_sessions::FetchSessions;
+use crate::quotas::Quotas;
+use crate::shares::Shares;
+use chronik_cluster::broker::ReplicaManager;
+use chronik_cluster::coordinators::lookup::LookupContext;
+use chronik_cluster::groups::Groups;
+use chronik_cluster::quorum::balancing::Balancing;
+use chronik_cluster::quorum::heartbeat::{self, HeartbeatTask, RegistrationError};
+use chronik_cluster::quorum::{ProducerIds, TopicCreator};
+use chronik_cluster::remote::Remote;
+use chronik_cluster::remote::stream::StoreChannel;
+use chronik_cluster::repair::Repairs;
+use chronik_cluster::sasl::Authentication;
+use chronik_cluster::schemas::Registry;
+use chronik_cluster::share_states::ShareStates;
+use chronik_cluster::transactions::Transactions;
 use chronik_config::Config;
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
@@ -50,6 +37,18 @@ use chronik_core::metadata::{Image, Listener};
 use chronik_core::problems::Refused;
 use chronik_core::remote::store::RemoteStore;
 use chronik_core::replication::ReplicationChannel;
+use chronik_replicas::engines::Engines;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::ack_latency::Sampling;
+use chronik_replicas::partitions::disks::Disks;
+use chronik_replicas::partitions::partition::PartitionContext;
+use chronik_replicas::partitions::totals::Totals;
+use chronik_replicas::partitions::{PartitionTable, compaction};
+use chronik_runtime::audit::AuditLog;
+use chronik_runtime::memory_budget::MemoryBudget;
+use chronik_runtime::metrics::Metrics;
+use chronik_runtime::observer::Observer;
+use chronik_runtime::{Runtime, TaskHandle, watch};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -161,14 +160,11 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             channel = store_channel.clone();
         }
         let context = PartitionContext {
-            node,
-            channel,
-            throttling: Throttling::default(),
             totals: Arc::new(Totals::new(&config)),
             sampling: Arc::new(Sampling::new(metrics.ack_stages.clone())),
-            runtime: runtime.clone(),
             no_room: no_room.clone(),
             observer,
+            ..PartitionContext::new(node, channel, runtime.clone())
         };
         let partitions = Arc::new(PartitionTable::new(engines, context));
         vitals::read_notes(&partitions).await.map_err(StartError::Notes)?;

@@ -1,7 +1,7 @@
 //! The connection to a client: plain TCP, or TLS over it.
 
-use super::send::{self, Sent};
-use super::tls::TlsStream;
+use crate::send::{self, Sent};
+use crate::tls::TlsStream;
 use bytes::BufMut;
 use chronik_proto_kafka::Part;
 use futures_util::FutureExt;

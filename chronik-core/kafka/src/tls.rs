@@ -8,9 +8,9 @@
 //! **Memory.** A connection that sends holds at most [`SEND_BYTES`] of encrypted bytes, and as much of a file. One that receives
 //! holds at most [`RECEIVE_BYTES`]. An idle one holds about 12 KiB.
 
-use super::file_parts;
-use super::send::{self, Sent};
-use crate::runtime::platform::GATHER_SLICES_MAX;
+use crate::file_parts;
+use crate::platform::GATHER_SLICES_MAX;
+use crate::send::{self, Sent};
 use bytes::BufMut;
 use chronik_proto_kafka::Part;
 use rustls::pki_types::CertificateDer;
@@ -67,7 +67,7 @@ impl TlsStream {
         self.session.peer_certificates()
     }
 
-    /// See [`super::stream::ClientStream::readable`].
+    /// See [`crate::stream::ClientStream::readable`].
     pub async fn readable(&self) -> io::Result<()> {
         if self.session.wants_read() && self.ahead.is_empty() { self.socket.readable().await } else { Ok(()) }
     }
@@ -77,7 +77,7 @@ impl TlsStream {
         !self.ahead.is_empty() || self.session.reader().fill_buf().is_ok_and(|chunk| !chunk.is_empty())
     }
 
-    /// See [`super::stream::ClientStream::read_buf`].
+    /// See [`crate::stream::ClientStream::read_buf`].
     pub async fn read_buf(&mut self, buffer: &mut impl BufMut) -> io::Result<usize> {
         poll_fn(|cx| self.poll_read(cx, buffer)).await
     }
@@ -129,7 +129,7 @@ impl TlsStream {
         }
     }
 
-    /// See [`super::stream::ClientStream::send_all`].
+    /// See [`crate::stream::ClientStream::send_all`].
     pub async fn send_all(&mut self, mut out: VecDeque<Part>, stall: Duration) -> io::Result<Sent> {
         let mut all = Sent::default();
         while !out.is_empty() {

@@ -1,7 +1,7 @@
 //! Functions that the handlers of transactions share.
 
-use super::handler::Call;
-use crate::transactions::TransactionShard;
+use crate::handler::Call;
+use chronik_cluster::transactions::TransactionShard;
 use chronik_core::ids::ProducerId;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::txn::{Identity, Transaction};

@@ -3,11 +3,15 @@
 use crate::metadata::ProposeError;
 use chronik_core::driver::AppendError;
 use chronik_core::group::GroupError;
+use chronik_core::metadata::controller::OpenSessionError;
+use chronik_core::metadata::controller::users::RevocationError;
 use chronik_core::metadata::controller::{
     AlterAclsError, AlterConfigError, AlterQuotaError, AlterScramError, CreatePartitionsError, CreateTopicError,
     DeleteTopicError, ElectLeaderError, MirrorError, ProducerIdsExhausted, ReassignError, TokenError, UndoError,
     UpdateFeaturesError,
 };
+use chronik_core::metadata::mirror::settings::StoreSettingsError;
+use chronik_core::partition::mirrored::NotCopyable;
 use chronik_core::partition::{leader, producers};
 use chronik_core::security::acl::{InvalidAcl, UnknownFilter};
 use chronik_core::share::coordinator::StateError;
@@ -383,6 +387,37 @@ impl KafkaError for AppendError {
             AppendError::Log(Refused::OutOfOrder { .. } | Refused::Fenced { .. } | Refused::Closed) => {
                 ErrorCode::NOT_LEADER_OR_FOLLOWER
             }
+        }
+    }
+}
+
+impl KafkaError for NotCopyable {
+    fn code(&self) -> ErrorCode {
+        match self {
+            // The bytes may have changed on their way.
+            NotCopyable::Checksum(_) => ErrorCode::CORRUPT_MESSAGE,
+            NotCopyable::NotABatch(_) | NotCopyable::Header(_) | NotCopyable::Gap { .. } => ErrorCode::INVALID_RECORD,
+        }
+    }
+}
+
+impl KafkaError for StoreSettingsError {
+    fn code(&self) -> ErrorCode {
+        ErrorCode::POLICY_VIOLATION
+    }
+}
+
+impl KafkaError for OpenSessionError {
+    fn code(&self) -> ErrorCode {
+        ErrorCode::POLICY_VIOLATION
+    }
+}
+
+impl KafkaError for RevocationError {
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::NotFound(_) => ErrorCode::RESOURCE_NOT_FOUND,
+            Self::LastSuperUser(_) => ErrorCode::POLICY_VIOLATION,
         }
     }
 }

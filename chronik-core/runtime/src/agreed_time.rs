@@ -1,6 +1,6 @@
 //! Applies the last comparison of the clocks ([`chronik_core::vitals::clock`]) to all readings of the wall clock.
 
-use super::{Runtime, lock};
+use crate::{Runtime, lock};
 use chronik_core::ids::NodeId;
 use chronik_core::problems::findings::of_clock;
 use chronik_core::time::{Now, Timestamp};
@@ -47,12 +47,12 @@ impl AgreedTime {
 
 impl Runtime {
     /// The clocks of this machine.
-    pub(crate) fn own_now(&self) -> Now {
+    pub fn own_now(&self) -> Now {
         self.0.platform.now()
     }
 
-    /// See [`super::Platform::slept`]. Read it before the clocks, so that a sleep in between is excused at the next comparison.
-    pub(crate) fn slept(&self) -> Duration {
+    /// See [`crate::Platform::slept`]. Read it before the clocks, so that a sleep in between is excused at the next comparison.
+    pub fn slept(&self) -> Duration {
         self.0.platform.slept()
     }
 
@@ -67,7 +67,7 @@ impl Runtime {
         (now, Leeway::between(own.wall, now.wall))
     }
 
-    pub(crate) fn set_clock_known_wrong(&self, is_known_wrong: bool) {
+    pub fn set_clock_known_wrong(&self, is_known_wrong: bool) {
         self.0.time.is_known_wrong.store(is_known_wrong, Ordering::Relaxed);
     }
 
@@ -77,19 +77,19 @@ impl Runtime {
     }
 
     /// Like [`Runtime::expiry_time`], if all downtimes are believed.
-    pub(crate) fn expiry_time_without_holds(&self) -> Timestamp {
+    pub fn expiry_time_without_holds(&self) -> Timestamp {
         let reached = lock(&self.0.time.reading).reached;
         clock::expiry_time(self.now(), reached)
     }
 
     /// Whether expiry ignores a downtime now.
-    pub(crate) fn holds_expiry(&self) -> bool {
+    pub fn holds_expiry(&self) -> bool {
         let reading = *lock(&self.0.time.reading);
         lock(&self.0.time.holds).apply(reading, self.own_now()) != reading
     }
 
     /// Call it before anything expires.
-    pub(crate) fn resume_expiry(&self, own: NodeId, stored: &Stored, hold: Duration) {
+    pub fn resume_expiry(&self, own: NodeId, stored: &Stored, hold: Duration) {
         *lock(&self.0.time.holds) = Holds::resume(stored, self.own_now(), hold);
         if let Some(problem) = self.clocks().trouble.and_then(|trouble| of_clock(own, trouble)) {
             tracing::warn!("{} {}", problem.what, problem.todo);
@@ -97,30 +97,30 @@ impl Runtime {
     }
 
     /// For the next process. `None` if it can ask several voters.
-    pub(crate) fn expiry_to_store(&self) -> Option<Stored> {
+    pub fn expiry_to_store(&self) -> Option<Stored> {
         let time = self.clocks().is_single().then(|| self.expiry_time_without_holds())?;
         Some(lock(&self.0.time.holds).to_stored(self.monotonic(), time))
     }
 
     /// The time by which credentials expire. The clock of a single peer must not end them.
-    pub(crate) fn credential_time(&self) -> Timestamp {
+    pub fn credential_time(&self) -> Timestamp {
         match self.clocks().trouble {
             Some(clock::Trouble::Disagreement { .. }) => self.own_now().wall,
             _ => self.wall(),
         }
     }
 
-    pub(crate) fn corrected_file_time(&self, time: Timestamp) -> Timestamp {
+    pub fn corrected_file_time(&self, time: Timestamp) -> Timestamp {
         let own = self.own_now();
         clock::file_time(time, own.wall, self.0.time.correct(own).wall)
     }
 
-    pub(crate) fn clocks(&self) -> Reading {
+    pub fn clocks(&self) -> Reading {
         let reading = *lock(&self.0.time.reading);
         lock(&self.0.time.holds).apply(reading, self.own_now())
     }
 
-    pub(crate) fn set_clocks(&self, own: NodeId, reading: Reading) {
+    pub fn set_clocks(&self, own: NodeId, reading: Reading) {
         self.0.time.estimate.store(reading.estimate.unwrap_or(NO_ESTIMATE), Ordering::Relaxed);
         let before = std::mem::replace(&mut *lock(&self.0.time.reading), reading).trouble;
         let new = reading.trouble.filter(|now| before.is_none_or(|before| discriminant(&before) != discriminant(now)));
@@ -130,7 +130,7 @@ impl Runtime {
     }
 
     /// Runs forever on a single broker. `hold`: see [`Clocks::new`].
-    pub(crate) async fn watch_own_clock(self, own: NodeId, hold: Duration) {
+    pub async fn watch_own_clock(self, own: NodeId, hold: Duration) {
         let mut clocks = Clocks::new(own, hold);
         loop {
             // A restart of the task would forget a jump, and expiry would follow it.

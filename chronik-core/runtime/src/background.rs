@@ -3,8 +3,8 @@
 //!
 //! A thread without privileges cannot raise its priority again, so threads that other jobs share cannot be used.
 
-use super::lock;
-use super::platform::lower_priority;
+use crate::lock;
+use crate::platform::lower_priority;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -75,7 +75,7 @@ fn work(number: u64, queue: &Queue, runtime: &Handle) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::platform::NICE;
+    use crate::platform::NICE;
     use rustix::process::getpriority_process;
     use rustix::thread::gettid;
 

@@ -1,6 +1,6 @@
-//! The real clocks. State machines get a [`Now`]; the host's tasks read the clocks of their [`crate::runtime::Runtime`].
+//! The real clocks. State machines get a [`Now`]; the host's tasks read the clocks of their [`crate::Runtime`].
 
-use super::platform::since_boot;
+use crate::platform::since_boot;
 use chronik_core::time::{Monotonic, Now, Timestamp};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ impl Clock {
 
     /// Milliseconds since 1970, or zero if the clock is set to an earlier time.
     pub fn wall(&self) -> Timestamp {
-        chronik_client::now()
+        chronik_wire::now()
     }
 
     /// For how long the machine has been suspended since the start.

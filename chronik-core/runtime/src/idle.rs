@@ -4,9 +4,9 @@
 //! wakes only the worker that waits for sockets. So the task is queued here, and a write to a descriptor reports it.
 //!
 //! If any worker is awake, possibly no worker waits for sockets. The task is then started in the usual way. A worker may wake up
-//! just after that check. The task then waits for it as a socket does: see [`super::stall`].
+//! just after that check. The task then waits for it as a socket does: see [`crate::stall`].
 
-use super::{Work, lock, platform};
+use crate::{Work, lock, platform};
 use std::fs::File;
 use std::io::Write;
 use std::sync::{Arc, Mutex};

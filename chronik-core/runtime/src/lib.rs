@@ -1,22 +1,31 @@
-//! What the host's tasks run on: clocks, timers, threads and random numbers.
+//! What all tasks of a node run on and report to: clocks, timers, threads, random numbers, metrics and audit events.
+//!
+//! It knows no partition, group or request. Begin at [`Runtime`].
 //!
 //! The broker uses tokio ([`Runtime::tokio`]). The simulator has a [`Platform`] of its own, with simulated clocks and
-//! one thread. So that the same seed gives the same run there, the host uses nothing else of this kind: no other clock or
-//! random source, no `tokio::time` or `tokio::spawn`, no `select!` without `biased`, no `tokio::sync::watch`
-//! (see [`watch`]), and no iteration over a `HashMap`. The exceptions are [`crate::kafka::connection`] and
-//! [`crate::kafka::send`], which need real sockets, the pauses after a panic, and measurements that nothing depends on.
+//! one thread. The same seed must give the same run there. So the crates `replicas`, `cluster` and `kafka` use no other clock
+//! or random source, no `tokio::time` or `tokio::spawn`, no `select!` without `biased`, no `tokio::sync::watch`
+//! (see [`watch`]), and no iteration over a `HashMap`. The exceptions are `chronik_kafka::connection` and
+//! `chronik_kafka::send`, which need real sockets, the pauses after a panic, and measurements that nothing depends on.
 //!
-//! - [`clock`], [`random`]: the real clocks and random numbers. [`background`], [`stall`]: threads for long work and slow writes.
-//! - [`idle`]: starts the tasks of other threads with one wake-up.
-//! - [`agreed_time`]: corrects the wall clock by those of the voters. `tasks`: restarts and reports tasks that panic.
+//! - [`clock`], [`random`]: the real clocks and random numbers. `background`, `stall`: threads for long work and slow writes.
+//! - `idle`: starts the tasks of other threads with one wake-up.
+//! - `agreed_time`: corrects the wall clock by those of the voters. [`tasks`]: restarts and reports tasks that panic.
 //! - [`watch`]: channels that keep the last value. [`memory_budget`]: bounds the memory of requests and responses.
+//! - [`metrics`]: counters and collected values. [`log_levels`]: the levels of loggers.
+//! - [`identity`]: who a client is. [`audit`]: decisions about access. [`observer`]: what the simulator learns from a node.
 
 mod agreed_time;
+pub mod audit;
 mod background;
 pub mod clock;
+pub mod identity;
 mod idle;
+pub mod log_levels;
 pub mod memory_budget;
-pub(crate) mod platform;
+pub mod metrics;
+pub mod observer;
+mod platform;
 pub mod random;
 mod stall;
 pub mod tasks;
@@ -191,7 +200,7 @@ impl Runtime {
     }
 
     /// Starts a task that reports its own panics.
-    pub(crate) fn spawn_unwatched(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn_unwatched(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.0.platform.spawn(Box::pin(task));
     }
 
@@ -227,7 +236,7 @@ impl Runtime {
     }
 
     /// See [`Platform::leave_background_job_behind`].
-    pub(crate) fn leave_background_job_behind(&self) {
+    pub fn leave_background_job_behind(&self) {
         self.0.platform.leave_background_job_behind();
     }
 

@@ -1,13 +1,13 @@
 //! Log levels that can be changed while the broker runs: by `log.level` when the configuration is reloaded, and for
 //! single loggers by Kafka's tools (`kafka-configs --entity-type broker-loggers`).
 //!
-//! A logger is a Rust module. Its level applies to all modules below it that have no level of their own. Levels that
+//! A logger stands for Rust modules. Its level applies to all modules below it that have no level of their own. Levels that
 //! Kafka's tools set override `log.level`, and are lost when the process ends, as in Kafka.
 //!
 //! All levels are compiled into one filter when they change. A disabled log statement costs one comparison, as with
 //! fixed levels.
 
-use crate::runtime::lock;
+use crate::lock;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::{Mutex, OnceLock};
@@ -41,9 +41,20 @@ pub const LOGGERS: [&str; 20] = [
     "chronik_plugin_host",
 ];
 
-/// The crate of the listed loggers, and the crate that contains some of their modules.
+/// The beginning of the names of the broker's loggers.
 const API: &str = "chronik_api";
-const HOST: &str = "chronik_host";
+
+/// The crates that share these names: `chronik_api::groups` stands for the module `groups` of each.
+const CRATES: [&str; 5] = ["chronik_cluster", "chronik_node", "chronik_replicas", "chronik_runtime", "chronik_web"];
+
+/// The loggers that also stand for a module with another name.
+const OTHER_NAMES: [(&str, &str); 5] = [
+    ("chronik_api::backup", "chronik_backup"),
+    ("chronik_api::cluster", "chronik_cluster::quorum"),
+    ("chronik_api::kafka", "chronik_kafka"),
+    (API, "chronik_backup"),
+    (API, "chronik_kafka"),
+];
 
 /// Activates a new filter.
 type Apply = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
@@ -66,15 +77,24 @@ static OF_PROCESS: OnceLock<LogLevels> = OnceLock::new();
 
 /// Parses a value of `log.level`.
 pub fn filter(level: &str) -> Result<EnvFilter, String> {
-    EnvFilter::builder().parse(with_host(level)).map_err(|why| why.to_string())
+    EnvFilter::builder().parse(with_modules(level)).map_err(|why| why.to_string())
 }
 
-/// Repeats directives for modules of `chronik_api` for `chronik_host`, which contains some of these modules.
-fn with_host(level: &str) -> String {
-    let host =
-        level.split(',').map(str::trim).filter(|directive| directive.starts_with(API) && !directive.contains('['));
-    let host = host.map(|directive| directive.replacen(API, HOST, 1));
-    std::iter::once(level.to_owned()).chain(host).collect::<Vec<_>>().join(",")
+/// Repeats each directive for a logger of `chronik_api` for the modules that the logger stands for.
+fn with_modules(level: &str) -> String {
+    let mut loggers =
+        Vec::from_iter(level.split(',').map(str::trim).filter(|it| it.starts_with(API) && !it.contains('[')));
+    // Two loggers can stand for one module. The last directive applies, so that is the one with the longer name.
+    loggers.sort_by_key(|directive| directive.find('=').unwrap_or(directive.len()));
+    let mut all = level.to_owned();
+    for directive in loggers {
+        for (logger, module) in CRATES.map(|name| (API, name)).into_iter().chain(OTHER_NAMES) {
+            if let Some(rest) = directive.strip_prefix(logger) {
+                all += &format!(",{module}{rest}");
+            }
+        }
+    }
+    all
 }
 
 /// Makes the levels of this process changeable. Called once, when logging is set up.
@@ -184,13 +204,32 @@ mod tests {
         let filter = applied.lock().expect("nobody panics").clone();
         assert!(
             filter.contains("chronik_api=warn")
-                && filter.contains("chronik_host=warn")
+                && filter.contains("chronik_kafka=warn")
                 && filter.contains("error")
                 && !filter.contains("info"),
             "{filter}"
         );
         levels.set(&[("chronik_api", None), (ROOT, None)]).expect("it is valid");
         assert_eq!(of(&levels, "chronik_api::kafka"), LevelFilter::INFO);
+    }
+
+    #[test]
+    fn a_logger_applies_to_its_modules_in_all_crates() {
+        use tracing::{Level, enabled};
+        use tracing_subscriber::layer::SubscriberExt;
+
+        let level =
+            "error,chronik_api::kafka=debug,chronik_api::cluster=debug,chronik_api::partitions=debug,chronik_api=info";
+        let _guard =
+            tracing::subscriber::set_default(tracing_subscriber::registry().with(filter(level).expect("it is valid")));
+        assert!(enabled!(target: "chronik_kafka::handlers", Level::DEBUG));
+        assert!(enabled!(target: "chronik_node::kafka", Level::DEBUG));
+        assert!(enabled!(target: "chronik_cluster::quorum::node", Level::DEBUG));
+        assert!(enabled!(target: "chronik_replicas::partitions::table", Level::DEBUG));
+        assert!(!enabled!(target: "chronik_cluster::groups", Level::DEBUG));
+        assert!(enabled!(target: "chronik_cluster::groups", Level::INFO));
+        assert!(enabled!(target: "chronik_backup", Level::INFO));
+        assert!(!enabled!(target: "chronik_link", Level::INFO));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// The unit of a budget, since a semaphore counts in 32 bits.
-pub(crate) const BUDGET_UNIT_BYTES: usize = 1024;
+pub const BUDGET_UNIT_BYTES: usize = 1024;
 
 /// A memory budget that all connections share, for requests or for responses.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@
 //! The simulator's runtime passes each panic on, which fails the run. So tokio's clock, which is used only after a panic, never
 //! affects a simulation.
 
-use super::{Runtime, TaskHandle, Work, lock};
+use crate::{Runtime, TaskHandle, Work, lock};
 use chronik_core::problems::tasks::{FailingTask, TASK_REPORTED_FOR};
 use chronik_core::time::Backoff;
 use std::any::Any;

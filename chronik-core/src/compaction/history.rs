@@ -6,7 +6,7 @@
 //! **Markers.** The marker of a transaction is removed in two steps when no batch of the transaction is left, like a tombstone.
 //! Consumers get the list of aborted transactions with the records, and skip each producer's records up to its marker. So an
 //! aborted transaction must durably leave this list before its marker is removed
-//! ([`super::Removal::aborts`]).
+//! ([`crate::partition::removal::Removal::aborts`]).
 
 use crate::batch::{Batch, EndMarker, Header};
 use crate::ids::{Offset, ProducerId};

@@ -53,4 +53,3 @@ pub use gaps::Gaps;
 pub use history::ProducerHistory;
 pub use key_map::KeyMap;
 pub use progress::Progress;
-pub use rewrite::Removal;

@@ -6,6 +6,7 @@ use super::gaps::{Gaps, emptied, is_filler};
 use super::history::{Markers, ProducerHistory};
 use crate::batch::{Batch, Compression, EndMarker, NotARecord, Records};
 use crate::ids::Offset;
+use crate::partition::removal::Removal;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -57,16 +58,6 @@ pub fn read_keys(
     }
     keys.set_end(header.next_offset());
     Ok(true)
-}
-
-/// The tombstones and transaction markers that the replacement of some segments removes. The partition must store this first.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Removal {
-    /// The offset after the last one.
-    pub end: Offset,
-    /// The offsets of the markers of aborted transactions. If consumers got such a transaction without its marker, they would
-    /// skip later records of its producer.
-    pub aborts: Vec<Offset>,
 }
 
 /// Rewrites the batches of a log from its start on.

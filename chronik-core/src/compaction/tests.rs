@@ -1,12 +1,12 @@
 //! Compactions of random logs, compared with what a reader must still find.
 
-use super::Removal;
 use super::rewrite::{Codecs, Rewriter, read_keys};
 use super::{Filter, KeyMap, ProducerHistory};
 use crate::batch::{Attributes, Batch, Builder, Compression, EndMarker, RecordOut, Records};
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
 use crate::partition::epochs::Epochs;
 use crate::partition::producers::{Producers, Verdict};
+use crate::partition::removal::Removal;
 use crate::rng::{Rng, Seed};
 use crate::time::Timestamp;
 use bytes::Bytes;

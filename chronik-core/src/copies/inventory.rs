@@ -3,6 +3,7 @@
 use super::choice::{Facts, Step};
 use super::{Copy, Kind, Place};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use crate::metadata::controller::forecast::Order;
 use crate::metadata::log_comparison::LogEnd;
 use crate::metadata::{ConfigResource, Image, Partition, Topic};
 use serde::{Deserialize, Serialize};
@@ -10,46 +11,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
-
-/// A command that accepts a loss.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
-    /// `chronik disk replace` if `is_replaced`, and otherwise `chronik disk forget`.
-    GiveUpDisk {
-        node: i32,
-        path: String,
-        is_replaced: bool,
-    },
-    /// `found` has the partitions and offsets that the command knows to be damaged, also on nodes that are not examined.
-    GiveUpDamage {
-        topic: String,
-        found: Vec<(i32, Range<i64>)>,
-    },
-    /// Without a topic, for all that do not have their own setting.
-    ElectUnclean {
-        topic: Option<String>,
-    },
-    Restore {
-        topic_id: [u8; 16],
-    },
-    Unregister {
-        node: i32,
-    },
-    /// The offsets that the object store lacks, by the names of their partitions.
-    AdoptStore {
-        lacking: BTreeMap<String, Vec<Range<i64>>>,
-    },
-    ServeCopy {
-        node: i32,
-        topics: Vec<String>,
-    },
-    ReplaceNode {
-        node: i32,
-    },
-    Recover {
-        node: i32,
-    },
-}
 
 impl Order {
     /// The partitions that can lose records, as far as the metadata shows. It does not show which replicas are on a disk.

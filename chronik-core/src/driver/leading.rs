@@ -15,9 +15,9 @@ use super::{AppendError, Completion, Found, HostEffect, PartitionDriver, Placed,
 use crate::batch::{self, Batch, CheckedBatch};
 use crate::compaction::gaps::begin_at;
 use crate::ids::{LeaderEpoch, NodeId, Offset};
-use crate::metadata::undo::Outcomes;
 use crate::partition::leader::{Acks, Admitted, Effect, Leader};
 use crate::partition::mirrored::CopiedBatch;
+use crate::partition::outcomes::Outcomes;
 use crate::partition::producers::MarkerRequest;
 use crate::partition::stream::LogBounds;
 use crate::partition::verification::{Unverified, Verification, VerificationToken};

@@ -1,4 +1,4 @@
-//! Resets a log that does not continue the remote tier, before its replica leads ([`crate::remote::Floor`]).
+//! Resets a log that does not continue the remote tier, before its replica leads ([`crate::metadata::remote::Floor`]).
 //!
 //! Until then the replica stays in its previous epoch and follows no leader, so clients and other replicas retry.
 

@@ -1,8 +1,8 @@
 //! The steps of a compaction that removes tombstones or transaction markers. [`crate::compaction`] has the rules.
 
 use super::{HostEffect, PartitionDriver, Role};
-use crate::compaction::Removal;
 use crate::ids::Offset;
+use crate::partition::removal::Removal;
 use crate::replication::{Attached, Message};
 use crate::time::Monotonic;
 

@@ -9,7 +9,6 @@ use super::controller::{self, Decision, Registration};
 use super::engines::STORAGE;
 use super::history::{History, finalize_marks};
 use super::image::{ClusterDefaults, ConfigResource, Image, Partition, Topic};
-use super::names::{self, SCHEMAS, TRANSACTION_STATE};
 use super::ownership::Ownership;
 use super::records::{ClusterRecord, Facts, METADATA_VERSION, NotARecord, ProducerIdsRecord, Record};
 use super::remote::pointer_record;
@@ -18,7 +17,8 @@ use super::snapshot::{config_record, partition_record, push_topic, topic_record}
 use super::topic_config::{self, REMOTE_ENABLE, table_default};
 use super::undo::{Hidden, Lowered, Marks, StoredRetention, Undo};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
-use crate::remote::Pointer;
+use crate::metadata::remote::Pointer;
+use crate::names::{self, SCHEMAS, TRANSACTION_STATE};
 use crate::time::Timestamp;
 use std::collections::BTreeMap;
 

@@ -14,10 +14,10 @@ mod sessions;
 use super::controller::*;
 use super::features::LOG_FORMAT;
 use super::image::{ClusterDefaults, Image, Listener};
-use super::names::BadTopicName;
 use super::records::{METADATA_VERSION_LATEST, Record};
 use super::{ApplyError, Change, Delta};
 use crate::ids::{LeaderEpoch, NodeId, Offset, TopicId};
+use crate::names::BadTopicName;
 use std::collections::BTreeMap;
 
 /// A cluster's log and its image.

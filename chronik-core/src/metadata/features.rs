@@ -8,13 +8,13 @@ use super::apply::ApplyError;
 use super::history::MARKS;
 use super::image::{Image, Topic};
 use super::mirror::MIRROR;
-use super::names;
 use super::records::{
     METADATA_VERSION, METADATA_VERSION_LATEST, METADATA_VERSION_MIN, TRANSACTION_VERSION, TRANSACTION_VERSION_LATEST,
     TRANSACTIONS_SINCE,
 };
 use super::remote::REMOTE;
 use super::undo::UNDO;
+use crate::names;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 

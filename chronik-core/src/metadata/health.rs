@@ -6,7 +6,7 @@
 use super::image::{Image, Partition};
 use super::obstacles::{Obstacle, Obstacles, link};
 use crate::ids::NodeId;
-use crate::problems::words::{have, named, nodes};
+use crate::words::{have, named, nodes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

@@ -10,9 +10,9 @@ use super::apply::ApplyError;
 use super::controller::{Decision, feature_level};
 use super::features::GROUPS_SINCE;
 use super::image::Image;
-use super::names;
 use super::records::{METADATA_VERSION, Record};
 use crate::ids::Offset;
+use crate::names;
 use prost::Message;
 use std::fmt;
 

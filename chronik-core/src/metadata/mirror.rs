@@ -14,6 +14,8 @@ pub mod settings;
 
 use super::image::{Image, Topic};
 use crate::ids::{LeaderEpoch, Offset, TopicId};
+use crate::partition::mirrored::MirroredLog;
+use crate::partition::mirrored::State;
 use crate::security::acl::Acl;
 use crate::time::Timestamp;
 use std::fmt;
@@ -29,100 +31,6 @@ pub const SOURCE_EPOCHS_MAX: usize = 16;
 
 /// The words by which [`Seen::trouble`] reports that the source starts earlier.
 pub const LACKS_OLD_RECORDS: &str = "lacks old records that the source has";
-
-/// What a mirrored topic accepts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
-    /// The copier appends the source's records.
-    #[default]
-    Following,
-    /// Nothing is appended. [`Mirror::reason`] says why.
-    Stopped,
-    /// The source is being locked, and its last records are copied.
-    Switching,
-    /// Clients write here. Everything from the switch offset on is kept for a return.
-    Switched,
-    /// Clients still write here, while their records are written to the source.
-    Returning,
-    /// Clients cannot write. Their open transactions end, and the last records are written to the source.
-    EndingReturn,
-    /// Clients write here, and the source may have records that are missing here.
-    FailedOver,
-    /// Clients write here, and the way back was given up.
-    Finished,
-    /// The topic was restored. Markers of aborted transactions may have taken offsets of the source. Clients write here.
-    Restored,
-}
-
-impl State {
-    /// In the order of their stored numbers.
-    pub const ALL: [State; 9] = {
-        use State::*;
-        [Following, Stopped, Switching, Switched, Returning, EndingReturn, FailedOver, Finished, Restored]
-    };
-
-    /// The name in reports and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            State::Following => "following",
-            State::Stopped => "stopped",
-            State::Switching => "switching",
-            State::Switched => "switched",
-            State::Returning => "returning",
-            State::EndingReturn => "ending-return",
-            State::FailedOver => "failed-over",
-            State::Finished => "finished",
-            State::Restored => "restored",
-        }
-    }
-
-    /// Whether the source's batches may be appended.
-    pub fn accepts_copies(self) -> bool {
-        matches!(self, State::Following | State::Switching)
-    }
-
-    /// Whether clients may produce.
-    pub fn accepts_writes(self) -> bool {
-        matches!(self, State::Switched | State::Returning) || self.is_final()
-    }
-
-    /// Whether the log has only the source's records, and the topic has no switch offsets.
-    pub fn is_before_switch(self) -> bool {
-        matches!(self, State::Following | State::Stopped | State::Switching)
-    }
-
-    /// Whether the records from the switch offset on must be kept for a return.
-    pub fn keeps_way_back(self) -> bool {
-        matches!(self, State::Switched | State::Returning | State::EndingReturn)
-    }
-
-    /// Whether the topic never follows again. Only then can clients delete records and add partitions.
-    pub fn is_final(self) -> bool {
-        matches!(self, State::FailedOver | State::Finished | State::Restored)
-    }
-
-    /// Whether a command may change this state to `next`. A topic that accepts copies stops before it fails over, so that
-    /// the ends of its logs can be read.
-    pub fn may_become(self, next: State) -> bool {
-        use State::*;
-        self == next
-            || matches!(
-                (self, next),
-                (Following, Stopped | Switching)
-                    | (Stopped, Following | FailedOver)
-                    | (Switching, Following | Stopped | Switched)
-                    | (Switched, Returning | Finished | FailedOver)
-                    | (Returning, Switched | EndingReturn | Finished | FailedOver)
-                    | (EndingReturn, Following | Switched | Returning | Finished | FailedOver)
-            )
-    }
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
 
 /// The topic that is followed. It has the same name as the topic here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -201,6 +109,13 @@ pub struct Mirror {
 }
 
 impl Mirror {
+    /// What the replicas of a partition must know. `None` for one that was added after the topic had become independent of its source.
+    pub fn log(&self, partition: i32) -> Option<MirroredLog> {
+        let known = self.partition(partition)?;
+        let kept_from = known.switch_offset.filter(|_| self.state.keeps_way_back());
+        Some(MirroredLog { base_epoch: known.base_epoch, own_epoch: known.own_epoch, kept_from })
+    }
+
     pub fn partition(&self, number: i32) -> Option<&MirroredPartition> {
         self.partitions.get(usize::try_from(number).ok()?)
     }

@@ -4,8 +4,9 @@ use super::apply::ApplyError;
 use super::controller::Decision;
 use super::image::Image;
 use super::records::Record;
-use crate::remote::Head;
-use crate::remote::owner::{Claim, first_version};
+use crate::ids::Offset;
+use crate::metadata::history::History;
+use crate::metadata::remote::Head;
 use prost::Message;
 
 /// The last claims of the cluster.
@@ -101,4 +102,57 @@ impl Image {
         self.ownership = Ownership { planned: planned?, written: written?, is_read_only: record.is_read_only };
         Ok(())
     }
+}
+
+/// The folder of [`crate::remote::owner`].
+pub const OWNERS: &str = "owners";
+
+/// The bits of a version that count the manifests of one generation.
+pub(crate) const VERSION_BITS: u32 = 40;
+
+/// The versions of later generations would be negative.
+const GENERATION_MAX: u32 = (i64::MAX >> VERSION_BITS) as u32;
+
+/// The [`Mark`] of an owner in the store. Its key has all fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Claim {
+    pub generation: u32,
+    /// Zero in a grant.
+    pub position: Offset,
+    /// Random. A grant repeats that of the last claim of its receiver.
+    pub nonce: u64,
+    pub history: History,
+}
+
+impl Claim {
+    /// The grant for a restored broker, whose history and store have this generation. `id` is random.
+    pub fn of_restore(generation: u32, id: [u8; 16]) -> Self {
+        Self::grant(generation, History { generation, id }, None)
+    }
+
+    /// The grant for metadata with this history, whose last claim is `planned`.
+    pub fn grant(generation: u32, history: History, planned: Option<Claim>) -> Self {
+        Self { generation, position: Offset::ZERO, nonce: planned.map_or(0, |planned| planned.nonce), history }
+    }
+
+    pub fn key(&self) -> String {
+        let Self { generation, position, nonce, history } = self;
+        let id = u128::from_be_bytes(history.id);
+        format!("{OWNERS}/{generation}-{position}-{nonce:016x}-{}-{id:032x}", history.generation)
+    }
+
+    /// `None` if [`Claim::key`] does not return such a key.
+    pub fn parse(key: &str) -> Option<Self> {
+        let mut parts = key.rsplit_once('/')?.1.split('-');
+        let (generation, position) = (parts.next()?.parse().ok()?, Offset(parts.next()?.parse().ok()?));
+        let (nonce, of_history) = (u64::from_str_radix(parts.next()?, 16).ok()?, parts.next()?.parse().ok()?);
+        let id = u128::from_str_radix(parts.next()?, 16).ok()?.to_be_bytes();
+        let claim = Self { generation, position, nonce, history: History { generation: of_history, id } };
+        (claim.key() == key && generation <= GENERATION_MAX).then_some(claim)
+    }
+}
+
+/// No manifest of this generation has a lower version.
+pub fn first_version(generation: u32) -> i64 {
+    i64::from(generation) << VERSION_BITS
 }

@@ -9,9 +9,9 @@ use super::image::{Image, Topic};
 use super::records::{LogRecord, Record, TopicDeletedRecord};
 use super::snapshot::log_record;
 use super::topics::{SharedMap, or_default};
-use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
-use crate::remote::keys::Stamp;
-use crate::remote::{Floor, Head, Pointer};
+use crate::ids::{LeaderEpoch, Offset};
+use crate::ids::{LogId, NodeId, TopicId};
+use crate::partition::recovery::Recovered;
 use crate::time::Timestamp;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -205,4 +205,63 @@ impl Image {
         delta.changes.push(Change::Remote(log));
         Ok(())
     }
+}
+
+/// What the metadata contains of a partition's remote tier.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pointer {
+    /// The log start that clients see. It advances without the store, and may pass the end of the manifest.
+    pub start: Offset,
+    pub head: Head,
+}
+
+/// The summary of a manifest. A manifest without objects is not stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Head {
+    pub stamp: Stamp,
+    /// The last version without objects, or of a replacement. All versions since then have the same record at each offset.
+    pub generation: i64,
+    pub start: Offset,
+    pub end: Offset,
+    /// The leader epoch of the last record.
+    pub last_epoch: LeaderEpoch,
+    pub max_timestamp: Timestamp,
+    /// The size of the batches.
+    pub bytes: u64,
+    pub objects: u64,
+}
+
+impl Pointer {
+    /// All records below this offset are uploaded or deleted.
+    pub fn floor(&self) -> Offset {
+        self.start.max(self.head.end)
+    }
+
+    pub fn has_records(&self) -> bool {
+        self.start < self.head.end
+    }
+}
+
+/// What the log of a leader must continue. The default accepts all logs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Floor {
+    pub offset: Offset,
+    /// The epoch of the record before `offset`, if the log may have another record there.
+    pub last_epoch: Option<LeaderEpoch>,
+}
+
+impl Floor {
+    pub fn is_continued_by(&self, Recovered { log, checkpoint, .. }: &Recovered) -> bool {
+        let matches = |epoch| log.start >= self.offset || checkpoint.epochs.at(self.offset + -1) == Some(epoch);
+        log.end >= self.offset && self.last_epoch.is_none_or(matches)
+    }
+}
+
+/// One attempt of a leader to commit a version of the manifest. All objects of the attempt have it in their names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stamp {
+    pub epoch: LeaderEpoch,
+    pub version: i64,
+    /// Random.
+    pub nonce: u64,
 }

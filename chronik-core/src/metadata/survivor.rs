@@ -9,12 +9,12 @@ use super::guards::MIN_REPLICAS;
 use super::history::{branch, finalize_marks};
 use super::image::{ConfigResource, Image, Partition};
 use super::moves::{DEFAULT_REPLICAS, DEPARTED, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
-use super::names::TRANSACTION_STATE;
 use super::rebalancing::PLAN;
 use super::records::{BrokerUnregisteredRecord, ProducerIdsRecord, Record};
 use super::schema_ids;
 use super::snapshot::{config_record, partition_record};
 use crate::ids::{LeaderEpoch, NodeId};
+use crate::names::TRANSACTION_STATE;
 
 /// Configurations of procedures that need the lost nodes.
 const CONFIGS_REMOVED: [&str; 9] = [

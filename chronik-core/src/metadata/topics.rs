@@ -3,9 +3,9 @@
 //! All changes pass through this module, so the indexes depend only on the topics.
 
 use super::image::{Image, Partition, Topic};
-use super::names::collision_key;
 use super::undo::KeptTopic;
 use crate::ids::{LogId, NodeId, TopicId};
+use crate::names::collision_key;
 use crate::time::Timestamp;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -16,7 +16,6 @@ mod outcomes;
 pub use command::{Command, NotACommand, Restore};
 pub(super) use limits::is_below;
 pub use limits::{FileRetention, Limits, RetentionRecord, StoredRetention};
-pub use outcomes::{OUTCOMES_MAX, Outcomes, OutcomesRecord};
 
 use super::apply::{ApplyError, Change, Delta};
 use super::features::{RELEASE, RELEASE_0_6};
@@ -24,6 +23,7 @@ use super::image::{Broker, ConfigResource, Image, Topic};
 use super::records::Record;
 use super::topic_config::{CleanupPolicy, TopicConfig};
 use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
+use crate::partition::outcomes::{Outcomes, OutcomesRecord};
 use crate::partition::retention::Retention;
 use crate::time::Timestamp;
 use prost::Message;

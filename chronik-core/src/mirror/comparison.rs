@@ -2,7 +2,8 @@
 //! [`Difference`] refuses it. What could not be read is not compared.
 
 use super::lock;
-use crate::metadata::mirror::{LACKS_OLD_RECORDS, Mirrored, State};
+use crate::metadata::mirror::{LACKS_OLD_RECORDS, Mirrored};
+use crate::partition::mirrored::State;
 use crate::security::acl::Acl;
 use std::collections::{BTreeMap, BTreeSet};
 

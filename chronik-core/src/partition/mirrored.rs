@@ -8,8 +8,8 @@
 use crate::batch::{Batch, Header, NotABatch};
 use crate::crc32c::crc32c_join;
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
-use crate::metadata::mirror::Mirror;
 use bytes::Bytes;
+use std::fmt;
 
 /// What is added to the producer ids of copied batches. No cluster issues this many.
 pub const PRODUCER_ID_DISTANCE: i64 = 1 << 56;
@@ -98,13 +98,6 @@ pub struct MirroredLog {
 }
 
 impl MirroredLog {
-    /// `None` for a partition that was added after the topic had become independent of its source.
-    pub fn of(mirror: &Mirror, partition: i32) -> Option<Self> {
-        let known = mirror.partition(partition)?;
-        let kept_from = known.switch_offset.filter(|_| mirror.state.keeps_way_back());
-        Some(Self { base_epoch: known.base_epoch, own_epoch: known.own_epoch, kept_from })
-    }
-
     /// Whether clients cannot write yet.
     pub fn is_copy(&self) -> bool {
         self.own_epoch.is_none()
@@ -124,6 +117,100 @@ impl MirroredLog {
     /// have written, since the log then gets whatever the client has read.
     pub fn last_common_epoch(&self) -> Option<LeaderEpoch> {
         self.own_epoch.map(|own| LeaderEpoch(own.0.saturating_sub(1)))
+    }
+}
+
+/// What a mirrored topic accepts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum State {
+    /// The copier appends the source's records.
+    #[default]
+    Following,
+    /// Nothing is appended. The metadata says why.
+    Stopped,
+    /// The source is being locked, and its last records are copied.
+    Switching,
+    /// Clients write here. Everything from the switch offset on is kept for a return.
+    Switched,
+    /// Clients still write here, while their records are written to the source.
+    Returning,
+    /// Clients cannot write. Their open transactions end, and the last records are written to the source.
+    EndingReturn,
+    /// Clients write here, and the source may have records that are missing here.
+    FailedOver,
+    /// Clients write here, and the way back was given up.
+    Finished,
+    /// The topic was restored. Markers of aborted transactions may have taken offsets of the source. Clients write here.
+    Restored,
+}
+
+impl State {
+    /// In the order of their stored numbers.
+    pub const ALL: [State; 9] = {
+        use State::*;
+        [Following, Stopped, Switching, Switched, Returning, EndingReturn, FailedOver, Finished, Restored]
+    };
+
+    /// The name in reports and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Following => "following",
+            State::Stopped => "stopped",
+            State::Switching => "switching",
+            State::Switched => "switched",
+            State::Returning => "returning",
+            State::EndingReturn => "ending-return",
+            State::FailedOver => "failed-over",
+            State::Finished => "finished",
+            State::Restored => "restored",
+        }
+    }
+
+    /// Whether the source's batches may be appended.
+    pub fn accepts_copies(self) -> bool {
+        matches!(self, State::Following | State::Switching)
+    }
+
+    /// Whether clients may produce.
+    pub fn accepts_writes(self) -> bool {
+        matches!(self, State::Switched | State::Returning) || self.is_final()
+    }
+
+    /// Whether the log has only the source's records, and the topic has no switch offsets.
+    pub fn is_before_switch(self) -> bool {
+        matches!(self, State::Following | State::Stopped | State::Switching)
+    }
+
+    /// Whether the records from the switch offset on must be kept for a return.
+    pub fn keeps_way_back(self) -> bool {
+        matches!(self, State::Switched | State::Returning | State::EndingReturn)
+    }
+
+    /// Whether the topic never follows again. Only then can clients delete records and add partitions.
+    pub fn is_final(self) -> bool {
+        matches!(self, State::FailedOver | State::Finished | State::Restored)
+    }
+
+    /// Whether a command may change this state to `next`. A topic that accepts copies stops before it fails over, so that
+    /// the ends of its logs can be read.
+    pub fn may_become(self, next: State) -> bool {
+        use State::*;
+        self == next
+            || matches!(
+                (self, next),
+                (Following, Stopped | Switching)
+                    | (Stopped, Following | FailedOver)
+                    | (Switching, Following | Stopped | Switched)
+                    | (Switched, Returning | Finished | FailedOver)
+                    | (Returning, Switched | EndingReturn | Finished | FailedOver)
+                    | (EndingReturn, Following | Switched | Returning | Finished | FailedOver)
+            )
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
     }
 }
 

@@ -2,11 +2,12 @@
 //! log if there is no valid checkpoint.
 
 use super::checkpoint::Checkpoint;
-use crate::batch::{Batch, EndMarker, Header};
+use crate::batch::Batch;
+use crate::batch::{EndMarker, Header};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Timestamp;
 use crate::wal::LogState;
-use crate::wal::repair::Damage;
+use crate::wal::repair::{Damage, Remains};
 
 /// A partition whose log is being read.
 #[derive(Debug)]
@@ -76,7 +77,7 @@ impl Recovering {
     /// Skips the next records, which are damaged. Returns false if they may have the marker of an open transaction, or without
     /// `is_blind`, of any transaction.
     pub fn skip_damaged(&mut self, damage: &Damage, is_blind: bool) -> bool {
-        match crate::repair::data_header(damage) {
+        match crate::partition::recovery::data_header(damage) {
             // It may begin a transaction, which must be known if the batch is repaired.
             Some(header) if header.attributes.is_transactional() => {
                 self.state.producers.note_again(&header, None, Timestamp(i64::MAX), self.state.high_watermark);
@@ -128,6 +129,16 @@ impl Recovered {
     pub fn is_damaged(&self) -> bool {
         self.checkpoint.high_watermark > self.log.end
     }
+}
+
+/// The header of a damaged batch, if it fits the batch's place and size, and the batch cannot be a marker.
+pub(crate) fn data_header(damage: &Damage) -> Option<Header> {
+    let Remains::Run { bytes, .. } = &damage.remains else { return None };
+    let header = Header::parse_beginning(bytes).ok()?;
+    let marker =
+        EndMarker { commits: true, coordinator_epoch: 0 }.to_batch(header.producer_id, 0, header.max_timestamp);
+    let fits = (header.base_offset..header.next_offset()) == damage.offsets && header.size_bytes() == bytes.len();
+    (fits && bytes.len() != marker.header.size_bytes()).then_some(header)
 }
 
 #[cfg(test)]

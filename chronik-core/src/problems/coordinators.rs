@@ -1,10 +1,10 @@
 //! The problems that a loss leaves for coordinators and their transactions.
 
-use super::words::topic_option;
 use super::{Kind, Problem, Remedy};
 use crate::ids::{NodeId, Offset};
-use crate::metadata::names::CONSUMER_OFFSETS;
+use crate::names::CONSUMER_OFFSETS;
 use crate::time::Timestamp;
+use crate::words::topic_option;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ pub(super) fn of_aborted(node: NodeId, all: &[AbortedTransaction], count_max: us
         _ => Remedy::inspect(format!(
             "Read their records with `chronik consume {} --from-beginning --isolation-level read_uncommitted --json`, and \
              produce those of committed transactions again.",
-            super::words::shell_quoted(topic)
+            crate::words::shell_quoted(topic)
         )),
     };
     let remedies = Vec::from_iter(topics.into_iter().map(advise).chain([Remedy::Scrub]));

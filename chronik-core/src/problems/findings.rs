@@ -7,14 +7,15 @@ use super::queues::{DeletedJobs, LostLetters, MissingState, WaitingLetters};
 use super::remains::{self, KeptRemains};
 use super::remedy::{self, Defect, Needed};
 use super::tasks::FailingTask;
-use super::words::shell_quoted;
 use super::{Kind, Problem, Remedy};
 use crate::copies::loss::PartitionLoss;
 use crate::ids::{LogId, NodeId, Offset};
+use crate::repair::choice::Unrepaired;
 use crate::repair::in_words;
 use crate::share::waits::WaitingPartition;
 use crate::vitals::clock::{Trouble, roughly};
 use crate::vitals::data_directory::Fault;
+use crate::words::shell_quoted;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -32,53 +33,6 @@ pub struct StuckMarker {
     pub error: String,
     /// The partition knows a higher epoch of the coordinator.
     pub is_fenced: bool,
-}
-
-/// Why damaged records are not repaired yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
-pub enum Unrepaired {
-    #[default]
-    #[error("The repair is in progress.")]
-    InProgress,
-    #[error("The log is being filled again from an intact replica.")]
-    Refilling,
-    #[error("Node {0} may have a copy, and does not send it.")]
-    NodeAway(NodeId),
-    #[error("Node {0} runs and may have a copy, but does not send it.")]
-    NodeSilent(NodeId),
-    #[error("Node {0} may have a copy, and is not in sync yet.")]
-    NotInSyncYet(NodeId),
-    #[error("Node {0} may have a copy, and can lead only after an unclean election.")]
-    NeedsElection(NodeId),
-    #[error("The log must be filled again from node {0}, and too few replicas would be in sync meanwhile.")]
-    TooFewInSync(NodeId),
-    #[error("No replica has a usable copy, and the disk {1} of node {0} is offline. That disk may have one.")]
-    DiskOffline(NodeId, String),
-    #[error("No replica has a usable copy, and node {0} cannot read or send a spare log that may have one.")]
-    SpareUnread(NodeId),
-    #[error("No replica has a usable copy.")]
-    NoCopy,
-    #[error("The storage plug-in cannot serve this log, and no in-sync replica is wholly intact.")]
-    NoIntactLog,
-    #[error(
-        "No replica has a usable copy, and the replica is offline without these records. They cannot be skipped if they may \
-         have the marker of an open transaction."
-    )]
-    Offline,
-    #[error("No replica has a usable copy, and records of this topic cannot be given up safely.")]
-    Indispensable,
-    #[error("Records can be given up only when they are committed, and the transactions before them have ended.")]
-    NotStable,
-    #[error(
-        "No replica has a usable copy. Records can be given up only when they are committed, and too few replicas are in sync."
-    )]
-    NotCommitted,
-    #[error("The storage keeps returning errors for reads, so other replicas lead.")]
-    ReadErrors,
-    #[error("The storage returns errors for reads, and no other replica has a copy.")]
-    Unreadable,
-    #[error("The repair has failed, and is repeated: {0}.")]
-    Failed(String),
 }
 
 impl Unrepaired {

@@ -2,10 +2,10 @@
 //! committed records, and that of only copies which continue without some.
 
 use super::remedy::{Needed, TOPICS_MAX};
-use super::words::{have, nodes};
 use super::{Facts, Kind, Problem, Remedy};
 use crate::copies::loss::PartitionLoss;
 use crate::ids::NodeId;
+use crate::words::{have, nodes};
 use std::collections::BTreeSet;
 
 /// All such partitions.

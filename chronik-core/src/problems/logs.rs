@@ -1,10 +1,10 @@
 //! The logs that nodes do not serve or cannot maintain.
 
 use super::remedy::{Defect, TOPICS_MAX};
-use super::words::have;
 use super::{Facts, Kind, Problem, Remedy};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::engines::BUILT_IN;
+use crate::words::have;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,11 +1,12 @@
 //! The problems of mirrored topics. They follow from the metadata alone, so `chronik mirror status` finds the same ones.
 
-use super::words::topics;
 use super::{Kind, Problem};
 use crate::metadata::Image;
 use crate::metadata::mirror::settings::SettingKind;
-use crate::metadata::mirror::{LACKS_OLD_RECORDS, Mirror, Seen, State, time_between};
+use crate::metadata::mirror::{LACKS_OLD_RECORDS, Mirror, Seen, time_between};
+use crate::partition::mirrored::State;
 use crate::time::Timestamp;
+use crate::words::topics;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -30,14 +30,12 @@ mod racks;
 pub mod remains;
 pub mod remedy;
 mod remote;
-pub(crate) mod retained;
 pub mod security;
 pub mod tasks;
 #[cfg(test)]
 mod tests;
 mod transports;
 mod upgrade;
-pub(crate) mod words;
 
 pub use kind::Kind;
 pub use logs::{LogFacts, MissingPlugin};

@@ -1,11 +1,11 @@
 //! Nodes that run but should not lead, and disks that fill.
 
 use super::remedy::Defect;
-use super::words::nodes;
 use super::{FREE_SHARE_MIN, Facts, Kind, Problem, Remedy};
 use crate::ids::NodeId;
 use crate::metadata::Image;
 use crate::metadata::obstacles::Obstacle;
+use crate::words::nodes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What an operator can do about an obstacle.

@@ -1,8 +1,8 @@
 //! What a node finds in its own process, and in its own view of the voters and the groups.
 
-use super::words::{named, nodes, shell_quoted};
 use super::{CERTIFICATE_DAYS_MIN, COMPACTION_DUE_MAX, DESCRIPTORS_SHARE_MAX};
 use super::{CertificateFacts, CompactionFacts, Facts, GroupFacts, Kind, Problem};
+use crate::words::{named, nodes, shell_quoted};
 
 /// The maximum number of groups that are reported, since one cause often affects many groups.
 const GROUPS_MAX: usize = 5;

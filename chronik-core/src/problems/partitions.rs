@@ -3,10 +3,11 @@
 use super::brokers::fault_of_tls;
 use super::lacking::Waiting;
 use super::remedy::{Needed, TOPICS_MAX};
-use super::words::{have, nodes};
-use super::{Facts, Kind, Problem, Remedy, retained};
+use super::{Facts, Kind, Problem, Remedy};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::obstacles::Obstacle;
+use crate::words::retained;
+use crate::words::{have, nodes};
 use std::collections::BTreeSet;
 
 /// Running nodes that are impaired, or lack room for records or a replication connection to another one.

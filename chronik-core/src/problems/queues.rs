@@ -1,9 +1,9 @@
 //! The problems of share groups that have lost their progress or their jobs, or cannot write dead letters.
 
-use super::words::{shell_quoted, topic_option};
 use super::{Kind, Problem};
 use crate::ids::NodeId;
-use crate::share::letters::Hindrance;
+use crate::metadata::dead_letters::Hindrance;
+use crate::words::{shell_quoted, topic_option};
 use std::ops::Range;
 use std::time::Duration;
 

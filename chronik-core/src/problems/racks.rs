@@ -1,6 +1,7 @@
 //! Preferred racks without a node.
 
-use super::{Facts, Kind, Problem, words};
+use super::{Facts, Kind, Problem};
+use crate::words;
 use std::collections::BTreeSet;
 
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {

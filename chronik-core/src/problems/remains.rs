@@ -1,10 +1,10 @@
 //! The logs that a node has set aside, and cannot delete.
 
-use super::words::shell_quoted;
 use super::{Kind, Problem, Remedy};
 use crate::copies::cover::END;
 use crate::ids::{LogId, NodeId, Offset};
 use crate::repair::in_words;
+use crate::words::shell_quoted;
 use std::ops::Range;
 
 /// Why remains stay until an operator acts.

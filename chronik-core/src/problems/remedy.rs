@@ -5,11 +5,11 @@
 //!
 //! The names and fields of the variants are JSON in `/cluster`. Operators in the simulator follow them.
 
-use super::words::{self, quoted, shell_quoted};
 use crate::causes::JournalError;
 use crate::ids::{NodeId, Offset};
 use crate::remote::replace::Deletion;
 use crate::wal::Cause;
+use crate::words::{self, quoted, shell_quoted};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::error::Error;

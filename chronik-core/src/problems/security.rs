@@ -2,10 +2,10 @@
 //!
 //! **Invariant:** a problem that follows from clients' tickets is never urgent, since anybody can send a ticket.
 
-use super::words::quoted;
 use super::{Facts, Kind, Problem, Remedy};
 use crate::ids::NodeId;
 use crate::metadata::obstacles::{Obstacle, description};
+use crate::words::quoted;
 use std::time::Duration;
 
 /// How long a lacking key is reported after the last ticket for it.

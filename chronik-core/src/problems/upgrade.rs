@@ -1,8 +1,8 @@
 //! An upgrade that is not finalized.
 
-use super::words::nodes;
 use super::{Facts, Kind, Problem};
 use crate::metadata::controller::{Unfinalized, unfinalized};
+use crate::words::nodes;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

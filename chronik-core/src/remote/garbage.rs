@@ -4,9 +4,9 @@
 //! succeed, and the manifest does not name the object, no later manifest will. So no clock is involved, an upload may take any
 //! time, and a former leader that continues to delete does no harm.
 
-use super::Head;
 use super::keys::{Kind, Name};
 use crate::ids::LeaderEpoch;
+use crate::metadata::remote::Head;
 use std::collections::BTreeSet;
 
 /// A partition's state in the metadata at some earlier time. Readers of still older states must have ended.

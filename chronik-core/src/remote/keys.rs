@@ -13,8 +13,10 @@
 //! ```
 
 use super::earlier::Earlier;
-use super::owner::Claim;
 use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
+use crate::metadata::ownership::Claim;
+use crate::metadata::ownership::OWNERS;
+use crate::metadata::remote::Stamp;
 use crate::record_fields::structure;
 
 /// The folder with what a restore needs besides the records. Only its objects are overwritten.
@@ -25,8 +27,6 @@ pub const METADATA: &str = "state/metadata";
 pub const OFFSETS: &str = "state/offsets";
 pub const SCHEMAS: &str = "state/schemas";
 pub const SHARES: &str = "state/shares";
-/// The folder of [`super::owner`].
-pub const OWNERS: &str = "owners";
 /// The folder of [`super::earlier`].
 pub const EARLIER: &str = "earlier";
 pub const TOPICS: &str = "topics";
@@ -65,15 +65,6 @@ fn log_of(key: &str) -> Option<LogId> {
     let mut parts = key.split('/').skip(1);
     let topic = TopicId(u128::from_str_radix(parts.next()?, 16).ok()?.to_be_bytes());
     Some(LogId { topic, partition: parts.next()?.parse().ok()? })
-}
-
-/// One attempt of a leader to commit a version of the manifest. All objects of the attempt have it in their names.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Stamp {
-    pub epoch: LeaderEpoch,
-    pub version: i64,
-    /// Random.
-    pub nonce: u64,
 }
 
 structure!(Stamp { epoch, version, nonce });

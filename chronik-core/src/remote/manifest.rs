@@ -1,9 +1,10 @@
 //! The list of a partition's objects. Each upload writes it again, so older entries move to pages, which never change.
 
-use super::Head;
-use super::keys::{Kind, Name, Stamp};
+use super::keys::{Kind, Name};
 use crate::coordinator::NotARecord;
 use crate::ids::Offset;
+use crate::metadata::remote::Head;
+use crate::metadata::remote::Stamp;
 use crate::partition::epochs::Epochs;
 use crate::record_fields::{Field, Reader, Writer, structure};
 use crate::time::Timestamp;

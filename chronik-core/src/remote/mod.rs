@@ -42,70 +42,18 @@ pub use chronik_base::remote::store;
 
 use crate::coordinator::NotARecord;
 use crate::crc32c::crc32c;
-use crate::ids::{LeaderEpoch, Offset};
-use crate::partition::recovery::Recovered;
+use crate::metadata::remote::Head;
 use crate::record_fields::{self, Field};
-use crate::time::Timestamp;
 use bytes::Bytes;
-use keys::{Kind, Name, Stamp};
+use keys::{Kind, Name};
 
 /// The version of manifests, pages, footers and the state of the cluster.
 const FORMAT: i16 = 0;
-
-/// What the metadata contains of a partition's remote tier.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pointer {
-    /// The log start that clients see. It advances without the store, and may pass the end of the manifest.
-    pub start: Offset,
-    pub head: Head,
-}
-
-/// The summary of a manifest. A manifest without objects is not stored.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Head {
-    pub stamp: Stamp,
-    /// The last version without objects, or of a replacement. All versions since then have the same record at each offset.
-    pub generation: i64,
-    pub start: Offset,
-    pub end: Offset,
-    /// The leader epoch of the last record.
-    pub last_epoch: LeaderEpoch,
-    pub max_timestamp: Timestamp,
-    /// The size of the batches.
-    pub bytes: u64,
-    pub objects: u64,
-}
 
 impl Head {
     /// `None` if there are no objects.
     pub fn manifest(&self) -> Option<Name> {
         (self.objects > 0).then_some(Name { kind: Kind::Manifest, end: self.end, stamp: self.stamp })
-    }
-}
-
-impl Pointer {
-    /// All records below this offset are uploaded or deleted.
-    pub fn floor(&self) -> Offset {
-        self.start.max(self.head.end)
-    }
-
-    pub fn has_records(&self) -> bool {
-        self.start < self.head.end
-    }
-}
-
-/// What the log of a leader must continue. The default accepts all logs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Floor {
-    pub offset: Offset,
-    /// The epoch of the record before `offset`, if the log may have another record there.
-    pub last_epoch: Option<LeaderEpoch>,
-}
-
-impl Floor {
-    pub fn is_continued_by(&self, Recovered { log, checkpoint, .. }: &Recovered) -> bool {
-        let matches = |epoch| log.start >= self.offset || checkpoint.epochs.at(self.offset + -1) == Some(epoch);
-        log.end >= self.offset && self.last_epoch.is_none_or(matches)
     }
 }
 

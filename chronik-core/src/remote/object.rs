@@ -1,11 +1,11 @@
 //! An object of records: batches as clients get them, followed by a [`Footer`]. It is read in chunks of whole batches.
 
-use super::keys::Stamp;
 use super::manifest::Entry;
 use super::{Damage, seal};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::crc32c::{crc32c, crc32c_append};
 use crate::ids::Offset;
+use crate::metadata::remote::Stamp;
 use crate::partition::checkpoint::Checkpoint;
 use crate::partition::producers::{Producer, Producers};
 use crate::partition::transactions::AbortedTransaction;

@@ -9,57 +9,15 @@
 //! Each new owner begins a **generation** of the store with a **grant**: a claim that someone has written for its metadata. The
 //! versions of its manifests begin at [`first_version`], so the name of each object shows its generation.
 
-use super::Head;
-use super::keys::{Name, OWNERS};
-use crate::ids::{NodeId, Offset};
+use super::keys::Name;
+use crate::ids::NodeId;
 use crate::metadata::Image;
 use crate::metadata::history::{History, Mark, Standing};
+use crate::metadata::ownership::OWNERS;
 use crate::metadata::ownership::Ownership;
+use crate::metadata::ownership::{Claim, VERSION_BITS};
+use crate::metadata::remote::Head;
 use std::cmp::Ordering;
-
-/// The bits of a version that count the manifests of one generation.
-const VERSION_BITS: u32 = 40;
-/// The versions of later generations would be negative.
-const GENERATION_MAX: u32 = (i64::MAX >> VERSION_BITS) as u32;
-
-/// The [`Mark`] of an owner in the store. Its key has all fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Claim {
-    pub generation: u32,
-    /// Zero in a grant.
-    pub position: Offset,
-    /// Random. A grant repeats that of the last claim of its receiver.
-    pub nonce: u64,
-    pub history: History,
-}
-
-impl Claim {
-    /// The grant for a restored broker, whose history and store have this generation. `id` is random.
-    pub fn of_restore(generation: u32, id: [u8; 16]) -> Self {
-        Self::grant(generation, History { generation, id }, None)
-    }
-
-    /// The grant for metadata with this history, whose last claim is `planned`.
-    pub fn grant(generation: u32, history: History, planned: Option<Claim>) -> Self {
-        Self { generation, position: Offset::ZERO, nonce: planned.map_or(0, |planned| planned.nonce), history }
-    }
-
-    pub fn key(&self) -> String {
-        let Self { generation, position, nonce, history } = self;
-        let id = u128::from_be_bytes(history.id);
-        format!("{OWNERS}/{generation}-{position}-{nonce:016x}-{}-{id:032x}", history.generation)
-    }
-
-    /// `None` if [`Claim::key`] does not return such a key.
-    pub fn parse(key: &str) -> Option<Self> {
-        let mut parts = key.rsplit_once('/')?.1.split('-');
-        let (generation, position) = (parts.next()?.parse().ok()?, Offset(parts.next()?.parse().ok()?));
-        let (nonce, of_history) = (u64::from_str_radix(parts.next()?, 16).ok()?, parts.next()?.parse().ok()?);
-        let id = u128::from_str_radix(parts.next()?, 16).ok()?.to_be_bytes();
-        let claim = Self { generation, position, nonce, history: History { generation: of_history, id } };
-        (claim.key() == key && generation <= GENERATION_MAX).then_some(claim)
-    }
-}
 
 /// The key that a node writes when it has found the claim of its cluster. It shows the others that it uses the same store.
 pub fn node_key(node: NodeId) -> String {
@@ -70,11 +28,6 @@ pub fn node_key(node: NodeId) -> String {
 pub fn next_generation(claims: impl IntoIterator<Item = Claim>, history: History) -> u32 {
     let last = claims.into_iter().map(|claim| claim.generation).max().unwrap_or(0);
     (last + 1).max(history.generation)
-}
-
-/// No manifest of this generation has a lower version.
-pub fn first_version(generation: u32) -> i64 {
-    i64::from(generation) << VERSION_BITS
 }
 
 /// The generation in which an object with this version was written.
@@ -172,10 +125,13 @@ pub fn judge(image: &Image, claims: &[Claim]) -> Verdict {
 mod tests {
     use super::*;
     use crate::ids::LeaderEpoch;
+    use crate::ids::Offset;
     use crate::metadata::controller::{FirstStart, bootstrap};
+    use crate::metadata::ownership::first_version;
     use crate::metadata::records::Record;
+    use crate::metadata::remote::Stamp;
     use crate::metadata::{ClusterDefaults, Delta, history};
-    use crate::remote::keys::{Kind, Stamp};
+    use crate::remote::keys::Kind;
 
     const FIRST: FirstStart = FirstStart { cluster_id: [1; 16] };
 

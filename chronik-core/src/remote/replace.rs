@@ -4,10 +4,11 @@
 //! ones. So every manifest names all intact objects, and a change of leader leaves only objects that no manifest names.
 //! The log start does not change: only an operator gives records up.
 
-use super::Head;
-use super::keys::{Kind, Name, Stamp};
+use super::keys::{Kind, Name};
 use super::manifest::{Entry, Manifest, from_offset};
 use crate::ids::Offset;
+use crate::metadata::remote::Head;
+use crate::metadata::remote::Stamp;
 use crate::partition::epochs::Epochs;
 use crate::time::{Monotonic, Timestamp};
 use std::fmt;

@@ -12,7 +12,7 @@ use crate::group::roster::records::{AnyChange, GroupEpoch, Partitions};
 use crate::group::share::records::{self as share, SharedTopic, SharedTopics};
 use crate::ids::{LogId, Offset, TopicId};
 use crate::metadata::Image;
-use crate::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+use crate::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use crate::record_fields::structure;
 use crate::share::coordinator::{Coordinator, ShareKey, first_record};
 use crate::time::Timestamp;

@@ -4,11 +4,16 @@ use super::manifest::{Entry, Manifest};
 use super::object::{Batches, Builder, Footer};
 use super::*;
 use crate::batch::{self, RecordOut};
+use crate::ids::{LeaderEpoch, Offset};
 use crate::ids::{LogId, ProducerId, TopicId};
+use crate::metadata::remote::Floor;
+use crate::metadata::remote::Stamp;
 use crate::partition::epochs::Epochs;
+use crate::partition::recovery::Recovered;
 use crate::partition::retention::Retention;
 use crate::partition::transactions::AbortedTransaction;
 use crate::time::Monotonic;
+use crate::time::Timestamp;
 use crate::wal::{LogState, ReadRange, SegmentInfo};
 use std::time::Duration;
 

@@ -16,7 +16,6 @@ mod tests;
 use crate::ids::NodeId;
 use crate::metadata::Partition;
 use crate::metadata::topic_config::TopicConfig;
-use crate::problems::findings::Unrepaired;
 
 /// A failure may pass, and other nodes may still be starting. So a log is filled again only after so many attempts.
 pub const ATTEMPTS_BEFORE_REFILL: u32 = 2;
@@ -235,4 +234,51 @@ fn without_copy(facts: &Facts) -> Step {
         _ if facts.replaces_ranges => Unrepaired::Offline,
         _ => Unrepaired::NoIntactLog,
     })
+}
+
+/// Why damaged records are not repaired yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
+pub enum Unrepaired {
+    #[default]
+    #[error("The repair is in progress.")]
+    InProgress,
+    #[error("The log is being filled again from an intact replica.")]
+    Refilling,
+    #[error("Node {0} may have a copy, and does not send it.")]
+    NodeAway(NodeId),
+    #[error("Node {0} runs and may have a copy, but does not send it.")]
+    NodeSilent(NodeId),
+    #[error("Node {0} may have a copy, and is not in sync yet.")]
+    NotInSyncYet(NodeId),
+    #[error("Node {0} may have a copy, and can lead only after an unclean election.")]
+    NeedsElection(NodeId),
+    #[error("The log must be filled again from node {0}, and too few replicas would be in sync meanwhile.")]
+    TooFewInSync(NodeId),
+    #[error("No replica has a usable copy, and the disk {1} of node {0} is offline. That disk may have one.")]
+    DiskOffline(NodeId, String),
+    #[error("No replica has a usable copy, and node {0} cannot read or send a spare log that may have one.")]
+    SpareUnread(NodeId),
+    #[error("No replica has a usable copy.")]
+    NoCopy,
+    #[error("The storage plug-in cannot serve this log, and no in-sync replica is wholly intact.")]
+    NoIntactLog,
+    #[error(
+        "No replica has a usable copy, and the replica is offline without these records. They cannot be skipped if they may \
+         have the marker of an open transaction."
+    )]
+    Offline,
+    #[error("No replica has a usable copy, and records of this topic cannot be given up safely.")]
+    Indispensable,
+    #[error("Records can be given up only when they are committed, and the transactions before them have ended.")]
+    NotStable,
+    #[error(
+        "No replica has a usable copy. Records can be given up only when they are committed, and too few replicas are in sync."
+    )]
+    NotCommitted,
+    #[error("The storage keeps returning errors for reads, so other replicas lead.")]
+    ReadErrors,
+    #[error("The storage returns errors for reads, and no other replica has a copy.")]
+    Unreadable,
+    #[error("The repair has failed, and is repeated: {0}.")]
+    Failed(String),
 }

@@ -9,7 +9,7 @@ pub mod giving_up;
 #[cfg(test)]
 mod tests;
 
-use crate::batch::{Batch, EndMarker, Header, batches};
+use crate::batch::{Batch, batches};
 use crate::compaction::gaps::{filler, is_filler};
 use crate::ids::Offset;
 use crate::partition::epochs::Epochs;
@@ -65,14 +65,4 @@ pub fn in_words(ranges: &[Range<Offset>]) -> String {
     let named = ranges.iter().take(NAMED_MAX).map(|range| format!("{} to {}", range.start, range.end.0 - 1));
     let others = (ranges.len() > NAMED_MAX).then(|| format!("and {} more ranges", ranges.len() - NAMED_MAX));
     format!("offsets {}", Vec::from_iter(named.chain(others)).join(", "))
-}
-
-/// The header of a damaged batch, if it fits the batch's place and size, and the batch cannot be a marker.
-pub(crate) fn data_header(damage: &Damage) -> Option<Header> {
-    let Remains::Run { bytes, .. } = &damage.remains else { return None };
-    let header = Header::parse_beginning(bytes).ok()?;
-    let marker =
-        EndMarker { commits: true, coordinator_epoch: 0 }.to_batch(header.producer_id, 0, header.max_timestamp);
-    let fits = (header.base_offset..header.next_offset()) == damage.offsets && header.size_bytes() == bytes.len();
-    (fits && bytes.len() != marker.header.size_bytes()).then_some(header)
 }

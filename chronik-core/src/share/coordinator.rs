@@ -16,7 +16,7 @@ use crate::coordinator::journal::{self, Journal};
 use crate::coordinator::snapshot::{self, LiveRecords};
 use crate::coordinator::{NotARecord, RawRecord, StateMachine};
 use crate::ids::{LogId, Offset, TopicId};
-use crate::metadata::names::topic_id_text;
+use crate::names::topic_id_text;
 use crate::record_fields::{self, Field, Reader, decode, structure};
 use crate::time::{Monotonic, Now, Timestamp};
 use bytes::Bytes;

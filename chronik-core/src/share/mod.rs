@@ -10,7 +10,6 @@
 //! [`crate::group::share`] has the members and their assignments.
 
 pub mod coordinator;
-pub mod letters;
 pub mod partition;
 mod portions;
 pub mod state;

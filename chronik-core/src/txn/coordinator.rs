@@ -27,7 +27,6 @@ use crate::coordinator::snapshot::{self, LiveRecords};
 use crate::coordinator::timers::Timers;
 use crate::coordinator::{self, NotARecord, StateMachine};
 use crate::ids::Offset;
-use crate::metadata::features::RELEASE_0_6;
 use crate::time::{Monotonic, Now, Timestamp};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -230,9 +229,9 @@ impl<K> Coordinator<K> {
         }
     }
 
-    /// Notes the finalized level of `chronik.release`, which decides what later records contain.
-    pub fn set_release(&mut self, level: i16) {
-        self.stores_last_epochs = level >= RELEASE_0_6;
+    /// Decides whether later records contain the last epoch of their producer. That needs level 3 of `chronik.release`.
+    pub fn store_last_epochs(&mut self, stores: bool) {
+        self.stores_last_epochs = stores;
     }
 
     /// The stored state of a transactional id.

@@ -14,7 +14,6 @@ use super::transitions::{Identity, TransactionError};
 use crate::coordinator::simulation::{self, LogRecord, replay};
 use crate::coordinator::{StateMachine, snapshot};
 use crate::ids::ProducerId;
-use crate::metadata::features::{RELEASE_0_5, RELEASE_0_6};
 use crate::time::Timestamp;
 use std::collections::BTreeMap;
 
@@ -57,7 +56,7 @@ fn state<K>(coordinator: &Coordinator<K>) -> BTreeMap<String, Transaction> {
 
 fn coordinator<K>() -> Coordinator<K> {
     let mut coordinator = Coordinator::new(settings());
-    coordinator.set_release(RELEASE_0_6);
+    coordinator.store_last_epochs(true);
     coordinator
 }
 
@@ -240,7 +239,7 @@ fn a_repeated_request_for_an_epoch_gets_the_same_answer_from_the_next_coordinato
 #[test]
 fn the_last_epoch_is_not_stored_before_its_release_is_finalized() {
     let (mut sim, asking) = (Simulation::with_epoch(3), Some(identity(7, 3)));
-    sim.coordinator.set_release(RELEASE_0_5);
+    sim.coordinator.store_last_epochs(false);
     assert_eq!([sim.initialise(asking, 8), sim.initialise(asking, 8)], [Ok(identity(7, 4)); 2]);
     assert_eq!(fold(&sim.log.records)[ID].last_epoch, -1);
 }

@@ -1,6 +1,6 @@
 //! The words for reassignments that wait for a [retained](crate::metadata::log_comparison::Comparison::retained) replica.
 
-use super::words::{named, nodes};
+use super::{named, nodes};
 use crate::ids::NodeId;
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Keeps the table of crates in `README.md`: each crate imports the crates that its row names, and no others of chronik.
+//! Keeps the table of crates in `README.md`: each crate has a row, and imports only from rows above it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +15,7 @@ fn marked(text: &str, mark: char) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn crates_import_what_the_table_says() {
+fn crates_import_only_from_rows_above_them() {
     let workspace = read("Cargo.toml");
     let folders: BTreeMap<&str, &str> = (workspace.lines().filter(|line| line.starts_with("chronik")))
         .filter_map(|line| Some((line.split_once(" = { path")?.0, marked(line, '"').next()?)))
@@ -32,14 +32,15 @@ fn crates_import_what_the_table_says() {
 
     let page = read("chronik-core/README.md");
     let rows = page.lines().skip_while(|line| !line.starts_with("| Crate |")).skip(2).take_while(|it| !it.is_empty());
-    let mut table = BTreeMap::new();
+    let mut above = BTreeSet::new();
     for row in rows {
-        let cells: Vec<&str> = row.split('|').collect();
-        table.extend(marked(cells[1], '`').map(|folder| (folder, marked(cells[3], '`').collect::<BTreeSet<_>>())));
+        let folders = Vec::from_iter(marked(row.split('|').nth(1).expect("a cell"), '`'));
+        for folder in &folders {
+            let imported = imports.remove(folder).unwrap_or_else(|| panic!("{folder} is no crate, or has two rows"));
+            let wrong = Vec::from_iter(imported.difference(&above).filter(|it| !it.starts_with("tests/")));
+            assert!(wrong.is_empty(), "{folder} imports {wrong:?}, whose rows are not above its own");
+        }
+        above.extend(folders);
     }
-    // The broker may import all others, and none imports it.
-    assert!(table.remove("chronik-api").is_some() && imports.remove("chronik-api").is_some());
-    for folder in imports.keys().chain(table.keys()) {
-        assert_eq!(imports.get(folder), table.get(folder), "the imports of {folder}, and its row in the table");
-    }
+    assert!(imports.is_empty(), "the table lacks {:?}", imports.keys());
 }

@@ -1,5 +1,6 @@
 //! Why a request failed. The messages name no flags and no commands: the commands add these hints.
 
+use crate::printable;
 use chronik_proto_kafka::{ErrorCode, Str};
 use rustls::{AlertDescription, CertificateError};
 use std::io;
@@ -59,14 +60,14 @@ pub enum ClientError {
     Refused { doing: String, code: ErrorCode, message: Option<String> },
 }
 
-/// The name of an error. The code of [`crate::fetcher::not_now`] only makes callers try again, and would mislead.
+/// The name of an error. The code of [`chronik_client::fetcher::not_now`] only makes callers try again, and would mislead.
 fn name(code: ErrorCode, message: Option<&str>) -> String {
     let is_explained = code == ErrorCode::LEADER_NOT_AVAILABLE && message.is_some_and(|it| !it.is_empty());
     if is_explained { String::new() } else { format!(": {code}") }
 }
 
 /// The broker's message, and the meaning of known errors.
-pub(super) fn explain(code: ErrorCode, message: Option<&str>) -> String {
+pub fn explain(code: ErrorCode, message: Option<&str>) -> String {
     let hint = match code {
         ErrorCode::MESSAGE_TOO_LARGE => "The topic's max.message.bytes bounds a batch.",
         // Brokers also use the code for internal topics, and for names that collide.
@@ -86,11 +87,6 @@ pub(super) fn explain(code: ErrorCode, message: Option<&str>) -> String {
     let message = message.filter(|message| !message.is_empty()).map(|message| format!(": {message}"));
     let hint = if hint.is_empty() { String::new() } else { format!("\n  {hint}") };
     printable(&message.unwrap_or_default()) + &hint
-}
-
-/// Escapes control characters, so that text from the network cannot control the terminal.
-pub fn printable(text: &str) -> String {
-    text.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
 }
 
 /// Converts an error code to a result.
@@ -113,7 +109,7 @@ impl ClientError {
     }
 
     /// For a cluster that is known to use TLS: a handshake without an answer means that the broker has failed.
-    pub(super) fn of_known_listener(self) -> Self {
+    pub fn of_known_listener(self) -> Self {
         let api = "the TLS handshake";
         match self {
             Self::Tls { address, why: TlsFault::Closed } => Self::Closed { address, api },
@@ -166,7 +162,7 @@ pub enum TlsFault {
 }
 
 impl TlsFault {
-    pub(super) fn of(why: &io::Error, has_certificate: bool) -> Self {
+    pub fn of(why: &io::Error, has_certificate: bool) -> Self {
         use AlertDescription::*;
         use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
         let Some(of_tls) = why.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {

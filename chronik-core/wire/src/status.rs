@@ -2,7 +2,7 @@
 
 use crate::reports;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::mirror::State;
+use chronik_core::partition::mirrored::State;
 use chronik_core::problems::{MirrorFacts, Remedy};
 use chronik_core::time::Timestamp;
 use serde_json::Value;

@@ -5,8 +5,8 @@
 //!
 //! ```ignore
 //! struct Mine;
-//! impl chronik_plugin_sdk::Author for Mine { /* … */ }
-//! chronik_plugin_sdk::export_engine!(Mine);
+//! impl crate::Author for Mine { /* … */ }
+//! crate::export_engine!(Mine);
 //! ```
 //!
 //! Rules: only the C interface is used between broker and plug-in, since they may be built with different compilers.

@@ -1,7 +1,7 @@
 //! The rules for storage engines, from the contract in [`chronik_base::wal`].
 //!
 //! ```ignore
-//! chronik_conformance::wal_suite!(MyStore::new());
+//! crate::wal_suite!(MyStore::new());
 //! ```
 //!
 //! creates a test for each rule. A [`Store`] is the place where an engine keeps its logs. Rules start engines on it, and if the

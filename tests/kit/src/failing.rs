@@ -1,12 +1,11 @@
 //! A storage engine for tests that fails on demand.
 
-use crate::runtime::lock;
 use async_trait::async_trait;
 use bytes::Bytes;
-use chronik_core::ids::{LogId, Offset};
-use chronik_core::pending::{Done, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::*;
+use chronik_base::ids::{LogId, Offset};
+use chronik_base::pending::{Done, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::*;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -19,7 +18,7 @@ type SyncDone = Done<Result<Offset, WalError>>;
 
 /// The operations that fail.
 #[derive(Default)]
-pub(crate) struct Failures {
+pub struct Failures {
     pub syncs: AtomicBool,
     /// With `Full`.
     pub appends: AtomicBool,
@@ -55,7 +54,7 @@ pub(crate) struct Failures {
 impl Failures {
     /// Counts a write, and returns its failure if none was left.
     pub fn has_ended<T>(&self) -> Option<Started<Result<T, WalError>>> {
-        let mut left = lock(&self.writes_left);
+        let mut left = self.writes_left.lock().expect("nobody panics");
         let has_ended = *left == Some(0);
         *left = left.map(|left| left.saturating_sub(1));
         has_ended.then(|| Started::Now(Err(WalError::Failed(Cause::new("the process has ended")))))
@@ -91,7 +90,7 @@ impl Wal for Failing {
         if self.failures.syncs.load(Ordering::Relaxed) {
             return Started::Now(Err(WalError::Failed(Cause::new("the disk is on fire"))));
         }
-        if let Some(held) = &mut *lock(&self.failures.held_syncs) {
+        if let Some(held) = &mut *self.failures.held_syncs.lock().expect("nobody panics") {
             held.push(done);
             return Started::Later;
         }
@@ -99,7 +98,14 @@ impl Wal for Failing {
     }
     fn read(&self, range: ReadRange, done: Done<Result<Chunk, WalError>>) -> Started<Result<Chunk, WalError>> {
         let upto = if range.max_bytes == 0 { range.from + 1 } else { range.upto };
-        if lock(&self.failures.damaged).as_ref().is_some_and(|it| it.start < upto && range.from < it.end) {
+        if self
+            .failures
+            .damaged
+            .lock()
+            .expect("nobody panics")
+            .as_ref()
+            .is_some_and(|it| it.start < upto && range.from < it.end)
+        {
             return Started::Now(Err(WalError::Corrupt { offset: range.from }));
         }
         self.inner.read(range, done)
@@ -212,7 +218,7 @@ impl Replacement for FailingReplacement {
     }
     fn commit(self: Box<Self>) -> Result<(), WalError> {
         // It stays locked, so that the last write has ended when a test sees that none is left.
-        let mut left = lock(&self.failures.writes_left);
+        let mut left = self.failures.writes_left.lock().expect("nobody panics");
         if *left == Some(0) {
             return Err(WalError::Failed(Cause::new("the process has ended")));
         }
@@ -221,7 +227,7 @@ impl Replacement for FailingReplacement {
     }
 }
 
-pub(crate) struct FailingEngine {
+pub struct FailingEngine {
     inner: Arc<dyn WalEngine>,
     pub failures: Arc<Failures>,
 }
@@ -277,7 +283,7 @@ impl WalEngine for FailingEngine {
             _ => self.inner.set_aside(id).await,
         }
     }
-    fn remains(&self) -> Option<&dyn chronik_core::wal::remains::RemainsStore> {
+    fn remains(&self) -> Option<&dyn chronik_base::wal::remains::RemainsStore> {
         self.inner.remains().filter(|_| self.failures.device_bytes.load(Ordering::Relaxed) > 0)
     }
     fn usage(&self) -> Usage {
@@ -291,7 +297,7 @@ impl WalEngine for FailingEngine {
         }
     }
     fn free_inodes(&self) -> Option<u64> {
-        lock(&self.failures.free_inodes).or_else(|| self.inner.free_inodes())
+        self.failures.free_inodes.lock().expect("nobody panics").or_else(|| self.inner.free_inodes())
     }
     fn abandon(&self) {
         self.inner.abandon();

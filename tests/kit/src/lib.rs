@@ -4,7 +4,8 @@
 //! - [`built`]: the paths of built programs and plug-ins.
 //! - [`http`]: one HTTP request. `s3`: a bucket in memory. `wait`: waits for a condition.
 //! - [`manual`]: the links and the commands in the pages. `layers`: the order of a crate's modules.
-//! - [`disk`] and [`threads`]: a simulated disk and simulated threads for the segment engine.
+//! - [`disk`] and [`threads`]: a simulated disk and simulated threads for the segment engine. [`failing`]: a storage engine
+//!   that fails on demand.
 //!
 //! This crate must not depend on the core, the host or the broker, so that the tests of an engine do not compile them.
 
@@ -12,6 +13,7 @@ pub mod authority;
 pub mod broker;
 pub mod built;
 pub mod disk;
+pub mod failing;
 pub mod http;
 pub mod layers;
 pub mod manual;

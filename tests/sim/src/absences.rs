@@ -10,7 +10,7 @@ use chronik_core::metadata::controller::{self, Reassignment, TopicRef};
 use chronik_core::metadata::log_marks::Stray;
 use chronik_core::partition::parts::counterpart;
 use chronik_core::partition::removed;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use chronik_storage_segment::disk::Disk;
 use std::collections::BTreeSet;
 use std::path::Path;

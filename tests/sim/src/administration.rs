@@ -15,8 +15,8 @@ use chronik_core::metadata::controller::{
     ResourceAlteration, SuperUsers, UpdateKind,
 };
 use chronik_core::metadata::features::GROUP_VERSION;
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::metadata::remote::Commit;
+use chronik_core::names::CONSUMER_OFFSETS;
 use chronik_core::partition::retention::{Retention, drop_old};
 use std::collections::BTreeSet;
 use std::convert::Infallible;

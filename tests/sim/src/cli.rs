@@ -12,7 +12,7 @@ use crate::simulation::{Outcome, run_reduced};
 use crate::single_faults::{self, pairs};
 use crate::trace::TraceOutput;
 use chronik_core::causes::with_causes;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use clap::Parser;
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;

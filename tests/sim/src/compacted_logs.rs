@@ -10,7 +10,7 @@ use chronik_core::batch::{Batch, batches};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{ReadRange, Wal};
-use chronik_host::partitions::Partition;
+use chronik_replicas::partitions::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

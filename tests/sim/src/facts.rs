@@ -5,7 +5,7 @@ use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::txn::Identity;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

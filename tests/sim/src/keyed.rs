@@ -3,7 +3,7 @@
 use chronik_core::batch::{self, Batch, Records};
 use chronik_core::ids::Offset;
 use chronik_core::payload::Payload;
-use chronik_host::compression::records::inflate_batch;
+use chronik_wire::compression::records::inflate_batch;
 
 /// Maximum size of a simulated batch without compression.
 const INFLATED_BYTES_MAX: usize = 1 << 20;

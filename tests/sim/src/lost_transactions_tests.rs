@@ -8,7 +8,7 @@ use crate::rt::SIMULATION;
 use crate::script;
 use crate::simulation::Simulation;
 use chronik_core::ids::{LogId, NodeId};
-use chronik_core::metadata::names::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use chronik_core::names::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use chronik_core::problems::Kind;
 use std::rc::Rc;
 use std::time::Duration;

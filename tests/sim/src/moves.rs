@@ -9,7 +9,7 @@ use chronik_core::metadata::Topic;
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration, SuperUsers};
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::{MOVE, Move, SecondEngine};
-use chronik_host::engines::engine_of;
+use chronik_replicas::engines::engine_of;
 use std::rc::Rc;
 use std::time::Duration;
 

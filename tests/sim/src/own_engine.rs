@@ -18,8 +18,8 @@ use chronik_core::wal::{
     Appended, Capabilities, Chunk, EngineError, LogState, OpenOptions, ReadRange, Rejected, Run, Segmented, Survives,
     Usage, Wal, WalEngine, WalError,
 };
-use chronik_host::runtime::lock;
 use chronik_plugin_host::{PluginEngine, PluginOptions};
+use chronik_runtime::lock;
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::threads::{Lane, Threads};
 use futures::executor::block_on;

@@ -17,7 +17,7 @@ use crate::rng::Rng;
 use crate::trace::Trace;
 use agenda::{Agenda, Timed};
 use chronik_core::time::{Monotonic, Now};
-use chronik_host::runtime::{Platform, lock};
+use chronik_runtime::{Platform, lock};
 use chronik_storage_segment::threads::{Job, Lane};
 use platform::{Asked, Clock, SimPlatform};
 use std::cell::{Cell, RefCell};
@@ -203,7 +203,7 @@ pub struct Lanes {
 
 impl chronik_storage_segment::threads::Threads for Lanes {
     fn report_together(&self, report: &mut dyn FnMut()) {
-        chronik_host::partitions::partition::complete_together(report, |task| task);
+        chronik_replicas::partitions::partition::complete_together(report, |task| task);
     }
 
     fn run(&self, lane: Lane, job: Job) {

@@ -17,7 +17,7 @@ use chronik_config::Durability;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Settings;
 use chronik_core::wal::Survives;
-use chronik_host::partitions::compaction::Timing;
+use chronik_replicas::partitions::compaction::Timing;
 use chronik_storage_segment::{SegmentOptions, SyncFilesystem, SyncPolicy};
 use std::time::Duration;
 

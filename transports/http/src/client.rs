@@ -1,7 +1,7 @@
 //! The HTTP client, for the admin port, schema registries and the keys of OAuth providers.
 
+use crate::{Connector, Proxy};
 use bytes::Bytes;
-use chronik_http::{Connector, Proxy};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
@@ -85,7 +85,7 @@ impl Get<'_> {
 }
 
 /// A connection for one request after the other. The caller limits the time.
-pub(crate) struct Connection {
+pub struct Connection {
     /// The value of the header Host.
     server: String,
     /// The scheme and the server.

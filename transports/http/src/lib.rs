@@ -2,6 +2,7 @@
 //!
 //! **Invariant:** a proxy is used only where the operator has asked for it. Its login is in no message, and goes to no other server.
 
+pub mod client;
 mod connector;
 mod proxy;
 mod stream;

@@ -1,8 +1,8 @@
-//! Rules as values, for the command and the console. [`super::create`] and [`super::delete`] apply them.
+//! Rules as values, for the command and the console. [`crate::acl::create`] and [`crate::acl::delete`] apply them.
 
-use super::{MATCH, filter, matching, words};
+use crate::acl::{MATCH, filter, matching, words};
+use crate::failure::Failure;
 use crate::names::Users;
-use crate::output::Failure;
 use crate::values::check_length;
 use chronik_client::{Client, ClientError};
 use chronik_core::security::acl::{Acl, AclOperation, PatternType, Permission, RawAcl, ResourcePattern};
@@ -108,7 +108,7 @@ pub struct Shown {
 
 impl Shown {
     /// Later releases may have numbers that this one does not know.
-    pub(super) fn new(
+    pub fn new(
         (kind, name, pattern): (i8, &str, i8),
         principal: &str,
         host: &str,
@@ -136,7 +136,7 @@ impl Shown {
             pattern_type: pattern_type.number(),
             principal: &self.principal,
             host: &self.host,
-            operation: super::operation(&self.operation).map_err(Failure::usage)?.number(),
+            operation: crate::acl::operation(&self.operation).map_err(Failure::usage)?.number(),
             permission: named(&self.permission, [Permission::Allow, Permission::Deny], Permission::name)?.number(),
         })
     }

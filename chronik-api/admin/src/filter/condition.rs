@@ -7,7 +7,7 @@ use super::comparison::{Comparison, Operator, unquoted};
 use super::hints::Seen;
 use super::number::Number;
 use crate::java_types::JavaType;
-use chronik_client::schemas::decoder::Part;
+use chronik_wire::schemas::decoder::Part;
 
 /// The names in the path of a field. The JSON is read once for each.
 pub(super) const PATH_NAMES_MAX: usize = 32;

@@ -4,8 +4,8 @@ use super::comparison::{Comparison, Value};
 use super::condition::{Condition, PATH_NAMES_MAX, Subject};
 use super::fields;
 use crate::java_types::JavaType;
-use chronik_client::schemas::decoder::Part;
 use chronik_schema::text::excerpt;
+use chronik_wire::schemas::decoder::Part;
 use std::collections::BTreeSet;
 
 /// Names are collected from so many records, and then from one in so many. That keeps a search with a wrong path fast.

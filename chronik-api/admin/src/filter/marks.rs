@@ -5,7 +5,7 @@
 use super::comparison::Value;
 use super::condition::Subject;
 use super::{Filter, fields, has_own_spellings};
-use chronik_client::schemas::decoder::{Format, Part};
+use chronik_wire::schemas::decoder::{Format, Part};
 use std::ops::Range;
 
 /// The places of one condition or pattern in one text. Finding each may read the rest of the text.

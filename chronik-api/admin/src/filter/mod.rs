@@ -22,8 +22,8 @@ pub use condition::doubt;
 pub use hints::Hint;
 
 use crate::java_types::{JavaType, Typed};
-use chronik_client::schemas::decoder::{Format, Part};
 use chronik_core::batch::Record;
+use chronik_wire::schemas::decoder::{Format, Part};
 use comparison::Value;
 use condition::{Condition, Subject};
 use pattern::Pattern;

@@ -3,11 +3,11 @@
 //! Unknown fields and a missing value are errors. Otherwise any other JSON document would become a null value, which
 //! deletes a key from a compacted topic. The field `transaction` is an error, too: the copy would be a committed record.
 
-use super::encode::Encoder;
-use chronik_client::printable;
-use chronik_client::schemas::decoder;
-use chronik_client::schemas::encoder::Edit;
+use crate::produce::encode::Encoder;
 use chronik_core::time::Timestamp;
+use chronik_wire::printable;
+use chronik_wire::schemas::decoder;
+use chronik_wire::schemas::encoder::Edit;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
@@ -18,7 +18,7 @@ const FORM: &str = r#"A line looks like {"key":"a","value":"text"}, as `chronik 
 type Field<'l> = Cow<'l, [u8]>;
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Record<'l> {
+pub struct Record<'l> {
     /// The topic from which it was read.
     pub topic: Option<Cow<'l, str>>,
     pub partition: Option<i32>,

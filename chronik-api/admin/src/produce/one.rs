@@ -1,8 +1,9 @@
 //! Writes a single record as `chronik produce --input json` does, with the present time. The console uses it.
 
-pub use super::encode::{Encoder, SchemaChoice, Unloaded};
+use crate::produce::encode;
+use crate::produce::encode::Encoder;
 
-use super::{encode, json};
+use super::json;
 use chronik_client::producer::{Acks, Origin, Producer};
 use chronik_client::{Client, ClientError};
 use chronik_core::batch::{Compression, Record, RecordOut};

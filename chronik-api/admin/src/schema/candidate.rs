@@ -1,9 +1,9 @@
 //! Checks and registers a schema, for the command and the console.
 
-use super::http::NO_ROUTE;
 use super::references;
-use super::registry::{found, is_gone, schema_of, version_of};
-use chronik_client::schemas::{
+use crate::schema::registry::NO_ROUTE;
+use crate::schema::registry::{found, is_gone, schema_of, version_of};
+use chronik_wire::schemas::{
     Answer, Config, Deleted, Error, LATEST, Page, Request, Schema, Source, Verdict, code, decoder,
 };
 

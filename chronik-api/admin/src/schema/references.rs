@@ -1,19 +1,19 @@
 //! Follows the references of a schema, for registries that cannot do that in one request.
 
-use chronik_client::schemas::{Error, Reference, Schema, code, subject};
 use chronik_schema::limits::{REFERENCES_MAX, WITH_REFERENCES_BYTES_MAX};
+use chronik_wire::schemas::{Error, Reference, Schema, code, subject};
 use std::collections::BTreeSet;
 
 /// Loads a version of a subject.
 pub(super) type Load<'a> = dyn FnMut(&str, i32) -> Result<Schema, Error> + 'a;
 
 /// The subject of a reference. One without a context is in the context of the subject that refers to it.
-pub(super) fn subject_of(reference: &Reference, referring: &str) -> String {
+pub fn subject_of(reference: &Reference, referring: &str) -> String {
     subject::referenced(subject::split(referring).0, &reference.subject)
 }
 
 /// The names and texts of all direct and indirect references of a schema in this subject, dependencies first.
-pub(super) fn all(schema: &Schema, subject: &str, load: &mut Load<'_>) -> Result<Vec<(String, String)>, Error> {
+pub fn all(schema: &Schema, subject: &str, load: &mut Load<'_>) -> Result<Vec<(String, String)>, Error> {
     /// A reference is loaded first, and listed after those that it needs.
     enum Step {
         Load(String, Reference),

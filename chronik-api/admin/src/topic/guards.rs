@@ -6,7 +6,7 @@ use chronik_client::{Client, ClientError, To};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::controller::DeleteTopicError;
 use chronik_core::metadata::guards::DELETE_PROTECTION;
-use chronik_core::metadata::names;
+use chronik_core::names;
 
 /// The first guard that refuses, in the broker's order. Fails if there is none, and one could not be read.
 pub(super) fn refusal(client: &mut Client, name: &str) -> Result<Option<DeleteTopicError>, ClientError> {

@@ -1,13 +1,9 @@
 //! Changes of users, for the command and the console.
 
-pub use super::logout::log_out;
-pub use super::revocation::{Deletion, demote, still_configured};
-pub use super::super_users::add as make_super_user;
-
-use super::{alter, described, new_salt, to_json, upsertion, what_was_done};
-use crate::output::Failure;
-use crate::password;
+use crate::failure::Failure;
 use crate::plans::Refusal;
+use crate::user;
+use crate::user::{alter, described, new_salt, to_json, upsertion, what_was_done};
 use chronik_client::{Client, ClientError};
 use chronik_core::security::{Principal, ScramMechanism, check_new_user};
 use chronik_proto_kafka::ErrorCode;
@@ -35,7 +31,7 @@ impl<'a> NewPassword<'a> {
         check_name(self.name, self.exists(), is_super)
     }
 
-    pub(super) fn exists(&self) -> bool {
+    pub fn exists(&self) -> bool {
         self.before.is_ok()
     }
 
@@ -50,7 +46,7 @@ impl<'a> NewPassword<'a> {
 
     /// Returns what was done.
     pub fn apply(self, client: &mut Client, password: &str) -> Result<String, Refusal> {
-        password::check(password)?;
+        user::check_password(password)?;
         let mut upsertions = Vec::new();
         for mechanism in self.mechanisms {
             upsertions.push(upsertion(self.name, password, *mechanism, &new_salt()?, self.iterations));

@@ -1,12 +1,13 @@
 //! The super users of a running cluster: the value of `super.users` for all brokers.
 
-use crate::configs::{self, Operation, Owner};
+use crate::configs;
+use crate::configs::{Operation, Owner};
 use chronik_client::{Client, ClientError};
 use chronik_core::metadata::access::parse_super_users;
 use chronik_core::security::{Principal, SUPER_USERS};
 
 /// Adds a user, unless it is there already.
-pub fn add(client: &mut Client, name: &str) -> Result<(), ClientError> {
+pub fn make_super_user(client: &mut Client, name: &str) -> Result<(), ClientError> {
     // Another node may not know the latest change.
     client.retry_at_confirmed_controller(|client, to| {
         let value = configs::value(client, to, Owner::AllBrokers, SUPER_USERS, &format!("asking for {SUPER_USERS}"))?;

@@ -1,7 +1,7 @@
 //! Copies of a partition whose leader's log changes between two runs.
 
 use super::*;
-use crate::backup::location::Location;
+use crate::location::Location;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::compaction::gaps;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};

@@ -11,8 +11,8 @@
 //! ```
 
 use super::{Content, Folder, Medium, Name, OLDER_SOURCE, Opening, SUFFIX, Span, Used, decode};
-use crate::backup::BackupError;
-use crate::backup::manifest::Manifest;
+use crate::BackupError;
+use crate::manifest::Manifest;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};

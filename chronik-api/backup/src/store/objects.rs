@@ -16,11 +16,11 @@
 //! delay, by the clock of the store. Only the objects that no manifest has ever named are deleted at once, by their own run.
 
 use super::{CONCURRENT, Content, Folder, Medium, Name, OLDER_SOURCE, Opening, SUFFIX, Span, Used, decode, read_ahead};
-use crate::backup::BackupError;
-use crate::backup::manifest::Manifest;
+use crate::BackupError;
+use crate::manifest::Manifest;
 use bytes::Bytes;
 use chronik_core::remote::store::{Refusal, StoreError};
-use chronik_host::runtime::random;
+use chronik_runtime::random;
 use chronik_storage_remote::backups::{Bucket, Entry, Pending};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,20 +4,20 @@
 //! A repeated restore reads all batches again, for its report and its markers, but sends only those that the log lacks.
 
 use super::Connect;
-use crate::backup::manifest::LogCopy;
-use crate::backup::reading::Backup;
-use crate::backup::{BackupError, Progress, Report};
+use crate::manifest::LogCopy;
+use crate::reading::Backup;
+use crate::{BackupError, Progress, Report};
+use chronik_admin::schema::named::NamedSchemas;
 use chronik_client::fetcher::not_now;
 use chronik_client::leaders::Led;
 use chronik_client::mirrored::{Append, Ends};
 use chronik_client::records::Unread;
 use chronik_client::{Client, ClientError, Retries};
-use chronik_commands::mirror::NamedSchemas;
+use chronik_cluster::restore::abort_markers;
 use chronik_core::batch::{Batch, EndMarker};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset, TopicId};
 use chronik_core::mirror::copying::fillers;
 use chronik_core::partition::producers::Producers;
-use chronik_host::restore::abort_markers;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -211,7 +211,7 @@ impl Filling<'_> {
         filled: &mut Filled,
         shared: &Shared,
     ) -> Result<(), BackupError> {
-        let (mut producers, now) = (Producers::default(), chronik_client::now());
+        let (mut producers, now) = (Producers::default(), chronik_wire::now());
         let mut unread = Unread::new(copy.start, copy.end());
         self.backup.each_kept_batch(copy, |batch| {
             if shared.failure.get().is_some() {

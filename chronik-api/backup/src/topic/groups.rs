@@ -1,20 +1,21 @@
 //! The offsets that groups have in a topic of a backup. They are read as the coordinators would load them.
 
-use crate::backup::BackupError;
-use crate::backup::reading::Backup;
-use crate::config::Config;
+use crate::BackupError;
+use crate::reading::Backup;
+use chronik_admin::failure::note;
+use chronik_admin::hints::explained;
+use chronik_admin::topic::patterns::matches;
 use chronik_client::offsets::{Committer, Offsets};
-use chronik_client::{Client, ClientError, Role, groups, printable};
-use chronik_commands::hints::explained;
-use chronik_commands::mirror::matches;
-use chronik_commands::output::note;
+use chronik_client::{Client, ClientError, Role, groups};
+use chronik_config::Config;
 use chronik_core::coordinator::snapshot;
 use chronik_core::metadata::Topic;
-use chronik_core::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+use chronik_core::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use chronik_core::share::state::NOT_STARTED;
 use chronik_core::{group, share};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_commit::OffsetCommitRequestPartition;
+use chronik_wire::printable;
 use std::collections::BTreeMap;
 
 /// A group with its offsets in the topic.
@@ -42,7 +43,7 @@ pub fn chosen(backup: &Backup, topic: &Topic, patterns: &[String]) -> Result<Vec
             });
         }
     };
-    let settings = chronik_host::groups::settings(&Config::default(), snapshot::Settings::default());
+    let settings = chronik_cluster::groups::settings(&Config::default(), snapshot::Settings::default());
     for log in backup.logs_of(CONSUMER_OFFSETS) {
         let coordinator = backup.replayed(log, group::Coordinator::<()>::new(settings.clone()))?;
         for (name, group) in coordinator.groups() {

@@ -10,15 +10,15 @@ pub mod selection;
 
 pub use schemas::Compared;
 
-use super::expiry::Expiry;
-use super::manifest::{LogCopy, Manifest};
-use super::reading::Backup;
-use super::{BackupError, Report};
+use crate::expiry::Expiry;
+use crate::manifest::{LogCopy, Manifest};
+use crate::reading::Backup;
+use crate::{BackupError, Report};
 use appending::Filling;
-use chronik_client::operations::mirrors::Packed;
-use chronik_client::operations::{BeginRestore, EndRestore, Operation};
-use chronik_client::{Client, ClientError, printable};
-use chronik_commands::output::{note, size};
+use chronik_admin::failure::note;
+use chronik_admin::text::size;
+use chronik_client::{Client, ClientError};
+use chronik_cluster::coordinators::loading::replay;
 use chronik_core::batch::Batch;
 use chronik_core::coordinator::StateMachine;
 use chronik_core::crc32c::crc32c;
@@ -26,7 +26,9 @@ use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::backup::{NewBroker, NotABackup, Restored};
 use chronik_core::metadata::mirror::{NewMirror, Source};
 use chronik_core::metadata::{ConfigResource, Topic};
-use chronik_host::coordinators::loading::replay;
+use chronik_wire::operations::mirrors::Packed;
+use chronik_wire::operations::{BeginRestore, EndRestore, Operation};
+use chronik_wire::printable;
 
 /// Opens a further connection to the cluster.
 pub type Connect<'a> = &'a (dyn Fn() -> Result<Client, ClientError> + Sync);
@@ -123,7 +125,7 @@ impl Backup {
         let deadlines = self.deadlines(&manifest.logs, wanted.expiry, report)?;
         let check_expiry = || {
             let note = "If an attempt has left the topic unfinished, delete it before you add --no-retention.";
-            deadlines.check(chronik_client::now()).map_err(|why| BackupError::Refused(format!("{why} {note}")))
+            deadlines.check(chronik_wire::now()).map_err(|why| BackupError::Refused(format!("{why} {note}")))
         };
         check_expiry()?;
 

@@ -2,15 +2,16 @@
 //!
 //! Only ids that the backup's registry knows are compared. Others belong to another registry, or the bytes are no id.
 
-use crate::backup::reading::Backup;
-use crate::backup::{BackupError, some_of};
-use chronik_client::schemas::decoder::{Part, SchemaId};
-use chronik_client::schemas::{Answer, Request, Source, code, subject};
-use chronik_client::{Client, printable};
-use chronik_commands::mirror::NamedSchemas;
+use crate::reading::Backup;
+use crate::{BackupError, some_of};
+use chronik_admin::schema::named::NamedSchemas;
+use chronik_client::Client;
 use chronik_core::coordinator::snapshot;
 use chronik_core::metadata::Topic;
 use chronik_core::schemas::{Content, Coordinator, Hash, Limits};
+use chronik_wire::printable;
+use chronik_wire::schemas::decoder::{Part, SchemaId};
+use chronik_wire::schemas::{Answer, Request, Source, code, subject};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -2,20 +2,16 @@
 //!
 //! A run drops the topics that it does not select. So the selection of a backup never changes.
 
-use crate::backup::BackupError;
-use crate::backup::manifest::Manifest;
+use crate::BackupError;
+use crate::manifest::Manifest;
 use bytes::Bytes;
-use chronik_commands::mirror::Choice;
+use chronik_admin::topic::patterns::selects;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::names::is_internal;
-
-fn choice(selection: &[String]) -> Choice {
-    Choice { topics: selection.to_vec(), exclude: Vec::new() }
-}
+use chronik_core::names::is_internal;
 
 /// Whether a backup with this selection is meant to have this topic.
 pub fn has(selection: &[String], topic: &str) -> bool {
-    selection.is_empty() || choice(selection).has(topic)
+    selection.is_empty() || selection.iter().any(|pattern| selects(pattern, topic))
 }
 
 /// The selection in words.
@@ -36,11 +32,9 @@ pub fn chosen(asked: &[String], known: Option<&Manifest>, image: &Image) -> Resu
             described(&asked)
         ))),
         None => {
-            let selects = |pattern: &String| {
-                let choice = choice(std::slice::from_ref(pattern));
-                image.topics().any(|topic| !topic.internal && choice.has(&topic.name))
-            };
-            match asked.iter().find(|pattern| !selects(pattern)) {
+            let has_topic =
+                |pattern: &String| image.topics().any(|topic| !topic.internal && selects(pattern, &topic.name));
+            match asked.iter().find(|pattern| !has_topic(pattern)) {
                 Some(name) if is_internal(name) => Err(BackupError::Refused(format!(
                     "{name} is an internal topic, and cannot be selected. Every backup has the offsets of all groups"
                 ))),
@@ -58,6 +52,5 @@ pub fn metadata(whole: Bytes, selection: &[String]) -> Result<Bytes, BackupError
     if selection.is_empty() {
         return Ok(whole);
     }
-    let choice = choice(selection);
-    Ok(Image::from_backup(&whole)?.to_partial_backup(|name| choice.has(name)).into())
+    Ok(Image::from_backup(&whole)?.to_partial_backup(|name| has(selection, name)).into())
 }

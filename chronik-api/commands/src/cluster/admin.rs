@@ -1,10 +1,10 @@
 //! Requests to the admin port of a node.
 
-use crate::http::{Get, HttpError};
-use crate::output::Failure;
 use bytes::Bytes;
+use chronik_admin::failure::Failure;
 use chronik_client::security;
 use chronik_core::causes::with_causes;
+use chronik_http::client::{Get, HttpError};
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
@@ -61,7 +61,7 @@ impl Endpoint {
             _ if server.rsplit(':').next().is_none_or(|port| port.parse::<u16>().is_err()) => {
                 return Err("it has no port".into());
             }
-            ("https", Some(ca)) => Some(crate::tls::config(Some(ca), None).map_err(|why| with_causes(&why))?),
+            ("https", Some(ca)) => Some(chronik_admin::tls::config(Some(ca), None).map_err(|why| with_causes(&why))?),
             ("https", None) => return Err(format!("name the authority of its certificate with --{prefix}ca FILE")),
             ("http", _) => None,
             _ => return Err(format!("{scheme}:// is neither http:// nor https://")),

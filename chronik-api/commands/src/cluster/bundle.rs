@@ -2,13 +2,17 @@
 
 use super::source::{LookArgs, Source};
 use super::status::joined;
-use crate::output::{self, Failure, printable, rfc3339, size};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use chronik_client::compression::{deflate, inflate};
-use chronik_client::operations::{DescribeNode, Operation, reports::NodeFiles};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{rfc3339, size};
 use chronik_core::RELEASE;
 use chronik_core::batch::Compression;
+use chronik_wire::compression::{deflate, inflate};
+use chronik_wire::operations::reports::NodeFiles;
+use chronik_wire::operations::{DescribeNode, Operation};
+use chronik_wire::printable;
 use clap::Args;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,7 +76,7 @@ fn ask(source: &mut Source<'_>, node: Option<i32>) -> Result<NodeFiles, Failure>
 }
 
 pub(super) fn run(args: &BundleArgs) -> Result<(), Failure> {
-    let now = chronik_client::now();
+    let now = chronik_wire::now();
     let digits: String = rfc3339(now).chars().take_while(|c| *c != '.').filter(char::is_ascii_alphanumeric).collect();
     let file = args.file.clone().unwrap_or_else(|| format!("{ROOT}-{digits}.tar.gz").into());
     if file.exists() {
@@ -108,7 +112,7 @@ pub(super) fn run(args: &BundleArgs) -> Result<(), Failure> {
         write(&file, archive).map_err(|why| Failure::failed(format!("cannot write {}: {why}", file.display())))?;
     if !parts.missing.is_empty() {
         let causes: String = parts.missing.iter().map(|why| format!("\n  {}", printable(why))).collect();
-        output::note(&format!(
+        failure::note(&format!(
             "Warning: parts are missing. If such a node runs, name its admin port with --also HOST:PORT.{causes}"
         ));
     }

@@ -1,10 +1,13 @@
 //! `chronik cluster check-links`: the nodes test all transports to each other.
 
 use super::source::LookArgs;
-use crate::output::{Failure, Table, or_dash, print_json, printable};
-use chronik_client::operations::CheckLinks;
-use chronik_client::status::Probes;
+use crate::output::{Table, print_json};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::or_dash;
 use chronik_core::metadata::transport_rules::TRANSPORTS;
+use chronik_wire::operations::CheckLinks;
+use chronik_wire::printable;
+use chronik_wire::status::Probes;
 use serde_json::json;
 use std::io::{self, Write};
 

@@ -1,11 +1,15 @@
 //! `chronik cluster drain`: empties a node.
 
-use crate::configs::{self, Operation, Owner};
+use crate::configs;
 use crate::moves::{Left, Look, MoveArgs, PartitionState, Progress, conclude, follow, warn_of_room};
-use crate::output::{self, Failure, about, counted, size};
+use crate::output::{self, about};
+use chronik_admin::configs::{Operation, Owner};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{counted, size};
 use chronik_client::Client;
-use chronik_client::operations::CancelDrain;
 use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
+use chronik_wire::operations::CancelDrain;
 use clap::Args;
 use serde_json::json;
 
@@ -50,7 +54,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     warn_of_room(left, &look);
     if let hidden @ 1.. = left.replicas.saturating_sub(listed(&look, node)) {
         let hidden = counted(hidden, "replica");
-        output::note(&format!("The bytes and the time leave out {hidden} of topics that this user may not describe."));
+        failure::note(&format!("The bytes and the time leave out {hidden} of topics that this user may not describe."));
     }
     let result = json!({ "node": node, "plan": left.to_json(rate) });
     let end = |state, text: &str| conclude(&moves.client, result, state, text);
@@ -63,7 +67,9 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     let look = follow(&mut client, |client, look| progress(client, look, node))?;
     if look.moves.voters.len() < 3 {
         let voters = counted(look.moves.voters.len(), "voter");
-        output::note(&format!("Warning: the cluster has {voters}. If one fails, it decides nothing until it is back."));
+        failure::note(&format!(
+            "Warning: the cluster has {voters}. If one fails, it decides nothing until it is back."
+        ));
     }
     match look.moves.drained.contains(&node) {
         true => end("empty", &format!("Node {node} is empty. Stop it: it then leaves the cluster.")),

@@ -3,8 +3,9 @@
 //! Earlier releases asked that port whatever the variables said, and probes of a node that is not ready rely on it.
 
 use crate::cluster_choice::addresses;
-use crate::output::{Failure, printable};
-use chronik_client::status::Status;
+use chronik_admin::failure::Failure;
+use chronik_wire::printable;
+use chronik_wire::status::Status;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 
 /// A cluster that cannot be reached.

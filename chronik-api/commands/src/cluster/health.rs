@@ -2,10 +2,12 @@
 
 use super::source::{LookArgs, Source};
 use crate::follow::follow;
-use crate::output::{Failure, line, note, printable};
-use crate::values;
-use chronik_client::health::Health;
-use chronik_client::operations::{ClusterHealth, Operation};
+use crate::output::line;
+use chronik_admin::failure::{Failure, note};
+use chronik_admin::values;
+use chronik_wire::health::Health;
+use chronik_wire::operations::{ClusterHealth, Operation};
+use chronik_wire::printable;
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;

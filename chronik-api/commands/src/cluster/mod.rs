@@ -14,7 +14,7 @@ mod transport;
 mod upgrade;
 mod voters;
 
-use super::output::Failure;
+use chronik_admin::failure::Failure;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]

@@ -1,13 +1,18 @@
 //! `chronik cluster rebalance`: shows the controller's proposal, and executes it.
 
 use crate::ClientArgs;
-use crate::configs::{self, Operation, Owner};
+use crate::configs;
 use crate::moves::{Left, Look, PartitionState, Progress, conclude, follow};
-use crate::output::{Failure, Table, about, counted, or_dash, printable, size};
+use crate::output::{Table, about};
+use chronik_admin::configs::{Operation, Owner};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{counted, or_dash, size};
 use chronik_client::Client;
-use chronik_client::operations::{ProposeRebalance, Rebalance, reports::Proposal};
 use chronik_core::metadata::moves::MOVE_RATE;
 use chronik_core::metadata::rebalancing::{MODE, STEPS_MAX};
+use chronik_wire::operations::reports::Proposal;
+use chronik_wire::operations::{ProposeRebalance, Rebalance};
+use chronik_wire::printable;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -22,7 +27,7 @@ pub struct RebalanceArgs {
     #[arg(long)]
     execute: bool,
     /// Bytes per second that each node sends and receives for the copies, like 200MiB. Stays set for the cluster; 100MiB at first
-    #[arg(long, value_name = "BYTES", value_parser = crate::values::size)]
+    #[arg(long, value_name = "BYTES", value_parser = chronik_admin::values::size)]
     rate: Option<u64>,
     /// Do not wait; the cluster continues
     #[arg(long, requires = "execute")]

@@ -1,14 +1,18 @@
 //! `chronik cluster scrub`: lets all nodes check their records, and waits for the repairs.
 
 use crate::announce::{DryRun, inventory};
-use crate::output::{self, Failure, Table, printable, size};
+use crate::output::Table;
 use crate::{ClientArgs, broker};
-use chronik_client::operations::repair::Damaged;
-use chronik_client::operations::{DescribeDamage, GiveUpDamage, GiveUpDamageNow, Operation, Scrub};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::size;
 use chronik_client::{Client, To};
-use chronik_core::copies::inventory::Order;
+use chronik_core::metadata::controller::forecast::Order;
 use chronik_core::repair::in_words;
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::operations::repair::Damaged;
+use chronik_wire::operations::{DescribeDamage, GiveUpDamage, GiveUpDamageNow, Operation, Scrub};
+use chronik_wire::printable;
 use clap::Args;
 use serde_json::json;
 use std::thread;
@@ -68,7 +72,7 @@ impl Node {
         let mut request = Scrub { topic: topic.map(Into::into), from: None };
         loop {
             let step = self.ask(&mut client, &request)?;
-            step.found.iter().for_each(|log| output::note(&format!("Node {}: damaged: {}", self.id, named(log))));
+            step.found.iter().for_each(|log| failure::note(&format!("Node {}: damaged: {}", self.id, named(log))));
             self.checked_bytes += step.checked_bytes;
             self.found.extend(step.found);
             self.unchecked.extend(step.unchecked);
@@ -78,7 +82,7 @@ impl Node {
             }
             if shown_at.elapsed() >= PROGRESS_EVERY {
                 let [done, all] = [self.checked_bytes, step.total_bytes.max(self.checked_bytes)].map(size);
-                output::note(&format!("Node {}: {done} of {all} checked", self.id));
+                failure::note(&format!("Node {}: {done} of {all} checked", self.id));
                 shown_at = Instant::now();
             }
         }
@@ -98,7 +102,7 @@ impl Node {
                 return Ok(());
             }
             if std::mem::take(&mut request.retries) {
-                output::note(&format!("Node {}: repairing", self.id));
+                failure::note(&format!("Node {}: repairing", self.id));
             }
             thread::sleep(LOOK_EVERY);
         }
@@ -156,7 +160,7 @@ pub(crate) fn verify_leaders(client: &mut Client, args: &ClientArgs, topic: &str
         match node.failures().next().filter(|_| !led.is_empty()) {
             None => {}
 
-            Some(why) if node.is_too_old => output::note(&format!("Warning: {why}")),
+            Some(why) if node.is_too_old => failure::note(&format!("Warning: {why}")),
             Some(why) => return Err(Failure::failed(format!("no replica was removed from {topic}, because {why}"))),
         }
     }
@@ -203,11 +207,11 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     args.client.show(rows.into(), &table)?;
     // The replicas on offline disks cannot be checked.
     for node in nodes.iter_mut().filter(|_| args.ignore_offline_disks) {
-        node.unchecked.drain(..).for_each(|what| output::note(&format!("Node {} has not checked {what}", node.id)));
+        node.unchecked.drain(..).for_each(|what| failure::note(&format!("Node {} has not checked {what}", node.id)));
     }
     if args.dry_run {
         // The damage is expected. Its remedy says whether the order would have to wait.
-        nodes.iter().flat_map(Node::failures).for_each(|failure| output::note(&failure));
+        nodes.iter().flat_map(Node::failures).for_each(|failure| failure::note(&failure));
         return Ok(());
     }
     Failure::all(nodes.iter().flat_map(Node::failures).collect())

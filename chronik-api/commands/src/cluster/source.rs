@@ -6,12 +6,12 @@
 use super::admin::Endpoint;
 use super::fallback::Unreached;
 use crate::ClientArgs;
-use crate::output::{Failure, note};
 use crate::security::variable;
-use chronik_client::operations::{ClusterStatus, Operation};
-use chronik_client::status::Status;
+use chronik_admin::failure::{Failure, note};
 use chronik_client::{Client, ClientError, To};
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::operations::{ClusterStatus, Operation};
+use chronik_wire::status::Status;
 use clap::{Arg, Args};
 use serde::de::DeserializeOwned;
 use serde_json::json;

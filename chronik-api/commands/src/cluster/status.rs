@@ -1,8 +1,11 @@
 //! `chronik cluster status`: the cluster's status as one node sees it.
 
 use super::source::LookArgs;
-use crate::output::{Failure, Table, or_dash, print_json, printable};
-use chronik_client::status::{Cluster, Member, NotAsked, NotInSync, Peer, Problem, Status};
+use crate::output::{Table, print_json};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::or_dash;
+use chronik_wire::printable;
+use chronik_wire::status::{Cluster, Member, NotAsked, NotInSync, Peer, Problem, Status};
 use std::io::{self, Write};
 
 /// The maximum number of partitions in the table. The JSON output contains all.

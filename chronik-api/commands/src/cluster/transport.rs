@@ -1,13 +1,16 @@
 //! `chronik cluster transport`: shows the transports of all links, and changes the rules for them.
 
 use super::source::{Source, SourceArgs};
-use crate::configs::{self, Operation, Owner};
 use crate::follow::follow;
-use crate::output::{self, Failure, Table, print_json, printable};
-use chronik_client::status::{Cluster, Link, Status};
+use crate::output::{Table, print_json};
+use chronik_admin::configs::{Operation, Owner};
+use chronik_admin::failure::Failure;
+use chronik_admin::{configs, failure};
 use chronik_client::{Client, Role};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, TransportRules};
+use chronik_wire::printable;
+use chronik_wire::status::{Cluster, Link, Status};
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -66,7 +69,7 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
         false => show(&status.cluster, planes, &mut out)?,
     }
     for unused in rules_without_effect(&status.cluster, planes) {
-        output::note(&format!("warning: {}", printable(&unused)));
+        failure::note(&format!("warning: {}", printable(&unused)));
     }
     match links.iter().filter(|link| changes && link.transport != link.wanted).count() {
         0 => Ok(()),
@@ -124,7 +127,7 @@ fn wait(source: &mut Source<'_>, planes: &[(&str, &str)], rules: Option<&str>) -
         let is_pending = |link: &&Link| link.changing || (link.transport != link.wanted && link.why.is_none());
         let pending = links(&status.cluster, planes).into_iter().filter(is_pending).count();
         if pending < fewest && pending > 0 {
-            output::note(&format!("links that still change: {pending}"));
+            failure::note(&format!("links that still change: {pending}"));
             fewest = pending;
             waiting.advance();
         }

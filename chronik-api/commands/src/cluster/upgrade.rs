@@ -5,12 +5,15 @@ use super::status::joined;
 use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::follow::follow;
-use crate::output::{Failure, Table, or_dash, print_json, printable, rfc3339};
-use chronik_client::status::{Feature, Release, Status, Upgrade};
+use crate::output::{Table, print_json};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{or_dash, rfc3339};
 use chronik_client::{Role, To, check};
 use chronik_core::time::Timestamp;
 use chronik_core::{OLDEST_PEER_RELEASE, RELEASE, release_numbers};
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use chronik_wire::printable;
+use chronik_wire::status::{Feature, Release, Status, Upgrade};
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -46,7 +49,7 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     };
     let is_too_old = |release| release_numbers(release) < release_numbers(OLDEST_PEER_RELEASE);
     if let Some(release) = upgrade.nodes.iter().filter_map(|node| node.release.as_deref()).find(|it| is_too_old(it)) {
-        crate::output::note(&format!(
+        chronik_admin::failure::note(&format!(
             "chronik: warning: {} cannot be upgraded node by node. Stop all nodes, and start them with {RELEASE}.",
             printable(release)
         ));

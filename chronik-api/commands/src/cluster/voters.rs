@@ -3,14 +3,17 @@
 use super::status::joined;
 use crate::ClientArgs;
 use crate::announce::{DryRun, inventory};
-use crate::output::{self, Failure};
-use chronik_client::{Client, ClientError, RAFT, Role, To, check};
-use chronik_core::copies::inventory::Order;
-use chronik_core::metadata::names::CLUSTER_METADATA;
+use crate::output;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_client::{Client, ClientError, Role, To, check};
+use chronik_core::metadata::controller::forecast::Order;
+use chronik_core::names::CLUSTER_METADATA;
 use chronik_proto_kafka::api::add_raft_voter::{AddRaftVoterRequest, Listener};
 use chronik_proto_kafka::api::describe_quorum::{DescribeQuorumRequest, Node, PartitionData, ReplicaState, TopicData};
 use chronik_proto_kafka::api::remove_raft_voter::RemoveRaftVoterRequest;
 use chronik_proto_kafka::api::unregister_broker::UnregisterBrokerRequest;
+use chronik_wire::RAFT;
 use clap::Args;
 use serde_json::json;
 
@@ -155,7 +158,7 @@ fn print_voters(client: &mut Client, args: &VoterArgs) -> Result<(), Failure> {
     let line = format!("Voters: {}", joined(&voters, ", "));
     args.client.say(json!({ "voters": voters, "voters_to_spare": to_spare }), &line)?;
     if to_spare == 0 {
-        output::note(
+        failure::note(
             "Warning: no voter can be spared now. If one fails, the cluster decides nothing until it is back.",
         );
     }

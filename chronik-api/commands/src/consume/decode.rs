@@ -6,17 +6,19 @@
 //! A search for a field decodes also without `--decode`. If it lacks the registry for a record, it continues, and fails at its end.
 
 use super::ConsumeArgs;
-use super::filter::Filter;
 use super::format::{self, Format};
-use super::typed::stored;
-use crate::java_types::JavaType;
-use crate::output::{self, Failure, printable};
 use crate::schema::registry::Registry;
 use crate::schema::{contexts, in_context};
-use chronik_client::compression::records::StampedRecord;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::filter::Filter;
+use chronik_admin::java_types::JavaType;
+use chronik_admin::record_json::stored;
 use chronik_client::leaders::Led;
-use chronik_client::schemas::decoder::{self, Decoded, Decoder, Numbers, Part};
-use chronik_client::schemas::subject;
+use chronik_wire::compression::records::StampedRecord;
+use chronik_wire::printable;
+use chronik_wire::schemas::decoder::{self, Decoded, Decoder, Numbers, Part};
+use chronik_wire::schemas::subject;
 use std::collections::BTreeMap;
 
 /// Further failures are only counted. All keys of a topic may be numbers that look like ids.
@@ -107,7 +109,7 @@ impl Decoding {
                 *count += 1;
                 if *count == 1 {
                     let what = format!("the {} at offset {} of {led}", part.name(), read.offset);
-                    output::note(&format!(
+                    failure::note(&format!(
                         "chronik: warning: {what} is searched as bytes: {}",
                         explain(&why, read, part)
                     ));
@@ -143,7 +145,7 @@ impl Decoding {
             }
             self.failures += 1;
             if self.failures <= WARNINGS_MAX {
-                output::note(&format!("chronik: warning: {what} is printed as bytes: {}", explain(why, read, part)));
+                failure::note(&format!("chronik: warning: {what} is printed as bytes: {}", explain(why, read, part)));
             }
             Ok(decoded)
         };
@@ -153,13 +155,13 @@ impl Decoding {
     /// Says how many failures had no warning.
     pub fn report(&self) {
         if self.invalid > 1 {
-            output::note(&format!(
+            failure::note(&format!(
                 "chronik: warning: {} keys and values could only be searched as bytes",
                 self.invalid
             ));
         }
         if let Some(more @ 1..) = self.failures.checked_sub(WARNINGS_MAX) {
-            output::note(&format!(
+            failure::note(&format!(
                 "chronik: warning: {more} more keys and values were printed as bytes. --json shows the reason for each."
             ));
         }

@@ -8,7 +8,6 @@
 //! may be printed twice, but none is skipped.
 
 mod decode;
-pub mod filter;
 mod format;
 mod progress;
 mod search;
@@ -16,28 +15,28 @@ mod span;
 mod transactions;
 mod typed;
 
-pub use format::json_line;
-
 use super::ClientArgs;
-use super::hints::explained;
-use super::java_types::JavaType;
-use super::offsets::Place;
-use super::output::Failure;
 use super::schema::address::{AddressArgs, REGISTRY};
 use super::signals::stop_when_asked;
 use super::topic_patterns::TopicPatterns;
-use super::values;
-use chronik_client::compression::records::StampedRecord;
+use chronik_admin::failure::Failure;
+use chronik_admin::filter;
+use chronik_admin::filter::Filter;
+use chronik_admin::hints::explained;
+use chronik_admin::java_types::JavaType;
+use chronik_admin::offsets::Place;
+use chronik_admin::record_json::Readable;
+use chronik_admin::values;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::member::Member;
 use chronik_client::reader::Reader;
 use chronik_client::uncommitted::Uncommitted;
 use chronik_client::worker::Worker;
 use chronik_client::{Client, Isolation, Topic};
+use chronik_wire::compression::records::StampedRecord;
 use clap::Args;
 use decode::{Decoding, Parts};
-use filter::Filter;
-use format::{Format, Readable};
+use format::Format;
 use progress::Progress;
 use search::Search;
 use span::Span;
@@ -113,10 +112,10 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "PARTS", value_enum, ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "all")]
     decode: Option<Parts>,
     /// Print and search keys as this type of Java's serializers
-    #[arg(long, value_name = "TYPE", value_enum, ignore_case = true)]
+    #[arg(long, value_name = "TYPE", ignore_case = true, value_parser = crate::java_type())]
     key_type: Option<JavaType>,
     /// The same for values
-    #[arg(long, value_name = "TYPE", value_enum, ignore_case = true)]
+    #[arg(long, value_name = "TYPE", ignore_case = true, value_parser = crate::java_type())]
     value_type: Option<JavaType>,
     /// Look for the ids in this context of the registry [default: that of the topic]
     #[arg(long, value_name = "NAME")]
@@ -339,7 +338,7 @@ fn read(
 }
 
 fn say(notices: Vec<String>) {
-    notices.into_iter().for_each(|notice| crate::output::note(&format!("chronik: {notice}")));
+    notices.into_iter().for_each(|notice| chronik_admin::failure::note(&format!("chronik: {notice}")));
 }
 
 /// Standard output, with a limit on the number of records.

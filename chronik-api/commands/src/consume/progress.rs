@@ -1,6 +1,7 @@
 //! The line on a terminal that shows how far a search is.
 
-use crate::output::{self, counted};
+use chronik_admin::failure;
+use chronik_admin::text::counted;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -47,7 +48,7 @@ impl Progress {
     pub fn finish(&mut self) {
         self.clear();
         if self.is_on {
-            output::note(&self.text());
+            failure::note(&self.text());
         }
     }
 }

@@ -1,13 +1,14 @@
 //! The search of `chronik consume`: its filter, and the hints that say why it finds nothing.
 
 use super::decode::Decoding;
-use super::filter::Filter;
-use crate::java_types::JavaType;
-use crate::output::{self, printable};
-use chronik_client::compression::records::StampedRecord;
+use chronik_admin::failure;
+use chronik_admin::filter::Filter;
+use chronik_admin::java_types::JavaType;
 use chronik_client::leaders::Led;
-use chronik_client::schemas::decoder::Part;
 use chronik_schema::framing;
+use chronik_wire::compression::records::StampedRecord;
+use chronik_wire::printable;
+use chronik_wire::schemas::decoder::Part;
 
 const ADD_DECODE: &str =
     "some values seem to have a schema. --grep sees their numbers and field names only with --decode";
@@ -57,7 +58,7 @@ impl Search {
         }
         hints.retain(|hint| !self.said.as_ref().is_some_and(|said| said.contains(hint)));
         for hint in &hints {
-            output::note(&format!("chronik: hint: {}", printable(hint)));
+            failure::note(&format!("chronik: hint: {}", printable(hint)));
         }
         hints
     }

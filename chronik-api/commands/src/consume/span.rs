@@ -1,12 +1,12 @@
 //! Where reading a partition begins and ends.
 
-use super::super::offsets::Place;
-use chronik_client::compression::records::StampedRecord;
+use chronik_admin::offsets::Place;
 use chronik_client::fetcher::{Fetcher, Position, not_now, unreadable};
 use chronik_client::leaders::{Led, OfPartition};
 use chronik_client::records::Unread;
 use chronik_client::{Client, ClientError, Isolation, LATEST, check};
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::compression::records::StampedRecord;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 

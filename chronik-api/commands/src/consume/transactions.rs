@@ -1,6 +1,7 @@
 //! What `consume` says about transactions.
 
-use crate::output::{self, counted};
+use chronik_admin::failure;
+use chronik_admin::text::counted;
 use chronik_client::reader::Reader;
 use chronik_client::uncommitted::Uncommitted;
 use std::time::{Duration, Instant};
@@ -53,7 +54,7 @@ fn places(reader: &Reader) -> Option<String> {
 
 /// For the first uncommitted record that a share group delivers.
 pub(super) fn warn_of_delivery(group: &str, state: Uncommitted) {
-    output::note(&format!(
+    failure::note(&format!(
         "chronik: warning: share group {group} has delivered a record whose transaction is {}. --json marks such records.\n  \
          To leave them out, run `chronik group configure {group} share.isolation.level=read_committed`.",
         state.name()

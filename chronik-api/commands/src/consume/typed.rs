@@ -1,13 +1,16 @@
 //! `chronik consume --key-type` and `--value-type`: prints what the serializers of Java have written.
 
 use super::decode::WARNINGS_MAX;
-use super::filter::{Filter, Types};
-use super::format::{self, Format, Readable};
-use crate::java_types::JavaType;
-use crate::output::{self, Failure};
-use chronik_client::compression::records::StampedRecord;
+use super::format::{self, Format};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::filter::{Filter, Types};
+use chronik_admin::java_types::JavaType;
+use chronik_admin::record_json::Readable;
+use chronik_admin::record_json::stored;
 use chronik_client::leaders::Led;
-use chronik_client::schemas::decoder::Part;
+use chronik_wire::compression::records::StampedRecord;
+use chronik_wire::schemas::decoder::Part;
 
 pub(super) struct Typing {
     types: Types,
@@ -41,7 +44,7 @@ impl Typing {
             self.misfits += 1;
             if self.misfits <= WARNINGS_MAX {
                 let what = format!("the {} at offset {} of {led}", part.name(), read.offset);
-                output::note(&format!("chronik: warning: {what} is taken as bytes: {why}"));
+                failure::note(&format!("chronik: warning: {what} is taken as bytes: {why}"));
             }
         }
     }
@@ -57,11 +60,7 @@ impl Typing {
     /// Says how many keys and values had no warning.
     pub fn report(&self) {
         if let Some(more @ 1..) = self.misfits.checked_sub(WARNINGS_MAX) {
-            output::note(&format!("chronik: warning: {more} more keys and values do not fit their type"));
+            failure::note(&format!("chronik: warning: {more} more keys and values do not fit their type"));
         }
     }
-}
-
-pub(super) fn stored<'r>(read: &StampedRecord<'r>, part: Part) -> Option<&'r [u8]> {
-    if part == Part::Key { read.record.key } else { read.record.value }
 }

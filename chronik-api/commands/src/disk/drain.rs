@@ -1,13 +1,16 @@
 //! `chronik disk drain`: empties a disk.
 
 use super::{DiskArgs, Left, ask, wait};
-use crate::configs::{self, Operation, Owner};
-use crate::output::{self, Failure, counted, size};
-use chronik_client::operations::DrainDisk;
-use chronik_client::operations::disks::Disk;
+use crate::configs;
+use crate::output;
+use chronik_admin::configs::{Operation, Owner};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{counted, size};
 use chronik_client::{Client, To};
 use chronik_core::disks::DiskState;
 use chronik_core::metadata::cordons::DISK_MOVE_RATE;
+use chronik_wire::operations::DrainDisk;
+use chronik_wire::operations::disks::Disk;
 use clap::Args;
 use serde_json::json;
 
@@ -17,7 +20,7 @@ pub struct DrainArgs {
     disk: DiskArgs,
     /// Bytes per second that the node copies between its disks, like 200MiB. Stays set for the node, as
     /// replica.alter.log.dirs.io.max.bytes.per.second
-    #[arg(long, value_name = "BYTES", value_parser = crate::values::size)]
+    #[arg(long, value_name = "BYTES", value_parser = chronik_admin::values::size)]
     rate: Option<u64>,
     /// Do not wait; the node continues
     #[arg(long)]

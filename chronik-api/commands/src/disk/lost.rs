@@ -2,10 +2,13 @@
 
 use super::{DiskArgs, Left, wait};
 use crate::announce::{DryRun, inventory};
-use crate::output::{self, Failure, counted};
+use crate::output;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
 use chronik_client::To;
-use chronik_client::operations::{ForgetDisk, Operation, ReplaceDisk};
-use chronik_core::copies::inventory::Order;
+use chronik_core::metadata::controller::forecast::Order;
+use chronik_wire::operations::{ForgetDisk, Operation, ReplaceDisk};
 use clap::Args;
 use serde_json::json;
 
@@ -32,7 +35,7 @@ pub(super) fn replace(args: &LostArgs) -> Result<(), Failure> {
     if let Ok((_, disk)) = args.disk.connect()
         && let Some(other) = disk.same_file_system_as
     {
-        output::note(&format!("{} is on the same file system as {other}. Is the new disk mounted?", disk.path));
+        failure::note(&format!("{} is on the same file system as {other}. Is the new disk mounted?", disk.path));
     }
     Ok(())
 }
@@ -40,7 +43,7 @@ pub(super) fn replace(args: &LostArgs) -> Result<(), Failure> {
 pub(super) fn forget(args: &LostArgs) -> Result<(), Failure> {
     run(args, "forget", "forgotten", |path, dry_run| ForgetDisk { path, gives_up: args.give_up, dry_run })?;
     if !args.dry_run.is_on {
-        output::note("If storage.disks still has the path, remove it before the next start of the node.");
+        failure::note("If storage.disks still has the path, remove it before the next start of the node.");
     }
     Ok(())
 }
@@ -87,7 +90,7 @@ where
             })?;
         }
         if disk.replicas > only_copies.len() {
-            output::note(
+            failure::note(
                 "Its replicas copy their leaders. `chronik cluster health --wait` ends when they are in sync.",
             );
         }

@@ -4,13 +4,16 @@ mod drain;
 mod lost;
 
 use crate::follow::{self, Waiting};
-use crate::output::{self, Failure, Table, counted, size};
+use crate::output::Table;
 use crate::{ClientArgs, broker};
-use chronik_client::operations::DescribeDisks;
-use chronik_client::operations::ListConnections;
-use chronik_client::operations::connections::Query;
-use chronik_client::operations::disks::{Disk, NodeDisks};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{counted, size};
+use chronik_admin::{failure, text};
 use chronik_client::{Client, To};
+use chronik_wire::operations::DescribeDisks;
+use chronik_wire::operations::ListConnections;
+use chronik_wire::operations::connections::Query;
+use chronik_wire::operations::disks::{Disk, NodeDisks};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -128,7 +131,7 @@ fn list(wanted: Option<i32>, args: &ClientArgs) -> Result<(), Failure> {
                 if answer.awaiting_refill > 0 {
                     let waiting = counted(answer.awaiting_refill, "replica");
                     let why = answer.refill_waits.map_or_else(String::new, |why| format!(": {why}"));
-                    output::note(&format!(
+                    failure::note(&format!(
                         "Node {node} has {waiting} of former disks that no disk has taken yet{why}."
                     ));
                 }
@@ -144,7 +147,7 @@ fn list(wanted: Option<i32>, args: &ClientArgs) -> Result<(), Failure> {
 pub(crate) fn table(disks: &[Disk]) -> Table {
     let mut table = Table::new(&["#NODE", "PATH", "STATE", "#REPLICAS", "#LOGS", "#FREE", "#SIZE", "NOTE"]);
     for disk in disks {
-        let [free, total] = [disk.free_bytes, disk.total_bytes].map(|bytes| output::or_dash(bytes.map(size)));
+        let [free, total] = [disk.free_bytes, disk.total_bytes].map(|bytes| text::or_dash(bytes.map(size)));
         let logs = size(disk.log_bytes);
         table.row([&disk.node, &disk.path, &disk.state, &disk.replicas, &logs, &free, &total, &notes(disk).join("; ")]);
     }
@@ -205,7 +208,7 @@ fn wait(
             line += &format!("; the running moves have {} to copy", size(left.bytes));
         }
         if waiting.is_time_to_print() {
-            output::note(&line);
+            failure::note(&line);
         }
         match cause {
             Some(cause) => check_stall(waiting, HINDERED_MAX, &format!("{line}: {cause}"))?,

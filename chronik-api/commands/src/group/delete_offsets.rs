@@ -2,7 +2,8 @@
 
 use crate::ClientArgs;
 use crate::announce::DryRun;
-use crate::output::{Failure, counted};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
 use chronik_client::groups::{self, GroupMember};
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, ClientError, Role, To, check};

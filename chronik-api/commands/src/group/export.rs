@@ -1,7 +1,9 @@
 //! `chronik group export-offsets`: saves the offsets of a group, as the CSV that Kafka's tools read.
 
-use crate::output::{self, Failure, counted};
 use crate::{ClientArgs, acl};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, groups};
 use clap::Args;
@@ -53,14 +55,14 @@ fn export(mut client: Client, args: &ExportArgs) -> Result<(), Failure> {
         format!("{:#}\n", json!({ "group": group, "partitions": Vec::from_iter(rows) }))
     } else {
         entries
-            .map(|(topic, partition, offset)| format!("{},{partition},{offset}\n", output::printable(topic)))
+            .map(|(topic, partition, offset)| format!("{},{partition},{offset}\n", chronik_wire::printable(topic)))
             .collect()
     };
     let Some(path) = args.file.as_deref().filter(|path| !is_standard_output(path)) else {
         return Ok(io::stdout().write_all(text.as_bytes())?);
     };
     replace(path, &text).map_err(|why| Failure::failed(format!("cannot write {}: {why}", path.display())))?;
-    output::note(&format!(
+    failure::note(&format!(
         "Saved the offsets of group {group} in {} to {}.",
         counted(all.len(), "partition"),
         path.display()

@@ -2,7 +2,7 @@
 //!
 //! They are those of `chronik group describe`. But each leader is asked for its offsets once, and not for each group and topic.
 
-use crate::output::note;
+use chronik_admin::failure::note;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::offsets::{Offsets, ProgressByPartition};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, groups};

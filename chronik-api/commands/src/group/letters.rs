@@ -1,10 +1,10 @@
 //! Why the dead letters of a share group would not be written.
 
-use super::losses::value;
-use crate::configs::Owner;
+use chronik_admin::configs::Owner;
+use chronik_admin::group::losses::value;
 use chronik_client::{Client, To};
+use chronik_core::metadata::dead_letters::{DEFAULT_PREFIX, Hindrance, TAKES_LETTERS};
 use chronik_core::metadata::features::{DEAD_LETTERS_SINCE, SHARE_VERSION};
-use chronik_core::share::letters::{DEFAULT_PREFIX, Hindrance, TAKES_LETTERS};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 

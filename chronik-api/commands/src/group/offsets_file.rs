@@ -9,8 +9,8 @@
 mod aligned;
 mod remarks;
 
-use crate::output::{Failure, note};
 use aligned::Line;
+use chronik_admin::failure::{Failure, note};
 use chronik_core::text;
 use chronik_schema::text::excerpt;
 use remarks::Remark;

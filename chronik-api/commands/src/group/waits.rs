@@ -1,13 +1,15 @@
 //! `chronik group pause|resume`, and what `describe` shows of the records that wait in a share group.
 
 use crate::ClientArgs;
-use crate::hints::explained;
-use crate::output::{self, Failure, Table};
-use chronik_client::operations::reports::{GroupWaits, PartitionWaits};
-use chronik_client::operations::{DescribeWaits, PauseGroup, Place};
+use crate::output::{self, Table};
+use chronik_admin::failure::Failure;
+use chronik_admin::hints::explained;
+use chronik_admin::{failure, text};
 use chronik_client::{Client, ClientError, Retries, To, groups};
 use chronik_config::Millis;
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::operations::reports::{GroupWaits, PartitionWaits};
+use chronik_wire::operations::{DescribeWaits, PauseGroup, Place};
 use serde_json::json;
 
 fn ask(client: &mut Client, to: To, group: &str) -> Result<GroupWaits, ClientError> {
@@ -56,7 +58,7 @@ pub(super) fn set_paused(name: &str, pauses: bool, args: &ClientArgs) -> Result<
         if !is_complete {
             return Err(Failure::failed(why));
         }
-        output::note(&format!("chronik: warning: {why}."));
+        failure::note(&format!("chronik: warning: {why}."));
     }
     super::losses::check_settings(&mut client, To::Any, name);
     args.say(json!({ "group": name, "paused": pauses }), &format!("share group {name} {done}"))
@@ -70,7 +72,7 @@ fn unconfirmed(nodes: impl Iterator<Item = i32>, confirmed: &[To]) -> Option<Str
 /// Tells a worker why it will get nothing.
 pub(crate) fn note_pause(client: &mut Client, group: &str) {
     if ask(client, To::Any, group).is_ok_and(|it| it.paused) {
-        output::note(&format!("chronik: share group {group} is paused until `chronik group resume {group}`"));
+        failure::note(&format!("chronik: share group {group} is paused until `chronik group resume {group}`"));
     }
 }
 
@@ -85,7 +87,7 @@ pub(super) fn collect(client: &mut Client, group: &str) -> Result<Option<GroupWa
                 all = Some(waits);
             }
             Err(why) if is_unsupported(&why) => {}
-            Err(why) => output::note(&format!("The waiting records of a node are missing: {}", explained(&why))),
+            Err(why) => failure::note(&format!("The waiting records of a node are missing: {}", explained(&why))),
         }
     }
     partitions.sort_by_key(|it| (it.topic.clone(), it.partition));
@@ -109,7 +111,7 @@ pub(super) fn show(group: &str, waits: &GroupWaits) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["TOPIC", "#PARTITION", "#IN BACK-OFF", "#DELAYED", "NEXT DUE", "ALL DUE BY", "NOTE"]);
     for PartitionWaits { topic, partition, retries, delayed, next_ms, last_ms, at_limit } in &waits.partitions {
-        let [next, last] = [next_ms, last_ms].map(|ms| output::date(*ms as i64));
+        let [next, last] = [next_ms, last_ms].map(|ms| text::date(*ms as i64));
         let note = if *at_limit { "no new records: too many are unfinished" } else { "-" };
         table.row([topic, partition, retries, delayed, &next, &last, &note]);
     }

@@ -1,5 +1,6 @@
 //! Chooses topics by patterns.
 
+use chronik_admin::topic::patterns::{matches, selects};
 use clap::Args;
 
 /// The topics of a command.
@@ -20,10 +21,9 @@ impl Choice {
         self.topics.is_empty()
     }
 
-    /// Brokers and their tools keep their own state in topics that begin with `_`, so these are chosen only on purpose.
     pub fn has(&self, name: &str) -> bool {
-        let chooses = |pattern: &str| (pattern.starts_with('_') || !name.starts_with('_')) && matches(pattern, name);
-        let is_chosen = if self.is_empty() { chooses("*") } else { self.topics.iter().any(|it| chooses(it)) };
+        let is_chosen =
+            if self.is_empty() { selects("*", name) } else { self.topics.iter().any(|it| selects(it, name)) };
         is_chosen && !self.exclude.iter().any(|pattern| matches(pattern, name))
     }
 
@@ -47,22 +47,6 @@ pub fn pattern(text: &str) -> Result<String, &'static str> {
 /// Whether a pattern has a wildcard, and so may match topics that do not exist yet.
 pub fn has_wildcard(pattern: &str) -> bool {
     pattern.contains(['*', '?'])
-}
-
-/// Whether a name matches a pattern, in which `*` stands for any characters and `?` for one.
-pub fn matches(pattern: &str, name: &str) -> bool {
-    let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
-    // The place after the last `*`, and where in the name the rest of the pattern is being tried.
-    let (mut in_pattern, mut in_name, mut star) = (0, 0, None);
-    while in_name < name.len() {
-        (in_pattern, in_name, star) = match (pattern.get(in_pattern), star) {
-            (Some(b'*'), _) => (in_pattern + 1, in_name, Some((in_pattern + 1, in_name))),
-            (Some(&c), _) if c == b'?' || c == name[in_name] => (in_pattern + 1, in_name + 1, star),
-            (_, Some((after, tried))) => (after, tried + 1, Some((after, tried + 1))),
-            (_, None) => return false,
-        };
-    }
-    pattern[in_pattern..].iter().all(|c| *c == b'*')
 }
 
 #[cfg(test)]

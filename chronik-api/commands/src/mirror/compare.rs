@@ -3,15 +3,15 @@
 //! Both clusters compact on their own. So in a compacted topic a record may be missing on one side, if it is a tombstone, or if
 //! either side has a later record with its key.
 
-use super::named_schemas::NamedSchemas;
 use super::source::{Sides, at_source};
-use crate::output::Failure;
-use chronik_client::compression::records::StampedRecord;
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::named::NamedSchemas;
 use chronik_client::fetcher::{Fetcher, Position, not_now, unreadable};
 use chronik_client::leaders::Led;
 use chronik_client::records::Unread;
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, check};
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::compression::records::StampedRecord;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;

@@ -10,8 +10,9 @@ use super::source::{Link, Sides, at_source};
 use super::topics::{self, Chosen};
 use super::{quotas, security};
 use crate::ClientArgs;
-use crate::output::{self, Failure};
-use chronik_core::metadata::mirror::State;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_core::partition::mirrored::State;
 use clap::{Args, ValueEnum};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -89,7 +90,7 @@ impl Extras {
     pub fn start(&mut self, sides: &mut Sides) -> Result<(), Failure> {
         let mut lines = Vec::new();
         let started = self.create_topics(sides, &mut lines);
-        lines.iter().filter(|line| self.said[0].insert((*line).clone())).for_each(|line| output::note(line));
+        lines.iter().filter(|line| self.said[0].insert((*line).clone())).for_each(|line| failure::note(line));
         self.said[1] = self.said[0].clone();
         started
     }

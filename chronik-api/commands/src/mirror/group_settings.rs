@@ -3,8 +3,9 @@
 use super::settings::{DEAD_LETTER_TOPIC, describe, describe_groups, of_both, own_values, set};
 use super::source::{Sides, api_versions, at_source};
 use super::written::Written;
-use crate::configs::{self, Operation, Owner};
-use crate::output::Failure;
+use crate::configs;
+use chronik_admin::configs::{Operation, Owner};
+use chronik_admin::failure::Failure;
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::group_config::table::PAUSED;
 use chronik_core::metadata::mirror::settings::SettingKind;

@@ -40,10 +40,11 @@ mod topics;
 mod verify;
 mod written;
 
-pub use choice::{Choice, matches, pattern};
-pub use named_schemas::NamedSchemas;
+pub use choice::{Choice, pattern};
 
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::mirror_locks::remaining_locks;
+use chronik_admin::topic::patterns;
 use chronik_client::Client;
 use chronik_core::metadata::mirror::Mirrored;
 use clap::Subcommand;
@@ -91,31 +92,20 @@ pub fn run(command: MirrorCommand) -> Result<(), Failure> {
     }
 }
 
-/// The mirrored topics among these. Empty for brokers that know no mirrors.
-pub(crate) fn among(client: &mut Client, names: &[String]) -> Vec<Mirrored> {
-    let mut topics = client.describe_mirrors().unwrap_or_default();
-    topics.retain(|topic| names.contains(&topic.name));
-    topics
-}
-
 /// Says how to remove the locks that these topics have left at their sources.
 pub(crate) fn note_remaining_locks(topics: &[Mirrored]) {
-    remaining_locks(topics).iter().for_each(|line| crate::output::note(line));
-}
-
-pub(crate) fn remaining_locks(topics: &[Mirrored]) -> Vec<String> {
-    lock::remaining(topics)
+    remaining_locks(topics).iter().for_each(|line| chronik_admin::failure::note(line));
 }
 
 /// The mirrored topics with these names or patterns, or all if there are none. Fails if one matches no mirrored topic.
 fn mirrored(target: &mut Client, patterns: &[String]) -> Result<Vec<Mirrored>, Failure> {
     let mut topics = target.describe_mirrors()?;
-    if let Some(pattern) = patterns.iter().find(|it| !topics.iter().any(|topic| choice::matches(it, &topic.name))) {
+    if let Some(pattern) = patterns.iter().find(|it| !topics.iter().any(|topic| patterns::matches(it, &topic.name))) {
         let at = target.bootstrapped_at();
         return Err(Failure::failed(format!(
             "the cluster at {at} has no mirrored topic {pattern}: `chronik mirror status` shows all"
         )));
     }
-    topics.retain(|topic| patterns.is_empty() || patterns.iter().any(|it| choice::matches(it, &topic.name)));
+    topics.retain(|topic| patterns.is_empty() || patterns.iter().any(|it| patterns::matches(it, &topic.name)));
     Ok(topics)
 }

@@ -2,9 +2,11 @@
 
 use super::lock::Change;
 use crate::announce::DryRun;
-use crate::output::{self, Failure, printable};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
 use chronik_client::Client;
 use chronik_core::metadata::mirror::SourceChange;
+use chronik_wire::printable;
 use serde_json::{Value, json};
 
 #[derive(Debug, Default)]
@@ -52,10 +54,10 @@ impl Plan {
     pub fn show(&self, dry_run: DryRun, target: &mut Client, what: &str) -> Result<(), Failure> {
         dry_run.announce(target, what)?;
         for (number, (text, details)) in (1..).zip(&self.steps) {
-            output::note(&printable(&format!("  {number}. {text}")));
-            details.iter().for_each(|detail| output::note(&printable(&format!("       {detail}"))));
+            failure::note(&printable(&format!("  {number}. {text}")));
+            details.iter().for_each(|detail| failure::note(&printable(&format!("       {detail}"))));
         }
-        self.warnings.iter().for_each(|warning| output::note(&printable(warning)));
+        self.warnings.iter().for_each(|warning| failure::note(&printable(warning)));
         Ok(())
     }
 

@@ -3,8 +3,8 @@
 use super::security::CHANGES_PER_REQUEST_MAX;
 use super::source::{Sides, at_source};
 use super::written::Written;
-use crate::output::Failure;
-use crate::quota;
+use chronik_admin::failure::Failure;
+use chronik_admin::quota;
 use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_core::metadata::mirror::settings::SettingKind;
 use chronik_core::mirror::settings::Step;

@@ -3,13 +3,18 @@
 use super::comparison::{Comparison, Verdict, words};
 use super::plan::Plan;
 use super::{choice, ends, groups, lock, states};
+use crate::ClientArgs;
 use crate::announce::DryRun;
-use crate::output::{self, Failure, Table, about, date, or_dash};
-use crate::{ClientArgs, values};
+use crate::output::{self, Table, about};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{date, or_dash};
+use chronik_admin::values;
+use chronik_admin::{failure, mirror_locks};
 use chronik_client::{Client, ClientError, Retries};
 use chronik_core::ids::{Offset, TopicId};
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::switching::{self, FAILING_OVER, FailOver};
+use chronik_core::partition::mirrored::State;
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -49,13 +54,13 @@ fn keep_changes(plan: &mut Plan, topics: &[Mirrored]) {
         plan.step("Keep these earlier changes at the source. Its own tools can take them back:")
             .changes(&changes, false);
     }
-    plan.warn_of(lock::remaining(topics));
+    plan.warn_of(mirror_locks::remaining_locks(topics));
 }
 
 /// Waits until the leaders know the new states, so that scripts can use the topics at once.
 fn wait_for_leaders(target: &mut Client, topics: &[Mirrored]) {
     if let Err(why) = ends::all_here(target, topics) {
-        output::note(&format!("Not all partitions are available: {why}"));
+        failure::note(&format!("Not all partitions are available: {why}"));
     }
 }
 
@@ -101,7 +106,7 @@ pub fn finish(args: &ReleaseArgs) -> Result<(), Failure> {
         plan.show(args.dry_run, &mut target, &format!("finish {named}"))?;
         line = format!("finished {named}");
     } else {
-        lock::remaining(&topics).iter().for_each(|line| output::note(line));
+        mirror_locks::remaining_locks(&topics).iter().for_each(|line| failure::note(line));
     }
     let mut retries = Retries::within(args.client.timeout);
     while !changes.is_empty() && !args.dry_run.is_on {
@@ -169,7 +174,9 @@ fn report(args: &ReleaseArgs, topics: &[Mirrored], ends: &Watermarks, plan: &Pla
     args.dry_run.print(&args.client, json!({ "topics": rows, "plan": plan.to_json() }))?;
     if !args.client.json {
         table.show()?;
-        output::note("MISSING counts offsets as the source was last seen. What it has got since then is missing, too.");
+        failure::note(
+            "MISSING counts offsets as the source was last seen. What it has got since then is missing, too.",
+        );
     }
     Ok(())
 }
@@ -202,7 +209,7 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
     let mut target = args.client.connect()?;
     let topics = super::mirrored(&mut target, &args.topics)?;
     if switching::fail_over(&topics, &Watermarks::new()) == FailOver::Done {
-        output::note("Nothing is changed, because the topics accept writes already.");
+        failure::note("Nothing is changed, because the topics accept writes already.");
         if !args.dry_run.is_on {
             groups::renew_marks(&mut target, &ends::names(&topics));
         }
@@ -225,7 +232,7 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
     schemas.skip_ids(&mut target, &mut plan);
     // A node that does not answer must not delay the writes, so the comparison comes second.
     let (topics, warnings) = (open(&mut target, topics.clone())?, compare(&mut target));
-    warnings.iter().for_each(|line| output::note(line));
+    warnings.iter().for_each(|line| failure::note(line));
     plan.warn_of(warnings);
     groups::renew_marks(&mut target, &ends::names(&topics));
     schemas.note_imports(&mut target);
@@ -255,7 +262,7 @@ fn open(target: &mut Client, mut topics: Vec<Mirrored>) -> Result<Vec<Mirrored>,
         }
     }
     match doubt {
-        Some(why) => output::note(&format!("Some ends here are estimated, so MISSING may be too high: {why}")),
+        Some(why) => failure::note(&format!("Some ends here are estimated, so MISSING may be too high: {why}")),
         None => wait_for_leaders(target, &topics),
     }
     Ok(topics)

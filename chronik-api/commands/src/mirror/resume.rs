@@ -2,9 +2,10 @@
 
 use super::choice;
 use crate::ClientArgs;
-use crate::output::{Failure, counted};
-use chronik_core::metadata::mirror::State;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
 use chronik_core::mirror::copying::Reason;
+use chronik_core::partition::mirrored::State;
 use clap::Args;
 use serde_json::json;
 

@@ -1,18 +1,20 @@
 //! The registries of both clusters: the options that name them, and what each command copies or compares.
 
 use super::comparison::Findings;
-use super::named_schemas::{self, NamedSchemas};
+use super::named_schemas;
 use super::plan::Plan;
 use super::source::{Link, Sides, at_source};
 use super::states::listed;
 use crate::ClientArgs;
-use crate::output::{self, Failure};
 use crate::schema::address::{AddressArgs, FROM_REGISTRY};
 use crate::schema::copy::{self, Compared};
 use crate::schema::ids::{self, GAP, Highest};
 use crate::schema::registry::Registry;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::named::NamedSchemas;
 use chronik_client::Client;
-use chronik_client::schemas::{Answer, Error, Request, Source, code};
+use chronik_wire::schemas::{Answer, Error, Request, Source, code};
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -119,16 +121,16 @@ impl Schemas {
     /// the source hides some that the records of a topic name.
     pub(super) fn verify(&mut self, named: &BTreeMap<String, NamedSchemas>) -> Result<bool, Failure> {
         let Some((source, here)) = &mut self.0 else {
-            output::note(NOT_EXAMINED);
+            failure::note(NOT_EXAMINED);
             return Ok(true);
         };
         let Compared { missing, deleted, problems } = copy::compare(source, here)?;
         let remedy = "`chronik mirror run --once` with the same registry copies them.";
         let lacking = lacks("This cluster", &missing).map(|it| format!("{it} {remedy}"));
-        lacking.iter().chain(&problems).chain(&deleted_here(&deleted)).for_each(|line| output::note(line));
+        lacking.iter().chain(&problems).chain(&deleted_here(&deleted)).for_each(|line| failure::note(line));
         let hidden = named_schemas::hidden(source, named)?;
         if !hidden.is_empty() {
-            output::note(&format!(
+            failure::note(&format!(
                 "Records name schemas that this login may not read at the source, so they are neither copied nor compared: {}. \
                  Use a login that may describe all subjects.",
                 listed(&hidden)
@@ -161,7 +163,7 @@ impl Failover {
     pub fn skip_ids(&self, target: &mut Client, plan: &mut Plan) {
         if let Err(why) = ids::stay_above(target, &self.0) {
             let warning = not_skipped(&why);
-            output::note(&warning);
+            failure::note(&warning);
             plan.warn(warning);
         }
     }
@@ -174,7 +176,7 @@ impl Failover {
         let Ok(Answer::Names(scopes)) = target.ask(&Request::WithSettings { page: Default::default() }) else { return };
         for scope in scopes {
             match target.ask(&Request::Mode { subject: scope.clone(), default_to_global: false }) {
-                Ok(Answer::Mode(own)) if own.mode == "IMPORT" => output::note(&format!(
+                Ok(Answer::Mode(own)) if own.mode == "IMPORT" => failure::note(&format!(
                     "{scope} is in the mode IMPORT, and refuses new schemas. `chronik schema configure {scope} --reset mode` ends that."
                 )),
                 Err(why) if why.status() >= 500 => return,
@@ -185,7 +187,7 @@ impl Failover {
 }
 
 fn not_skipped(why: &Error) -> String {
-    format!("Schema ids cannot be skipped: {}\n  {REUSE}", output::printable(&why.message))
+    format!("Schema ids cannot be skipped: {}\n  {REUSE}", chronik_wire::printable(&why.message))
 }
 
 fn deleted_here(versions: &[String]) -> Option<String> {

@@ -7,8 +7,9 @@ use super::survey::ALLOW_EVERYONE;
 use super::topics::Chosen;
 use super::written::Written;
 use crate::acl;
-use crate::acl::plan::Shown;
-use crate::output::{Failure, counted};
+use chronik_admin::acl::plan::Shown;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
 use chronik_client::{Client, To};
 use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::metadata::mirror::settings::SettingKind;
@@ -133,7 +134,7 @@ fn add_missing(
     lines: &mut Vec<String>,
 ) -> Result<(), Failure> {
     written.store(target)?;
-    missing.chunks(CHANGES_PER_REQUEST_MAX).try_for_each(|some| acl::create(target, some))?;
+    missing.chunks(CHANGES_PER_REQUEST_MAX).try_for_each(|some| chronik_admin::acl::create(target, some))?;
     if !missing.is_empty() {
         lines.push(format!("added {}", counted(missing.len(), "ACL")));
         lines.extend(written.unremembered());
@@ -177,7 +178,7 @@ fn remove_revoked(
         .chunk_by(|one, next| one.permission == next.permission)
         .flat_map(|it| it.chunks(CHANGES_PER_REQUEST_MAX))
     {
-        acl::delete(target, some)?;
+        chronik_admin::acl::delete(target, some)?;
         some.iter().for_each(|acl| written.set(&key(acl), Vec::new()));
     }
     written.store(target)?;

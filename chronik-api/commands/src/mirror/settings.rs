@@ -4,8 +4,10 @@
 //! shorter default here would delete records.
 
 use super::source::{api_versions, at_source};
-use crate::configs::{self, DEFAULT, Described, OF_GROUP, OF_TOPIC, Operation, Owner};
-use crate::output::Failure;
+use crate::configs;
+use chronik_admin::configs::Described;
+use chronik_admin::configs::{DEFAULT, OF_GROUP, OF_TOPIC, Operation, Owner};
+use chronik_admin::failure::Failure;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::metadata::broker_config;
 use chronik_core::metadata::config_roles::Role;

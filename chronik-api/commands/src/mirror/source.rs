@@ -3,16 +3,16 @@
 //! **Invariant:** the login of a variable, or of the profile in use, is for this cluster and never goes to the source.
 
 use crate::cluster_choice::without_protocols;
-use crate::output::Failure;
 use crate::security::SecurityArgs;
 use crate::{ClientArgs, properties};
+use chronik_admin::failure::Failure;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::security::Security;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::mirror::{Mirrored, may_be_same};
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::mirror::copying::Reason;
+use chronik_core::names::CONSUMER_OFFSETS;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use chronik_proto_kafka::api::metadata::{

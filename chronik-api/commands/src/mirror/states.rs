@@ -1,12 +1,14 @@
 //! What the commands share: changes of the states of topics, and the words for their refusals.
 
 use super::plan;
-use crate::output::{Failure, counted};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
 use chronik_client::Client;
-use chronik_client::operations::mirrors::CHANGED_MEANWHILE;
-use chronik_core::metadata::mirror::{MirrorChange, Mirrored, State};
+use chronik_core::metadata::mirror::{MirrorChange, Mirrored};
 use chronik_core::mirror::lock::NoLock;
 use chronik_core::mirror::switching::Refusal;
+use chronik_core::partition::mirrored::State;
+use chronik_wire::operations::mirrors::CHANGED_MEANWHILE;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -5,11 +5,15 @@ use super::choice;
 use super::comparison::{Comparison, Verdict};
 use super::source::{Sides, SourceArgs};
 use crate::ClientArgs;
-use crate::output::{self, Failure, Table, or_dash};
-use chronik_client::status::MirrorStatus;
-use chronik_core::metadata::mirror::{Mirrored, State, time_between};
+use crate::output::{self, Table};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::or_dash;
+use chronik_admin::{failure, text};
+use chronik_core::metadata::mirror::{Mirrored, time_between};
+use chronik_core::partition::mirrored::State;
 use chronik_core::problems::{self, MirrorFacts};
 use chronik_core::time::Timestamp;
+use chronik_wire::status::MirrorStatus;
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -47,7 +51,7 @@ pub fn run(args: &StatusArgs) -> Result<(), Failure> {
         false => Comparison::without_source(&mut client, &topics),
     };
     let differences = comparison.findings(|_| Verdict::Warn).warnings;
-    let (kept, now) = (kept(&comparison, &topics), chronik_client::now());
+    let (kept, now) = (kept(&comparison, &topics), chronik_wire::now());
     let facts = topics.iter().map(|it| MirrorFacts { name: &it.name, mirror: &it.mirror, seen: it.seen.as_ref() });
     let facts: Vec<_> = facts.collect();
     let (shown, problems) = (facts.iter().map(|it| MirrorStatus::of(it, now)), problems::of_mirrors(&facts, now));
@@ -73,7 +77,7 @@ pub fn run(args: &StatusArgs) -> Result<(), Failure> {
     }
     lines.iter().try_for_each(|line| output::line(line))?;
     if !args.source.is_given() {
-        output::note("The source was not asked. With --from, its groups, retention and locks are compared, too.");
+        failure::note("The source was not asked. With --from, its groups, retention and locks are compared, too.");
     }
     Ok(())
 }
@@ -88,7 +92,7 @@ fn kept_of(topic: &Mirrored, kept: &KeptByPartition) -> Option<Kept> {
 
 fn kept_text(kept: Option<Kept>) -> String {
     or_dash(kept.map(|Kept { offsets, bytes }| match bytes.filter(|_| offsets > 0) {
-        Some(bytes) => format!("{offsets} offsets, about {}", output::size(bytes)),
+        Some(bytes) => format!("{offsets} offsets, about {}", text::size(bytes)),
         None => format!("{offsets} offsets"),
     }))
 }

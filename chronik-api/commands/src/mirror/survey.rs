@@ -1,8 +1,9 @@
 //! Finds out whether the lock and the way back will work for topics of the source. It changes nothing there.
 
-use super::{lock, settings};
-use crate::configs;
-use crate::rights::{Rights, on_topics};
+use super::settings;
+use chronik_admin::configs::Described;
+use chronik_admin::mirror_locks;
+use chronik_admin::rights::{Rights, on_topics};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::mirror::{Mirrored, SourceChange};
 use chronik_core::mirror::lock::{NoLock, Rules};
@@ -48,7 +49,7 @@ pub fn has_roles(class: &str) -> bool {
 ///
 /// Kafka lists the names of the authorizer's settings that are set, but not their values. With its own authorizers, a user who
 /// is no super user can only describe such a topic if everyone can. `is_limited` says that the user lacks some right.
-fn allows_everyone(shown: &[configs::Described], is_limited: bool) -> Option<bool> {
+fn allows_everyone(shown: &[Described], is_limited: bool) -> Option<bool> {
     let find = |name: &str| shown.iter().find(|config| config.name == name);
     let class = find("authorizer.class.name")?.value.as_deref()?;
     let is_kafka =
@@ -66,7 +67,7 @@ impl Survey {
     pub fn take(source: &mut Client, topics: &[&str], assumed: Option<bool>) -> Result<Self, ClientError> {
         source.retry_anywhere(|source| {
             let mut survey = Self {
-                rules: lock::rules(source)?,
+                rules: mirror_locks::rules(source)?,
                 cluster: on_cluster(source)?,
                 topics: on_topics(source, topics)?,
                 for_markers: for_markers(source)?,
@@ -87,7 +88,9 @@ impl Survey {
     /// The rules that the source has now, in one attempt, with what the survey has found.
     pub fn rules_now(&self, source: &mut Client) -> Result<Result<Rules, NoLock>, ClientError> {
         Ok(match self.usable_rules() {
-            Ok(earlier) => lock::rules(source)?.map(|now| Rules { allows_everyone: earlier.allows_everyone, ..now }),
+            Ok(earlier) => {
+                mirror_locks::rules(source)?.map(|now| Rules { allows_everyone: earlier.allows_everyone, ..now })
+            }
             Err(why) => Err(why),
         })
     }
@@ -168,8 +171,8 @@ fn for_markers(source: &mut Client) -> Result<&'static [Operation], ClientError>
 mod tests {
     use super::*;
 
-    fn shown(configs: &[(&str, Option<&str>)]) -> Vec<configs::Described> {
-        let described = |(name, value): &(&str, Option<&str>)| configs::Described {
+    fn shown(configs: &[(&str, Option<&str>)]) -> Vec<Described> {
+        let described = |(name, value): &(&str, Option<&str>)| Described {
             name: (*name).into(),
             value: value.map(Into::into),
             ..Default::default()

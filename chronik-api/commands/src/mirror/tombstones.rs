@@ -5,13 +5,15 @@
 
 use super::source::at_source;
 use super::{ends, states};
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_client::fetcher::{Fetcher, Position, batches, not_now};
-use chronik_client::{Client, ClientError, check, now};
+use chronik_client::{Client, ClientError, check};
 use chronik_core::batch::Batch;
-use chronik_core::metadata::mirror::{MirrorChange, Mirrored, State};
+use chronik_core::metadata::mirror::{MirrorChange, Mirrored};
 use chronik_core::mirror::copying::{Reason, lacks_records};
+use chronik_core::partition::mirrored::State;
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::now;
 
 /// The size of a response. Round trips matter little beside it.
 const FETCH_BYTES: i32 = 4 << 20;

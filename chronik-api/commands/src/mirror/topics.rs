@@ -7,14 +7,16 @@ use super::comparison::words;
 use super::settings::{self, Wanted};
 use super::source::{Sides, at_source};
 use super::states;
-use crate::configs::Owner;
-use crate::output::{Failure, counted};
+use chronik_admin::configs::Owner;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
 use chronik_client::Client;
 use chronik_client::leaders::partitions_in;
 use chronik_core::ids::{LeaderEpoch, TopicId};
-use chronik_core::metadata::mirror::{Mirrored, NewMirror, Source, State, may_be_same};
+use chronik_core::metadata::mirror::{Mirrored, NewMirror, Source, may_be_same};
 use chronik_core::mirror::comparison::Difference;
 use chronik_core::mirror::copying::Reason;
+use chronik_core::partition::mirrored::State;
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +74,11 @@ impl Chosen {
             // Another copier may just have created one.
             let others: BTreeSet<String> = sides.target.describe_mirrors()?.into_iter().map(|it| it.name).collect();
             let taken = Vec::from_iter(names.iter().copied().filter(|name| here.contains_key(*name)).cloned());
-            let copies = if taken.is_empty() { Vec::new() } else { super::among(&mut sides.source, &taken) };
+            let copies = if taken.is_empty() {
+                Vec::new()
+            } else {
+                chronik_admin::mirror_locks::among(&mut sides.source, &taken)
+            };
             let is_original = |own: &MetadataResponseTopic| {
                 copies.iter().any(|it| it.mirror.source.topic_id.0 == own.topic_id.0 && !it.mirror.state.is_final())
             };

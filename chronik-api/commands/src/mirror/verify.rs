@@ -2,12 +2,14 @@
 
 use super::compare::{Pair, Tally};
 use super::comparison::{Comparison, Part, Verdict};
-use super::named_schemas::NamedSchemas;
 use super::schemas::SchemaArgs;
 use super::source::{Sides, SourceArgs};
 use super::{choice, group_settings, quotas, security, states};
 use crate::ClientArgs;
-use crate::output::{self, Failure, Table};
+use crate::output::{self, Table};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::named::NamedSchemas;
 use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::comparison::Difference;
 use clap::Args;
@@ -94,7 +96,7 @@ fn verify(
                 records += 1;
                 if records % RECORDS_PER_TICK == 0 && printed_at.elapsed() >= PRINT_EVERY {
                     printed_at = Instant::now();
-                    output::note(&format!("{led}: at offset {offset} of {}", range.end));
+                    failure::note(&format!("{led}: at offset {offset} of {}", range.end));
                 }
             };
             let pair = Pair { source: led, here: own, is_compacted };
@@ -180,17 +182,19 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let choice = choice::Choice { topics: args.topics.clone(), exclude: Vec::new() };
     let left = super::topics::not_mirrored(&mut sides.source, &choice, &topics)?;
     if !left.is_empty() {
-        output::note(&format!("Not mirrored, and so not compared: {} of the source.", states::named("topic", &left)));
+        failure::note(&format!("Not mirrored, and so not compared: {} of the source.", states::named("topic", &left)));
     }
-    comparison.findings(|_| Verdict::Warn).warnings.iter().for_each(|line| output::note(line));
+    comparison.findings(|_| Verdict::Warn).warnings.iter().for_each(|line| failure::note(line));
     for (what, differences) in [
         ("ACLs", security::differences(&mut sides, &topics)),
         ("quotas", quotas::differences(&mut sides)),
         ("configurations of groups", group_settings::differences(&mut sides)),
     ] {
         match differences {
-            Ok(lines) => lines.iter().for_each(|line| output::note(&output::printable(&format!("Differs: {line}.")))),
-            Err(why) => output::note(&format!("Not compared: the {what}: {}", why.text())),
+            Ok(lines) => {
+                lines.iter().for_each(|line| failure::note(&chronik_wire::printable(&format!("Differs: {line}."))))
+            }
+            Err(why) => failure::note(&format!("Not compared: the {what}: {}", why.text())),
         }
     }
     if schemas.verify(&named)? && findings.is_empty() { Ok(()) } else { Err(Failure::No) }

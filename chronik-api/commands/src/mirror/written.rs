@@ -1,11 +1,12 @@
 //! What the copiers have written of one kind of settings. [`chronik_core::mirror::settings`] has the rules.
 
 use super::source::{at_source, cluster_id};
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_client::Client;
+use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::metadata::mirror::settings::{MirroredSettingRecord, SettingKind};
-use chronik_core::metadata::mirror::{Mirrored, State};
 use chronik_core::mirror::settings::Setting;
+use chronik_core::partition::mirrored::State;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! One look at the cluster: where the replicas are, and how much is left to copy.
 
-use crate::output::Failure;
-use chronik_client::operations::{DescribeMoves, reports::Moves};
+use chronik_admin::failure::Failure;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::ids::TopicId;
 use chronik_proto_kafka::Str;
@@ -10,6 +9,8 @@ use chronik_proto_kafka::api::describe_log_dirs::{
 };
 use chronik_proto_kafka::api::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use chronik_proto_kafka::api::metadata::MetadataRequest;
+use chronik_wire::operations::DescribeMoves;
+use chronik_wire::operations::reports::Moves;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,9 +6,13 @@ mod look;
 pub use look::{Left, Look, PartitionState};
 
 use super::ClientArgs;
-use super::output::{self, Failure, about, printable, size};
+use super::output::about;
 use crate::follow;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::size;
 use chronik_client::Client;
+use chronik_wire::printable;
 use clap::Args;
 use serde_json::Value;
 use std::time::Duration;
@@ -25,7 +29,7 @@ const MEASURED_AFTER: Duration = Duration::from_secs(5);
 #[derive(Args, Debug)]
 pub struct MoveArgs {
     /// Bytes per second that each node sends and receives for the copies, like 200MiB. Stays set for the cluster; 100MiB at first
-    #[arg(long, value_name = "BYTES", value_parser = crate::values::size)]
+    #[arg(long, value_name = "BYTES", value_parser = chronik_admin::values::size)]
     pub rate: Option<u64>,
     /// Only check the request and print the plan
     #[arg(long)]
@@ -57,7 +61,7 @@ pub fn warn_of_room(left: Left, look: &Look) {
         ..100 => "Copies wait at that limit, unless they are very small.",
         _ => "A full disk refuses writes.",
     };
-    output::note(&format!(
+    failure::note(&format!(
         "Warning: the copies need {}, but the receiving nodes have only {} until their disks are {} % full. {effect} \
          Add a node or make room; --cancel stops the copies.",
         size(left.bytes),
@@ -90,9 +94,9 @@ pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Prog
                 false => String::new(),
             };
             let (replicas, total, bytes) = (left.replicas, first.replicas.max(left.replicas), size(left.bytes));
-            output::note(&format!("{replicas} of {total} replicas left, {bytes}{time}{note}"));
+            failure::note(&format!("{replicas} of {total} replicas left, {bytes}{time}{note}"));
             if hindrances != printed_hindrances && !hindrances.is_empty() {
-                output::note(&format!("Waiting:{hindrances}"));
+                failure::note(&format!("Waiting:{hindrances}"));
             }
             printed_hindrances.clone_from(&hindrances);
         }

@@ -13,25 +13,28 @@
 //! - [`source`]: the input and its pauses. [`stop`]: signals. `one`: single records, for the console.
 
 mod encode;
-mod json;
 pub mod letters;
-pub mod one;
 mod source;
 mod stop;
 
-use super::hints::explained;
-use super::output::{self, Failure};
-use super::{ClientArgs, unescaped, values};
+use super::output;
+use super::{ClientArgs, unescaped};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::hints::explained;
+use chronik_admin::produce::encode::Encoder;
+use chronik_admin::produce::json;
+use chronik_admin::values;
 use chronik_client::Client;
 use chronik_client::producer::{Acks, Origin, Producer, Unwritten};
-use chronik_client::schemas::encoder::Edit;
 use chronik_core::batch::{Compression, RecordOut};
 use chronik_core::text::is_utf16;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::Uuid;
+use chronik_wire::schemas::encoder::Edit;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use encode::{Encoder, SchemaArgs};
+use encode::SchemaArgs;
 use serde_json::json;
 use source::Source;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
@@ -176,7 +179,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let mut client = args.client.connect_current_or_any()?;
     let is_whole = args.input == Input::Whole;
     if args.file.is_none() && io::stdin().is_terminal() {
-        output::note(&format!(
+        failure::note(&format!(
             "{} is a record; end with Ctrl-D.",
             if is_whole { "The whole text" } else { "Each line" }
         ));
@@ -217,7 +220,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
         output::json(summary)
     } else {
         // Standard error, so that the output of a pipeline is not changed.
-        output::note(&format!("topic {}: records {}, batches {}", args.topic, written.records, written.batches));
+        failure::note(&format!("topic {}: records {}, batches {}", args.topic, written.records, written.batches));
         Ok(())
     };
     done?;
@@ -268,7 +271,7 @@ impl Lines<'_> {
                 Ok(read) if !ended && stop::is_stopped() => {
                     self.flush()?;
                     let fate = if read == 0 { "was not read" } else { "was read only in part, and not written" };
-                    output::note(&format!("chronik: {}", self.describe(number, fate, "a signal stopped the command")));
+                    failure::note(&format!("chronik: {}", self.describe(number, fate, "a signal stopped the command")));
                     break;
                 }
                 Ok(0) => break,
@@ -310,7 +313,7 @@ impl Lines<'_> {
         };
         if let Some(separator) = separator.filter(|_| key.is_none() && !std::mem::replace(&mut self.has_warned, true)) {
             let source = &self.source;
-            output::note(&format!(
+            failure::note(&format!(
                 "chronik: warning: line {number} of {source} lacks the separator {separator:?}, so its record has no key. \
                  Further such lines are not reported.\n  \
                  -k names the text between key and value. --record-key gives all records one key."
@@ -334,7 +337,9 @@ impl Lines<'_> {
             false => read.with_decoded(line, &encoders),
         });
         if !self.args.keep_dead_letters {
-            let state_of = |original: &letters::Original| original.state(&mut self.client, self.producer.topic());
+            let state_of = |original: &chronik_admin::produce::letters::Original| {
+                original.state(&mut self.client, self.producer.topic())
+            };
             read = read.and_then(|read| letters::replayed(read, &self.args.topic, state_of));
         }
         let read = match read {
@@ -351,7 +356,7 @@ impl Lines<'_> {
         };
         if read.edits[0] == Some(Edit::OtherSchema) && !std::mem::replace(&mut self.has_new_key, true) {
             let source = &self.source;
-            output::note(&format!(
+            failure::note(&format!(
                 "chronik: warning: line {number} of {source}: the key gets another schema id, so it is another key. Further \
                  such lines are not reported.\n  To keep its bytes, remove key_decoded, and leave out --key-schema."
             ));
@@ -361,7 +366,7 @@ impl Lines<'_> {
             && !std::mem::replace(&mut self.has_warned, true)
         {
             let source = &self.source;
-            output::note(&format!(
+            failure::note(&format!(
                 "chronik: warning: line {number} of {source}: timestamp_ms {time} {doubt}. Retention counts from this time. \
                  Further such lines are not reported.\n  \
                  Write milliseconds since 1970, or use --timestamp."
@@ -393,7 +398,7 @@ impl Lines<'_> {
         let pushed = if encoders.iter().all(Option::is_none) {
             self.producer.push(&mut self.client, partition, record, origin)
         } else {
-            let encoded = match encode::record(encoders, record) {
+            let encoded = match chronik_admin::produce::encode::record(encoders, record) {
                 Ok(encoded) => encoded,
                 Err(why) => return self.refuse(origin.number, &why),
             };
@@ -409,7 +414,7 @@ impl Lines<'_> {
         let topic = self.producer.topic();
         if std::mem::replace(&mut self.topic_id, topic.id) != topic.id {
             let name = &topic.name;
-            output::note(&format!(
+            failure::note(&format!(
                 "chronik: warning: topic {name} was deleted and created again. Later lines go to the new topic."
             ));
         }
@@ -426,7 +431,7 @@ impl Lines<'_> {
         let fate = if unwritten.is_certain { "was not written" } else { "may not have been written" };
         let mut text = self.describe(unwritten.number, fate, &explained(&unwritten.why));
         if unwritten.later > 0 {
-            let later = crate::output::counted(unwritten.later as usize, "later line");
+            let later = chronik_admin::text::counted(unwritten.later as usize, "later line");
             text.push_str(&format!("\n  {later} reached other partitions. Sending the rest again creates duplicates."));
         }
         Failure::failed(text)

@@ -4,7 +4,7 @@
 //! known by then, or half a line would become a record.
 
 use super::stop::{Listener, is_stopped};
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::File;
 use std::io::{self, Read};

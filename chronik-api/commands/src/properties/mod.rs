@@ -6,7 +6,7 @@
 mod kerberos;
 
 use crate::cluster_choice::addresses;
-use crate::tls::{TlsSettings, certificates, private_key};
+use chronik_admin::tls::{TlsSettings, certificates, private_key};
 use chronik_client::security::{BadSecurity, Login, Mechanism, Secret, Security};
 use chronik_config::{jaas, properties};
 use chronik_core::text;
@@ -179,8 +179,9 @@ fn file(prefix: &str, path: impl AsRef<Path>) -> Result<Vec<u8>, BadSecurity> {
 fn all_in(path: &str) -> Result<Vec<CertificateDer<'static>>, BadSecurity> {
     let Ok(entries) = std::fs::read_dir(path) else { return certificates(&file("ssl.ca", path)?, path) };
     let files = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file());
-    let contents = files.inspect(|path| crate::tls::warn_of_skipped(path)).filter_map(|path| file("ssl.ca", path).ok());
-    crate::tls::certificates_without_warnings(&contents.collect::<Vec<_>>().join(&b'\n'), path)
+    let contents =
+        files.inspect(|path| chronik_admin::tls::warn_of_skipped(path)).filter_map(|path| file("ssl.ca", path).ok());
+    chronik_admin::tls::certificates_without_warnings(&contents.collect::<Vec<_>>().join(&b'\n'), path)
 }
 
 /// Reads a store in PEM format. Its type is not required, since the content shows it.

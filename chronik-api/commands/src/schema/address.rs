@@ -2,9 +2,9 @@
 //!
 //! **Invariant:** the login of a profile or of a variable is for the cluster, and never goes to a URL.
 
-use crate::output::Failure;
 use crate::password;
 use crate::security::SecurityArgs;
+use chronik_admin::failure::Failure;
 use chronik_client::security::Security;
 use chronik_http::Proxy;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};

@@ -1,10 +1,14 @@
 //! `chronik schema delete|configure`.
 
-use super::registry::{Registry, failure, found, is_gone};
+use super::registry::Registry;
 use super::{RegistryArgs, subject, version};
 use crate::announce::DryRun;
-use crate::output::{self, Failure, Table, counted};
-use chronik_client::schemas::{self, Answer, Config, Error, LATEST, Request, Source, code};
+use crate::output::{self, Table};
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::registry::{failure, found, is_gone};
+use chronik_admin::text;
+use chronik_admin::text::counted;
+use chronik_wire::schemas::{self, Answer, Config, Error, LATEST, Request, Source, code};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
@@ -152,7 +156,7 @@ pub(super) fn configure(args: &ConfigureArgs) -> Result<(), Failure> {
         let (context, name) = schemas::subject::split(&subject);
         if !name.is_empty() {
             let context = super::ids::named(&schemas::subject::join(context, ""));
-            output::note(&format!(
+            chronik_admin::failure::note(&format!(
                 "The ids are reserved in {context}, since {name} is a subject. Write a context as :.NAME:"
             ));
         }
@@ -172,7 +176,7 @@ pub(super) fn configure(args: &ConfigureArgs) -> Result<(), Failure> {
     let (mut object, mut table) = (json!({ "subject": args.subject }), Table::new(&["SETTING", "VALUE", "SOURCE"]));
     for (name, setting) in [("compatibility", level), ("mode", mode)] {
         let (value, source) = setting.unzip();
-        table.row([&name, &output::or_dash(value.as_ref()), &output::or_dash(source)]);
+        table.row([&name, &text::or_dash(value.as_ref()), &text::or_dash(source)]);
         object[name] = json!({ "value": value, "source": source });
     }
     // Only chronik answers this, and only to administrators.

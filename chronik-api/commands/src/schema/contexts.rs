@@ -2,12 +2,13 @@
 
 use super::registry::Registry;
 use crate::ClientArgs;
-use crate::configs::Owner;
-use crate::output::{self, Failure};
-use chronik_client::schemas::{Deleted, Request, subject};
+use chronik_admin::configs::Owner;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::topic_config::{SCHEMA_CONTEXT, schema_context};
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::schemas::{Deleted, Request, subject};
 use std::collections::BTreeSet;
 
 /// The context of each topic, without its dot. `remedy` says how the user names a context.
@@ -54,11 +55,11 @@ fn by_subjects(registry: &mut Registry, topic: &str, remedy: &str) -> String {
         names.iter().filter(|it| subject::topic(it) == topic).map(|it| subject::split(it).0).collect();
     if contexts.len() <= 1 {
         if let Some(context) = contexts.first().filter(|it| !it.is_empty()) {
-            output::note(&format!("The context .{context} is used, since only it has subjects of topic {topic}."));
+            failure::note(&format!("The context .{context} is used, since only it has subjects of topic {topic}."));
         }
         return contexts.into_iter().collect();
     }
-    output::note(&format!(
+    failure::note(&format!(
         "chronik: warning: topic {topic} has subjects in {} contexts, and reading its own context needs the right \
          DescribeConfigs. The default context is used. {remedy}",
         contexts.len()

@@ -1,17 +1,20 @@
 //! A registry with Confluent's HTTP API. It need not be chronik.
 
 use super::address::Address;
-use super::references;
-use crate::http::{Connection, HttpError};
-use crate::output::{self, Failure, printable};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::references;
+use chronik_admin::schema::registry::NO_ROUTE;
 use chronik_client::Retries;
-use chronik_client::schemas::{Answer, Deleted, Error, LATEST, Page, Request, Resolved, Schema, code};
 use chronik_client::security::{self, Login};
 use chronik_core::causes::with_causes;
 use chronik_http::Proxy;
+use chronik_http::client::{Connection, HttpError};
+use chronik_wire::printable;
+use chronik_wire::schemas::{Answer, Deleted, Error, LATEST, Page, Request, Resolved, Schema, code};
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use rustls::CertificateError;
@@ -29,9 +32,6 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const EXCERPT_CHARS_MAX: usize = 200;
 /// The part of such an answer that is read. A page may have styles before its title.
 const TITLE_WITHIN_BYTES: usize = 64 << 10;
-/// The status for a missing route, and the code that Confluent sends with it.
-pub(super) const NO_ROUTE: u32 = 404;
-
 pub struct Http {
     /// The first one is in use. After a failure, the next one takes its place.
     urls: Vec<Uri>,
@@ -61,10 +61,10 @@ impl Http {
             }
             (Some(tls), None) => Some(tls.config),
             (None, _) if !urls.iter().any(has_tls) => None,
-            (None, _) => Some(crate::tls::config(None, None).map_err(|why| Failure::usage(with_causes(&why)))?),
+            (None, _) => Some(chronik_admin::tls::config(None, None).map_err(|why| Failure::usage(with_causes(&why)))?),
         };
         if let Some(url) = plain.filter(|url| security.login.is_some() && !is_loopback(url)) {
-            output::note(&format!("chronik: warning: {url} has no TLS, so others on the network can read the login."));
+            failure::note(&format!("chronik: warning: {url} has no TLS, so others on the network can read the login."));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))?;

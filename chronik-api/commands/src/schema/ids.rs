@@ -3,7 +3,7 @@
 //! A copier must not do this: two of them in opposite directions would raise each other's ids until none is left.
 
 use super::in_context;
-use chronik_client::schemas::{Answer, Error, Request, Source, code};
+use chronik_wire::schemas::{Answer, Error, Request, Source, code};
 use std::collections::BTreeMap;
 
 /// The ids that are left to the source. It is half of what a chronik skips after a loss, so the two do not meet then.

@@ -6,21 +6,19 @@
 //! - [`contexts`]: the context of a topic, for `produce` and `consume`. [`ids`]: the ids that a mirror leaves to its source.
 
 pub(crate) mod address;
-pub mod candidate;
 mod change;
 pub(crate) mod contexts;
 pub(crate) mod copy;
 mod http;
 pub(crate) mod ids;
-mod references;
 mod register;
 pub(crate) mod registry;
 mod show;
 
 use crate::ClientArgs;
-use crate::output::Failure;
 use address::{AddressArgs, REGISTRY};
-use chronik_client::schemas::parse_version;
+use chronik_admin::failure::Failure;
+use chronik_wire::schemas::parse_version;
 use clap::{Args, Subcommand};
 use registry::Registry;
 
@@ -104,5 +102,5 @@ fn subject(text: &str) -> Result<String, &'static str> {
 /// What stands before the subjects of a context. Its name may be written as `name`, `.name` or `:.name:`.
 pub(crate) fn in_context(name: Option<&str>) -> String {
     let name = name.unwrap_or_default().trim_matches(':');
-    chronik_client::schemas::subject::join(name.strip_prefix('.').unwrap_or(name), "")
+    chronik_wire::schemas::subject::join(name.strip_prefix('.').unwrap_or(name), "")
 }

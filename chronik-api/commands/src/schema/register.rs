@@ -1,14 +1,16 @@
 //! `chronik schema register|check`, and the files that they read.
 
-use super::candidate::{Candidate, Finding};
-use super::registry::{Registry, failure};
+use super::registry::Registry;
 use super::show::summary;
 use super::{RegistryArgs, subject, version};
-use crate::output::{self, Failure};
-use chronik_client::schemas::decoder::Format;
-use chronik_client::schemas::{LATEST, Reference, Schema};
+use crate::output;
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::candidate::{Candidate, Finding};
+use chronik_admin::schema::registry::failure;
 use chronik_core::text;
 use chronik_schema::json::{self, Value};
+use chronik_wire::schemas::decoder::Format;
+use chronik_wire::schemas::{LATEST, Reference, Schema};
 use clap::Args;
 use serde_json::json;
 use std::fs::File;
@@ -109,7 +111,8 @@ pub(super) fn register(args: &FileArgs) -> Result<(), Failure> {
     let subject = &candidate.subject;
     let failed = failure(format!("registering {} in subject {subject}", args.file.display()));
     let (stored, is_new) = candidate.register(&mut registry).map_err(failed)?;
-    let (version, id, mut object) = (output::or_dash(stored.version), output::or_dash(stored.id), summary(&stored));
+    let (version, id, mut object) =
+        (chronik_admin::text::or_dash(stored.version), chronik_admin::text::or_dash(stored.id), summary(&stored));
     object["created"] = is_new.into();
     let what = if is_new { "registered" } else { "exists already" };
     args.registry.client.say(object, &format!("version {version} of subject {subject} {what}, id {id}"))
@@ -134,7 +137,9 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     let follows_level = matches!(finding, Finding::Compatible) && args.version.is_none() && !place.client.json;
     let compared = follows_level.then(|| candidate.compared(&mut registry));
     let (result, line, reasons) = match finding {
-        Finding::Registered(_) => ("registered", format!("is version {} of", output::or_dash(version)), None),
+        Finding::Registered(_) => {
+            ("registered", format!("is version {} of", chronik_admin::text::or_dash(version)), None)
+        }
         Finding::NewSubject => ("new_subject", "is valid, and would be the first version of".into(), None),
         Finding::Compatible => ("compatible", "is compatible with".into(), None),
         Finding::Incompatible(reasons) => ("incompatible", "is incompatible with".into(), Some(reasons)),
@@ -144,7 +149,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     let (is_accepted, reasons) = (reasons.is_none(), reasons.unwrap_or_default());
     let object = json!({ "subject": subject, "accepted": is_accepted, "result": result, "version": version, "reasons": reasons });
     let said = place.client.say(object, &format!("{file} {line} subject {subject}")).and_then(|()| {
-        compared.iter().for_each(|sentence| output::note(&output::printable(sentence)));
+        compared.iter().for_each(|sentence| chronik_admin::failure::note(&chronik_wire::printable(sentence)));
         reasons.iter().filter(|_| !place.client.json).try_for_each(|reason| output::line(&format!("  {reason}")))
     });
     // A reader that has ended must not turn a no into a success.

@@ -4,12 +4,14 @@ use super::address::Address;
 use super::http::Http;
 use crate::ClientArgs;
 use crate::announce::DryRun;
-use crate::hints::explained;
-use crate::output::{Failure, printable};
+use chronik_admin::failure::Failure;
+use chronik_admin::hints::explained;
+use chronik_admin::schema::registry::{found, is_gone, schema_of, unfitting_answer, version_of};
 use chronik_client::Client;
-use chronik_client::schemas::subject::ALL_CONTEXTS;
-use chronik_client::schemas::{Answer, Config, Deleted, Error, LATEST, Page, Request, Schema, Source, code};
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::printable;
+use chronik_wire::schemas::subject::ALL_CONTEXTS;
+use chronik_wire::schemas::{Answer, Config, Deleted, Error, LATEST, Page, Request, Schema, Source, code};
 use std::collections::BTreeSet;
 
 /// The entries that are asked for at a time. It is halved while the answer is too large.
@@ -45,7 +47,7 @@ macro_rules! asked {
     ($registry:expr, $request:expr, $variant:ident) => {
         match $registry.ask($request) {
             Ok(Answer::$variant(answer)) => Ok(answer),
-            Ok(_) => Err(Error::new(code::INTERNAL, "the registry's answer does not fit the request")),
+            Ok(_) => Err(unfitting_answer()),
             Err(why) => Err(why),
         }
     };
@@ -199,49 +201,7 @@ impl Registry {
     }
 }
 
-/// Like [`Registry::schema`], for any source.
-pub(super) fn schema_of(source: &mut dyn Source, request: &Request) -> Result<Schema, Error> {
-    asked!(source, request, Schema)
-}
-
-/// Like [`Registry::version`], for any source.
-pub(super) fn version_of(source: &mut dyn Source, subject: &str, version: i32, deleted: bool) -> Result<Schema, Error> {
-    schema_of(source, &Request::Version { subject: subject.into(), version, deleted, serialized: false })
-}
-
 /// Moves the level to the field that requests have.
 pub(super) fn for_writing(mut config: Config) -> Config {
     Config { compatibility: config.compatibility_level.take().or(config.compatibility.take()), ..config }
-}
-
-/// `None` if the registry answers that something does not exist.
-pub(super) fn found<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
-    match answer {
-        Err(why) if why.status() == 404 => Ok(None),
-        answer => answer.map(Some),
-    }
-}
-
-/// Whether the registry answers that a subject or a version does not exist, or is deleted. A wrong URL has other codes.
-pub(super) fn is_gone(why: &Error) -> bool {
-    use code::{SUBJECT_NOT_FOUND, SUBJECT_SOFT_DELETED, VERSION_NOT_FOUND, VERSION_SOFT_DELETED};
-    matches!(why.error_code, SUBJECT_NOT_FOUND | VERSION_NOT_FOUND | SUBJECT_SOFT_DELETED | VERSION_SOFT_DELETED)
-}
-
-/// Converts the errors of the registry, and adds hints. `doing` is like "listing subjects".
-pub fn failure(doing: impl Into<String>) -> impl Fn(Error) -> Failure {
-    let doing = doing.into();
-    move |why| {
-        let hint = match why.error_code {
-            code::SUBJECT_NOT_FOUND => {
-                "\n  `chronik schema list` shows all subjects, `chronik schema register` creates one."
-            }
-            code::VERSION_NOT_FOUND => "\n  `chronik schema list SUBJECT --deleted` shows all its versions.",
-            code::SUBJECT_SOFT_DELETED | code::VERSION_SOFT_DELETED => "\n  --permanent deletes it for good.",
-            _ if why.status() == 409 => "\n  `chronik schema configure SUBJECT` shows its compatibility level.",
-            _ => "",
-        };
-        let kind = if why.is_transient() { Failure::Unavailable } else { Failure::Failed };
-        kind(format!("{doing}: {why}{hint}"))
-    }
 }

@@ -1,10 +1,14 @@
 //! `chronik schema list|get`.
 
-use super::registry::{Registry, failure};
+use super::registry::Registry;
 use super::{RegistryArgs, in_context, subject, version};
-use crate::output::{self, Failure, Table, printable};
-use chronik_client::schemas::decoder::Format;
-use chronik_client::schemas::{Error, LATEST, Request, Schema, code};
+use crate::output::{self, Table};
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::registry::failure;
+use chronik_admin::text;
+use chronik_wire::printable;
+use chronik_wire::schemas::decoder::Format;
+use chronik_wire::schemas::{Error, LATEST, Request, Schema, code};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal, Write};
@@ -74,7 +78,9 @@ pub(super) fn list(mut registry: Registry, args: &ListArgs) -> Result<(), Failur
         }
     };
     if schemas.is_empty() && !client.json {
-        output::note("There are no subjects that you may see. `chronik schema register SUBJECT FILE` makes one.");
+        chronik_admin::failure::note(
+            "There are no subjects that you may see. `chronik schema register SUBJECT FILE` makes one.",
+        );
         return Ok(());
     }
     let rows: Vec<Value> = schemas.iter().map(summary).collect();
@@ -107,9 +113,13 @@ pub(super) fn get(mut registry: Registry, args: &GetArgs) -> Result<(), Failure>
     // Standard output has only the text, so that it can be saved and registered again.
     let what = schema.subject.as_ref().map_or(what, |subject| format!("subject {subject}"));
     let version = schema.version.map(|version| format!("{what}, version {version}, ")).unwrap_or_default();
-    output::note(&printable(&format!("{version}id {}, {}", output::or_dash(schema.id), format_of(&schema))));
+    chronik_admin::failure::note(&printable(&format!(
+        "{version}id {}, {}",
+        text::or_dash(schema.id),
+        format_of(&schema)
+    )));
     for it in &schema.references {
-        output::note(&printable(&format!("  --reference {}={}@{}", it.name, it.subject, it.version)));
+        chronik_admin::failure::note(&printable(&format!("  --reference {}={}@{}", it.name, it.subject, it.version)));
     }
     let (text, mut out) = (schema.schema.trim_end(), io::stdout());
     if !out.is_terminal() {

@@ -1,13 +1,16 @@
 //! `chronik topic add-partitions|delete-records`.
 
+use crate::ClientArgs;
 use crate::announce::DryRun;
-use crate::hints::explained;
-use crate::offsets::{Found, Place};
-use crate::output::{Failure, Table, counted};
-use crate::{ClientArgs, values};
-use chronik_client::{Client, ClientError, Role, To, check, fetcher};
+use crate::output::Table;
+use chronik_admin::failure::Failure;
+use chronik_admin::hints::explained;
+use chronik_admin::offsets::{Found, Place};
+use chronik_admin::text::counted;
+use chronik_admin::topic::change::{apply_partitions, wait_for_partitions};
+use chronik_admin::values;
+use chronik_client::{Client, ClientError, To, check};
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use chronik_proto_kafka::api::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use clap::Args;
 use serde_json::json;
@@ -23,24 +26,6 @@ pub(super) fn add_partitions(name: &str, total: i32, dry_run: DryRun, args: &Cli
     }
     wait_for_partitions(&mut client, name, total)?;
     args.say(json, &format!("topic {name} has {total} partitions, {before} before"))
-}
-
-/// Adds partitions until the topic has `total`.
-pub fn apply_partitions(client: &mut Client, name: &str, total: i32, validate_only: bool) -> Result<(), ClientError> {
-    let topics = vec![CreatePartitionsTopic { name: name.into(), count: total, assignments: None }];
-    let request = CreatePartitionsRequest { topics, timeout_ms: fetcher::millis(client.timeout()), validate_only };
-    client.call(Role::Controller, &request, |answer| {
-        let result = answer.results.into_iter().next().unwrap_or_default();
-        check(result.error_code, result.error_message.as_ref(), || format!("adding partitions to {name}"))
-    })
-}
-
-/// Waits until all partitions have leaders, so that scripts can use them immediately.
-pub fn wait_for_partitions(client: &mut Client, name: &str, total: i32) -> Result<(), ClientError> {
-    client.retry(|client| match client.topic(name, false)?.leaders.len() {
-        now if now < usize::try_from(total).unwrap_or_default() => Err(ClientError::not_yet("creating the partitions")),
-        _ => Ok(()),
-    })
 }
 
 #[derive(Args, Debug)]

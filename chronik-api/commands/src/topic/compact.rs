@@ -1,13 +1,16 @@
 //! `chronik topic compact`: asks all replicas of a topic to compact their logs, and may wait for them.
 
 use crate::ClientArgs;
-use crate::announce::{DryRun, amount_of_topic};
-use crate::configs::{self, Owner};
+use crate::announce::DryRun;
 use crate::follow::follow;
-use crate::output::{self, Failure, counted};
-use chronik_client::operations::reports::Compaction;
-use chronik_client::operations::{CompactTopic, DescribeCompaction};
+use chronik_admin::announce::amount_of_topic;
+use chronik_admin::configs::Owner;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
+use chronik_admin::{configs, failure};
 use chronik_client::{Client, ClientError, To};
+use chronik_wire::operations::reports::Compaction;
+use chronik_wire::operations::{CompactTopic, DescribeCompaction};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -139,7 +142,7 @@ fn wait_for_replicas(client: &mut Client, name: &str, earlier_request: i64, wait
             )));
         }
         if waiting.is_time_to_print() {
-            output::note(&format!("{} left{causes}", counted(left.working, "replica")));
+            failure::note(&format!("{} left{causes}", counted(left.working, "replica")));
         }
         Ok(None)
     })

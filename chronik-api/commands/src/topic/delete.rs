@@ -1,19 +1,19 @@
 //! `chronik topic delete`.
 
-use super::{first_pattern, guards, undo, without_repeats};
-use crate::announce::{DryRun, amount_of_topic};
-use crate::hints::explained;
-use crate::output::{self, Failure};
-use crate::plans::Remark;
-use crate::{ClientArgs, configs, mirror};
-use chronik_client::{Client, ClientError, Retries, Role, check, fetcher};
+use super::{first_pattern, undo, without_repeats};
+use crate::announce::DryRun;
+use crate::output;
+use crate::{ClientArgs, mirror};
+use chronik_admin::announce::amount_of_topic;
+use chronik_admin::failure::Failure;
+use chronik_admin::hints::explained;
+use chronik_admin::plans::Remark;
+use chronik_admin::topic::delete::{Plan, apply, outcome, plan, wait_until_gone};
+use chronik_admin::{failure, mirror_locks};
 use chronik_core::ids::TopicId;
-use chronik_core::metadata::controller::DeleteTopicError;
-use chronik_proto_kafka::api::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest};
-use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
+use chronik_proto_kafka::api::delete_topics::DeleteTopicState;
 use chronik_proto_kafka::{ErrorCode, Str};
 use serde_json::json;
-use std::collections::BTreeSet;
 
 pub(super) fn run(
     names: &[String],
@@ -49,13 +49,15 @@ pub(super) fn run(
             }
             Err(why) => {
                 dry_run.announce(&mut client, &format!("try to {what}"))?;
-                output::note(&output::printable(&format!("It is not known whether the cluster forbids this: {why}")));
+                failure::note(&chronik_wire::printable(&format!(
+                    "It is not known whether the cluster forbids this: {why}"
+                )));
             }
         }
         remarks.iter().for_each(Remark::print);
         planned.push(json!({ "topic": name, "deleted": false }));
     }
-    let mut mirrored = mirror::among(&mut client, names);
+    let mut mirrored = mirror_locks::among(&mut client, names);
     if dry_run.is_on {
         mirrored.retain(|topic| planned.iter().any(|it| it["topic"] == topic.name.as_str()));
         mirror::note_remaining_locks(&mirrored);
@@ -91,43 +93,4 @@ pub(super) fn run(
         output::json(shown)?;
     }
     Failure::all(failed)
-}
-
-/// What is known about the deletion of a topic before it is sent.
-pub struct Plan {
-    /// Why the cluster would refuse it. An error if that could not be read.
-    pub refusal: Result<Option<DeleteTopicError>, ClientError>,
-    pub remarks: Vec<Remark>,
-}
-
-/// Without `reads_guards`, the plan has no refusal: the deletion itself will report it.
-pub fn plan(client: &mut Client, name: &str, reads_guards: bool) -> Plan {
-    let refusal = if reads_guards { guards::refusal(client, name) } else { Ok(None) };
-    Plan { refusal, remarks: guards::remarks(client, name) }
-}
-
-/// What the deletion of a mirrored topic leaves at its source.
-pub fn remaining_locks(client: &mut Client, name: &str) -> Vec<String> {
-    mirror::remaining_locks(&mirror::among(client, &[name.to_owned()]))
-}
-
-/// Deletes topics, each by its name or by its id. [`outcome`] reads a result.
-pub fn apply(client: &mut Client, topics: Vec<DeleteTopicState>) -> Result<Vec<DeletableTopicResult>, ClientError> {
-    let topic_names = topics.iter().filter_map(|topic| topic.name.clone()).collect();
-    let request = DeleteTopicsRequest { topics, topic_names, timeout_ms: fetcher::millis(client.timeout()) };
-    client.call(Role::Controller, &request, |answer| Ok(answer.responses))
-}
-
-pub fn outcome(result: &DeletableTopicResult, name: &str) -> Result<(), ClientError> {
-    check(result.error_code, result.error_message.as_ref(), || format!("deleting topic {name}"))
-}
-
-/// Waits for a short time until the broker knows of the deletions, so that the next command of a script does not see the topics.
-pub fn wait_until_gone(client: &mut Client, results: &[DeletableTopicResult]) {
-    let deleted: Vec<_> = results.iter().filter(|result| result.error_code == 0).collect();
-    let names: Vec<&str> = deleted.iter().filter_map(|result| result.name.as_deref()).collect();
-    let ids: BTreeSet<_> = deleted.iter().map(|result| result.topic_id.0).collect();
-    let is_left = |topic: &MetadataResponseTopic| topic.error_code == 0 && ids.contains(&topic.topic_id.0);
-    let mut retries = Retries::within(configs::BROKERS_LAG_MAX);
-    while client.metadata(Some(&names), false).is_ok_and(|known| known.topics.iter().any(is_left)) && retries.pause() {}
 }

@@ -2,12 +2,17 @@
 
 use crate::ClientArgs;
 use crate::cluster::scrub::verify_leaders;
-use crate::configs::{self, Owner};
 use crate::moves::Look;
-use crate::output::{self, Failure, counted, printable};
-use chronik_client::operations::{Operation, ReduceReplicas, reports::Reduced};
+use crate::output;
+use chronik_admin::configs::Owner;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
+use chronik_admin::{configs, failure};
 use chronik_client::{Client, To};
 use chronik_core::metadata::guards::MIN_REPLICAS;
+use chronik_wire::operations::reports::Reduced;
+use chronik_wire::operations::{Operation, ReduceReplicas};
+use chronik_wire::printable;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +44,7 @@ impl Reduction {
             }
         }
         if let Some(minimum) = reduction.minimum {
-            output::note(&format!(
+            failure::note(&format!(
                 "chronik: warning: {replicas} is below {MIN_REPLICAS}, which is {minimum}. That minimum applies only to new \
                  topics, and does not prevent this reduction."
             ));

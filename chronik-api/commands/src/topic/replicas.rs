@@ -1,9 +1,12 @@
 //! `chronik topic replicas`: adds replicas to topics, or removes some.
 
 use super::reduce::Reduction;
-use crate::configs::{self, Operation, Owner};
+use crate::configs;
 use crate::moves::{Left, Look, MoveArgs, PartitionState, Progress, conclude, follow, warn_of_room};
-use crate::output::{Failure, Table, about, counted, size};
+use crate::output::{Table, about};
+use chronik_admin::configs::{Operation, Owner};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{counted, size};
 use chronik_client::Client;
 use chronik_core::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, REPLICAS};
 use chronik_proto_kafka::{ErrorCode, Str};

@@ -1,11 +1,16 @@
 //! `chronik topic list|describe`.
 
 use super::sizes;
-use crate::configs::{self, Described, Owner, shown};
-use crate::hints::explained;
-use crate::output::{self, Failure, Table};
+use crate::configs::{self, shown};
+use crate::output::{self, Table};
 use crate::topic_patterns::TopicPatterns;
-use crate::{ClientArgs, acl, values};
+use crate::{ClientArgs, acl};
+use chronik_admin::configs::Described;
+use chronik_admin::configs::Owner;
+use chronik_admin::failure::Failure;
+use chronik_admin::hints::explained;
+use chronik_admin::values;
+use chronik_admin::{failure, text};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use chronik_proto_kafka::api::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, OngoingPartitionReassignment,
@@ -78,7 +83,7 @@ pub(super) fn list(
     let mut rows: Vec<_> = rows.collect();
     let mut columns = vec![("TOPIC", "topic"), ("#PARTITIONS", "partitions"), ("#REPLICAS", "replicas")];
     if with_sizes {
-        let shown = |bytes: Option<u64>| if args.json { json!(bytes) } else { json!(bytes.map(output::size)) };
+        let shown = |bytes: Option<u64>| if args.json { json!(bytes) } else { json!(bytes.map(text::size)) };
         for (row, size) in rows.iter_mut().zip(sizes::read(&mut client, &topics)?) {
             row["bytes"] = shown(size.of_leaders);
             row["bytes_of_all_replicas"] = shown(size.of_all_replicas);
@@ -100,7 +105,7 @@ pub(super) fn list(
         _ if is_shown => Ok(()),
         Selection::All => acl::say_none(&mut client, "topics", "`chronik topic create NAME` makes one."),
         Selection::Patterns(patterns) => {
-            output::note(&format!("chronik: {}", patterns.none_matches(&mut client)));
+            failure::note(&format!("chronik: {}", patterns.none_matches(&mut client)));
             Ok(())
         }
     }
@@ -153,7 +158,7 @@ fn list_reassignments(client: &mut Client) -> Reassignments {
             .map(|()| answer.topics)
     });
     if listed.as_ref().is_err_and(ClientError::is_transient) {
-        output::note("The controller does not answer, so replicas that are being added or removed are not marked.");
+        failure::note("The controller does not answer, so replicas that are being added or removed are not marked.");
     }
     let mut all = Reassignments::new();
     for topic in listed.unwrap_or_default() {
@@ -177,7 +182,7 @@ impl Description {
         described.partitions.sort_by_key(|partition| partition.partition_index);
         let topic = Topic::new(name, &described);
         let doing = format!("asking for the configs of {name}");
-        let mut configs = configs::describe(client, To::Any, Owner::Topic(name), &[], &doing)?;
+        let mut configs = chronik_admin::configs::describe(client, To::Any, Owner::Topic(name), &[], &doing)?;
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         // Partitions without a leader, or whose leader does not answer, have unknown offsets.
         let starts = client.known_offsets(&topic, EARLIEST);
@@ -212,7 +217,9 @@ impl Description {
 
     fn into_json(mut self) -> Value {
         let effective = configs::by_name(&self.configs, configs::with_source);
-        self.configs.retain(|config| config.config_source == configs::OF_TOPIC || STORAGE.contains(&&*config.name));
+        self.configs.retain(|config| {
+            config.config_source == chronik_admin::configs::OF_TOPIC || STORAGE.contains(&&*config.name)
+        });
         json!({
             "topic": self.name,
             "id": self.id,
@@ -232,10 +239,13 @@ impl Description {
             if self.is_internal { ", internal" } else { "" }
         ))?;
         let is_main = |name: &str| MAIN.contains(&name) || STORAGE.contains(&name);
-        for config in self.configs.iter().filter(|it| all || it.config_source != configs::DEFAULT || is_main(&it.name))
+        for config in self
+            .configs
+            .iter()
+            .filter(|it| all || it.config_source != chronik_admin::configs::DEFAULT || is_main(&it.name))
         {
             let value = shown(config);
-            let source = configs::source(config.config_source);
+            let source = chronik_admin::configs::source(config.config_source);
             let with_unit = values::with_unit(&config.name, &value).map(|text| text + ", ").unwrap_or_default();
             output::line(&format!("  {} = {value} ({with_unit}{source})", config.name))?;
         }

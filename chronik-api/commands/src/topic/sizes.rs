@@ -2,7 +2,8 @@
 //!
 //! **Invariant:** a sum that lacks a replica is unknown, and never shown as a smaller size.
 
-use crate::output::{self, Failure};
+use chronik_admin::failure::Failure;
+use chronik_admin::{failure, text};
 use chronik_client::{Client, ClientError, To, check};
 use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
@@ -32,16 +33,16 @@ pub(super) fn read(client: &mut Client, topics: &[MetadataResponseTopic]) -> Res
                     "--sizes needs the right to describe the cluster. Allow it with `chronik acl add`, or leave the option out.",
                 ));
             }
-            Err(why) => output::note(&format!("chronik: warning: the sizes on node {node} are unknown: {why}")),
+            Err(why) => failure::note(&format!("chronik: warning: the sizes on node {node} are unknown: {why}")),
         }
     }
     let sizes: Vec<Size> = topics.iter().map(|topic| Size::of(topic, &replicas)).collect();
     let unknown = sizes.iter().filter(|size| size.of_leaders.is_none() || size.of_all_replicas.is_none()).count();
     if unknown > 0 {
-        output::note(&format!(
+        failure::note(&format!(
             "A size is unknown for {}: a replica is offline or not created yet, or a partition has no leader. \
              `chronik topic describe` shows the partitions.",
-            output::counted(unknown, "topic")
+            text::counted(unknown, "topic")
         ));
     }
     Ok(sizes)

@@ -1,10 +1,9 @@
 //! `chronik user logout`: ends a user's sessions of the console.
 
 use crate::ClientArgs;
-use crate::names::Users;
-use crate::output::{Failure, counted};
-use chronik_client::operations::{LogOutUser, Operation};
-use chronik_client::{Client, ClientError};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
+use chronik_admin::user::log_out;
 use clap::Args;
 use serde_json::json;
 
@@ -14,14 +13,6 @@ pub struct LogoutArgs {
     name: String,
     #[command(flatten)]
     client: ClientArgs,
-}
-
-/// Returns the number of sessions that it has ended. The name may be written like `User:alice`.
-pub fn log_out(client: &mut Client, typed: &str) -> Result<usize, ClientError> {
-    let meant = Users::default().name(typed);
-    let name = if meant == typed { typed } else { Users::ask(client).name(typed) };
-    let (doing, request) = (format!("logging out user {name}"), LogOutUser { user: name.to_owned() });
-    client.retry_at(LogOutUser::PLACE, |client, to| client.operate_at(to, &request, &doing))
 }
 
 pub fn run(LogoutArgs { name, client: args }: &LogoutArgs) -> Result<(), Failure> {

@@ -1,27 +1,24 @@
 //! `chronik user create|rotate|list|describe|logout|demote|delete`: the users that clients authenticate as with SCRAM or PLAIN.
 
 mod logout;
-pub mod plan;
 mod revocation;
 mod rotate;
-mod super_users;
 pub mod verifier;
 
 use super::announce::DryRun;
-use super::output::{self, Failure, Table};
+use super::output::{self, Table};
 use super::{ClientArgs, password};
-use chronik_client::{Client, ClientError, Role, To, check, scram};
+use chronik_admin::failure::Failure;
+use chronik_admin::user;
+use chronik_admin::user::plan::NewPassword;
+use chronik_admin::user::{described, mechanisms, new_salt, to_json};
+use chronik_admin::user::{plan, super_users};
+use chronik_client::Client;
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
-use chronik_proto_kafka::api::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
-};
-use chronik_proto_kafka::api::describe_user_scram_credentials::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResult, UserName,
-};
-use chronik_proto_kafka::{ErrorCode, Secret};
+use chronik_proto_kafka::api::describe_user_scram_credentials::DescribeUserScramCredentialsResult;
+use chronik_wire::scram;
 use clap::{Args, Subcommand};
-use plan::NewPassword;
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -105,30 +102,6 @@ pub fn run(command: UserCommand) -> Result<(), Failure> {
     }
 }
 
-fn new_salt() -> Result<Vec<u8>, Failure> {
-    let mut random = [0; 64];
-    getrandom::fill(&mut random).map_err(|why| Failure::failed(format!("there are no random numbers: {why}")))?;
-    Ok(scram::kafka_salt(&random).into_bytes())
-}
-
-/// Hashes the password of a user for one mechanism.
-fn upsertion(
-    name: &str,
-    password: &str,
-    mechanism: ScramMechanism,
-    salt: &[u8],
-    iterations: u32,
-) -> ScramCredentialUpsertion {
-    ScramCredentialUpsertion {
-        name: name.into(),
-        mechanism: mechanism.number(),
-        iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
-        salt: salt.to_vec().into(),
-        salted_password: Secret(scram::salt_password(mechanism, password.as_bytes(), salt, iterations).into()),
-        keep_old_ms: 0,
-    }
-}
-
 fn credentials(
     password: &str,
     mechanisms: &[ScramMechanism],
@@ -161,63 +134,13 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     let exists = plan.exists();
     // The new password ends this connection if it is that user's.
     if args.is_super && exists {
-        super_users::add(&mut client, &args.name)?;
+        super_users::make_super_user(&mut client, &args.name)?;
     }
     let done = plan.apply(&mut client, &password)?;
     if args.is_super && !exists {
-        super_users::add(&mut client, &args.name)?;
+        super_users::make_super_user(&mut client, &args.name)?;
     }
     args.client.say(json!({ "user": args.name }), &done)
-}
-
-/// `before`: the user as it was before these mechanisms got the new password.
-fn what_was_done(
-    name: &str,
-    changed: &[ScramMechanism],
-    before: Result<Vec<DescribeUserScramCredentialsResult>, ClientError>,
-) -> String {
-    let before: Vec<String> = match before {
-        Ok(users) => users.iter().flat_map(mechanisms).map(|(name, _)| name).collect(),
-        Err(why) if why.code() == Some(ErrorCode::RESOURCE_NOT_FOUND) => Vec::new(),
-        Err(_) => return format!("user {name} has the new password"),
-    };
-    let kept: Vec<_> = before.iter().filter(|name| changed.iter().all(|changed| changed.name() != *name)).collect();
-    match (before.is_empty(), kept.first()) {
-        (true, _) => format!("user {name} created"),
-        (false, None) => format!("user {name} existed already, and has the new password now"),
-        (false, Some(kept)) => format!("user {name} has the new password now, but still the former one with {kept}"),
-    }
-}
-
-/// Sends a request to the controller. Fails if a user could not be changed.
-fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest, doing: &str) -> Result<(), ClientError> {
-    client.call(Role::Controller, request, |answer| {
-        answer.results.iter().try_for_each(|result| {
-            check(result.error_code, result.error_message.as_ref(), || format!("{doing} user {}", result.user))
-        })
-    })
-}
-
-pub(crate) fn described(
-    client: &mut Client,
-    name: Option<&str>,
-) -> Result<Vec<DescribeUserScramCredentialsResult>, ClientError> {
-    // An empty list means all users. Kafka 4.4 never answers a null list that it must refuse.
-    let users = Some(Vec::from_iter(name.map(|name| UserName { name: name.into() })));
-    let answer = client.ask(To::Any, &DescribeUserScramCredentialsRequest { users })?;
-    check(answer.error_code, answer.error_message.as_ref(), || "asking for users".into())?;
-    for user in &answer.results {
-        check(user.error_code, user.error_message.as_ref(), || format!("describing user {}", user.user))?;
-    }
-    Ok(answer.results)
-}
-
-/// The names and iterations of a user's mechanisms.
-fn mechanisms(user: &DescribeUserScramCredentialsResult) -> Vec<(String, i32)> {
-    let name = |number| {
-        ScramMechanism::by_number(number).map_or_else(|| format!("mechanism {number}"), |known| known.name().into())
-    };
-    user.credential_infos.iter().map(|info| (name(info.mechanism), info.iterations)).collect()
 }
 
 fn list(mut client: Client, args: &ClientArgs) -> Result<(), Failure> {
@@ -225,22 +148,12 @@ fn list(mut client: Client, args: &ClientArgs) -> Result<(), Failure> {
     users.sort_by(|one, other| one.user.cmp(&other.user));
     let row = |user: &DescribeUserScramCredentialsResult| {
         let names: Vec<String> = mechanisms(user).into_iter().map(|(name, _)| name).collect();
-        json!({ "user": *user.user, "mechanisms": names.join(", "), "until": rotate::old_until(user) })
+        json!({ "user": *user.user, "mechanisms": names.join(", "), "until": user::old_until(user) })
     };
-    let has_old = users.iter().any(|user| rotate::old_until(user).is_some());
+    let has_old = users.iter().any(|user| user::old_until(user).is_some());
     let columns = [("USER", "user"), ("MECHANISMS", "mechanisms"), ("OLD PASSWORD VALID UNTIL", "until")];
     let table = Table::of(&users.iter().map(row).collect::<Vec<_>>(), &columns[..if has_old { 3 } else { 2 }]);
     args.show(users.iter().map(to_json).collect(), &table)
-}
-
-fn to_json(user: &DescribeUserScramCredentialsResult) -> serde_json::Value {
-    let mechanism = |(name, iterations)| json!({ "mechanism": name, "iterations": iterations });
-    let mut json =
-        json!({ "user": &*user.user, "mechanisms": mechanisms(user).into_iter().map(mechanism).collect::<Vec<_>>() });
-    if let Some(until) = rotate::old_until(user) {
-        json["old_password_until"] = until.into();
-    }
-    json
 }
 
 fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Failure> {
@@ -250,7 +163,7 @@ fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Fai
         table.row([&mechanism, &iterations]);
     }
     args.show(users.first().map(to_json).unwrap_or_default(), &table)?;
-    if let Some(until) = users.iter().find_map(rotate::old_until).filter(|_| !args.json) {
+    if let Some(until) = users.iter().find_map(user::old_until).filter(|_| !args.json) {
         output::line("")?;
         output::line(&format!("The user also has an old password, which is valid until {until}."))?;
     }
@@ -260,6 +173,9 @@ fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Fai
 #[cfg(test)]
 mod tests {
     use super::*;
+    use chronik_admin::user::what_was_done;
+    use chronik_client::ClientError;
+    use chronik_proto_kafka::ErrorCode;
     use chronik_proto_kafka::api::describe_user_scram_credentials::CredentialInfo;
 
     #[test]

@@ -4,16 +4,17 @@
 //! SCRAM tells a client the salt and the iterations before the client shows which password it has. So the new password is hashed
 //! with those of the old one.
 
-use super::{alter, described, upsertion};
-use crate::output::{Failure, rfc3339};
-use crate::{ClientArgs, password, values};
+use crate::{ClientArgs, password};
+use chronik_admin::failure::Failure;
+use chronik_admin::user::old_until;
+use chronik_admin::user::{alter, described, upsertion};
+use chronik_admin::values;
 use chronik_core::metadata::controller::OLD_PASSWORD_MAX;
 use chronik_core::security::ScramMechanism;
-use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
 };
-use chronik_proto_kafka::api::describe_user_scram_credentials::{CredentialInfo, DescribeUserScramCredentialsResult};
+use chronik_proto_kafka::api::describe_user_scram_credentials::CredentialInfo;
 use clap::Args;
 use serde_json::json;
 use std::path::PathBuf;
@@ -36,12 +37,6 @@ pub struct RotateArgs {
 fn time(text: &str) -> Result<Duration, String> {
     let valid = Some(values::span(text)?).filter(|time| (Duration::from_secs(1)..=OLD_PASSWORD_MAX).contains(time));
     valid.ok_or_else(|| "write a time from 1s to 90d, such as 1h".into())
-}
-
-/// Until when the old password of a user is valid.
-pub(super) fn old_until(user: &DescribeUserScramCredentialsResult) -> Option<String> {
-    let latest = user.credential_infos.iter().map(|info| info.old_until_ms).max();
-    latest.filter(|until| *until > 0).map(|until| rfc3339(Timestamp(until)))
 }
 
 pub(super) fn run(args: &RotateArgs) -> Result<(), Failure> {

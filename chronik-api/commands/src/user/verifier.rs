@@ -1,9 +1,9 @@
 //! Verifier files: a user with what verifies its password, for the first start of a cluster. The password itself is not
 //! in the file.
 
-use crate::output::Failure;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use chronik_admin::failure::Failure;
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use chronik_core::text;
@@ -66,8 +66,9 @@ fn parse(text: &[u8]) -> Result<FirstUser, String> {
     if verifier.user.is_empty() || verifier.credentials.is_empty() {
         return Err("it has no user, or no credential".into());
     }
-    crate::values::check_length(verifier.user.as_bytes())?;
-    super::plan::check_name(&verifier.user, true, verifier.is_super).map_err(|why| why.text().to_owned())?;
+    chronik_admin::values::check_length(verifier.user.as_bytes())?;
+    chronik_admin::user::plan::check_name(&verifier.user, true, verifier.is_super)
+        .map_err(|why| why.text().to_owned())?;
     let credentials = verifier.credentials.into_iter().map(|stored| {
         let known = ScramMechanism::ALL.into_iter().find(|known| known.name() == stored.mechanism);
         let mechanism = known.ok_or_else(|| format!("there is no mechanism {:?}", stored.mechanism))?;

@@ -1,6 +1,6 @@
 //! Divides the process's file descriptors: each connection uses one, and so does each log with unsynced records.
 
-use crate::config::Config;
+use chronik_config::Config;
 use rustix::process::{Resource, getrlimit};
 
 /// For all other purposes: sessions with other brokers, the metadata log, the runtime.

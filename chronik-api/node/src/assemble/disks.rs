@@ -1,23 +1,24 @@
-//! The directories of `storage.disks` on the file system. [`chronik_host::engines::disks`] decides what becomes of them.
+//! The directories of `storage.disks` on the file system. [`chronik_replicas::engines::disks`] decides what becomes of them.
 
 mod names;
 
-pub(crate) use names::{forget_mistaken_disk, without_second_names};
+pub use names::forget_mistaken_disk;
+pub use names::without_second_names;
 
 use super::notes::NoteFiles;
 use super::{LOGS_DIRECTORY, engines_on_disks, log_start_warnings, segment_options, segment_threads};
-use crate::config::Config;
+use chronik_config::Config;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Refused;
 use chronik_core::wal::WalEngine;
-use chronik_host::engines::disks::past;
-use chronik_host::engines::disks::{self, Directory, Examined, Folder, IDENTITY_FILE, Setup};
-use chronik_host::engines::notes::{self, Content, DISK_COUNTERS, DISKS, MARKED_LOGS};
-use chronik_host::engines::removed_files::RemovedFiles;
-use chronik_host::metadata::METADATA_LOG;
-use chronik_host::metadata::settings::absolute;
-use chronik_host::runtime::lock;
+use chronik_replicas::engines::disks::past;
+use chronik_replicas::engines::disks::{self, Directory, Examined, Folder, IDENTITY_FILE, Setup};
+use chronik_replicas::engines::notes::{self, Content, DISK_COUNTERS, DISKS, MARKED_LOGS};
+use chronik_replicas::engines::removed_files::RemovedFiles;
+use chronik_replicas::metadata::METADATA_LOG;
+use chronik_replicas::metadata::settings::absolute;
+use chronik_runtime::lock;
 use chronik_storage_segment::disk::{self, Disk, Durable, HostDisk};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::fs::{self, File};
@@ -198,7 +199,7 @@ fn check_single(config: &Config, directories: &[Arc<dyn Directory>]) -> Result<(
 }
 
 /// `None` if the node has, and had, only its data directory. It changes nothing, and must precede all changes of the start.
-pub(crate) fn setup(config: &Config) -> Result<Option<Setup>, Refused> {
+pub fn setup(config: &Config) -> Result<Option<Setup>, Refused> {
     if !config.has_data_dir() {
         return Ok(None);
     }
@@ -226,7 +227,7 @@ pub(crate) fn setup(config: &Config) -> Result<Option<Setup>, Refused> {
 }
 
 /// Whether a disk has logs of replicas. The disks are only read if the data directory has no list, since one may hang.
-pub(crate) fn have_logs(config: &Config) -> Result<bool, String> {
+pub fn have_logs(config: &Config) -> Result<bool, String> {
     match disks::lists_replicas(&NoteFiles(config.node.data_dir.clone())) {
         Some(has_replicas) => Ok(has_replicas),
         None => Ok(examine(config).map_err(|why| why.to_string())?.iter().any(|disk| !disk.logs.is_empty())),
@@ -234,7 +235,7 @@ pub(crate) fn have_logs(config: &Config) -> Result<bool, String> {
 }
 
 /// Removes the disks from a configuration that do not answer a read in time. [`examine`] may never return with them.
-pub(crate) fn leave_out_hanging(config: &mut Config) {
+pub fn leave_out_hanging(config: &mut Config) {
     let found = on_each(directories(config, None), look_limit(config), |directory| past::look(&*directory));
     for (path, _) in config.further_disks().into_iter().zip(found).filter(|(_, found)| found.is_none()) {
         config.storage.disks.0.retain(|other| *other != path);
@@ -242,7 +243,7 @@ pub(crate) fn leave_out_hanging(config: &mut Config) {
 }
 
 /// What a start would find. It blocks, writes nothing and takes no lock. The error says why the start would be refused.
-pub(crate) fn examine(config: &Config) -> Result<Vec<Examined>, Refused> {
+pub fn examine(config: &Config) -> Result<Vec<Examined>, Refused> {
     let (config, _) = &without_second_names(config);
     let Some(Setup { directories, .. }) = setup(config)? else { return Ok(Vec::new()) };
     disks::examine(&NoteFiles(config.node.data_dir.clone()), NodeId(config.node.id), &directories)

@@ -7,14 +7,14 @@
 use super::isolated::{ONLY_FOR_SHADOWS, Plugins};
 use super::{LOGS_DIRECTORY, Purpose, StorageError, owners, plugin};
 use super::{engines_on_disks, segment_engine, segment_engine_with, segment_options};
-use crate::config::{Config, ConfiguredPlugin, Durability, Engine, Isolation, PluginOptions};
+use chronik_config::{Config, ConfiguredPlugin, Durability, Engine, Isolation, PluginOptions};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::TopicId;
 use chronik_core::wal::{Survives, WalEngine};
 use chronik_storage_memory::MemoryEngine;
 use std::sync::Arc;
 
-pub use chronik_host::engines::{Engines, LogError};
+pub use chronik_replicas::engines::{Engines, LogError};
 
 /// Starts all configured engines, and checks that the default engine supports the settings of `[topics]`.
 pub async fn start(config: &Config) -> Result<Engines, StorageError> {
@@ -32,7 +32,7 @@ pub async fn start_with(config: &Config, purpose: Purpose, memory: Arc<MemoryEng
 }
 
 /// Like [`start_with`], for the configuration of these plug-ins.
-pub(crate) async fn start_all(
+pub async fn start_all(
     plugins: &Plugins,
     purpose: Purpose,
     memory: Arc<MemoryEngine>,
@@ -203,11 +203,11 @@ pub(super) fn check_default(
     if topics.durability == Durability::Fsync && survives < Survives::PowerLoss {
         return Err(StorageError::Durability { name: name(), survives: survives.in_words() });
     }
-    let deletes = topics.cleanup_policy != crate::config::CleanupPolicy::Compact;
+    let deletes = topics.cleanup_policy != chronik_config::CleanupPolicy::Compact;
     if topics.retention_bytes.0 >= 0 && deletes && !segments {
         return Err(StorageError::Retention { name: name() });
     }
-    if topics.cleanup_policy != crate::config::CleanupPolicy::Delete && !segments {
+    if topics.cleanup_policy != chronik_config::CleanupPolicy::Delete && !segments {
         return Err(StorageError::Compaction { name: name() });
     }
     Ok(())

@@ -2,13 +2,13 @@
 
 use super::owners;
 use super::plugin::{self, PluginStartError, Started};
-use crate::config::{Config, ConfiguredPlugin, Engine, Isolation};
 use crate::supervisor::{IsolatedEngine, Launch, Setup};
+use chronik_config::{Config, ConfiguredPlugin, Engine, Isolation};
 use chronik_core::causes::with_causes;
 use chronik_core::wal::WalEngine;
-use chronik_host::engines::Engines;
-use chronik_host::runtime::lock;
-use chronik_host::runtime::tasks::Tasks;
+use chronik_replicas::engines::Engines;
+use chronik_runtime::lock;
+use chronik_runtime::tasks::Tasks;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ pub struct Plugins {
     /// The executable `chronik`.
     program: Option<PathBuf>,
     /// The configuration of the start.
-    pub(crate) config: Config,
+    pub config: Config,
     /// The settings in use, by the name of the engine.
     configured: Mutex<BTreeMap<String, ConfiguredPlugin>>,
     isolated: Mutex<BTreeMap<String, (Weak<IsolatedEngine>, FileIdentity)>>,
@@ -58,17 +58,17 @@ impl Plugins {
     }
 
     /// Reports the panics of the supervising tasks with those of the broker.
-    pub(crate) fn watched_by(self, tasks: &Tasks) -> Self {
+    pub fn watched_by(self, tasks: &Tasks) -> Self {
         Self { tasks: tasks.clone(), ..self }
     }
 
     /// The settings of the plug-in with this name.
-    pub(crate) fn configured(&self, name: &str) -> Option<ConfiguredPlugin> {
+    pub fn configured(&self, name: &str) -> Option<ConfiguredPlugin> {
         lock(&self.configured).get(name).cloned()
     }
 
     /// Allows reloads from now on.
-    pub(crate) fn serve(&self, engines: &Arc<Engines>, cluster: &str) {
+    pub fn serve(&self, engines: &Arc<Engines>, cluster: &str) {
         self.serving.get_or_init(|| (Arc::downgrade(engines), cluster.to_owned()));
     }
 
@@ -91,7 +91,7 @@ impl Plugins {
 
     /// Adds and upgrades plug-ins, and logs the results. Returns the keys of those whose changes need a restart, or `None` if
     /// the broker is not serving yet.
-    pub(crate) async fn reload(&self, wanted: &Config) -> Option<Vec<String>> {
+    pub async fn reload(&self, wanted: &Config) -> Option<Vec<String>> {
         let (engines, cluster) = self.serving.get()?;
         // A single broker in memory would forget the topics of a plug-in.
         let engines = engines.upgrade().filter(|_| self.config.has_data_dir())?;

@@ -1,8 +1,8 @@
-//! Writes the small files of the data directory, which [`chronik_host::engines::notes`] lists. Each is replaced as a whole.
+//! Writes the small files of the data directory, which [`chronik_replicas::engines::notes`] lists. Each is replaced as a whole.
 
 use chronik_core::problems::{Refused, Remedy};
-use chronik_host::engines::notes::{self, Content, MARKED_LOGS, Notes};
-use chronik_host::metadata::settings::absolute;
+use chronik_replicas::engines::notes::{self, Content, MARKED_LOGS, Notes};
+use chronik_replicas::metadata::settings::absolute;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,19 +12,19 @@ use std::path::{Path, PathBuf};
 const ENGINE_LOCK: &str = "logs/LOCK";
 
 /// The file that has the new content until that is complete.
-pub(crate) fn draft_of(path: &Path) -> PathBuf {
+pub fn draft_of(path: &Path) -> PathBuf {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".new");
     draft.into()
 }
 
 /// Atomic, and durable on return.
-pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_with_mode(path, content, 0o660)
 }
 
 /// Like [`replace`], with these permissions.
-pub(crate) fn replace_with_mode(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+pub fn replace_with_mode(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let draft = draft_of(path);
     // A draft that a crash has left may have other permissions.
     let _may_be_missing = fs::remove_file(&draft);
@@ -63,7 +63,7 @@ fn is_of_device(why: &io::Error) -> bool {
 }
 
 /// The directory of the files.
-pub(crate) struct NoteFiles(pub PathBuf);
+pub struct NoteFiles(pub PathBuf);
 
 impl NoteFiles {
     /// Refuses a directory that has failed as a whole: it cannot be listed, or several files are unreadable and none is readable.

@@ -4,8 +4,8 @@
 //! the directory, since the directory itself is for the plug-in alone. A directory without files has no owner.
 
 use super::plugin::{self, PLUGIN_DIRECTORY, PLUGINS_DIRECTORY, PluginStartError};
-use crate::config::{Config, Engine, PluginOptions};
-use chronik_host::engines::{Engines, notes};
+use chronik_config::{Config, Engine, PluginOptions};
+use chronik_replicas::engines::{Engines, notes};
 use serde_json::{Value, json};
 use std::fs;
 use std::io;
@@ -59,11 +59,7 @@ impl Owner {
 }
 
 /// Refuses another plug-in than the one that has written the engine's directory. It is only loaded for that, not started.
-pub(crate) async fn check_plugin(
-    config: &Config,
-    name: &Engine,
-    given: &PluginOptions,
-) -> Result<(), PluginStartError> {
+pub async fn check_plugin(config: &Config, name: &Engine, given: &PluginOptions) -> Result<(), PluginStartError> {
     let directory = plugin::directory(config, name);
     if !has_files(&directory) {
         return Ok(());

@@ -2,15 +2,15 @@
 //! the next start take the mount point for the data directory.
 
 use super::notes::NoteFiles;
-use chronik_host::engines::notes::Notes;
-use chronik_host::engines::removed_files::RemovedFiles;
+use chronik_replicas::engines::notes::Notes;
+use chronik_replicas::engines::removed_files::RemovedFiles;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Fails unless `path` still leads to the `open` directory. While that is open, no other one gets its inode.
-pub(crate) fn check_is_same(path: &Path, open: &File) -> io::Result<()> {
+pub fn check_is_same(path: &Path, open: &File) -> io::Result<()> {
     let found = fs::metadata(path)?;
     let expected = open.metadata()?;
     if (found.dev(), found.ino()) != (expected.dev(), expected.ino()) {
@@ -20,7 +20,7 @@ pub(crate) fn check_is_same(path: &Path, open: &File) -> io::Result<()> {
 }
 
 /// The small files of the data directory with which the node has started.
-pub(crate) struct PinnedFiles {
+pub struct PinnedFiles {
     files: NoteFiles,
     directory: File,
 }

@@ -3,7 +3,7 @@
 //! Invariant: the checksums and the offsets of all batches that a plug-in returns are verified before they are used.
 
 use super::owners;
-use crate::config::{Config, Engine, PluginOptions as Given};
+use chronik_config::{Config, Engine, PluginOptions as Given};
 use chronik_core::batch::batches;
 use chronik_core::ids::Offset;
 use chronik_core::wal::{Chunk, EngineError, WalEngine};
@@ -51,7 +51,7 @@ impl Started {
 }
 
 /// The directory of the engine with this name.
-pub(crate) fn directory(config: &Config, name: &Engine) -> PathBuf {
+pub fn directory(config: &Config, name: &Engine) -> PathBuf {
     match name {
         Engine::Named(name) => config.node.data_dir.join(PLUGINS_DIRECTORY).join(name),
         _ => config.node.data_dir.join(PLUGIN_DIRECTORY),
@@ -81,7 +81,7 @@ pub(super) async fn start_in_broker(
 }
 
 /// Like [`start`], for the directory of a broker, which names its plug-in. Without `verify`, the caller checks the records.
-pub(crate) async fn start_as_owner(
+pub async fn start_as_owner(
     config: &Config,
     name: &Engine,
     given: &Given,

@@ -2,8 +2,8 @@
 //! Kubernetes gives a pod its volumes through one.
 
 use super::LOGS_DIRECTORY;
-use crate::config::Config;
-use chronik_host::engines::notes::{NOTES, OTHER_FILES};
+use chronik_config::Config;
+use chronik_replicas::engines::notes::{NOTES, OTHER_FILES};
 use rustix::fs::Mode;
 use std::fs::{self, Metadata, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -28,7 +28,7 @@ const FURTHER: [&str; 8] = [
 ];
 
 /// Gives other users no right on what this process and its children create. Call it before any thread starts.
-pub(crate) fn restrict_umask() {
+pub fn restrict_umask() {
     let others = Mode::from_raw_mode(OF_OTHERS as _);
     rustix::process::umask(rustix::process::umask(others) | others);
 }
@@ -48,7 +48,7 @@ fn is_exclusive(data_dir: &Path) -> bool {
 }
 
 /// Closes the directories that this user owns. [`open_directories`] finds those that stay open.
-pub(crate) fn close(config: &Config) {
+pub fn close(config: &Config) {
     let data_dir = Some(config.node.data_dir.clone()).filter(|path| config.has_data_dir() && is_exclusive(path));
     for path in directories(config).into_iter().chain(data_dir) {
         let is_own = |found: &Metadata| found.is_dir() && found.uid() == rustix::process::geteuid().as_raw();
@@ -67,13 +67,13 @@ fn is_open(path: &Path) -> bool {
 }
 
 /// The directories in which other users can read records. It blocks.
-pub(crate) fn open_directories(config: &Config) -> Vec<String> {
+pub fn open_directories(config: &Config) -> Vec<String> {
     let store = config.remote.url.as_deref().and_then(|url| url.strip_prefix("file://")).map(PathBuf::from);
     // New objects are private, so only earlier ones count.
     let has_open_object =
         |root: &PathBuf| fs::read_dir(root).into_iter().flatten().flatten().any(|it| is_open(&it.path()));
     let open = directories(config).into_iter().filter(|path| is_open(path)).chain(store.filter(has_open_object));
-    open.map(|path| chronik_host::metadata::settings::absolute(&path)).collect()
+    open.map(|path| chronik_replicas::metadata::settings::absolute(&path)).collect()
 }
 
 #[cfg(test)]

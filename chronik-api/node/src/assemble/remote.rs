@@ -1,8 +1,8 @@
 //! Creates the object store of tiered storage, or that of a backup.
 
 use super::Purpose;
-use crate::config::{Config, RemoteCredentials};
-use chronik_commands::tls as client;
+use chronik_admin::tls as client;
+use chronik_config::{Config, RemoteCredentials};
 use chronik_core::causes::with_causes;
 use chronik_core::remote::store::RemoteStore;
 use chronik_http::Proxy;
@@ -21,21 +21,21 @@ pub fn store(config: &Config, purpose: Purpose) -> Result<Option<Arc<dyn RemoteS
 }
 
 /// A second client of that store, for replication. Producers wait for it, so its threads have the usual priority.
-pub(crate) fn for_replication(config: &Config) -> Result<Option<Arc<dyn RemoteStore>>, OpenError> {
+pub fn for_replication(config: &Config) -> Result<Option<Arc<dyn RemoteStore>>, OpenError> {
     let Some(url) = config.remote.url.clone().filter(|_| config.is_cluster()) else { return Ok(None) };
     let (options, bucket) = options(url, config, Purpose::Serve)?;
     chronik_storage_remote::open_with(&Options { cache: None, prepare_thread: || {}, ..options }, &bucket).map(Some)
 }
 
 /// The bucket of a backup, with the credentials and the other keys of `[remote]`.
-pub(crate) fn for_backups(url: String, config: &Config) -> Result<Bucket, OpenError> {
+pub fn for_backups(url: String, config: &Config) -> Result<Bucket, OpenError> {
     warn_command_of_skipped(config);
     let (options, bucket) = options(url, config, Purpose::Trial)?;
     Bucket::open(&options, &bucket)
 }
 
 /// Prints the skipped certificates of `remote.ca`, for a command that opens the store.
-pub(crate) fn warn_command_of_skipped(config: &Config) {
+pub fn warn_command_of_skipped(config: &Config) {
     config.remote.ca.as_deref().into_iter().for_each(client::warn_of_skipped);
 }
 
@@ -65,7 +65,7 @@ fn options(url: String, config: &Config, purpose: Purpose) -> Result<(Options, B
         credentials,
         tls: tls.map_err(|why| OpenError::new("remote.ca", with_causes(&why)))?,
         request_timeout: remote.request_timeout_ms.duration(),
-        prepare_thread: chronik_host::runtime::lower_priority,
+        prepare_thread: chronik_runtime::lower_priority,
         cache: has_cache.then(|| (config.node.data_dir.join(CACHE_FILE), remote.cache_bytes.as_u64())),
     };
     let bucket = BucketOptions {

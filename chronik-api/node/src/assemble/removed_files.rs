@@ -2,7 +2,7 @@
 
 use super::notes::{NoteFiles, replace};
 use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
-use chronik_host::engines::removed_files::RemovedFiles;
+use chronik_replicas::engines::removed_files::RemovedFiles;
 use std::fs::{self, File};
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The audit log: writes the events of [`chronik_host::audit`] to a file or to a topic, one JSON object per event.
+//! The audit log: writes the events of [`chronik_runtime::audit`] to a file or to a topic, one JSON object per event.
 //!
 //! A request only puts its event into a queue. A thread of its own writes. If the queue is full, because the disk is slow or
 //! full, events are dropped and counted, and the log says so.
@@ -12,15 +12,15 @@ mod topic;
 
 use crate::assemble::disks::create_durably;
 use crate::cluster::node_requests::NodeRequests;
-use crate::config::{self, AuditEvents, Config};
-use chronik_commands::output::rfc3339;
+use chronik_admin::text::rfc3339;
+use chronik_config::{self as config, AuditEvents, Config};
 use chronik_core::security::Principal;
 use chronik_core::time::Timestamp;
-use chronik_host::audit::{Action, ActionResult, AuditEvent, AuditLog, Kind, NoAudit, Outcome};
-use chronik_host::identity::AuthenticationMethod;
-use chronik_host::metrics::Metrics;
-use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::tasks::Tasks;
+use chronik_runtime::audit::{Action, ActionResult, AuditEvent, AuditLog, Kind, NoAudit, Outcome};
+use chronik_runtime::clock::Clock;
+use chronik_runtime::identity::AuthenticationMethod;
+use chronik_runtime::metrics::Metrics;
+use chronik_runtime::tasks::Tasks;
 use file::RotatingFile;
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -98,7 +98,7 @@ impl Audit {
     }
 
     /// Like [`Audit::open`]. `tasks` receives the panics of the thread that writes.
-    pub(crate) fn open_watched(
+    pub fn open_watched(
         config: &config::Audit,
         node: i32,
         clock: Clock,
@@ -140,7 +140,7 @@ impl Audit {
     }
 
     /// Creates the directory of the file if it is the data directory, or lies in it. The file is opened before the storage.
-    pub(crate) fn create_directory(config: &Config) -> Result<(), AuditError> {
+    pub fn create_directory(config: &Config) -> Result<(), AuditError> {
         let Some(path) = &config.audit.file else { return Ok(()) };
         let Some(directory) = file::directory_to_create(path, &config.node.data_dir) else { return Ok(()) };
         create_durably(&directory).map_err(|source| AuditError { path: path.clone(), source })
@@ -206,7 +206,7 @@ impl Queue {
     fn send(&self, mut event: AuditEvent, action: Option<Action>) {
         let is_own = self.without_nodes && event.method == AuthenticationMethod::Node;
         // What a person does on the console is always recorded. Reading these events causes no further ones.
-        let is_personal = action.is_some() && event.listener == chronik_host::audit::CONSOLE_LISTENER;
+        let is_personal = action.is_some() && event.listener == chronik_runtime::audit::CONSOLE_LISTENER;
         if is_own || !is_personal && event.outcome == Outcome::Allowed && self.except_users.contains(&event.principal) {
             return;
         }

@@ -2,7 +2,7 @@
 //! any can get them while it runs.
 
 use crate::certificates::{InUse, Renewable};
-use crate::config::Config;
+use chronik_config::Config;
 use chronik_core::ids::NodeId;
 use chronik_link::tls::{Credentials, Tls, TlsError};
 use std::path::PathBuf;
@@ -64,7 +64,7 @@ impl NodeCertificates {
     }
 
     /// See [`Credentials::missing_usage`].
-    pub(crate) fn missing_usage(&self) -> Option<&'static str> {
+    pub fn missing_usage(&self) -> Option<&'static str> {
         self.0.get()?.credentials.missing_usage()
     }
 
@@ -110,7 +110,7 @@ impl Renewable for NodeCertificates {
 mod tests {
     use super::*;
     use crate::certificates::Certificates;
-    use chronik_host::runtime::clock::Clock;
+    use chronik_runtime::clock::Clock;
     use std::path::Path;
 
     /// A node's directory with certificates that are valid until the end of January of these years.

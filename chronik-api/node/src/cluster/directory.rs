@@ -2,25 +2,25 @@
 //!
 //! A single broker keeps its metadata among its logs. A node of a cluster keeps it in a separate directory. A broker
 //! that is started in the other mode would find no metadata and would not serve the topics on its disk. So it is refused,
-//! unless it is to grow into a cluster ([`chronik_host::cluster::growth`]).
+//! unless it is to grow into a cluster ([`chronik_cluster::quorum::growth`]).
 
 use super::{METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::Purpose;
 use crate::assemble::engines::Engines;
 use crate::assemble::notes::NoteFiles;
-use crate::config::{Config, Engine};
+use chronik_cluster::quorum::disk::{Disk, DiskError, NoReserve, Stored};
+use chronik_cluster::quorum::growth::{Growth, GrowthError, MetadataPlace};
+use chronik_cluster::quorum::opening;
+use chronik_config::{Config, Engine};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::problems::Refused;
 use chronik_core::wal::{EngineError, WalEngine};
-use chronik_host::cluster::disk::{Disk, DiskError, NoReserve, Stored};
-use chronik_host::cluster::growth::{Growth, GrowthError, MetadataPlace};
-use chronik_host::cluster::opening;
-use chronik_host::engines::notes;
-use chronik_host::metadata::OpenError;
-use chronik_host::metadata::single::SingleLog;
-use chronik_host::runtime::Runtime;
+use chronik_replicas::engines::notes;
+use chronik_replicas::metadata::OpenError;
+use chronik_replicas::metadata::single::SingleLog;
+use chronik_runtime::Runtime;
 use chronik_storage_segment::StartError;
 use std::path::Path;
 use std::sync::Arc;

@@ -3,21 +3,21 @@
 use super::quorum_monitor::QuorumMonitor;
 use super::replication::Replication;
 use super::status::{numbers, path};
-use chronik_client::status::{Link, Probe, Probes};
+use chronik_cluster::quorum::node::QuorumStatus;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, ignored_choice};
 use chronik_core::problems::{OtherTransport, Quorum, Unconnected};
-use chronik_host::cluster::node::QuorumStatus;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::metadata::MetadataLog;
-use chronik_host::metrics::{ClusterSample, LinkSample};
-use chronik_host::runtime::tasks::Tasks;
-use chronik_host::runtime::watch;
+use chronik_kafka::broker::Broker;
 use chronik_link::hub::{Hub, LinkState, Preferences};
 use chronik_link::raft::RaftLanes;
 use chronik_link::session::PeerStatus;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_runtime::metrics::{ClusterSample, LinkSample};
+use chronik_runtime::tasks::Tasks;
+use chronik_runtime::watch;
+use chronik_wire::status::{Link, Probe, Probes};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -97,7 +97,7 @@ impl ClusterLinks {
         json!(self.report(image))
     }
 
-    pub(crate) fn report(&self, image: &Image) -> Vec<Link> {
+    pub fn report(&self, image: &Image) -> Vec<Link> {
         let one = |(plane, link): (&str, LinkState)| {
             let lower = NodeId(link.lower);
             let higher = NodeId(link.higher);
@@ -147,7 +147,7 @@ impl ClusterLinks {
         json!(self.probe().await)
     }
 
-    pub(crate) async fn probe(&self) -> Vec<Probes> {
+    pub async fn probe(&self) -> Vec<Probes> {
         let [raft, replication] = self.planes().map(async |(plane, _, hub)| {
             let (probes, silent) = hub.check_links().await;
             let probes = probes.into_iter().map(|probe| Probe {

@@ -4,7 +4,7 @@
 use super::certificates::NodeCertificates;
 use super::{ClusterError, resolve};
 use crate::assemble::{self, LinkSetupError};
-use crate::config::Config;
+use chronik_config::Config;
 use chronik_core::causes::with_causes;
 use chronik_link::handshake::Plane;
 use chronik_link::hub::{Hub, Transports};

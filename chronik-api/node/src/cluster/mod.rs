@@ -1,6 +1,6 @@
 //! A node of a cluster: the metadata's Raft group, requests to the controller, and replication.
 //!
-//! The Raft group and the duties of a broker are in [`chronik_host::cluster`]. This module gives them threads, sockets and
+//! The Raft group and the duties of a broker are in [`chronik_cluster::quorum`]. This module gives them threads, sockets and
 //! disks.
 //!
 //! - [`reserve`]: disk space that is reserved for the metadata log.
@@ -16,9 +16,9 @@ pub mod certificates;
 pub mod directory;
 pub mod links;
 mod listeners;
-pub(crate) mod moves;
+pub mod moves;
 pub mod node_requests;
-pub(crate) mod node_stream;
+pub mod node_stream;
 pub mod quorum_monitor;
 pub mod recovery;
 pub mod replication;
@@ -27,31 +27,31 @@ pub mod status;
 
 use crate::assemble::{self, Purpose};
 use crate::certificates::Certificates;
-use crate::config::{Config, ListenAddress};
 use crate::service_manager::ServiceManager;
 use certificates::NodeCertificates;
+use chronik_cluster::quorum::controller_client::ControllerClient;
+use chronik_cluster::quorum::disk::{Disk, DiskError};
+use chronik_cluster::quorum::growth::{Growth, GrowthError};
+use chronik_cluster::quorum::node::{Forwarded, Node, NodeError, QuorumStatus};
+use chronik_cluster::quorum::opening::{self, EVENTS_MAX, Opening, OpeningError};
+use chronik_cluster::quorum::publisher::PublisherTask;
+use chronik_config::{Config, ListenAddress};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::metadata::raft::{Member, Role};
 use chronik_core::problems::Refused;
-use chronik_host::cluster::controller_client::ControllerClient;
-use chronik_host::cluster::disk::{Disk, DiskError};
-use chronik_host::cluster::growth::{Growth, GrowthError};
-use chronik_host::cluster::node::{Forwarded, Node, NodeError, QuorumStatus};
-use chronik_host::cluster::opening::{self, EVENTS_MAX, Opening, OpeningError};
-use chronik_host::cluster::publisher::PublisherTask;
-use chronik_host::kafka::forwarded::is_for_controller;
-use chronik_host::metadata::MetadataLog;
-use chronik_host::metadata::writer::Command;
-use chronik_host::metrics::Metrics;
-use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::tasks::Tasks;
-use chronik_host::runtime::{Runtime, watch};
+use chronik_kafka::forwarded::is_for_controller;
 use chronik_link::LinkError;
 use chronik_link::handshake::{Identity, Plane};
 use chronik_link::raft::RaftLanes;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::metadata::writer::Command;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::metrics::Metrics;
+use chronik_runtime::tasks::Tasks;
+use chronik_runtime::{Runtime, watch};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError};
 use listeners::Configured;
 use quorum_monitor::QuorumMonitor;
@@ -80,11 +80,11 @@ pub struct StartOptions {
     /// `--replace`: the node's previous data directory is lost for good.
     pub replace: bool,
     /// `--serve-copy` and `--delete-log`.
-    pub orders: chronik_host::engines::Orders,
+    pub orders: chronik_replicas::engines::Orders,
     /// `--faults`: the broker is for tests.
     pub faults: Option<crate::fault_options::Options>,
     /// `--kafka-variables`: the users and the configurations of topics that the variables name.
-    pub additions: crate::config::kafka_variables::Additions,
+    pub additions: chronik_config::kafka_variables::Additions,
     /// `--development`: the page may change topics and groups.
     pub development: bool,
     /// The configuration has an explicit `authorization.enabled = false`, so stored ACLs do not stop the node.
@@ -352,7 +352,7 @@ fn own_address(config: &Config) -> String {
 }
 
 /// Formats an advertised address. The default port is `port`.
-pub fn advertised_text(advertised: &crate::config::AdvertisedAddress, port: u16) -> String {
+pub fn advertised_text(advertised: &chronik_config::AdvertisedAddress, port: u16) -> String {
     ListenAddress { host: advertised.host.clone(), port: advertised.port.unwrap_or(port) }.to_string()
 }
 

@@ -6,8 +6,8 @@ use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::second_engine::{Move, SecondEngine};
 use chronik_core::metadata::{Image, Topic, controller};
 use chronik_core::problems::Quorum;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::metrics::MovesSample;
+use chronik_kafka::broker::Broker;
+use chronik_runtime::metrics::MovesSample;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -5,12 +5,12 @@
 //! nodes prove who they are.
 
 use bytes::Bytes;
+use chronik_cluster::quorum::controller_client::ControllerClient;
+use chronik_cluster::quorum::forward::Peers;
+use chronik_cluster::quorum::node::Forwarded;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::Answer;
-use chronik_host::cluster::controller_client::ControllerClient;
-use chronik_host::cluster::forward::Peers;
-use chronik_host::cluster::node::Forwarded;
-use chronik_host::kafka::forwarded::Serve;
+use chronik_kafka::forwarded::Serve;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

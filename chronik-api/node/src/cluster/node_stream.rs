@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chronik_client::security::Security;
 use chronik_client::{Client, ClientError, Connector, Stream};
 use chronik_core::ids::NodeId;
-use chronik_host::kafka::callers::{CallerRequests, Slices};
+use chronik_kafka::callers::{CallerRequests, Slices};
 use chronik_proto_kafka::api::metadata::MetadataResponseBroker;
 use std::collections::VecDeque;
 use std::io;
@@ -21,7 +21,7 @@ const NODE: &str = "node ";
 const CLIENT_ID_OF_CALLERS: &str = "chronik-console";
 
 /// A client that finds the cluster through `node`. It blocks, so it must not be used on a thread of the runtime.
-pub(crate) fn client(
+pub fn client(
     requests: Arc<NodeRequests>,
     node: NodeId,
     runtime: Handle,
@@ -31,7 +31,7 @@ pub(crate) fn client(
 }
 
 /// Like [`client`], with the rights and the quotas of a caller. It finds the cluster through this node.
-pub(crate) fn client_of_caller(
+pub fn client_of_caller(
     mut requests: CallerRequests,
     runtime: Handle,
     timeout: Duration,

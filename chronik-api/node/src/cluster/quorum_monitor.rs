@@ -3,14 +3,14 @@
 //! A node without a controller has old metadata. It reports this, and for how long it has lasted.
 
 use super::status::numbers;
-use crate::config::Config;
+use chronik_cluster::quorum::node::QuorumStatus;
+use chronik_config::Config;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Quorum;
 use chronik_core::{OLDEST_PEER_RELEASE, RELEASE, release_numbers};
-use chronik_host::cluster::node::QuorumStatus;
-use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::{lock, watch};
 use chronik_link::raft::RaftLanes;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::{lock, watch};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -191,9 +191,9 @@ impl QuorumMonitor {
         json!(self.report())
     }
 
-    pub(crate) fn report(&self) -> chronik_client::status::Quorum {
+    pub fn report(&self) -> chronik_wire::status::Quorum {
         let quorum = self.quorum();
-        chronik_client::status::Quorum {
+        chronik_wire::status::Quorum {
             trouble: self.trouble(),
             voters: numbers(&quorum.voters),
             voters_reachable: numbers(&quorum.reachable),

@@ -3,23 +3,23 @@
 use super::certificates::NodeCertificates;
 use super::{ClusterError, METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::{self, LOGS_DIRECTORY, LinkSetupError, Purpose};
-use crate::config::{Config, Engine};
+use chronik_cluster::quorum::disk::{Disk, DiskError, NoReserve};
+use chronik_cluster::quorum::opening;
+use chronik_cluster::quorum::recovery::{RecoveryError, Remains};
+use chronik_config::{Config, Engine};
 use chronik_core::disks::DiskState;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::survivor::Holding;
 use chronik_core::metadata::{ClusterDefaults, Image, Topic};
 use chronik_core::wal::{EngineError, WalEngine};
-use chronik_host::cluster::disk::{Disk, DiskError, NoReserve};
-use chronik_host::cluster::opening;
-use chronik_host::cluster::recovery::{RecoveryError, Remains};
-use chronik_host::engines::notes;
-use chronik_host::runtime::Runtime;
-use chronik_host::runtime::clock::Clock;
 use chronik_link::Endpoint;
 use chronik_link::handshake::{Identity, Peer, Plane};
 use chronik_link::hub::Hub;
 use chronik_link::link::Frame;
 use chronik_link::session::{Owner, Session};
+use chronik_replicas::engines::notes;
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub struct StoppedNode<'a> {
     /// The logs of the built-in engine, on all disks that are online.
     segment_logs: BTreeSet<LogId>,
     /// The paths of the other disks, each with the reason.
-    pub(crate) offline_disks: Vec<(String, String)>,
+    pub offline_disks: Vec<(String, String)>,
 }
 
 impl<'a> StoppedNode<'a> {

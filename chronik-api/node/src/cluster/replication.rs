@@ -1,26 +1,23 @@
 //! Replication sessions with other brokers.
 
-#[cfg(test)]
-mod tests;
-
 use super::certificates::NodeCertificates;
 use super::listeners::{self, Configured, Listeners};
 use super::{ClusterError, advertised_text};
-use crate::config::Config;
 use async_trait::async_trait;
 use bytes::Bytes;
+use chronik_config::Config;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::{Change, Delta, Image};
 use chronik_core::pending::{Done, Started};
 use chronik_core::replication::{Event, Message, Permit, ReplicationChannel};
-use chronik_host::kafka::callers::{CallChannel, Exchange, Slices};
-use chronik_host::metadata::{MetadataListener, MetadataLog};
-use chronik_host::partitions::PartitionTable;
+use chronik_kafka::callers::{CallChannel, Exchange, Slices};
 use chronik_link::Endpoint;
 use chronik_link::handshake::{Identity, Plane};
 use chronik_link::hub::Hub;
 use chronik_link::replication::{Events, ReplicationLanes};
 use chronik_link::session::PeerStatus;
+use chronik_replicas::metadata::{MetadataListener, MetadataLog};
+use chronik_replicas::partitions::PartitionTable;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -73,7 +70,7 @@ pub async fn bind(config: &Config, certificates: &NodeCertificates) -> Result<Bo
     let bound = listeners.address;
     let advertised = match &config.replication.advertise {
         Some(advertised) => advertised_text(advertised, bound.port()),
-        None => crate::config::ListenAddress { host: config.replication.listen.host.clone(), port: bound.port() }
+        None => chronik_config::ListenAddress { host: config.replication.listen.host.clone(), port: bound.port() }
             .to_string(),
     };
     Ok(Bound { configured, listeners, advertised })
@@ -83,7 +80,7 @@ pub async fn bind(config: &Config, certificates: &NodeCertificates) -> Result<Bo
 pub struct Replication {
     node: NodeId,
     lanes: Arc<ReplicationLanes>,
-    pub(crate) calls: Arc<Exchange>,
+    pub calls: Arc<Exchange>,
 }
 
 impl Replication {

@@ -4,7 +4,7 @@
 //! preallocated file reserves space, and is deleted when the log needs it. It is created again when the device has free
 //! space.
 
-use chronik_host::cluster::disk::Reserve;
+use chronik_cluster::quorum::disk::Reserve;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::fs::{self, File};
 use std::io;

@@ -2,14 +2,14 @@
 //! connections between nodes.
 
 use super::links::ClusterLinks;
-use chronik_client::status::{self as report, Cluster, MirrorStatus, Node, NotInSync, Peer, Status};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Member;
 use chronik_core::partition::follower::Phase;
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
 use chronik_link::handshake::PROTOCOL_REVISION;
 use chronik_link::path::PathSample;
 use chronik_link::session::PeerStatus;
+use chronik_wire::status::{self as report, Cluster, MirrorStatus, Node, NotInSync, Peer, Status};
 use serde_json::{Value, json};
 
 /// The names of topics with one replica that a status has. They should fit on a line.
@@ -20,7 +20,7 @@ pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
     json!(report(broker, links))
 }
 
-pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
+pub fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
     let image = broker.metadata.image();
     let (cluster_id, mirrors) = (Some(image.cluster_id().into()), MirrorStatus::all(&image, broker.runtime.wall()));
     let status = Status { cluster_id, node: broker.node.0, mirrors, ..Status::default() };
@@ -128,7 +128,7 @@ pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
     Status { quorum: Some(links.quorum_monitor.report()), cluster, ..status }
 }
 
-pub(crate) fn numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<i32> {
+pub fn numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<i32> {
     nodes.into_iter().map(|node| node.0).collect()
 }
 
@@ -143,7 +143,7 @@ fn is_former(members: &[(Member, bool)], member: &Member, is_voter: bool, regist
     })
 }
 
-pub(crate) fn peer(peer: PeerStatus) -> Peer {
+pub fn peer(peer: PeerStatus) -> Peer {
     let PeerStatus { node, address, is_up: up, is_encrypted: encrypted, trouble, protocol_revision, .. } = peer;
     let (transport, round_trip_us) = (peer.transport.into(), peer.round_trip.map(|time| time.as_micros() as u64));
     Peer {

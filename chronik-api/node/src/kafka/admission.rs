@@ -11,9 +11,9 @@ use chronik_core::metadata::client_quotas::ClientQuotas;
 use chronik_core::metadata::{Change, Delta, Image};
 use chronik_core::quota::{Rate, SAMPLE};
 use chronik_core::time::Monotonic;
-use chronik_host::kafka::quotas::UsageTable;
-use chronik_host::metadata::MetadataListener;
-use chronik_host::runtime::lock;
+use chronik_kafka::quotas::UsageTable;
+use chronik_replicas::metadata::MetadataListener;
+use chronik_runtime::lock;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -79,10 +79,10 @@ pub struct Admission {
     quotas: Mutex<Arc<ClientQuotas>>,
     accepted_by_address: UsageTable<IpAddr, Rate>,
     /// True while all connections are closed, so that clients ask other nodes.
-    pub(crate) turns_away: tokio::sync::watch::Sender<bool>,
+    pub turns_away: tokio::sync::watch::Sender<bool>,
     /// Counts the connections that were closed at once, or had to wait.
-    pub(crate) hindered: AtomicUsize,
-    pub(crate) probes: Probes,
+    pub hindered: AtomicUsize,
+    pub probes: Probes,
 }
 
 /// The limits of a broker.

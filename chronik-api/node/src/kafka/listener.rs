@@ -3,17 +3,17 @@
 use super::admission::{Admission, ListenerAdmission, Place, TooMany};
 use crate::tls::refused::Refused;
 use crate::tls::{self, Acceptor};
+use chronik_cluster::sasl::user_connections::TooManyOfUser;
 use chronik_core::security::Principal;
-use chronik_host::audit::{AuditEvent, AuditLog, Kind, Outcome};
-use chronik_host::identity::{AuthenticationMethod, Identity};
-use chronik_host::kafka::answer::{Close, Dispatch};
-use chronik_host::kafka::connection::{self, Ended, Limits};
-use chronik_host::kafka::connections::Connections;
-use chronik_host::kafka::stream::ClientStream;
-use chronik_host::metrics::Metrics;
-use chronik_host::runtime::memory_budget::MemoryBudget;
-use chronik_host::runtime::tasks::Tasks;
-use chronik_host::sasl::user_connections::TooManyOfUser;
+use chronik_kafka::answer::{Close, Dispatch};
+use chronik_kafka::connection::{self, Ended, Limits};
+use chronik_kafka::connections::Connections;
+use chronik_kafka::stream::ClientStream;
+use chronik_runtime::audit::{AuditEvent, AuditLog, Kind, Outcome};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
+use chronik_runtime::memory_budget::MemoryBudget;
+use chronik_runtime::metrics::Metrics;
+use chronik_runtime::tasks::Tasks;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -71,7 +71,7 @@ pub async fn run<D: Dispatch>(
 }
 
 /// Like [`run`], and begins again after a panic. `dispatcher` also gets the connection's number.
-pub(crate) async fn keep_running<D: Dispatch>(
+pub async fn keep_running<D: Dispatch>(
     tasks: Tasks,
     listener: Listener,
     shared: Shared,
@@ -153,7 +153,7 @@ async fn accept<D: Dispatch>(
     }
 }
 
-pub(crate) async fn stopped(shutdown: &mut watch::Receiver<bool>) {
+pub async fn stopped(shutdown: &mut watch::Receiver<bool>) {
     // An error means that the broker has been dropped.
     let _ = shutdown.wait_for(|stopping| *stopping).await;
 }
@@ -338,12 +338,12 @@ mod tests {
     use super::*;
     use crate::kafka::admission::{self, BrokerLimits};
     use bytes::Bytes;
-    use chronik_client::operations::connections::{Query, Row};
+    use chronik_cluster::sasl::user_connections::UserConnections;
     use chronik_core::ids::NodeId;
-    use chronik_host::audit::NoAudit;
-    use chronik_host::kafka::answer::Answer;
-    use chronik_host::kafka::context::{ConnectionContext, ListenerContext};
-    use chronik_host::sasl::user_connections::UserConnections;
+    use chronik_kafka::answer::Answer;
+    use chronik_kafka::context::{ConnectionContext, ListenerContext};
+    use chronik_runtime::audit::NoAudit;
+    use chronik_wire::operations::connections::{Query, Row};
     use std::io;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -1,6 +1,6 @@
-//! The Kafka listeners: [`listener`] accepts connections within the limits of [`admission`], and [`chronik_host::kafka`]
+//! The Kafka listeners: [`listener`] accepts connections within the limits of [`admission`], and [`chronik_kafka`]
 //! serves them. `probe` answers the tests of other nodes.
 
 pub mod admission;
 pub mod listener;
-pub(crate) mod probe;
+pub mod probe;

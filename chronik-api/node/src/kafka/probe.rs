@@ -4,7 +4,7 @@
 //! SASL, so this works for all listeners, and tells nothing to a client without the token. Connections are examined only for a few
 //! seconds after a peer has asked.
 
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 /// For how long a probe is expected. A client that connects and sends nothing is served this much later at most.
-pub(crate) const EXPECTED_FOR: Duration = Duration::from_secs(3);
+pub const EXPECTED_FOR: Duration = Duration::from_secs(3);
 /// No TLS handshake begins with this letter, and a Kafka request would have more than a gigabyte.
 const PREFIX: &str = "chronik probe ";
 
 #[derive(Debug, Default)]
-pub(crate) struct Probes(Mutex<Option<Expected>>);
+pub struct Probes(Mutex<Option<Expected>>);
 
 #[derive(Clone, Debug)]
 struct Expected {
@@ -59,7 +59,7 @@ impl Probes {
 }
 
 /// Returns whether the other end is the node that has made the token.
-pub(crate) async fn send(socket: &mut TcpStream, token: &str) -> bool {
+pub async fn send(socket: &mut TcpStream, token: &str) -> bool {
     socket.write_all(token.as_bytes()).await.is_ok() && receives(socket, token).await.unwrap_or(false)
 }
 

@@ -1,6 +1,6 @@
 //! The calls of Linux.
 
-use crate::config::Config;
+use chronik_config::Config;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use rustix::thread::{Gid, Uid, set_thread_gid, set_thread_groups, set_thread_uid};
 use std::io;

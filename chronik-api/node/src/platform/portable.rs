@@ -1,6 +1,6 @@
 //! Other systems.
 
-use crate::config::{Config, SyncFilesystem};
+use chronik_config::{Config, SyncFilesystem};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 use std::os::unix::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! Converts between the configuration and what the process of an engine is told.
 
-use crate::config::{ByteSize, Config, ConfiguredPlugin, LogFormat, Millis, PluginOptions, Secret};
+use chronik_config::{ByteSize, Config, ConfiguredPlugin, LogFormat, Millis, PluginOptions, Secret};
 use chronik_plugin_isolation as isolation;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ const MARGIN_MS: i64 = 10_000;
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Setup {
-    pub(crate) sent: isolation::Setup,
+    pub sent: isolation::Setup,
 }
 
 impl Setup {
@@ -38,12 +38,12 @@ impl Setup {
     }
 
     /// For a shadow with this directory. An engine that is no plug-in has the default options.
-    pub(crate) fn of_shadow(config: &Config, engine: &ConfiguredPlugin, directory: PathBuf) -> Self {
+    pub fn of_shadow(config: &Config, engine: &ConfiguredPlugin, directory: PathBuf) -> Self {
         Self { sent: isolation::Setup { is_shadow: true, data_dir: directory, ..Self::of_plugin(config, engine).sent } }
     }
 
     /// The configuration inside the process.
-    pub(crate) fn config(&self) -> Config {
+    pub fn config(&self) -> Config {
         let mut config = Config::default();
         config.node.data_dir = self.sent.data_dir.clone();
         config.storage.memory.bytes = ByteSize(self.sent.memory_bytes);
@@ -53,7 +53,7 @@ impl Setup {
     }
 
     /// The options of the plug-in inside the process.
-    pub(crate) fn plugin(&self) -> Option<PluginOptions> {
+    pub fn plugin(&self) -> Option<PluginOptions> {
         Some(PluginOptions {
             path: Some(self.sent.library.clone()?),
             options: self.sent.options.clone().map(Secret),

@@ -11,11 +11,11 @@ use super::host_names::Hosts;
 use super::refused::Refused;
 use super::verifier::Verifier;
 use crate::certificates::{InUse, Renewable};
-use crate::config::{ClientAuth, Config, ServerTls, TlsVersion};
+use chronik_config::{ClientAuth, Config, ServerTls, TlsVersion};
 use chronik_core::security::{Principal, SSO_PREFIX};
-use chronik_host::identity::{AuthenticationMethod, Identity};
 use chronik_link::tls::TlsError;
 use chronik_link::tls::files::{Authorities, CertificateList, KeyPair};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
 use rustls::crypto::ring::Ticketer;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -92,7 +92,7 @@ impl ServerCredentials {
     }
 
     /// If the node has single sign-on, refuses the certificates whose user would be one of the provider's people.
-    pub(crate) fn reserve_sso_names(&self, config: &Config) {
+    pub fn reserve_sso_names(&self, config: &Config) {
         self.0.reserves_sso_names.store(config.console.sso.is_on(), Ordering::Relaxed);
     }
 
@@ -140,7 +140,7 @@ impl ServerCredentials {
 
     /// The result of a handshake now, for a client that has these certificates and their key. `None` if the endpoint does not
     /// ask for certificates.
-    pub(crate) fn judge(&self, chain: &[CertificateDer<'_>]) -> Option<Result<Identity, Refused>> {
+    pub fn judge(&self, chain: &[CertificateDer<'_>]) -> Option<Result<Identity, Refused>> {
         let verifier = self.present().verifier.clone()?;
         let Some((own, intermediates)) = chain.split_first() else { return Some(Err(Refused::NoCertificate)) };
         Some(match verifier.verify_client_cert(own, intermediates, UnixTime::now()) {

@@ -4,7 +4,7 @@
 //! finishes within a few round trips. So if there are too many, the oldest one is given up, and new clients are served.
 
 use super::refused::Refused;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Mutex, MutexGuard};

@@ -12,8 +12,8 @@ pub mod host_names;
 pub mod refused;
 mod verifier;
 
-use chronik_host::identity::Identity;
-use chronik_host::kafka::tls::TlsStream;
+use chronik_kafka::tls::TlsStream;
+use chronik_runtime::identity::Identity;
 use credentials::ServerCredentials;
 use handshakes::Handshakes;
 use refused::Refused;

@@ -1,13 +1,15 @@
 //! `chronik backup restore-topic`.
 
 use super::{ExpiryArgs, LEFT_OUT, LocationArgs, left_out, missing, report_expired, reporter, summary};
-use crate::backup::reading::Backup;
-use crate::backup::some_of;
-use crate::backup::topic::{Compared, RestoredTopic, Wanted};
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{counted, date, size};
+use chronik_backup::reading::Backup;
+use chronik_backup::some_of;
+use chronik_backup::topic::{Compared, RestoredTopic, Wanted};
 use chronik_client::Client;
 use chronik_commands::ClientArgs;
-use chronik_commands::output::{Failure, counted, date, print_json, size};
-use chronik_core::metadata::names::topic_id_text;
+use chronik_commands::output::print_json;
+use chronik_core::names::topic_id_text;
 use clap::Args;
 use std::io::{self, Write};
 

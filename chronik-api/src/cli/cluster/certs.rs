@@ -5,14 +5,14 @@
 //! A renewed certificate has the same private key. So only one file is replaced, and a crash leaves the old or the new
 //! certificate, both with their key.
 
-use crate::certificates::WARN_DAYS;
 use crate::cli::cannot;
-use crate::tls::host_names::Hosts;
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_link::tls::files::Authorities;
 use chronik_link::tls::{Credentials, NODE_URI, Validity};
+use chronik_node::certificates::WARN_DAYS;
+use chronik_node::tls::host_names::Hosts;
 use clap::Args;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

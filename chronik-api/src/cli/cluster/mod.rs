@@ -3,8 +3,8 @@
 pub(super) mod certs;
 pub(super) mod recover;
 
+use chronik_admin::failure::Failure;
 use chronik_commands::cluster;
-use chronik_commands::output::Failure;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]

@@ -1,18 +1,19 @@
 //! `chronik cluster recover` and `chronik serve --recover`.
 
-use crate::assemble::Purpose;
 use crate::cli::backup::skipped_schema_ids;
 use crate::cli::broker_user::become_owner;
 use crate::cli::{ConfigArgs, inventory, runtime};
-use crate::cluster::recovery::{RecoverError, StoppedNode};
 use crate::config::Config;
-use chronik_commands::output::{Failure, Table, print_json};
+use chronik_admin::failure::Failure;
+use chronik_cluster::quorum::recovery::RecoveryError;
+use chronik_commands::output::{Table, print_json};
 use chronik_core::causes::with_causes;
-use chronik_core::copies::inventory::Order;
 use chronik_core::metadata::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
+use chronik_core::metadata::controller::forecast::Order;
 use chronik_core::metadata::schema_ids::{SCHEMA_IDS_SKIPPED, SCHEMA_IDS_SKIPPED_MAX};
 use chronik_core::metadata::survivor::Holding;
-use chronik_host::cluster::recovery::RecoveryError;
+use chronik_node::assemble::Purpose;
+use chronik_node::cluster::recovery::{RecoverError, StoppedNode};
 use chronik_proto_kafka::Uuid;
 use clap::Args;
 use serde_json::{Value, json};

@@ -5,8 +5,8 @@
 
 use crate::cli::cannot;
 use crate::cli::cluster::certs::write_secret;
+use chronik_admin::failure::Failure;
 use chronik_client::security::{self, BadSecurity, Security};
-use chronik_commands::output::Failure;
 use chronik_commands::properties;
 use std::fs;
 use std::path::{Path, PathBuf};

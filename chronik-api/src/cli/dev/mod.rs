@@ -11,7 +11,7 @@ mod watch;
 use super::runtime;
 use super::signals::{Asked, HangUps};
 use access::Access;
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use clap::Args;
 use nodes::{Nodes, Plan};
 use std::io::{self, Write};

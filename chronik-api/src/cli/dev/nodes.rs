@@ -4,9 +4,9 @@ use super::access::{Access, TOKEN_FILE};
 use super::{DevArgs, command};
 use crate::cli::cannot;
 use crate::cli::cluster::certs;
+use chronik_admin::failure::Failure;
 use chronik_client::security::Security;
 use chronik_client::{Client, ClientError};
-use chronik_commands::output::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -101,7 +101,7 @@ impl Plan {
 
     /// The link to the first node's web page, with the key that shows records.
     pub fn page(&self) -> String {
-        let key = crate::page::key::fragment_in(&self.data_dir(1)).unwrap_or_default();
+        let key = chronik_web::page::key::fragment_in(&self.data_dir(1)).unwrap_or_default();
         format!("http://{}/{key}", self.admin())
     }
 

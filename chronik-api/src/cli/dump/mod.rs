@@ -10,9 +10,11 @@ mod segment;
 mod show;
 
 use super::cannot;
-use chronik_commands::output::{self, Failure, Table, printable};
+use chronik_admin::failure::Failure;
+use chronik_commands::output::{self, Table};
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_proto_kafka::Uuid;
+use chronik_wire::printable;
 use clap::{Args, Subcommand};
 use segment::{End, Segment};
 use serde_json::json;

@@ -2,13 +2,14 @@
 
 use super::show::Show;
 use super::{DumpArgs, cannot, kafka_id, parse_log};
-use crate::assemble::LOGS_DIRECTORY;
 use bytes::Bytes;
-use chronik_commands::output::{self, Failure};
+use chronik_admin::failure::Failure;
+use chronik_commands::output;
 use chronik_core::batch::Batch;
 use chronik_core::partition::removed::{self, DIRECTORY, HEADER_BYTES, InvalidFile, RemovedRange};
 use chronik_core::repair::in_words;
 use chronik_core::wal::remains::{Name, Summary};
+use chronik_node::assemble::LOGS_DIRECTORY;
 use chronik_storage_segment::summarize_remains;
 use clap::Args;
 use serde_json::json;

@@ -1,10 +1,10 @@
 //! Prints frames with their record batches and records: as text with one line each, or as one JSON object per batch.
 
 use super::segment::{End, Frame, Segment};
-use chronik_commands::output::printable;
 use chronik_core::batch::{Batch, EndMarker, Header};
 use chronik_core::ids::{LeaderEpoch, LogId};
-use chronik_host::compression::records::{StampedRecord, inflate_batch, stamped_records};
+use chronik_wire::compression::records::{StampedRecord, inflate_batch, stamped_records};
+use chronik_wire::printable;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 

@@ -159,9 +159,9 @@ fn a_marker_is_printed_with_its_outcome() {
 
 #[test]
 fn removed_records_are_printed_and_discarded_by_log() {
-    use crate::assemble::notes::NoteFiles;
     use chronik_core::partition::removed::{DIRECTORY, RemovedRange, encode};
-    use chronik_host::engines::removed_files::RemovedFiles;
+    use chronik_node::assemble::notes::NoteFiles;
+    use chronik_replicas::engines::removed_files::RemovedFiles;
 
     let data = tempfile::tempdir().expect("a temporary directory");
     let files = NoteFiles(data.path().to_owned());

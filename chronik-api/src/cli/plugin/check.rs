@@ -4,12 +4,15 @@
 //! Each rule is checked in a separate process of this program ([`chronik_plugin_check`]). The hidden last argument
 //! tells that process what to do.
 
-use chronik_commands::output::{self, Failure, Table, printable};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_commands::output::{self, Table};
 use chronik_core::wal::Survives;
 use chronik_plugin_check::kinds::{Kind, kinds};
 use chronik_plugin_check::trial::{self, Introduced, Verdict};
 use chronik_plugin_check::{Again, NOT_CHECKED, Rule, Subject, bench, judge, writer};
 use chronik_plugin_host::CAP_REPLACE;
+use chronik_wire::printable;
 use clap::Args;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -105,7 +108,7 @@ fn check_prefixes(prefixes: &[String], has_earlier_file: bool) -> Result<(), Fai
         if !checks_something {
             return Err(Failure::usage(problem));
         }
-        output::note(&format!("chronik: warning: {problem}"));
+        failure::note(&format!("chronik: warning: {problem}"));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 mod check;
 mod new;
 
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]

@@ -4,7 +4,7 @@
 //! all rules of `chronik plugin check`. So authors start with a working engine and change it step by step.
 
 use crate::cli::cannot;
-use chronik_commands::output::Failure;
+use chronik_admin::failure::Failure;
 use clap::{Args, ValueEnum};
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write};

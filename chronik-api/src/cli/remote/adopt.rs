@@ -1,19 +1,22 @@
 //! `chronik remote adopt`: writes a grant for a running cluster to the store, which its controller then commits.
 
 use super::{Reports, reports};
-use crate::backup::bucket::Adoption;
-use crate::backup::some_of;
 use crate::cli::{ConfigArgs, runtime};
 use crate::config::Config;
-use chronik_client::operations::reports::RemoteNode;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_backup::bucket::Adoption;
+use chronik_backup::some_of;
+use chronik_cluster::remote::RemoteError;
 use chronik_commands::ClientArgs;
 use chronik_commands::announce::{DryRun, inventory};
 use chronik_commands::follow::follow;
-use chronik_commands::output::{self, Failure, printable};
-use chronik_core::copies::inventory::Order;
+use chronik_commands::output;
+use chronik_core::metadata::controller::forecast::Order;
+use chronik_core::metadata::ownership::Claim;
 use chronik_core::remote::keys::Name;
-use chronik_core::remote::owner::Claim;
-use chronik_host::remote::RemoteError;
+use chronik_wire::operations::reports::RemoteNode;
+use chronik_wire::printable;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -63,7 +66,7 @@ pub(super) fn run(
     let lost = runtime.block_on(store.lacks(&manifests))?;
     inventory(&mut client, order(&before, &lost));
     if let Some(other) = other {
-        output::note(&format!(
+        failure::note(&format!(
             "Not examined: what only {} has uploaded. This cluster does not serve it.",
             other.history
         ));

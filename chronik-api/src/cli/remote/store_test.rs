@@ -1,10 +1,11 @@
 //! Lets the nodes test their object store for `chronik remote status`.
 
-use chronik_client::operations::store_test::WAIT_MAX;
-use chronik_client::operations::{AwaitStoreTest, BeginStoreTest, Operation, ProbeStore};
+use chronik_admin::failure::Failure;
 use chronik_client::{Client, To};
-use chronik_commands::output::{Failure, printable};
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::operations::store_test::WAIT_MAX;
+use chronik_wire::operations::{AwaitStoreTest, BeginStoreTest, Operation, ProbeStore};
+use chronik_wire::printable;
 use std::time::Instant;
 
 /// `None` for a node of an earlier release, and for one that does not answer. The status names the latter.

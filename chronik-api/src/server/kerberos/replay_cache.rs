@@ -6,7 +6,7 @@
 //! **Invariant:** only a file that begins with [`MARK`] is written. A new file gets its name after it has the mark, so a crash
 //! leaves none without it. The only other file that is touched is one that the library has just created: it is removed.
 
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use rustix::fs::{Access, FallocateFlags, fallocate};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};

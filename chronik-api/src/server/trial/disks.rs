@@ -1,10 +1,10 @@
 //! What a start would find on the disks of `storage.disks`.
 
 use super::Finding;
-use crate::assemble::disks::{examine, without_second_names};
 use crate::config::Config;
 use chronik_core::disks::DiskState;
-use chronik_host::engines::disks::Examined;
+use chronik_node::assemble::disks::{examine, without_second_names};
+use chronik_replicas::engines::disks::Examined;
 use chronik_storage_segment::disk::HostDisk;
 use rustix::fs::Access;
 use std::collections::BTreeMap;

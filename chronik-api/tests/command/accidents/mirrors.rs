@@ -5,7 +5,7 @@ use super::requests::Producer;
 use super::site::{Site, TIMEOUT, until};
 use super::steps::{Sequence, Step};
 use chronik_base::rng::Rng;
-use chronik_core::metadata::mirror::State;
+use chronik_core::partition::mirrored::State;
 
 /// Each with its weight.
 pub const STEPS: [(usize, Step); 6] = [

@@ -3,7 +3,7 @@
 use super::requests::{EARLIEST, Place, Record};
 use super::schemas::Versions;
 use super::site::{Site, ensure, until};
-use chronik_core::metadata::mirror::State;
+use chronik_core::partition::mirrored::State;
 use std::collections::BTreeMap;
 
 /// What a topic is created with. Each kind has one name.

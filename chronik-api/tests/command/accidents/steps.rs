@@ -7,7 +7,7 @@ use super::schemas::Author;
 use super::site::{PLUGIN, Site, ensure, files, until};
 use chronik_base::rng::Rng;
 use chronik_core::ids::{LogId, TopicId};
-use chronik_core::metadata::mirror::State;
+use chronik_core::partition::mirrored::State;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

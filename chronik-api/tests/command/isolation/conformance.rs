@@ -2,8 +2,8 @@
 
 use super::nodes::{PROGRAM, segment_plugin};
 use chronik_api::config::{Config, ConfiguredPlugin, Engine, PluginOptions};
-use chronik_api::supervisor::{IsolatedEngine, Launch, Setup};
 use chronik_conformance::wal::Directory;
+use chronik_node::supervisor::{IsolatedEngine, Launch, Setup};
 use std::path::PathBuf;
 use std::sync::Arc;
 

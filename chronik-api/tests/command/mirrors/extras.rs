@@ -46,8 +46,8 @@ impl Side {
     }
 
     fn topic_config(&self, topic: &str, name: &str) -> String {
-        let owner = chronik_commands::configs::Owner::Topic(topic);
-        chronik_commands::configs::value(&mut self.client(), To::Any, owner, name, "asking").expect("described")
+        let owner = chronik_admin::configs::Owner::Topic(topic);
+        chronik_admin::configs::value(&mut self.client(), To::Any, owner, name, "asking").expect("described")
     }
 
     fn topic_names(&self) -> Vec<String> {

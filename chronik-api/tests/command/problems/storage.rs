@@ -6,7 +6,7 @@ use crate::isolation::nodes::ISOLATED;
 use crate::repairs::{place, spoil, write};
 use bytes::Bytes;
 use chronik_core::batch::Attributes;
-use chronik_host::engines::notes::SCRUB;
+use chronik_replicas::engines::notes::SCRUB;
 use rustix::process::Signal;
 use std::path::PathBuf;
 

@@ -4,11 +4,11 @@
 use super::*;
 use crate::broker::{batch, sealed};
 use crate::repairs::{find, spoil};
-use chronik_api::cluster::StartOptions;
 use chronik_api::config::{self, Sources};
 use chronik_api::server::{self, ServeError};
 use chronik_core::causes::with_causes;
-use chronik_host::runtime::lock;
+use chronik_node::cluster::StartOptions;
+use chronik_runtime::lock;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;

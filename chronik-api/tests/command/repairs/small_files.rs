@@ -1,7 +1,7 @@
 //! Small files of a data directory that are damaged, missing or outdated.
 
 use super::*;
-use chronik_host::engines::notes::{CREATED_LOGS, LOST_ENDS, MARKED_LOGS, NOTES, WATERMARKS};
+use chronik_replicas::engines::notes::{CREATED_LOGS, LOST_ENDS, MARKED_LOGS, NOTES, WATERMARKS};
 
 /// A single broker with one record, the directory of its log, and the log's name.
 fn with_log() -> (Nodes, PathBuf, String) {

@@ -1,7 +1,7 @@
 //! The requests of a client that disconnects while its connection is paused still take effect.
 
 use super::*;
-use chronik_host::kafka::context::{ConnectionContext, ListenerContext};
+use chronik_kafka::context::{ConnectionContext, ListenerContext};
 use tokio::time::{sleep, timeout};
 
 /// Longer than a paused connection needs to notice that its client has gone.

@@ -11,12 +11,12 @@ mod sequences;
 mod topics;
 
 use crate::broker::{Client, Running, send_http, try_run_with};
-use chronik_api::cluster::StartOptions;
 use chronik_api::config::{Config, Durability, Engine, Millis};
 use chronik_api::faults::Options;
 use chronik_core::batch::{Records, batches};
 use chronik_core::payload::Payload;
 use chronik_kit::http::Request;
+use chronik_node::cluster::StartOptions;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::join_group::JoinGroupResponse;
 use serde_json::Value;

@@ -3,8 +3,8 @@
 use super::{AS_JSON, commit, committed, config, faults, http_with, join, values, with_faults};
 use crate::broker::{Client, Running, try_run_with};
 use crate::group_test::GROUP;
-use chronik_api::cluster::StartOptions;
 use chronik_api::config::{Config, SaslMechanism};
+use chronik_node::cluster::StartOptions;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::leave_group::LeaveGroupRequest;
 use serde_json::{Value, json};

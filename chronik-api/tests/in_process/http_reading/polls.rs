@@ -8,9 +8,9 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use chronik_api::config::{ByteSize, ListenAddress, Voter, Voters};
 use chronik_core::batch::{Builder, Compression, RecordOut, put_varint};
 use chronik_core::time::Timestamp;
-use chronik_host::compression::deflate;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::{alter_client_quotas, create_topics};
+use chronik_wire::compression::deflate;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 

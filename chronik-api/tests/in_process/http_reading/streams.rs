@@ -4,9 +4,9 @@ use super::*;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use chronik_api::config::{Listener, Mechanisms, Principals, Sasl, SaslMechanism};
+use chronik_cluster::sasl::scram::salt_password;
 use chronik_core::batch::Compression;
 use chronik_core::security::{Operation, Principal, ScramMechanism};
-use chronik_host::sasl::scram::salt_password;
 use chronik_proto_kafka::Secret;
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialUpsertion,

@@ -7,8 +7,8 @@ use base64::prelude::BASE64_STANDARD;
 use chronik_api::config::{
     ListenAddress, Listener, Mechanisms, Millis, Principals, Sasl, SaslMechanism, Voter, Voters,
 };
+use chronik_cluster::sasl::scram::salt_password;
 use chronik_core::security::{Operation, Principal, ScramMechanism};
-use chronik_host::sasl::scram::salt_password;
 use chronik_proto_kafka::Secret;
 use chronik_proto_kafka::api::alter_user_scram_credentials::*;
 use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};

@@ -7,13 +7,13 @@ mod identity;
 use crate::broker::{Client, Running, sealed, start, until};
 use crate::group_test::on_disk;
 use crate::registry_routes::switch_on;
-use chronik_client::operations::{Operation as _, Schemas};
-use chronik_client::schemas::{Answer, Deleted, Error, LATEST, Page, Request, Schema, code};
 use chronik_core::batch::{Builder, RecordOut};
-use chronik_core::metadata::names::SCHEMAS;
+use chronik_core::names::SCHEMAS;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataResponseTopic};
+use chronik_wire::operations::{Operation as _, Schemas};
+use chronik_wire::schemas::{Answer, Deleted, Error, LATEST, Page, Request, Schema, code};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

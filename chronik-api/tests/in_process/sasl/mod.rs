@@ -10,12 +10,12 @@ mod revocation;
 use crate::broker::*;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use chronik_api::cluster::StartOptions;
 use chronik_api::config::{AuditEvents, Config, Listener, Mechanisms, Millis, Sasl, SaslMechanism};
+use chronik_cluster::sasl::scram;
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::security::ScramMechanism;
-use chronik_host::kafka::handlers::APIS;
-use chronik_host::sasl::scram;
+use chronik_kafka::handlers::APIS;
+use chronik_node::cluster::StartOptions;
 use chronik_proto_kafka::api::alter_user_scram_credentials::*;
 use chronik_proto_kafka::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use chronik_proto_kafka::api::create_delegation_token::{

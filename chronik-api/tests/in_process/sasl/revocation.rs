@@ -1,8 +1,8 @@
 //! Connections end with the credential of their login.
 
 use super::*;
-use chronik_client::operations::connections::Query;
-use chronik_client::operations::{ListConnections, Operation, RevokeUsers};
+use chronik_wire::operations::connections::Query;
+use chronik_wire::operations::{ListConnections, Operation, RevokeUsers};
 
 async fn logged_in(broker: &Running, mechanism: SaslMechanism, user: &str) -> Client {
     let mut client = Client::sasl(broker).await;

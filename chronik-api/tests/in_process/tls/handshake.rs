@@ -2,10 +2,10 @@
 
 use super::Home;
 use chronik_api::config::{ClientAuth, ServerTls};
-use chronik_api::tls::credentials::ServerCredentials;
-use chronik_api::tls::refused::Refused;
 use chronik_kit::authority::Files;
 use chronik_link::tls::files::Authorities;
+use chronik_node::tls::credentials::ServerCredentials;
+use chronik_node::tls::refused::Refused;
 use chronik_tls::crypto_provider;
 use rustls::crypto::ring::sign;
 use rustls::pki_types::pem::PemObject;

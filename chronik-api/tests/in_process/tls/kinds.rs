@@ -2,10 +2,10 @@
 
 use super::Home;
 use super::handshake::{assert_words, handshake, has_openssl, load};
+use chronik_admin::tls as client;
 use chronik_api::config::{ClientAuth, ServerTls};
-use chronik_api::tls::credentials::ServerCredentials;
-use chronik_commands::tls as client;
 use chronik_kit::authority::Files;
+use chronik_node::tls::credentials::ServerCredentials;
 use rustls::CertificateError;
 
 const P_256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";

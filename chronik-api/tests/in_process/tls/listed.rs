@@ -2,12 +2,12 @@
 
 use super::handshake::{assert_words, load, user};
 use super::{Home, versions};
-use chronik_api::certificates::Certificates;
 use chronik_api::config::{ClientAuth, PrincipalRules, ServerTls};
-use chronik_api::tls::credentials::ServerCredentials;
 use chronik_core::time::Timestamp;
 use chronik_kit::authority::Files;
 use chronik_kit::http;
+use chronik_node::certificates::Certificates;
+use chronik_node::tls::credentials::ServerCredentials;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair};
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;

@@ -9,13 +9,13 @@ use crate::broker::*;
 use crate::producer::{Producer, Protocol, all_ended};
 use bytes::Bytes;
 use chronik_api::config::{Config, ListenAddress};
-use chronik_client::schemas::decoder::SchemaId;
-use chronik_client::schemas::{Answer, Request, Schema, Source};
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
 use chronik_core::time::Timestamp;
-use chronik_host::compression::deflate;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{PartitionProduceResponse, ProduceRequest};
+use chronik_wire::compression::deflate;
+use chronik_wire::schemas::decoder::SchemaId;
+use chronik_wire::schemas::{Answer, Request, Schema, Source};
 use std::time::Duration;
 
 pub const VALUES: &str = "chronik.value.schema.validation";
@@ -158,7 +158,7 @@ async fn ids_must_belong_to_the_subject_and_the_whole_batch_is_refused() {
 }
 
 fn no_compatibility(subject: &str) -> Request {
-    let config = chronik_client::schemas::Config { compatibility: Some("NONE".into()), ..Default::default() };
+    let config = chronik_wire::schemas::Config { compatibility: Some("NONE".into()), ..Default::default() };
     Request::SetConfig { subject: subject.into(), config }
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use chronik_api::config::{ByteSize, Engine};
 use chronik_core::ids::ProducerId;
-use chronik_host::compression::inflate;
+use chronik_wire::compression::inflate;
 
 /// The size of a value, and its codec. They are checked in the task of the connection, in another thread, or in both.
 const KINDS: [(usize, Compression); 7] = [

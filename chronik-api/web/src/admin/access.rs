@@ -9,11 +9,11 @@
 
 use super::MethodAndPath;
 use super::routes::{self, Callers};
-use crate::config::{Admin, ClientAuth};
 use crate::http::token::token_of;
+use chronik_config::{Admin, ClientAuth};
 use chronik_core::security::Principal;
-use chronik_host::audit::{AuditEvent, AuditLog, Kind, Outcome};
-use chronik_host::identity::{AuthenticationMethod, Identity};
+use chronik_runtime::audit::{AuditEvent, AuditLog, Kind, Outcome};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
 use hyper::header::HeaderMap;
 use std::io;
 use std::net::SocketAddr;
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
     use base64::Engine;
     use base64::prelude::BASE64_STANDARD;
-    use chronik_host::audit::NoAudit;
+    use chronik_runtime::audit::NoAudit;
     use hyper::header::AUTHORIZATION;
     use hyper::header::HeaderValue;
 

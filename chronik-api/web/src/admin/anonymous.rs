@@ -1,6 +1,6 @@
 //! What a visitor without a credential may see of a broker with authorization: no more than an anonymous Kafka client.
 
-use crate::config::{ClientAuth, Config};
+use chronik_config::{ClientAuth, Config};
 use chronik_core::metadata::Image;
 use chronik_core::security::acl::{Client, WILDCARD, WithoutAcls};
 use chronik_core::security::{Operation, Principal, Resource, ResourceKind};

@@ -9,17 +9,17 @@ mod anonymous;
 mod routes;
 
 use crate::bundle::Bundle;
-use crate::config::{ClientAuth, Config};
 use crate::http::router::Router;
 use crate::http::server;
 use crate::metrics::exposition::Exposition;
 use crate::observed::Observed;
 use crate::page::Page;
-use crate::readiness::Readiness;
-use crate::tls::credentials::ServerCredentials;
 use access::Access;
-use chronik_host::runtime::tasks::Tasks;
+use chronik_config::{ClientAuth, Config};
 use chronik_link::tls::TlsError;
+use chronik_node::readiness::Readiness;
+use chronik_node::tls::credentials::ServerCredentials;
+use chronik_runtime::tasks::Tasks;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -62,7 +62,7 @@ impl AdminState {
     }
 
     /// Hides what the ACLs of this broker hide from anonymous clients.
-    pub(crate) fn with_authorization(self, config: &Config) -> Self {
+    pub fn with_authorization(self, config: &Config) -> Self {
         Self { protected: config.authorization.enabled.then(|| Box::new(config.clone())), ..self }
     }
 
@@ -71,7 +71,7 @@ impl AdminState {
         Self { page, ..self }
     }
 
-    pub(crate) fn with_bundle(self, bundle: Arc<Bundle>) -> Self {
+    pub fn with_bundle(self, bundle: Arc<Bundle>) -> Self {
         Self { bundle: Some(bundle), ..self }
     }
 
@@ -102,7 +102,7 @@ pub struct MethodAndPath {
 }
 
 /// Reads the certificates of the endpoint. `None` if it does not use TLS.
-pub fn credentials(config: &crate::config::Admin) -> Result<Option<ServerCredentials>, TlsError> {
+pub fn credentials(config: &chronik_config::Admin) -> Result<Option<ServerCredentials>, TlsError> {
     let mut tls = config.tls.clone();
     // Probes have no certificates. [`Access`] demands one where it is needed.
     if tls.client_auth == ClientAuth::Required {
@@ -114,7 +114,7 @@ pub fn credentials(config: &crate::config::Admin) -> Result<Option<ServerCredent
 impl Admin {
     /// Binds the endpoint. `None` if it is disabled.
     pub async fn bind(
-        config: &crate::config::Admin,
+        config: &chronik_config::Admin,
         credentials: Option<ServerCredentials>,
     ) -> std::io::Result<Option<Self>> {
         if !config.enabled {
@@ -136,7 +136,7 @@ impl Admin {
     }
 
     /// Like [`Admin::serve`], and begins again after a panic.
-    pub(crate) async fn keep_serving(self, state: Arc<AdminState>, tasks: Tasks, stopping: watch::Receiver<bool>) {
+    pub async fn keep_serving(self, state: Arc<AdminState>, tasks: Tasks, stopping: watch::Receiver<bool>) {
         let mut lag_recorder = tokio::task::JoinSet::new();
         if let Some(page) = state.page.clone() {
             lag_recorder.spawn(tasks.restarting("history of the lag", move || page.clone().record_lag()));

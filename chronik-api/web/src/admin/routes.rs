@@ -10,7 +10,7 @@ use crate::http::router::{Request, Route, Service, Takes};
 use crate::http::{Answer, Error, Response, json, refuse, response, text};
 use crate::metrics::formats::Format;
 use crate::page::{DATA, Page, PageBody};
-use chronik_host::identity::{AuthenticationMethod, Identity};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
 use hyper::StatusCode;
 use hyper::header::ACCEPT;
 use std::sync::Arc;

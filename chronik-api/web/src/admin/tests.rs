@@ -6,9 +6,9 @@ use crate::http::server::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::http::{Error, Response};
 use crate::metrics::exposition::Names;
 use chronik_core::security::Principal;
-use chronik_host::audit::NoAudit;
-use chronik_host::identity::Identity;
-use chronik_host::metrics::{
+use chronik_runtime::audit::NoAudit;
+use chronik_runtime::identity::Identity;
+use chronik_runtime::metrics::{
     GroupSample, Metrics, MetricsSource, PartitionLag, PartitionSample, Snapshot, ThrottleSample,
 };
 use std::time::Duration;
@@ -61,7 +61,7 @@ struct Running {
 }
 
 async fn start(connections: u32) -> Running {
-    let mut config = crate::config::Admin { connections, ..Default::default() };
+    let mut config = chronik_config::Admin { connections, ..Default::default() };
     config.listen.port = 0;
     let admin = Admin::bind(&config, None).await.expect("a free port").expect("enabled");
     let address = admin.local_address().expect("bound");
@@ -214,10 +214,10 @@ async fn a_route_gets_the_identity_and_a_checked_body_and_may_stream() {
 /// The image listens on all addresses, so this test starts no broker.
 #[tokio::test]
 async fn the_image_for_development_has_no_console_and_no_route_for_changes() {
-    let text = include_str!("../../packaging/image/dev/chronik.toml");
-    let config = crate::config::load_text("image", text, &Default::default()).expect("valid").config;
-    let options = crate::cluster::StartOptions { faults: Some(Default::default()), ..Default::default() };
-    let takes_changes = |config: &crate::config::Config| {
+    let text = include_str!("../../../packaging/image/dev/chronik.toml");
+    let config = chronik_config::load_text("image", text, &Default::default()).expect("valid").config;
+    let options = chronik_node::cluster::StartOptions { faults: Some(Default::default()), ..Default::default() };
+    let takes_changes = |config: &chronik_config::Config| {
         let observed = crate::observed::Observed::new(config.node.id, None);
         let (readiness, address) = (observed.readiness(), SocketAddr::from(([127, 0, 0, 1], 0)));
         let page = Page::new(config, &options, observed, readiness, Arc::default(), address, address);
@@ -225,5 +225,5 @@ async fn the_image_for_development_has_no_console_and_no_route_for_changes() {
     };
     assert_eq!(config.console_listener(), None);
     assert!(!takes_changes(&config));
-    assert!(takes_changes(&crate::config::Config::default()), "a broker for tests on loopback takes them");
+    assert!(takes_changes(&chronik_config::Config::default()), "a broker for tests on loopback takes them");
 }

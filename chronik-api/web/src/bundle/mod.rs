@@ -10,18 +10,15 @@ mod secrets;
 
 pub use secrets::note_secrets;
 
-use crate::cluster::status::numbers;
-use crate::config::Config;
-use crate::config::shareable::HIDDEN;
 use crate::metrics::exposition::Exposition;
 use crate::metrics::formats::Format;
 use crate::status::Sampler;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use chronik_client::compression::deflate;
-use chronik_client::operations::{DescribeNode, Operation as _, reports::NodeFiles};
-use chronik_client::status::Status;
-use chronik_commands::output::{printable_lines, rfc3339};
+use chronik_admin::text::{printable_lines, rfc3339};
+use chronik_cluster::quorum::forward;
+use chronik_config::Config;
+use chronik_config::shareable::HIDDEN;
 use chronik_core::RELEASE;
 use chronik_core::batch::Compression;
 use chronik_core::ids::NodeId;
@@ -30,13 +27,17 @@ use chronik_core::metadata::topic_config::{self, Kind, Valid};
 use chronik_core::metadata::{ConfigResource, Image, dynamic_broker_config};
 use chronik_core::security::acl::WILDCARD;
 use chronik_core::security::{Operation, Resource};
-use chronik_host::cluster::forward;
-use chronik_host::error_codes::with_message;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::handler::Call;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::handler::Call;
 use chronik_link::handshake::PROTOCOL_REVISION;
+use chronik_node::cluster::status::numbers;
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::{ErrorCode, decode_response};
+use chronik_replicas::error_codes::with_message;
+use chronik_wire::compression::deflate;
+use chronik_wire::operations::reports::NodeFiles;
+use chronik_wire::operations::{DescribeNode, Operation as _};
+use chronik_wire::status::Status;
 use secrets::Secrets;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +128,7 @@ impl Bundle {
             "system": std::env::consts::OS,
             "architecture": std::env::consts::ARCH,
             "processors": std::thread::available_parallelism().map_or(0, usize::from),
-            "time": rfc3339(chronik_client::now()),
+            "time": rfc3339(chronik_wire::now()),
         });
         let mut state = json!(status);
         state["not_ready"] = json!(self.sampler.readiness.get().err());

@@ -3,8 +3,8 @@
 //! Only chronik's own lines of the levels info, warn and error are kept. Debug lines may describe requests, and the lines
 //! of libraries and plug-ins may contain secrets.
 
-use chronik_commands::output::rfc3339;
-use chronik_host::runtime::lock;
+use chronik_admin::text::rfc3339;
+use chronik_runtime::lock;
 use std::collections::VecDeque;
 use std::fmt::Write;
 use std::sync::Mutex;
@@ -72,7 +72,7 @@ fn line(event: &Event<'_>) -> Option<String> {
     let mut fields = Fields { text: String::new(), is_shown: is_shown(level, target), level };
     event.record(&mut fields);
     let text = if fields.is_shown { &fields.text } else { " (only the node's own log has the text)" };
-    Some(format!("{} {level:>5} {target}:{text}", rfc3339(chronik_client::now())))
+    Some(format!("{} {level:>5} {target}:{text}", rfc3339(chronik_wire::now())))
 }
 
 fn is_shown(level: Level, target: &str) -> bool {
@@ -108,7 +108,7 @@ impl Visit for Fields {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log_limit::LogLimit;
+    use chronik_node::log_limit::LogLimit;
     use tracing_subscriber::layer::SubscriberExt;
 
     #[test]
@@ -133,7 +133,7 @@ mod tests {
             limit.report();
         });
         let text = all().join("\n");
-        assert!(text.contains(" WARN chronik_api::bundle::recent_lines::tests: an own line partition=3"), "{text}");
+        assert!(text.contains(" WARN crate::bundle::recent_lines::tests: an own line partition=3"), "{text}");
         assert!(text.contains("chronik_api::log_limit: (only") && !text.contains("planted"), "{text}");
     }
 }

@@ -5,9 +5,9 @@
 //! values of the configuration, the contents of its files with credentials, and the values of all variables of the environment.
 //! Log lines outlive a reload and a change of a file, so earlier values stay secret.
 
-use crate::config::Config;
-use crate::config::shareable::{HIDDEN, Shareable};
-use chronik_host::runtime::lock;
+use chronik_config::Config;
+use chronik_config::shareable::{HIDDEN, Shareable};
+use chronik_runtime::lock;
 use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! The cookie that names a session.
 
-use chronik_host::kafka::authentication::sessions::Opened;
+use chronik_kafka::authentication::sessions::Opened;
 use hyper::HeaderMap;
 use hyper::header::{COOKIE, HeaderValue};
 

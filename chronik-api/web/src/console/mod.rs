@@ -11,25 +11,25 @@ mod login;
 mod origin;
 mod sso;
 mod sso_claims;
-pub(crate) mod sso_provider;
+pub mod sso_provider;
 
-use crate::config::Listener;
 use crate::http::listener::Names;
 use crate::http::router::{Request, Route, Router, Service, Takes};
 use crate::http::{Answer, Error, Response, refuse};
 use crate::page::{DATA, Page, PageBody, Person};
-use chronik_host::audit::CONSOLE_LISTENER;
-use chronik_host::identity::Identity;
-use chronik_host::kafka::authentication::http::HttpLogins;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::context::ListenerContext;
-use chronik_host::runtime::memory_budget::MemoryBudget;
+use chronik_config::Listener;
+use chronik_kafka::authentication::http::HttpLogins;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::context::ListenerContext;
+use chronik_runtime::audit::CONSOLE_LISTENER;
+use chronik_runtime::identity::Identity;
+use chronik_runtime::memory_budget::MemoryBudget;
 use cookie::Cookie;
 use hyper::{HeaderMap, Method, StatusCode};
 use origin::Origin;
 use std::sync::Arc;
 
-pub(crate) const NAMES: Names = Names { section: CONSOLE_LISTENER, title: "the console", task: "console" };
+pub const NAMES: Names = Names { section: CONSOLE_LISTENER, title: "the console", task: "console" };
 
 /// The header in which the document names its release.
 const RELEASE_HEADER: &str = "x-chronik-release";
@@ -38,7 +38,7 @@ const MEMORY_BYTES: usize = 64 << 20;
 
 /// Who may call a route.
 #[derive(Clone, Copy)]
-pub(crate) enum Callers {
+pub enum Callers {
     /// Everyone, also by a link on another site. Such a route shows no data of the cluster.
     Everyone,
     /// The console's own page, also without a login.
@@ -48,7 +48,7 @@ pub(crate) enum Callers {
 }
 
 /// What the routes share.
-pub(crate) struct Console {
+pub struct Console {
     broker: Arc<Broker>,
     page: Arc<Page>,
     origin: Origin,
@@ -64,7 +64,7 @@ pub(crate) struct Console {
     memory: MemoryBudget,
 }
 
-pub(crate) fn router(broker: Arc<Broker>, listener: &Listener, page: Arc<Page>) -> Router<Console> {
+pub fn router(broker: Arc<Broker>, listener: &Listener, page: Arc<Page>) -> Router<Console> {
     const GET: &[&str] = &["GET", "HEAD"];
     const POST: &[&str] = &["POST"];
     let routes = vec![

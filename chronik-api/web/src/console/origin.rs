@@ -3,8 +3,8 @@
 //! Browsers send cookies and certificates also for pages of other ports and of sibling hosts. So the origin is compared with
 //! `console.url` as a whole. The header `Host` decides nothing: a proxy may change it.
 
-use crate::config;
 use crate::http::{Error, refuse};
+use chronik_config as config;
 use hyper::header::ORIGIN;
 use hyper::{HeaderMap, StatusCode};
 

@@ -2,7 +2,7 @@
 //!
 //! A claim is taken from the ID token, or else from the UserInfo endpoint (OpenID Connect Core, 5.4).
 
-use crate::config::ConsoleSso;
+use chronik_config::ConsoleSso;
 use serde_json::Value;
 
 const EMAIL: &str = "email";
@@ -120,7 +120,7 @@ fn has_any(claim: &Value, values: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Names;
+    use chronik_config::Names;
     use serde_json::json;
 
     fn settings(user_claim: &str, required: &str) -> ConsoleSso {

@@ -3,18 +3,18 @@
 //! Nothing is asked before somebody logs in, so a node starts and serves sessions while the provider is away. The keys and
 //! the secret are read for each login, and the authority with each description, so that changes need no restart. No token is kept.
 
-use crate::config::ConsoleSso;
 use crate::page::limits::LimitForEach;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use chronik_commands::http::{Get, HttpError};
-use chronik_commands::tls as client;
+use chronik_admin::tls as client;
+use chronik_cluster::sasl::bearer::keys::KeySet;
+use chronik_cluster::sasl::failures;
+use chronik_config::ConsoleSso;
 use chronik_core::causes::with_causes;
 use chronik_core::text;
-use chronik_host::sasl::bearer::keys::KeySet;
-use chronik_host::sasl::failures;
 use chronik_http::Proxy;
+use chronik_http::client::{Get, HttpError};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::http::request::Builder;
 use hyper::{Method, Uri};
@@ -44,7 +44,7 @@ const FAILURE_KEPT: Duration = Duration::from_secs(1);
 
 /// Why the provider has given no usable answer. The texts are for the operator, and contain no secret.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum ProviderError {
+pub enum ProviderError {
     #[error("{0}")]
     Configuration(String),
     #[error("{0}")]
@@ -92,7 +92,7 @@ struct Access {
 }
 
 /// Reads the files and the provider's description once, to check the configuration.
-pub(crate) async fn check(settings: &ConsoleSso) -> Result<(), ProviderError> {
+pub async fn check(settings: &ConsoleSso) -> Result<(), ProviderError> {
     let Some(provider) = Provider::new(settings) else { return Ok(()) };
     provider.secret().await?;
     provider.description().await.map(drop)

@@ -4,11 +4,11 @@ use super::listener::Names;
 use super::origin::Origins;
 use super::router::{BASIC, BEARER, Request};
 use super::{Error, refuse};
-use crate::config::{Config, Listener, SaslMechanism, host_name};
-use chronik_host::identity::Identity;
-use chronik_host::kafka::authentication::http::HttpLogins;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::sasl::exchange::AuthenticationError;
+use chronik_cluster::sasl::exchange::AuthenticationError;
+use chronik_config::{Config, Listener, SaslMechanism, host_name};
+use chronik_kafka::authentication::http::HttpLogins;
+use chronik_kafka::broker::Broker;
+use chronik_runtime::identity::Identity;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
 

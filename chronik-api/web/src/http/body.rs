@@ -3,7 +3,7 @@
 use super::server::Timeouts;
 use super::{Error, JSON, refuse};
 use bytes::Bytes;
-use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
+use chronik_runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_TYPE, EXPECT};

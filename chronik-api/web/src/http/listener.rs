@@ -2,10 +2,10 @@
 
 use super::router::{Router, Service};
 use super::server;
-use crate::kafka::listener::stopped;
-use crate::tls::credentials::ServerCredentials;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::runtime::tasks::Tasks;
+use chronik_kafka::broker::Broker;
+use chronik_node::kafka::listener::stopped;
+use chronik_node::tls::credentials::ServerCredentials;
+use chronik_runtime::tasks::Tasks;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;

@@ -2,13 +2,13 @@
 //! request's head.
 
 use super::router::{Router, Service, Visitor};
-use crate::kafka::listener::stopped;
-use crate::tls::credentials::ServerCredentials;
-use crate::tls::expect_tls;
-use crate::tls::refused::Refused;
-use chronik_commands::http::Stream;
-use chronik_host::identity::Identity;
-use chronik_host::kafka::authentication::http::LastLogin;
+use chronik_http::client::Stream;
+use chronik_kafka::authentication::http::LastLogin;
+use chronik_node::kafka::listener::stopped;
+use chronik_node::tls::credentials::ServerCredentials;
+use chronik_node::tls::expect_tls;
+use chronik_node::tls::refused::Refused;
+use chronik_runtime::identity::Identity;
 use futures_util::FutureExt;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::collections::HashMap;

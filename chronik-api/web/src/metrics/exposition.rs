@@ -16,7 +16,7 @@ mod tests;
 
 use super::formats::{Format, to_text};
 use super::process::{ProcessSample, unix_seconds};
-use chronik_host::metrics::{
+use chronik_runtime::metrics::{
     ApiMetrics, Metrics, MetricsSource, PartitionSample, Snapshot, ThrottleSample, TopicMetrics, TransactionSample,
 };
 use prometheus_client::collector::Collector;

@@ -1,6 +1,6 @@
 //! The metrics of the broker, for Prometheus.
 //!
-//! The values come from [`chronik_host::metrics`].
+//! The values come from [`chronik_runtime::metrics`].
 //!
 //! - [`exposition`]: formats all metrics as text, in one of two [`formats`].
 //!

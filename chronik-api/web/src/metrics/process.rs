@@ -1,6 +1,6 @@
 //! Metrics of the process, with the standard names of Prometheus clients.
 
-use crate::platform;
+use chronik_node::platform;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The state of the process. Values that the system does not report are `None`.

@@ -3,10 +3,10 @@
 //! **Invariant:** of a ticket, only the version of its key is kept. The principals are those of the keytabs and of the
 //! advertised hosts. So clients can neither fill the list, nor write into the status.
 
-use crate::certificates::Version;
 use chronik_core::problems::security::{LACKING_KEY_REPORTED_FOR, LackingKey};
 use chronik_gssapi::{ClaimedKey, Key};
-use chronik_host::runtime::lock;
+use chronik_node::certificates::Version;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -14,7 +14,7 @@ use std::time::Instant;
 
 /// The latest refusal for each keytab and principal. Logins, probes and the status lock it, and read no file meanwhile.
 #[derive(Default)]
-pub(crate) struct LackingKeys(Mutex<BTreeMap<(PathBuf, String), Refusal>>);
+pub struct LackingKeys(Mutex<BTreeMap<(PathBuf, String), Refusal>>);
 
 struct Refusal {
     key: LackingKey,
@@ -25,7 +25,7 @@ struct Refusal {
 
 /// The key that a keytab with these `keys` should have for a refused ticket. `None` if the client is at fault: its ticket is
 /// older than the keytab, or is for another host than the advertised one.
-pub(crate) fn lacking(keytab: &Path, keys: &[Key], host: &str, claimed: &ClaimedKey) -> Option<LackingKey> {
+pub fn lacking(keytab: &Path, keys: &[Key], host: &str, claimed: &ClaimedKey) -> Option<LackingKey> {
     let principal = claimed.principal();
     let newest = keys.iter().filter(|key| key.principal == principal).map(|key| key.version).max();
     let principal = match newest {
@@ -42,12 +42,12 @@ fn without_realm(claimed: &ClaimedKey) -> String {
 }
 
 impl LackingKeys {
-    pub(crate) fn refused(&self, keytab: &Path, file: Version, key: LackingKey, at: Instant) {
+    pub fn refused(&self, keytab: &Path, file: Version, key: LackingKey, at: Instant) {
         lock(&self.0).insert((keytab.to_owned(), key.principal.clone()), Refusal { key, file, at });
     }
 
     /// An accepted ticket shows that the keytab has its key.
-    pub(crate) fn accepted(&self, keytab: &Path, claimed: &ClaimedKey) {
+    pub fn accepted(&self, keytab: &Path, claimed: &ClaimedKey) {
         lock(&self.0).retain(|(path, principal), refusal| {
             let is_same_principal = || [claimed.principal(), without_realm(claimed)].contains(principal);
             !(path == keytab && refusal.key.version == claimed.version && is_same_principal())
@@ -55,13 +55,13 @@ impl LackingKeys {
     }
 
     /// Forgets the refusals of a keytab that are old, or that an earlier `file` has caused.
-    pub(crate) fn review(&self, keytab: &Path, file: Version, now: Instant) {
+    pub fn review(&self, keytab: &Path, file: Version, now: Instant) {
         lock(&self.0).retain(|(path, _), refusal| {
             path != keytab || (refusal.file == file && now.duration_since(refusal.at) < LACKING_KEY_REPORTED_FOR)
         });
     }
 
-    pub(crate) fn all(&self) -> Vec<LackingKey> {
+    pub fn all(&self) -> Vec<LackingKey> {
         lock(&self.0).values().map(|refusal| refusal.key.clone()).collect()
     }
 }

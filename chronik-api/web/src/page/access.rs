@@ -5,10 +5,12 @@
 use super::changes::{Use, Work};
 use super::{Asker, Page, Person, found};
 use crate::http::{Answer, Error};
-use chronik_commands::names::Users;
-use chronik_commands::{acl, quota, user, values};
+use chronik_admin::names::Users;
+use chronik_admin::quota;
+use chronik_admin::values;
+use chronik_admin::{acl, user};
 use chronik_core::security::{Operation, Principal, Resource, USER};
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! A cache for the data of the page, which concurrent requests share.
 
 use crate::http::Answer;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -2,11 +2,11 @@
 
 use super::found;
 use crate::http::Answer;
-use chronik_client::operations::connections::{Listing, Query, Sort};
-use chronik_client::operations::{ListConnections, Operation};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
+use chronik_wire::operations::connections::{Listing, Query, Sort};
+use chronik_wire::operations::{ListConnections, Operation};
 use futures_util::future::join_all;
 use serde_json::json;
 use std::time::Duration;

@@ -2,16 +2,16 @@
 
 use super::view::View;
 use super::{moves, racks};
-use crate::cluster::moves::Moves;
-use crate::cluster::status::{numbers, peer};
 use crate::status::cluster_snapshot::{BrokerData, Node, address};
 use crate::status::operations::Texts;
 use crate::status::problems::not_asked;
-use chronik_client::status::MirrorStatus;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Quorum;
 use chronik_core::security::{Operation, Resource};
-use chronik_host::runtime::lock;
+use chronik_node::cluster::moves::Moves;
+use chronik_node::cluster::status::{numbers, peer};
+use chronik_runtime::lock;
+use chronik_wire::status::MirrorStatus;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
 //! Decodes keys and values for the page. It runs in the thread that reads the records.
 
 use super::schemas::{Registry, TIMEOUT, context_of};
-use chronik_client::schemas::decoder::{Decoded, Decoder, Numbers, Part};
-use chronik_client::schemas::{Answer, Error, Request, Source, subject};
 use chronik_core::batch::Record;
 use chronik_core::metadata::{Image, Topic};
+use chronik_wire::schemas::decoder::{Decoded, Decoder, Numbers, Part};
+use chronik_wire::schemas::{Answer, Error, Request, Source, subject};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 

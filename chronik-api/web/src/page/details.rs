@@ -2,19 +2,19 @@
 
 use super::schemas;
 use super::view::{Described, View};
-use crate::cluster::status::numbers;
 use crate::status::cluster_snapshot::Group;
 use crate::status::history::SAMPLE_EVERY;
 use crate::status::shares::GROUPS_MAX;
 use crate::status::uncommitted;
 use chronik_client::groups::GroupMember;
 use chronik_core::ids::LogId;
+use chronik_core::metadata::dead_letters::{Hindrance, LETTERS};
 use chronik_core::metadata::describe_config::{entries_of_topic, with_real_sources};
 use chronik_core::metadata::features::{DEAD_LETTERS_SINCE, SHARE_VERSION};
 use chronik_core::metadata::{ConfigResource, Topic};
 use chronik_core::security::{Operation, Resource};
-use chronik_core::share::letters::{Hindrance, LETTERS};
-use chronik_host::runtime::lock;
+use chronik_node::cluster::status::numbers;
+use chronik_runtime::lock;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -92,7 +92,7 @@ impl View {
         let own = own.iter().filter(|(name, _)| is_shown(name));
         shown["configs"] = own.map(|(name, value)| (name.to_string(), json!(value))).collect();
         let effective = entries.iter().map(|entry| {
-            let source = chronik_commands::configs::source(entry.source as i8);
+            let source = chronik_admin::configs::source(entry.source as i8);
             json!({ "name": entry.name, "value": entry.value, "source": source })
         });
         shown["effective_configs"] = effective.collect();

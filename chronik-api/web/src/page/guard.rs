@@ -4,11 +4,11 @@
 //! [`Guard::check_records`].
 
 use super::key::{HEADER, PageKey};
-use crate::config::{AdminRecords, ClientAuth, Config};
 use crate::http::origin::Origins;
 pub use crate::http::router::Visitor;
 use crate::http::{Error, refuse};
-use chronik_host::identity::AuthenticationMethod;
+use chronik_config::{AdminRecords, ClientAuth, Config};
+use chronik_runtime::identity::AuthenticationMethod;
 use hyper::{HeaderMap, StatusCode};
 use std::sync::OnceLock;
 
@@ -27,7 +27,7 @@ impl Visitor {
 
 /// Checks the requests for data.
 #[derive(Debug)]
-pub(crate) struct Guard {
+pub struct Guard {
     pub origins: Origins,
     records: AdminRecords,
     /// Clients have only the rights that ACLs give them.
@@ -42,7 +42,7 @@ pub(crate) struct Guard {
 
 impl Guard {
     pub fn new(config: &Config) -> Self {
-        let mut names = vec![config.admin.listen.host.clone(), crate::config::host_name()];
+        let mut names = vec![config.admin.listen.host.clone(), chronik_config::host_name()];
         names.extend(config.admin.hosts.0.iter().map(|host| host.trim_end_matches('.').to_owned()));
         for listener in config.listeners() {
             names.push(listener.listen.host);
@@ -195,7 +195,7 @@ impl Guard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_host::identity::Identity;
+    use chronik_runtime::identity::Identity;
     use hyper::header::{HeaderName, HeaderValue};
 
     fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {

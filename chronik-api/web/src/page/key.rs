@@ -7,8 +7,8 @@
 //! The link that the broker prints at its start contains the key behind `#`. Browsers do not send this part of an address, so
 //! the key is in no log of a proxy. The script of the page keeps it and sends it in the header [`HEADER`].
 
-use crate::assemble::notes::replace_with_mode;
-use chronik_host::engines::notes::PAGE_KEY as FILE;
+use chronik_node::assemble::notes::replace_with_mode;
+use chronik_replicas::engines::notes::PAGE_KEY as FILE;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ impl PageKey {
     /// Reads the key from the data directory, so that it stays the same after a restart. If there is none, makes one. A broker
     /// without a directory, or whose directory cannot be written to, keeps it in memory.
     pub fn open(directory: Option<&Path>) -> Self {
-        let bytes = chronik_host::runtime::random::identity();
+        let bytes = chronik_runtime::random::identity();
         let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let Some(directory) = directory else { return Self { text, file: None } };
         if let Some(text) = read(directory) {

@@ -1,6 +1,6 @@
 //! A limit for each person, so that one person cannot take all of a node's threads or downloads.
 
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::Semaphore;
 

@@ -49,27 +49,28 @@ mod throughput;
 mod turns;
 mod view;
 
-pub(crate) use changes::is_open;
+pub use changes::is_open;
 pub(crate) use download::PageBody;
 pub(crate) use person::{Asker, Person};
 
-use crate::cluster::StartOptions;
-use crate::config::{Config, Listener};
 use crate::http::{self, Answer, Error, Response, refuse};
 use crate::observed::Observed;
-use crate::readiness::Readiness;
 use crate::status::{Assessment, CACHE_FOR, Sampler, cluster_snapshot};
 use cache::ResponseCache;
+use chronik_config::{Config, Listener};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
-use chronik_host::audit::{AuditEvent, Kind, Outcome};
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::context::{ConnectionContext, ListenerContext, RequestContext};
-use chronik_host::metrics::Metrics;
+use chronik_kafka::audited::authorization_event;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::context::{ConnectionContext, ListenerContext, RequestContext};
+use chronik_node::cluster::StartOptions;
+use chronik_node::readiness::Readiness;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::api::fetch::FetchRequest;
+use chronik_runtime::audit::{Kind, Outcome};
+use chronik_runtime::metrics::Metrics;
 use guard::{Guard, Visitor};
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, StatusCode, Uri};
@@ -87,9 +88,9 @@ pub(crate) const DATA: &str = "/page/";
 
 /// The page and its data.
 pub struct Page {
-    pub(crate) sampler: Arc<Sampler>,
-    pub(crate) guard: Guard,
-    pub(crate) allows_changes: bool,
+    pub sampler: Arc<Sampler>,
+    pub guard: Guard,
+    pub allows_changes: bool,
     /// The admin endpoint, as the authorizer and the audit log see it.
     endpoint: Arc<ListenerContext>,
     /// The address of the first Kafka listener for connections from this machine.
@@ -121,7 +122,7 @@ impl Page {
     }
 
     /// Without `admin`, only the console serves the page.
-    pub(crate) fn with_addresses(
+    pub fn with_addresses(
         config: &Config,
         options: &StartOptions,
         observed: Arc<Observed>,
@@ -238,7 +239,7 @@ impl Page {
         let outcome = Outcome::of(checked.is_ok());
         // People read few records here, so these events belong to those that are always wanted.
         if broker.audit.wants(Kind::Other, outcome) {
-            broker.audit.record(AuditEvent::authorization(&context, operation, resource, outcome));
+            broker.audit.record(authorization_event(&context, operation, resource, outcome));
         }
         checked
     }
@@ -251,7 +252,7 @@ impl Page {
         let checked = self.guard.check_clients(headers, visitor, may_describe);
         let outcome = Outcome::of(checked.is_ok());
         if broker.audit.wants(Kind::Other, outcome) {
-            broker.audit.record(AuditEvent::authorization(&context, operation, resource, outcome));
+            broker.audit.record(authorization_event(&context, operation, resource, outcome));
         }
         checked
     }

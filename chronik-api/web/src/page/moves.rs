@@ -1,15 +1,15 @@
 //! The JSON data of the running drains, rebalances and other moves, with their progress.
 
 use super::sight::Sight;
-use crate::cluster::moves::{Moves, Work, storage_moves};
-use crate::cluster::status::numbers;
 use crate::status::cluster_snapshot::ClusterSnapshot;
 use crate::status::drains::DrainStarts;
-use chronik_client::operations::reports::SecondLogs;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Topic;
 use chronik_core::metadata::second_engine::Move;
 use chronik_core::security::{Operation, Resource};
+use chronik_node::cluster::moves::{Moves, Work, storage_moves};
+use chronik_node::cluster::status::numbers;
+use chronik_wire::operations::reports::SecondLogs;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

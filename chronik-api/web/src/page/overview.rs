@@ -10,11 +10,11 @@ use crate::status::shares::{GROUPS_MAX, Shares, greatest_lag_first, group_summar
 use crate::status::uncommitted::{self, Uncommitted};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Topic;
-use chronik_core::remote::Pointer;
+use chronik_core::metadata::remote::Pointer;
 use chronik_core::security::Resource;
 use chronik_core::security::acl::WILDCARD;
-use chronik_host::kafka::undo;
-use chronik_host::runtime::lock;
+use chronik_kafka::undo;
+use chronik_runtime::lock;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::cmp::Reverse;

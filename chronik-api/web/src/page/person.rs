@@ -4,12 +4,12 @@ use super::guard::Visitor;
 use super::{no_group, no_topic};
 use crate::http::{Error, refuse};
 use chronik_core::security::{Operation, Resource};
-use chronik_host::identity::Identity;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::callers::{Caller, CallerRequests};
-use chronik_host::kafka::context::{ConnectionContext, ListenerContext, RequestContext};
+use chronik_kafka::broker::Broker;
+use chronik_kafka::callers::{Caller, CallerRequests};
+use chronik_kafka::context::{ConnectionContext, ListenerContext, RequestContext};
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
+use chronik_runtime::identity::Identity;
 use hyper::StatusCode;
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -17,14 +17,14 @@ use std::sync::Arc;
 
 /// The sender of a request.
 #[derive(Clone, Copy)]
-pub(crate) enum Asker<'a> {
+pub enum Asker<'a> {
     Admin(&'a Visitor),
     Person(&'a Person),
 }
 
 /// The sender of one request to the console. Its checks write no audit event and no line of the log, since browsers poll.
 #[derive(Clone)]
-pub(crate) struct Person {
+pub struct Person {
     pub identity: Arc<Identity>,
     pub peer: SocketAddr,
     /// The console, as the authorizer and the audit log see it.

@@ -1,9 +1,9 @@
 //! The parameters of searches and downloads.
 
 use crate::http::Error;
-use chronik_client::schemas::decoder::Part;
-use chronik_commands::consume::filter::Types;
-use chronik_commands::java_types::JavaType;
+use chronik_admin::filter::Types;
+use chronik_admin::java_types::JavaType;
+use chronik_wire::schemas::decoder::Part;
 use hyper::StatusCode;
 use std::str::FromStr;
 

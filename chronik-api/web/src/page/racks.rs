@@ -2,7 +2,7 @@
 
 use crate::status::Recent;
 use crate::status::findings::Answers;
-use chronik_client::operations::racks::RackBytes;
+use chronik_wire::operations::racks::RackBytes;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -64,8 +64,8 @@ fn summed(now: &Answers, before: Option<&Answers>, seconds: f64) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_client::operations::repair::NodeFindings;
     use chronik_core::ids::NodeId;
+    use chronik_wire::operations::repair::NodeFindings;
 
     /// Each node is in rack a, and has received these bytes from the racks b and a.
     fn answers(nodes: &[(i32, u64, u64)]) -> Answers {

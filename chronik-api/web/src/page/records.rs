@@ -5,7 +5,6 @@
 //! [`SHOWN_MAX`] records are in memory for each leader.
 
 use super::shown::Reading;
-use chronik_client::compression::records::{inflate_batch, stamped_records};
 use chronik_client::fetcher::{Fetcher, Position, batches, not_now, unreadable};
 use chronik_client::leaders::Led;
 use chronik_client::records::Aborted;
@@ -13,6 +12,7 @@ use chronik_client::uncommitted::Uncommitted;
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, Topic, check};
 use chronik_core::batch::Batch;
 use chronik_proto_kafka::ErrorCode;
+use chronik_wire::compression::records::{inflate_batch, stamped_records};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -6,7 +6,7 @@ use super::overview::Totals;
 use crate::status::history::Point;
 use crate::status::{Recent, Sample};
 use chronik_core::metadata::Topic;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, Weak};

@@ -1,10 +1,10 @@
 //! Which records the page shows, and their JSON with the places of the matches. Long keys, values and lists of headers are cut.
 
 use super::decoding::Decoding;
-use chronik_client::schemas::decoder::{Decoded, Part, SchemaId};
-use chronik_commands::consume::filter::Filter;
-use chronik_commands::java_types::{JavaType, Typed};
+use chronik_admin::filter::Filter;
+use chronik_admin::java_types::{JavaType, Typed};
 use chronik_core::batch::Record;
+use chronik_wire::schemas::decoder::{Decoded, Part, SchemaId};
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -1,12 +1,12 @@
 //! Reads whole records by their offsets, for downloads and to send them again.
 
 use super::records::{Fetched, INFLATED_BYTES_MAX, fetch};
-use chronik_client::compression::records::{StampedRecord, inflate_batch, stamped_records};
 use chronik_client::fetcher::not_now;
 use chronik_client::leaders::Led;
 use chronik_client::uncommitted::Uncommitted;
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST};
 use chronik_core::batch::Batch;
+use chronik_wire::compression::records::{StampedRecord, inflate_batch, stamped_records};
 use std::collections::BTreeSet;
 
 /// The largest record: its key, value and headers. With escapes, its line of JSON can be six times as long.

@@ -1,6 +1,6 @@
 //! Takes valid JSON apart without building its values.
 
-use chronik_client::schemas::decoder::json::{self, Value};
+use chronik_wire::schemas::decoder::json::{self, Value};
 use std::fmt::Write;
 
 /// The strings with their quotes, the numbers, the words and the punctuation. White space is left out.

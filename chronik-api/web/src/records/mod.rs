@@ -13,7 +13,6 @@ mod refusal;
 mod topic;
 pub mod write;
 
-use crate::config::Listener;
 use crate::http::access::Access;
 use crate::http::body::{self, MEMORY_PER_BYTE};
 use crate::http::listener::Names;
@@ -21,11 +20,12 @@ use crate::http::router::{BoxError, Request, Route, Router, Service};
 use crate::http::server::Timeouts;
 use crate::http::{self, Error, Response};
 use bytes::Bytes;
-use chronik_host::identity::Identity;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::callers::{Caller, CallerRequests};
-use chronik_host::metrics::http::HttpMetrics;
-use chronik_host::runtime::memory_budget::MemoryBudget;
+use chronik_config::Listener;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::callers::{Caller, CallerRequests};
+use chronik_runtime::identity::Identity;
+use chronik_runtime::memory_budget::MemoryBudget;
+use chronik_runtime::metrics::http::HttpMetrics;
 use futures_util::FutureExt;
 use http_body_util::Either;
 use hyper::StatusCode;
@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-pub(crate) const NAMES: Names = Names { section: "http", title: "the HTTP API for records", task: "HTTP listener" };
+pub const NAMES: Names = Names { section: "http", title: "the HTTP API for records", task: "HTTP listener" };
 
 /// The client id of all callers, for quotas and the audit log.
 const CLIENT_ID: &str = "chronik-http";
@@ -46,14 +46,14 @@ const MEMORY_PART: usize = 4;
 
 /// Who may call a route.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Callers {
+pub enum Callers {
     Users,
     /// Everyone may send a body. The route then checks its signature.
     Webhooks,
 }
 
 /// What the routes share.
-pub(crate) struct Records {
+pub struct Records {
     broker: Arc<Broker>,
     access: Access,
     /// With the name of the Kafka listener whose logins apply.
@@ -68,7 +68,7 @@ pub(crate) struct Records {
     readers: read::Readers,
 }
 
-pub(crate) fn router(broker: Arc<Broker>, listener: &Listener, stopping: watch::Receiver<bool>) -> Router<Records> {
+pub fn router(broker: Arc<Broker>, listener: &Listener, stopping: watch::Receiver<bool>) -> Router<Records> {
     let config = &broker.config;
     let largest_request = config.http_body_bytes() * MEMORY_PER_BYTE + write::PARSED_BYTES_MAX;
     let largest_body = (config.http_body_bytes() + body::SMALL_BYTES) * MEMORY_PER_BYTE;

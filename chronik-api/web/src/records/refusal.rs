@@ -2,7 +2,7 @@
 
 use super::V2;
 use crate::http::{self, Response};
-use chronik_host::kafka::callers::CallerError;
+use chronik_kafka::callers::CallerError;
 use chronik_proto_kafka::ErrorCode;
 use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;

@@ -3,7 +3,7 @@
 use super::refusal::{Refusal, code};
 use chronik_core::ids::NodeId;
 use chronik_core::security::Operation;
-use chronik_host::kafka::callers::CallerRequests;
+use chronik_kafka::callers::CallerRequests;
 use chronik_proto_kafka::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
 };

@@ -7,17 +7,17 @@ mod options;
 mod query;
 mod routes;
 
-use crate::config::Listener;
 use crate::http::access::Access;
 use crate::http::body::{self, MEMORY_PER_BYTE};
 use crate::http::listener::Names;
 use crate::http::router::{Request, Router, Service};
 use crate::http::{self, Answer, Error, JSON, Response};
-use chronik_client::schemas::{self, code};
-use chronik_host::identity::Identity;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::runtime::memory_budget::MemoryBudget;
-use chronik_host::schemas::Caller;
+use chronik_cluster::schemas::Caller;
+use chronik_config::Listener;
+use chronik_kafka::broker::Broker;
+use chronik_runtime::identity::Identity;
+use chronik_runtime::memory_budget::MemoryBudget;
+use chronik_wire::schemas::{self, code};
 use hyper::header::ACCEPT;
 use hyper::{StatusCode, Uri};
 use options::{Options, UNSUPPORTED};
@@ -185,7 +185,7 @@ impl Registry {
     async fn ask(&self, request: &Request, typed: schemas::Request) -> Result<schemas::Answer, schemas::Error> {
         let (identity, peer) = (Arc::new(request.visitor.identity.clone()), request.visitor.peer);
         let caller = Caller { identity, peer, listener: NAMES.section.into(), client_id: None };
-        chronik_host::kafka::registry::ask(&self.broker, caller, typed).await
+        chronik_kafka::registry::ask(&self.broker, caller, typed).await
     }
 }
 

@@ -2,7 +2,7 @@
 //! on the release of the registry's leader.
 
 use super::query::Query;
-use chronik_client::schemas::{Answer, Error, Page, Request, Schema, subject};
+use chronik_wire::schemas::{Answer, Error, Page, Request, Schema, subject};
 
 /// The code of a parameter or a field that this registry cannot fulfil.
 pub const UNSUPPORTED: u32 = 422;

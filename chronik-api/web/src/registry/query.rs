@@ -2,7 +2,7 @@
 
 use crate::http::path;
 use crate::http::router::Request;
-use chronik_client::schemas::{Deleted, Error, Page, code, parse_version};
+use chronik_wire::schemas::{Deleted, Error, Page, code, parse_version};
 use std::borrow::Cow;
 
 /// Splits `/contexts/NAME/ROUTE`. The route has no slash at its ends, since clients join URLs in different ways.

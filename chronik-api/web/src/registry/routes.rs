@@ -9,7 +9,7 @@ use super::{BODY_BYTES_MAX, Registry, UNVERSIONED, VERSIONED, media_type};
 use crate::http::JSON;
 use crate::http::body::Takes;
 use crate::http::router::Route;
-use chronik_client::schemas::{Answer, Config, Error, Request, Schema, TYPES};
+use chronik_wire::schemas::{Answer, Config, Error, Request, Schema, TYPES};
 use hyper::StatusCode;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The time that acknowledgements spend in each stage on this broker. The data is that of the metric
 //! `chronik_ack_stage_seconds`.
 
-use chronik_host::metrics::stages::{AckStages, Stage as TimedStage};
+use chronik_runtime::metrics::stages::{AckStages, Stage as TimedStage};
 use serde_json::{Value, json};
 use std::convert::Infallible;
 
@@ -98,7 +98,7 @@ impl Stage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_host::metrics::stages::Awaited;
+    use chronik_runtime::metrics::stages::Awaited;
     use std::time::Duration;
 
     #[test]

@@ -1,16 +1,16 @@
 //! The connections of the page to the brokers of the cluster, as a Kafka client. Requests go to their listeners, or pass between the
-//! nodes, see [`crate::cluster::node_requests`].
+//! nodes, see [`chronik_node::cluster::node_requests`].
 //!
 //! Each broker has one connection with one request at a time. The number of threads for all brokers is limited. After a
 //! failure, a broker gets no new request for a few seconds, so that each update of the page does not wait for its
 //! timeout.
 
-use crate::cluster::node_stream;
-use crate::config::Listener;
 use crate::observed::Observed;
 use chronik_client::{Client, ClientError};
+use chronik_config::Listener;
 use chronik_core::ids::NodeId;
-use chronik_host::runtime::lock;
+use chronik_node::cluster::node_stream;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

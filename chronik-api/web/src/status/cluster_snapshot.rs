@@ -5,20 +5,21 @@
 
 use super::brokers::Brokers;
 use super::findings::Answers;
-use crate::cluster::moves::storage_moves;
-use crate::config::ListenAddress;
 use chronik_client::leaders::{Led, partitions_of};
 use chronik_client::offsets::{BY_NAME, Offsets, Progress, ProgressByPartition, offsets_in};
-use chronik_client::operations::{DescribeSecondLogs, reports::SecondLogs};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To, check};
+use chronik_config::ListenAddress;
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::{self, Image};
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::operations::share_samples;
-use chronik_host::metrics::ShareSample;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::operations::share_samples;
+use chronik_node::cluster::moves::storage_moves;
 use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 use chronik_proto_kafka::api::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use chronik_runtime::metrics::ShareSample;
+use chronik_wire::operations::DescribeSecondLogs;
+use chronik_wire::operations::reports::SecondLogs;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -154,7 +155,7 @@ impl ClusterSnapshot {
     /// Adds the offsets and the values of share groups. `brokers` has connections of its own: a coordinator asks other nodes for
     /// these offsets, and must not count as silent if one of them hangs.
     pub async fn add_shares(&mut self, broker: &Arc<Broker>, brokers: &Brokers) {
-        let is_used = self.image.topic(metadata::names::SHARE_GROUP_STATE).is_some();
+        let is_used = self.image.topic(chronik_core::names::SHARE_GROUP_STATE).is_some();
         let mut requests = Vec::new();
         for (&id, Node { address, data }) in &mut self.nodes {
             let Ok(data) = data else { continue };

@@ -2,7 +2,7 @@
 
 use crate::observed::Observed;
 use chronik_core::ids::NodeId;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;

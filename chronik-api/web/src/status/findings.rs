@@ -1,11 +1,11 @@
 //! Collects the problems that only each node itself can find.
 
 use super::problems::report;
-use chronik_client::operations::DescribeFindings;
-use chronik_client::operations::disks::Disk;
-use chronik_client::operations::repair::NodeFindings;
 use chronik_core::ids::NodeId;
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
+use chronik_wire::operations::DescribeFindings;
+use chronik_wire::operations::disks::Disk;
+use chronik_wire::operations::repair::NodeFindings;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,16 +3,16 @@
 //! They need Alter on the cluster. That right can create any ACL, so it is as strong as the token of the admin endpoint.
 
 use super::Sampler;
-use chronik_client::operations::disks::Disk;
-use chronik_client::operations::{CheckLinks, ClusterStatus, DescribeFindings};
-use chronik_client::status::{MirrorStatus, Problem, Status};
 use chronik_core::metadata::Image;
 use chronik_core::security::acl::WILDCARD;
 use chronik_core::security::{Operation, Resource};
-use chronik_host::error_codes::with_message;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::handler::Call;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::handler::Call;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::error_codes::with_message;
+use chronik_wire::operations::disks::Disk;
+use chronik_wire::operations::{CheckLinks, ClusterStatus, DescribeFindings};
+use chronik_wire::status::{MirrorStatus, Problem, Status};
 use serde_json::Value;
 use std::sync::Arc;
 

@@ -4,19 +4,19 @@ use super::Sampler;
 use super::cluster_snapshot::{ClusterSnapshot, address};
 use super::findings::{self, Answers};
 use super::history::History;
-use crate::certificates::{Expiring, Fault};
 use crate::metrics::process::ProcessSample;
-use chronik_client::operations::repair::NodeFindings;
-use chronik_client::status::{self, NotAsked};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::problems::{
     CertificateFacts, CompactionFacts, Facts, GroupFacts, Kind, NodeFacts, Problem, not_ready, of_cluster, of_node,
     security,
 };
-use chronik_host::kafka::broker::Broker;
-use chronik_host::partitions::Partition;
-use chronik_host::runtime::lock;
+use chronik_kafka::broker::Broker;
+use chronik_node::certificates::{Expiring, Fault};
+use chronik_replicas::partitions::Partition;
+use chronik_runtime::lock;
+use chronik_wire::operations::repair::NodeFindings;
+use chronik_wire::status::{self, NotAsked};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -188,7 +188,7 @@ fn compactions(broker: &Broker) -> Vec<CompactionFacts> {
             partition: format!("{}-{}", partition.topic(), partition.index()),
             due_for: sample.due_for.unwrap_or_default(),
             is_blocked: sample.obstacle.is_some(),
-            has_invalid_batch: sample.obstacle == Some(chronik_host::metrics::CompactionObstacle::UnreadableBatch),
+            has_invalid_batch: sample.obstacle == Some(chronik_runtime::metrics::CompactionObstacle::UnreadableBatch),
         })
     };
     broker.partitions.all().into_iter().filter_map(of).collect()

@@ -3,7 +3,7 @@
 use super::cluster_snapshot::{ClusterSnapshot, Lag};
 use super::uncommitted;
 use chronik_core::metadata::Image;
-use chronik_host::metrics::ShareSample;
+use chronik_runtime::metrics::ShareSample;
 use serde_json::{Value, json};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

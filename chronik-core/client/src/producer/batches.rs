@@ -2,12 +2,12 @@
 
 use super::Origin;
 use crate::ClientError;
-use crate::compression::deflate;
 use bytes::Bytes;
 use chronik_core::batch::{Batch, Builder, Compression, Record, RecordOut, Records};
 use chronik_core::ids::ProducerId;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::produce::PartitionProduceData;
+use chronik_wire::compression::deflate;
 
 /// What the producer keeps of a record besides its bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -118,7 +118,10 @@ mod tests {
             let sent = Batch::split_from(&mut sent.expect("it has some").to_bytes()).expect("a batch");
             assert!(sent.is_intact());
             assert_eq!((sent.header.attributes.compression(), sent.header.base_sequence), (Some(codec), 3));
-            assert_eq!(crate::compression::inflate(codec, &sent.records, 1 << 20).expect("whole"), plain.batch.records);
+            assert_eq!(
+                chronik_wire::compression::inflate(codec, &sent.records, 1 << 20).expect("whole"),
+                plain.batch.records
+            );
         }
     }
 

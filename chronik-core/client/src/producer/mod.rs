@@ -185,7 +185,7 @@ impl Producer {
             }
             chosen = self.choose(partition, record.key);
         }
-        let time = record.timestamp.unwrap_or_else(crate::now);
+        let time = record.timestamp.unwrap_or_else(chronik_wire::now);
         let mark = Mark { origin, index: self.pushed, is_placed: partition.is_some() };
         let batch = self.filling.entry(chosen).or_insert_with(|| Filling::new(time));
         batch.push(mark, &RecordOut { timestamp: Some(time), ..*record });

@@ -8,12 +8,7 @@ mod mounts;
 mod spares;
 
 use super::*;
-use crate::engines::copies::Copies;
-use crate::engines::{Engines, Orders};
-use crate::partitions::failing::{FailingEngine, Failures};
-use crate::partitions::table::marking;
-use crate::partitions::tests::context;
-use crate::runtime::clock::Clock;
+use crate::fixtures::context;
 use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::compaction::{Progress, progress};
@@ -26,6 +21,12 @@ use chronik_core::metadata::{ClusterDefaults, Record};
 use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, Run, Wal, WalEngine};
+use chronik_kit::failing::{FailingEngine, Failures};
+use chronik_kit::wait::Wait;
+use chronik_replicas::engines::copies::Copies;
+use chronik_replicas::engines::{Engines, Orders};
+use chronik_replicas::partitions::table::marking;
+use chronik_runtime::clock::Clock;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::sync::atomic::Ordering;
 
@@ -320,7 +321,9 @@ async fn a_failed_deletion_ends_all_replicas_of_the_topic_and_is_repeated() {
     assert!(node.partitions.assigned(|_| true).is_empty() && cluster.has("segment", ""));
     cluster.failures.deletions.store(false, Ordering::Relaxed);
     tokio::spawn(marking::run(node.partitions.clone()));
-    crate::partitions::tests::wait_until(|| node.partitions.engines().usage().logs == 0).await;
+    Wait::at_most(Duration::from_secs(60))
+        .until_async("the logs are closed", async || node.partitions.engines().usage().logs == 0)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

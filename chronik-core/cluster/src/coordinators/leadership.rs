@@ -1,14 +1,14 @@
 //! Whether this node still leads a partition. [`chronik_core::vitals::confirmation`] has the rule.
 
-use crate::cluster::controller_client::ControllerClient;
-use crate::metadata::MetadataLog;
-use crate::partitions::Partition;
+use crate::quorum::controller_client::ControllerClient;
 use chronik_core::ids::NodeId;
 use chronik_core::vitals::confirmation::Followers;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::Partition;
 use std::time::Duration;
 
 /// What a node of a cluster needs to answer that.
-pub(crate) struct Leadership<'a> {
+pub struct Leadership<'a> {
     pub node: NodeId,
     pub metadata: &'a MetadataLog,
     pub controller_client: &'a ControllerClient,

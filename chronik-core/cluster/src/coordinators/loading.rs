@@ -1,12 +1,12 @@
 //! Reads the records of a coordinator from its partition.
 
-use crate::partitions::Partition;
-use crate::runtime::yield_now;
 use chronik_core::batch::{Batch, EndMarker, NotABatch, Records, batches};
 use chronik_core::coordinator::{NotARecord, StateMachine};
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::LogId;
 use chronik_core::wal::{ReadRange, WalError};
+use chronik_replicas::partitions::Partition;
+use chronik_runtime::yield_now;
 use std::sync::Arc;
 use tokio::sync::Notify;
 

@@ -8,15 +8,13 @@
 //! this node's, and some clients give up if the coordinator refuses them. This node sends it a request that changes
 //! nothing ([`Kind::confirmation`]).
 
-pub use crate::cluster::forward::frame;
+pub use crate::quorum::forward::frame;
 
 use super::topic::InternalTopic;
 use super::{Coordinators, Kind, partitions_of};
-use crate::cluster::TopicCreator;
-use crate::cluster::controller_client::ControllerClient;
-use crate::cluster::forward::Peers;
-use crate::metadata::MetadataLog;
-use crate::runtime::Runtime;
+use crate::quorum::TopicCreator;
+use crate::quorum::controller_client::ControllerClient;
+use crate::quorum::forward::Peers;
 use chronik_core::coordinator::coordinator_partition;
 use chronik_core::ids::{LeaderEpoch, NodeId, TopicId};
 use chronik_core::metadata::controller::{CoordinatorReplicas, NewTopic};
@@ -24,6 +22,8 @@ use chronik_core::metadata::requests::Answer;
 use chronik_core::problems::coordinators::MissingTopic;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_runtime::Runtime;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -139,7 +139,7 @@ impl<K: Kind> CoordinatorLookup<K> {
     }
 
     /// Set while the topic is needed and cannot be created.
-    pub(crate) fn missing(&self) -> Option<MissingTopic> {
+    pub fn missing(&self) -> Option<MissingTopic> {
         self.topic.missing()
     }
 }

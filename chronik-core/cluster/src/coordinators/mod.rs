@@ -6,7 +6,7 @@
 //! - [`loading`]: reads the records from the log. `topic`: creates the internal topic.
 //! - [`lookup`]: finds the coordinator of a group or transactional id in the cluster. [`peers`]: requests to other brokers.
 
-pub(crate) mod leadership;
+pub mod leadership;
 pub mod loading;
 pub mod lookup;
 pub mod shard;
@@ -14,15 +14,15 @@ pub mod shard;
 mod tests;
 mod topic;
 
-use crate::metadata::MetadataLog;
-use crate::partitions::PartitionTable;
-use crate::runtime::{TaskHandle, lock};
 use bytes::Bytes;
 use chronik_core::coordinator::{StateMachine, coordinator_partition};
 use chronik_core::ids::{LeaderEpoch, NodeId, TopicId};
 use chronik_core::metadata::{Image, Topic};
 use chronik_core::time::Now;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::{TaskHandle, lock};
 use shard::Shard;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};

@@ -19,9 +19,6 @@
 
 use super::Kind;
 use super::loading::{self, LoadError};
-use crate::partitions::Partition;
-use crate::partitions::partition::{AckReceiver, AppendOptions};
-use crate::runtime::lock;
 use chronik_core::batch::{Builder, CheckedBatch, RecordOut};
 use chronik_core::coordinator::journal::APPEND_BYTES_MAX;
 use chronik_core::coordinator::{Effect, RawRecord, StateMachine, WriteTransaction};
@@ -32,6 +29,9 @@ use chronik_core::partition::producers::MarkerRequest;
 use chronik_core::partition::verification::VerificationToken;
 use chronik_core::time::{Monotonic, Now};
 use chronik_core::wal::WalError;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::partition::{AckReceiver, AppendOptions};
+use chronik_runtime::lock;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -136,7 +136,7 @@ impl<K: Kind> Shard<K> {
         &self.partition
     }
 
-    pub(crate) fn kind(&self) -> &K {
+    pub fn kind(&self) -> &K {
         &self.kind
     }
 

@@ -3,12 +3,12 @@
 //! A deletion cannot wait for the next lookup. A producer in a transaction only sends records, and would retry them forever.
 
 use super::lookup::LookupContext;
-use crate::runtime::lock;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{CoordinatorReplicas, NewTopic};
 use chronik_core::problems::coordinators::MissingTopic;
 use chronik_core::time::{Backoff, Monotonic};
 use chronik_proto_kafka::ErrorCode;
+use chronik_runtime::lock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -7,12 +7,6 @@ pub mod regex;
 use crate::coordinators::lookup::{self, CoordinatorLookup, LookupContext};
 use crate::coordinators::shard::Shard;
 use crate::coordinators::{Coordinators, Kind};
-use crate::error_codes::code_of;
-use crate::metadata::MetadataLog;
-use crate::metadata::settings::coordinator_replicas;
-use crate::metrics::{GroupSample, Metrics, PartitionLag};
-use crate::partitions::PartitionTable;
-use crate::runtime::Runtime;
 use bytes::Bytes;
 use chronik_config::{ByteSize, Config, ConsumerGroups as ConsumerGroupsConfig, MigrationPolicy};
 use chronik_core::coordinator::snapshot;
@@ -23,11 +17,17 @@ use chronik_core::group::records::CommittedOffset;
 use chronik_core::group::{Coordinator, Reply, Settings};
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::controller::NewTopic;
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::metadata::{Image, Topic};
+use chronik_core::names::CONSUMER_OFFSETS;
 use chronik_core::time::{Monotonic, Now, Timestamp};
 use chronik_proto_kafka::api::heartbeat::HeartbeatRequest;
 use chronik_proto_kafka::{ErrorCode, decode_response};
+use chronik_replicas::error_codes::code_of;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::metadata::settings::coordinator_replicas;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::Runtime;
+use chronik_runtime::metrics::{GroupSample, Metrics, PartitionLag};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -90,7 +90,7 @@ const HEARTBEAT_VERSION: i16 = 3;
 /// All consumer groups that this broker coordinates.
 pub struct Groups {
     coordinators: Arc<Coordinators<ConsumerGroups>>,
-    pub(crate) lookup: CoordinatorLookup<ConsumerGroups>,
+    pub lookup: CoordinatorLookup<ConsumerGroups>,
     runtime: Runtime,
     metadata: MetadataLog,
     partitions: Arc<PartitionTable>,

@@ -1,8 +1,8 @@
 //! Subscriptions by regular expression. Clients write them in the syntax of RE2/J, and the whole name of a topic must match.
 
-use crate::runtime::yield_now;
 use chronik_config::expressions::re2::{Alphabet, COPIES_MAX, translate};
 use chronik_core::metadata::Image;
+use chronik_runtime::yield_now;
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Context, Poll, Waker};

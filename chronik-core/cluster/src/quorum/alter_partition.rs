@@ -12,10 +12,6 @@
 
 use super::controller_client::ControllerClient;
 use super::large_packets;
-use crate::metadata::MetadataLog;
-use crate::metrics::Metrics;
-use crate::partitions::PartitionTable;
-use crate::runtime::lock;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::controller::{AlterPartitions, WantedInSync, can_replace_leader};
 use chronik_core::metadata::obstacles::{Obstacle, Obstacles};
@@ -24,6 +20,10 @@ use chronik_core::metadata::{Broker, Image};
 use chronik_core::partition::in_sync::{InSyncCause, InSyncMove};
 use chronik_core::partition::leader::Durability;
 use chronik_core::partition::replicas::InSyncRequest;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::lock;
+use chronik_runtime::metrics::Metrics;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

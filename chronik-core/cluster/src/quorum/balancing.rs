@@ -5,9 +5,6 @@
 
 use super::controller_client::ControllerClient;
 use super::load::Traffic;
-use crate::metadata::{MetadataListener, MetadataLog};
-use crate::partitions::PartitionTable;
-use crate::runtime::{Runtime, lock};
 use async_trait::async_trait;
 use chronik_config::{Config, Rebalance};
 use chronik_core::ids::NodeId;
@@ -16,6 +13,9 @@ use chronik_core::metadata::controller::{Decision, NoRebalance, check_rebalance}
 use chronik_core::metadata::rebalancing::Mode;
 use chronik_core::metadata::rooms::Rooms;
 use chronik_core::metadata::{Change, Delta, Image};
+use chronik_replicas::metadata::{MetadataListener, MetadataLog};
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::{Runtime, lock};
 use futures_util::{StreamExt, stream};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -48,7 +48,7 @@ pub struct Balancing {
     traffic: Mutex<Traffic>,
     memory: Arc<Memory>,
     /// The broker, which is built later.
-    pub(crate) source: OnceLock<Weak<dyn LoadSource>>,
+    pub source: OnceLock<Weak<dyn LoadSource>>,
     /// Held while loads are collected and a plan is computed: one at a time, however many clients ask.
     looking: tokio::sync::Mutex<()>,
 }

@@ -3,8 +3,6 @@
 
 use super::disk::{Disk, DiskError};
 use super::network::RaftNetwork;
-use crate::metadata::super_users::NoSuperUser;
-use crate::runtime::Runtime;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{
@@ -13,6 +11,8 @@ use chronik_core::metadata::raft::{
 use chronik_core::metadata::requests::{Answer, RequestError};
 use chronik_core::raft_transport::{Event, Message};
 use chronik_proto_cluster::frames::{ASK_CONTROLLER, ASK_IDENTITY};
+use chronik_replicas::metadata::super_users::NoSuperUser;
+use chronik_runtime::Runtime;
 use tokio::sync::mpsc;
 
 /// How the node enters a cluster.

@@ -8,9 +8,6 @@
 use super::network::RaftNetwork;
 use super::node::LocalRequest;
 use super::obstacles::OwnObstacles;
-use crate::metadata::outage::Unwritable;
-use crate::partitions::table::waits::Wait;
-use crate::runtime::{Runtime, lock, watch};
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::HeartbeatAnswer;
@@ -22,6 +19,9 @@ use chronik_core::raft_transport::Message;
 use chronik_core::time::Monotonic;
 use chronik_core::vitals::confirmation::{Confirmation, Followers, Standing};
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
+use chronik_replicas::metadata::outage::Unwritable;
+use chronik_replicas::partitions::table::waits::Wait;
+use chronik_runtime::{Runtime, lock, watch};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -80,9 +80,9 @@ pub struct ControllerClient {
     pub(super) answered_at: Mutex<Option<Monotonic>>,
     pub(super) confirmation: Mutex<Confirmation>,
     /// The longest wait of this node's replicas for their logs.
-    pub(crate) storage_wait: Mutex<Option<Wait>>,
+    pub storage_wait: Mutex<Option<Wait>>,
     /// The error of the tests of the data directory.
-    pub(crate) data_directory_error: Mutex<Option<String>>,
+    pub data_directory_error: Mutex<Option<String>>,
     /// On the controller: until when no leadership returns to a broker, because it has damaged replicas.
     pub(crate) damaged_until: Mutex<BTreeMap<NodeId, Monotonic>>,
     /// The followers that lag, and the brokers that large packets do not reach: see [`super::large_packets`].

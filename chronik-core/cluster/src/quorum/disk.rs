@@ -8,8 +8,6 @@
 //! limit on retries. After other errors the logs are opened again, which verifies their content. Nothing is confirmed
 //! to other nodes before all steps succeed. If the device keeps failing, the process exits.
 
-use crate::metadata::outage::{HAND_OVER_AFTER, Outage, Unwritable, is_engine_error_retriable, is_wal_error_retriable};
-use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::raft::store::{self, Damage, ENTRIES_LOG, HARD_STATE, Log, SNAPSHOT, SNAPSHOTS_LOG, Step};
@@ -20,6 +18,10 @@ use chronik_core::pending::{Pending, Started};
 use chronik_core::problems::remedy::{Defect, Remedy};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, Wal, WalEngine, WalError};
+use chronik_replicas::metadata::outage::{
+    HAND_OVER_AFTER, Outage, Unwritable, is_engine_error_retriable, is_wal_error_retriable,
+};
+use chronik_runtime::{Runtime, lock};
 use futures_util::future::BoxFuture;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -511,7 +513,7 @@ async fn read(log: &dyn Wal, range: Range<Offset>) -> Result<Payload, WalError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::clock::Clock;
+    use chronik_runtime::clock::Clock;
     use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 
     #[tokio::test]

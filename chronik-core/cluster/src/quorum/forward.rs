@@ -7,10 +7,10 @@
 
 use super::controller_client::{ControllerClient, ControllerError};
 use bytes::Bytes;
-use chronik_client::operations::Operation;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::{self, FORWARD_BYTES_MAX, ForwardedClient, Request};
 use chronik_proto_kafka::{decode_response, encode_request};
+use chronik_wire::operations::Operation;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub fn frame<R: chronik_proto_kafka::Request>(request: &R, version: i16) -> Byte
 }
 
 /// The message that carries an encoded request of this node.
-pub(crate) fn own_request(frame: Bytes) -> Request {
+pub fn own_request(frame: Bytes) -> Request {
     Request::Forward { listener: String::new(), frame, client: None }
 }
 

@@ -9,12 +9,12 @@
 
 use super::disk::{Disk, DiskError, Reserve, Stored};
 use super::node;
-use crate::metadata::OpenError;
-use crate::metadata::single::SingleLog;
-use crate::runtime::Runtime;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{FIRST_TERM, Member, Persist, Recovered, Settings, SnapshotChange};
 use chronik_core::wal::WalEngine;
+use chronik_replicas::metadata::OpenError;
+use chronik_replicas::metadata::single::SingleLog;
+use chronik_runtime::Runtime;
 use std::sync::Arc;
 
 /// Where the valid metadata of a data directory is.

@@ -1,10 +1,6 @@
 //! Registration of this broker with the controller, heartbeats, and controlled shutdown.
 
 use super::controller_client::{ControllerClient, ControllerError};
-use crate::metadata::MetadataLog;
-use crate::metadata::outage::Unwritable;
-use crate::partitions::PartitionTable;
-use crate::runtime::{Runtime, lock, watch};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::access::Rights;
 use chronik_core::metadata::controller::{self, Heartbeat, Registration};
@@ -12,6 +8,10 @@ use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle, description};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
 use chronik_core::vitals::data_directory::Fault;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::metadata::outage::Unwritable;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::{Runtime, lock, watch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,7 +106,7 @@ impl HeartbeatTask {
     }
 
     /// Like [`Self::run`]. It may be called again after a panic.
-    pub(crate) async fn send_heartbeats(&self) -> RegistrationError {
+    pub async fn send_heartbeats(&self) -> RegistrationError {
         let mut images = self.metadata.subscribe();
         let mut shutdown_requests = self.wants_shutdown.clone();
         let mut obstacles = self.obstacles.clone();

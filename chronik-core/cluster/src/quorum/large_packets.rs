@@ -4,13 +4,13 @@
 //! this node's, and it hands over before it would remove its followers from the in-sync sets.
 
 use super::controller_client::ControllerClient;
-use crate::metadata::MetadataLog;
-use crate::partitions::PartitionTable;
-use crate::runtime::lock;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::pending::Pending;
 use chronik_core::vitals::Episode;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::lock;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 const LINKS_MAX: usize = 16;
 
 /// Runs forever.
-pub(crate) async fn run(client: Arc<ControllerClient>, metadata: MetadataLog, table: Arc<PartitionTable>) {
+pub async fn run(client: Arc<ControllerClient>, metadata: MetadataLog, table: Arc<PartitionTable>) {
     let (own, runtime, mut episode) = (metadata.node(), table.runtime(), Episode::new(Duration::ZERO));
     loop {
         runtime.sleep(LOOK_EVERY).await;

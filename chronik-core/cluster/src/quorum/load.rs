@@ -1,11 +1,11 @@
 //! The load of this broker: its disk, and the sizes and the traffic of its replicas. The controller asks for it.
 
-use crate::partitions::{Partition, PartitionTable};
-use chronik_client::operations::reports::{self, Text};
 use chronik_core::RELEASE;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::balance::{Device, Load, ReplicaLoad};
+use chronik_replicas::partitions::{Partition, PartitionTable};
+use chronik_wire::operations::reports::{self, Text};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,12 +73,12 @@ impl Traffic {
     }
 }
 
-pub(crate) fn report(Load { release, device, replicas }: Load) -> reports::Load {
+pub fn report(Load { release, device, replicas }: Load) -> reports::Load {
     let replicas = replicas.iter().map(|it| (Text(it.log.topic), it.log.partition, it.bytes, it.written, it.read));
     (release, device.map(|device| (device.total, device.used)), replicas.collect())
 }
 
-pub(crate) fn of_report((release, device, replicas): reports::Load) -> Load {
+pub fn of_report((release, device, replicas): reports::Load) -> Load {
     let replica = |(Text(topic), partition, bytes, written, read)| ReplicaLoad {
         log: LogId { topic, partition },
         bytes,

@@ -1,11 +1,11 @@
 //! Reports where this broker's logs end, for the elections that compare them ([`chronik_core::metadata::log_comparison`]).
 
 use super::controller_client::ControllerClient;
-use crate::metadata::MetadataLog;
-use crate::partitions::PartitionTable;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::log_comparison::ReportedEnd;
 use chronik_core::metadata::requests::Request;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::PartitionTable;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const REPEAT_AFTER: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until the metadata log stops.
-pub(crate) async fn run(
+pub async fn run(
     node: NodeId,
     broker_epoch: Offset,
     controller_client: Arc<ControllerClient>,

@@ -1,13 +1,13 @@
 //! The obstacles of this broker ([`chronik_core::metadata::obstacles`]): finds a lack of room, and collects the others
 //! for the heartbeats.
 
-use crate::engines::Engines;
-use crate::runtime::{Runtime, lock, watch};
 use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle, description};
 use chronik_core::problems::remedy;
 use chronik_core::room::Room;
 use chronik_core::time::Monotonic;
 use chronik_core::vitals::Episode;
+use chronik_replicas::engines::Engines;
+use chronik_runtime::{Runtime, lock, watch};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;

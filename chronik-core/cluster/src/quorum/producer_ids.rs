@@ -5,13 +5,13 @@
 //! that it was issued after a partition was created, whichever broker has issued it.
 
 use super::controller_client::ControllerClient;
-use crate::metadata::{MetadataListener, MetadataLog, ProposeError};
-use crate::runtime::{Runtime, lock};
 use async_trait::async_trait;
 use chronik_core::ids::{Offset, ProducerId, TopicId};
 use chronik_core::metadata::controller::{self, ProducerIdsExhausted};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Change, Delta, Image};
+use chronik_replicas::metadata::{MetadataListener, MetadataLog, ProposeError};
+use chronik_runtime::{Runtime, lock};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -138,5 +138,57 @@ impl Blocks {
             }
         };
         Ok(reserved.first.0..reserved.first.0 + reserved.count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::ids::NodeId;
+    use chronik_core::metadata::ClusterDefaults;
+    use chronik_core::wal::WalEngine;
+    use chronik_replicas::metadata::Options;
+    use chronik_runtime::clock::Clock;
+    use chronik_storage_memory::MemoryEngine;
+    use std::collections::BTreeSet;
+    use std::task::{Context, Waker};
+
+    fn runtime() -> Runtime {
+        Runtime::tokio(Clock::start()).expect("a thread")
+    }
+
+    fn engine() -> Arc<dyn WalEngine> {
+        Arc::new(MemoryEngine::new(256 << 20))
+    }
+
+    async fn open(engine: &Arc<dyn WalEngine>) -> MetadataLog {
+        let options = Options::new(NodeId(1), ClusterDefaults::default());
+        MetadataLog::open(engine.clone(), options, runtime()).await.expect("the log opens")
+    }
+
+    #[tokio::test]
+    async fn producer_ids_survive_restarts_without_repeating() {
+        let engine = engine();
+        let mut given = BTreeSet::new();
+        for _ in 0..3 {
+            let log = open(&engine).await;
+            let ids = ProducerIds::new(runtime(), log.clone(), None);
+            for _ in 0..1_500 {
+                assert!(given.insert(ids.next().await.expect("there are many")), "given out twice");
+            }
+            log.close().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_that_is_not_polled_keeps_no_producer_ids_from_others() {
+        let log = open(&engine()).await;
+        let ids = ProducerIds::new(runtime(), log.clone(), None);
+        let mut unpolled = Box::pin(ids.next());
+        assert!(unpolled.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let other = tokio::time::timeout(Duration::from_secs(60), ids.next()).await;
+        assert!(other.is_ok_and(|given| given.is_ok()));
+        assert!(unpolled.await.is_ok());
+        log.close().await;
     }
 }

@@ -1,9 +1,9 @@
 //! The proposals that the controller writes as one Raft entry.
 
-use crate::metadata::ProposeError;
-use crate::metadata::writer::{BATCH_BYTES, Outcome, Proposal, measure};
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::metadata::{Delta, Entry, Image, Position, Record};
+use chronik_replicas::metadata::ProposeError;
+use chronik_replicas::metadata::writer::{BATCH_BYTES, Outcome, Proposal, measure};
 
 /// The decided proposals of one entry.
 pub struct ProposalBatch {

@@ -7,11 +7,11 @@
 //! A new topic is published when its logs exist, and a deletion is answered when they are gone. Both waits end as soon as another kind
 //! of change is queued, such as a new leader.
 
-use crate::metadata::MetadataListener;
-use crate::metadata::writer::{Outcome, Proposal};
-use crate::runtime::watch;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::{Change, Delta, Image};
+use chronik_replicas::metadata::MetadataListener;
+use chronik_replicas::metadata::writer::{Outcome, Proposal};
+use chronik_runtime::watch;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,12 +4,12 @@
 
 use super::disk::{Disk, DiskError, Start};
 use super::node::{self, NodeError};
-use crate::runtime::Runtime;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{Content, Mark, Member, Members, Recovered, Settings, directory_id};
 use chronik_core::metadata::records::Facts;
 use chronik_core::metadata::survivor::{Survivor, continue_alone};
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image};
+use chronik_runtime::Runtime;
 
 /// The indexes and terms that the lost nodes may have used after the survivor's last entry. Broker epochs are indexes, and
 /// clients must not see them fall.

@@ -2,18 +2,18 @@
 
 use super::controller_client::ControllerClient;
 use super::node::QuorumStatus;
-use crate::metadata::MetadataLog;
-use crate::partitions::{Partition, PartitionTable};
-use crate::runtime::{lock, watch};
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::vitals::release::{Doubt, Release, TURN_AWAY};
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::{Partition, PartitionTable};
+use chronik_runtime::{lock, watch};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-pub(crate) struct ReleaseTask {
+pub struct ReleaseTask {
     pub client: Arc<ControllerClient>,
     pub status: watch::Receiver<QuorumStatus>,
     pub metadata: MetadataLog,

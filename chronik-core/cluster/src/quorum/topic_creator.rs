@@ -3,14 +3,14 @@
 
 use super::controller_client::ControllerClient;
 use super::forward;
-use crate::error_codes::KafkaError;
-use crate::metadata::MetadataLog;
-use crate::runtime::Runtime;
 use chronik_core::metadata::controller::{self, NewTopic};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
+use chronik_replicas::error_codes::KafkaError;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_runtime::Runtime;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 
 use super::health::Activity;
 use super::{Remote, RemoteError};
-use crate::runtime::watch;
-use chronik_client::operations::store_test::StoreTest;
 use chronik_core::remote::{Damage, keys, seal};
+use chronik_runtime::watch;
+use chronik_wire::operations::store_test::StoreTest;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -75,7 +75,7 @@ impl Remote {
     }
 
     /// Asks for a new test, and returns its number. Without a store, that of a test which counts as ended.
-    pub(crate) fn begin_check(&self) -> u64 {
+    pub fn begin_check(&self) -> u64 {
         if !self.objects.has_store() {
             return 0;
         }
@@ -84,7 +84,7 @@ impl Remote {
         number
     }
 
-    pub(crate) async fn await_check(&self, number: u64, wait: Duration) -> StoreTest {
+    pub async fn await_check(&self, number: u64, wait: Duration) -> StoreTest {
         let mut ended = self.checks.ended.1.clone();
         let waiting = async { ended.wait_for(|ended| *ended >= number).await.is_ok() };
         let has_ended = self.runtime.timeout(wait, waiting).await.unwrap_or(false);

@@ -30,7 +30,7 @@ const CURSORS_MAX: usize = 256;
 /// The tasks of one reader, so that the requests of others do not wait behind thousands. Twice those that a node has under way.
 const TASKS_MAX: usize = 64;
 
-/// A partition, the [`chronik_core::remote::Head::generation`] of its objects, and the end of a chunk.
+/// A partition, the [`chronik_core::metadata::remote::Head::generation`] of its objects, and the end of a chunk.
 pub(super) type Key = (LogId, i64, Offset);
 
 /// It is filled by the first download that succeeds.
@@ -38,7 +38,7 @@ pub(super) type Content<T> = Arc<OnceCell<T>>;
 
 /// A client's connection. The default stands for all callers without one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ReaderId(pub(super) u64);
+pub struct ReaderId(pub(super) u64);
 
 /// What a reader needs a task for.
 #[derive(Clone, Copy)]

@@ -4,12 +4,12 @@
 //! not grow with its partitions, and a slower controller gets fewer of them.
 
 use super::{Remote, RemoteError};
-use crate::cluster::controller_client::ControllerClient;
-use crate::runtime::lock;
+use crate::quorum::controller_client::ControllerClient;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::remote::{Commit, commit_all};
 use chronik_core::metadata::requests::{Answer, Request};
+use chronik_runtime::lock;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Mutex;

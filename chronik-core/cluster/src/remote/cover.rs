@@ -5,16 +5,17 @@
 use super::health::Activity;
 use super::leader::Leading;
 use super::{PAUSE, Remote, RemoteError};
-use crate::partitions::{Partition, Unreadable, Uploaded};
-use crate::runtime::lock;
 use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::remote::{Head, Pointer};
 use chronik_core::remote::cover::{Cover, Term, with_offsets};
+use chronik_core::remote::keys;
 use chronik_core::remote::manifest::Entry;
 use chronik_core::remote::replace::Deletion;
 use chronik_core::remote::store::StoreError;
-use chronik_core::remote::{Head, Pointer, keys};
 use chronik_core::repair::joined;
 use chronik_core::time::Backoff;
+use chronik_replicas::partitions::{Partition, Unreadable, Uploaded};
+use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -95,7 +96,7 @@ impl Remote {
 
     /// For a deleted topic: the offset below which the store returns the records of a log that begins at `local_start`. Without an
     /// error, an offset below the floor means that the time has run out. One task calls this, so it waits for no turn.
-    pub(crate) async fn cover_deleted(
+    pub async fn cover_deleted(
         &self,
         log: LogId,
         topic: &str,

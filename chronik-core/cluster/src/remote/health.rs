@@ -2,17 +2,19 @@
 
 use super::objects::Objects;
 use super::{Remote, RemoteError};
-use crate::metrics::RemoteSample;
-use crate::runtime::{Runtime, lock};
-use chronik_client::operations::reports::{self, RemoteNode};
-use chronik_client::operations::reports::{RemoteFailure, RemotePartition};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+use chronik_core::metadata::ownership::Claim;
+use chronik_core::metadata::remote::Pointer;
 use chronik_core::problems::LostObject;
 use chronik_core::problems::remedy::in_words;
-use chronik_core::remote::owner::{Claim, Verdict};
+use chronik_core::remote::owner::Verdict;
+use chronik_core::remote::plan;
 use chronik_core::remote::replace::Deletion;
-use chronik_core::remote::{Pointer, plan};
 use chronik_core::time::Monotonic;
+use chronik_runtime::metrics::RemoteSample;
+use chronik_runtime::{Runtime, lock};
+use chronik_wire::operations::reports::{self, RemoteNode};
+use chronik_wire::operations::reports::{RemoteFailure, RemotePartition};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

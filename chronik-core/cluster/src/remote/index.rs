@@ -3,14 +3,14 @@
 
 use super::RemoteError;
 use super::objects::{Objects, Place};
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::{LogId, Offset};
-use chronik_core::remote::Head;
+use chronik_core::metadata::remote::Head;
 use chronik_core::remote::keys::{Kind, Name};
 use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
 use chronik_core::remote::object::Footer;
 use chronik_core::time::Timestamp;
+use chronik_runtime::lock;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

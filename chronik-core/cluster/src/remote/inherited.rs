@@ -5,12 +5,12 @@
 
 use super::RemoteError;
 use super::leader::Leading;
-use crate::partitions::Partition;
-use chronik_core::remote::Pointer;
-use chronik_core::remote::keys::Stamp;
+use chronik_core::metadata::remote::Pointer;
+use chronik_core::metadata::remote::Stamp;
 use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
 use chronik_core::remote::owner::generation_of;
 use chronik_core::remote::replace::extend_as_lost;
+use chronik_replicas::partitions::Partition;
 use std::sync::atomic::Ordering;
 
 impl Leading {

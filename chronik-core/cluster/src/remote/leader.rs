@@ -1,23 +1,24 @@
 //! The duties of a leader for the remote tier of its partition: the repair of its log, retention, and uploads.
 //!
 //! Each step starts from the applied metadata and ends with a commit. So the task may be aborted at any time, and the next
-//! leader needs nothing from it. [`crate::partitions::maintenance`] trims the local log.
+//! leader needs nothing from it. [`chronik_replicas::partitions::maintenance`] trims the local log.
 
 use super::health::Activity;
 use super::{PAUSE, Remote, RemoteError};
-use crate::partitions::Partition;
-use crate::partitions::maintenance::{self, FIRST_RETENTION_WITHIN, Rules};
 use bytes::Bytes;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::remote::Commit;
+use chronik_core::metadata::remote::Stamp;
+use chronik_core::metadata::remote::{Head, Pointer};
 use chronik_core::partition::retention::Retention;
-use chronik_core::remote::keys::Stamp;
 use chronik_core::remote::manifest::{Manifest, from_offset};
 use chronik_core::remote::owner::NotOwner;
+use chronik_core::remote::plan;
 use chronik_core::remote::replace::Search;
-use chronik_core::remote::{Head, Pointer, plan};
 use chronik_core::time::{Backoff, Monotonic, Timestamp};
 use chronik_core::wal::SegmentInfo;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::maintenance::{self, FIRST_RETENTION_WITHIN, Rules};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Reads a local log into an object. Cached batches are copied once, from their file.
 
-use crate::partitions::Partition;
 use bytes::BytesMut;
 use chronik_core::ids::Offset;
 use chronik_core::pending::Pending;
 use chronik_core::remote::object::Builder;
 use chronik_core::wal::{Chunk, InFile, ReadRange, WalError};
+use chronik_replicas::partitions::Partition;
 use futures_util::FutureExt;
 use std::ops::Range;
 use std::sync::Arc;

@@ -31,17 +31,13 @@ pub mod reads;
 mod replace;
 mod schemas;
 mod state;
-pub(crate) mod stream;
+pub mod stream;
 mod sweep;
 mod unreadable;
 mod upload;
 
-use crate::cluster::controller_client::ControllerClient;
 use crate::groups::Groups;
-use crate::metadata::MetadataLog;
-use crate::metrics::Count;
-use crate::partitions::PartitionTable;
-use crate::runtime::{Runtime, TaskHandle};
+use crate::quorum::controller_client::ControllerClient;
 use crate::share_states::ShareStates;
 use chronik_config::Config;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
@@ -49,6 +45,10 @@ use chronik_core::metadata::Image;
 use chronik_core::remote::Damage;
 use chronik_core::remote::owner::NotOwner;
 use chronik_core::remote::store::{RemoteStore, StoreError};
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::metrics::Count;
+use chronik_runtime::{Runtime, TaskHandle};
 use commits::Commits;
 use health::Health;
 use index::Index;
@@ -189,7 +189,7 @@ impl Remote {
     }
 
     /// Like [`Remote::run`], and also uploads the progress of share groups.
-    pub(crate) async fn run_with(self: Arc<Self>, groups: Arc<Groups>, share_states: Option<Arc<ShareStates>>) {
+    pub async fn run_with(self: Arc<Self>, groups: Arc<Groups>, share_states: Option<Arc<ShareStates>>) {
         let lead = futures_util::future::join(self.lead(), self.send_commits());
         if !self.objects.has_store() {
             lead.await;

@@ -2,8 +2,6 @@
 
 use super::RemoteError;
 use super::pace::Pace;
-use crate::metrics::{Count, RemoteRequests};
-use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::ids::LogId;
 use chronik_core::record_fields::Field;
@@ -12,6 +10,8 @@ use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
 use chronik_core::remote::object::{Batches, ChunkInfo, Footer};
 use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
 use chronik_core::remote::{Damage, unseal};
+use chronik_runtime::metrics::{Count, RemoteRequests};
+use chronik_runtime::{Runtime, lock};
 use futures_util::future::try_join_all;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -312,7 +312,7 @@ pub struct Place {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::clock::Clock;
+    use chronik_runtime::clock::Clock;
 
     /// Lists two keys at a time, also those that were deleted.
     struct Lagging {

@@ -6,15 +6,16 @@
 use super::health::Activity;
 use super::objects::Objects;
 use super::{CHANGES_EVERY, PAUSE, Remote, RemoteError};
-use crate::partitions::maintenance::Rules;
-use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::metadata::ownership::Claim;
 use chronik_core::metadata::ownership::{self, Ownership};
 use chronik_core::metadata::schema_ids::record_rollback;
 use chronik_core::partition::retention::Retention;
-use chronik_core::remote::owner::{Claim, NotOwner, Verdict, judge, node_key};
+use chronik_core::remote::owner::{NotOwner, Verdict, judge, node_key};
 use chronik_core::remote::{keys, seal};
 use chronik_core::time::Monotonic;
+use chronik_replicas::partitions::maintenance::Rules;
+use chronik_runtime::lock;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -75,7 +76,7 @@ struct Claiming {
 impl Objects {
     /// The claims in the store.
     pub async fn claims(&self) -> Result<Vec<Claim>, RemoteError> {
-        Ok(claims(&self.keys(keys::OWNERS).await?))
+        Ok(claims(&self.keys(ownership::OWNERS).await?))
     }
 
     pub async fn put_claim(&self, claim: Claim) -> Result<(), RemoteError> {
@@ -160,7 +161,7 @@ impl Remote {
     }
 
     async fn compare(&self) -> Result<Look, RemoteError> {
-        let mut keys = self.objects.keys(keys::OWNERS).await?;
+        let mut keys = self.objects.keys(ownership::OWNERS).await?;
         // Read after the listing, so that it has the claims in it.
         let image = self.metadata.image();
         let ownership = image.ownership();
@@ -305,7 +306,7 @@ impl Remote {
         if was.written.is_some() {
             self.change(was, Ownership { written: None, ..was }).await?;
         }
-        let mut keys = self.objects.keys(keys::OWNERS).await?;
+        let mut keys = self.objects.keys(ownership::OWNERS).await?;
         keys.retain(|key| keys::is_own(key));
         if claims(&keys).into_iter().max() <= was.planned {
             self.objects.delete(&keys).await?;
@@ -318,13 +319,13 @@ impl Remote {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engines::Engines;
-    use crate::metadata::{MetadataLog, Options};
-    use crate::partitions::PartitionTable;
-    use crate::partitions::tests::context;
-    use crate::runtime::clock::Clock;
+    use crate::fixtures::context;
     use bytes::Bytes;
     use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
+    use chronik_replicas::engines::Engines;
+    use chronik_replicas::metadata::{MetadataLog, Options};
+    use chronik_replicas::partitions::PartitionTable;
+    use chronik_runtime::clock::Clock;
     use chronik_storage_memory::MemoryEngine;
     use futures_util::FutureExt;
     use futures_util::future::{join, join_all};

@@ -1,8 +1,8 @@
 //! Slows all requests of a kind down while the store asks for that. They then begin one after the other, with a gap that
 //! doubles with each refusal and halves with each other outcome.
 
-use crate::runtime::{Runtime, lock};
 use chronik_core::time::Monotonic;
+use chronik_runtime::{Runtime, lock};
 use std::sync::Mutex;
 use std::time::Duration;
 

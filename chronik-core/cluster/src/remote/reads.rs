@@ -7,24 +7,24 @@
 //! **Memory.** The module `chunks` decides which downloads begin and which chunks stay. Downloads get their memory in the order
 //! of their requests.
 
-pub(crate) use super::chunks::ReaderId;
+pub use super::chunks::ReaderId;
 
 use super::chunks::{Chunks, Content, Key, Purpose};
 use super::health::{Activity, Health};
 use super::index::Index;
 use super::objects::{Place, REQUESTS_MAX};
 use super::{PAUSE, RemoteError};
-use crate::partitions::Partition;
-use crate::runtime::memory_budget::{BUDGET_UNIT_BYTES, MemoryBudget, MemoryPermit};
-use crate::runtime::{Runtime, lock};
 use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::remote::Head;
 use chronik_core::partition::transactions::AbortedTransaction;
-use chronik_core::remote::Head;
 use chronik_core::remote::manifest::Manifest;
 use chronik_core::remote::object::Batches;
 use chronik_core::remote::replace::Deletion;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{Chunk, ReadRange};
+use chronik_replicas::partitions::Partition;
+use chronik_runtime::memory_budget::{BUDGET_UNIT_BYTES, MemoryBudget, MemoryPermit};
+use chronik_runtime::{Runtime, lock};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,7 +35,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
 /// The searches of a node at the same time. Each has one request under way.
-pub(crate) const SEARCHES_MAX: usize = REQUESTS_MAX;
+pub const SEARCHES_MAX: usize = REQUESTS_MAX;
 /// The most chunks that are downloaded ahead in a partition. More small ones would only wait for their requests.
 const AHEAD_MAX: usize = REQUESTS_MAX;
 /// How often a download that waits for memory looks for a chunk to drop.
@@ -73,7 +73,7 @@ enum Kind {
 
 /// A connection that reads uploaded records. It gives up its chunks when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub struct Reader {
     reads: Weak<Reads>,
     pub id: ReaderId,
 }
@@ -117,7 +117,7 @@ impl Reads {
         })
     }
 
-    pub(crate) fn reader(self: &Arc<Self>) -> Reader {
+    pub fn reader(self: &Arc<Self>) -> Reader {
         Reader { reads: Arc::downgrade(self), id: ReaderId(self.next_reader.fetch_add(1, Ordering::Relaxed)) }
     }
 
@@ -133,7 +133,7 @@ impl Reads {
     }
 
     /// Like [`Reads::try_read`], within the share of this reader.
-    pub(crate) fn try_read_for(
+    pub fn try_read_for(
         self: &Arc<Self>,
         reader: ReaderId,
         partition: &Arc<Partition>,
@@ -248,7 +248,7 @@ impl Reads {
 
     /// Like [`Reads::read`], and returns what `look` finds in the chunk. So a caller that does not run holds no chunk. If the
     /// caller gives up, a search that has begun continues for its next attempt, and one that waits for its turn ends.
-    pub(crate) async fn search<T: Send + 'static>(
+    pub async fn search<T: Send + 'static>(
         self: &Arc<Self>,
         log: LogId,
         head: Head,

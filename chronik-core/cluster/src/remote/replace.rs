@@ -2,12 +2,13 @@
 
 use super::RemoteError;
 use super::leader::Leading;
-use crate::partitions::Partition;
 use chronik_core::ids::Offset;
-use chronik_core::remote::keys::Stamp;
+use chronik_core::metadata::remote::Pointer;
+use chronik_core::metadata::remote::Stamp;
 use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
 use chronik_core::remote::replace::{Facts, Search, Step, replace};
-use chronik_core::remote::{Pointer, seal};
+use chronik_core::remote::seal;
+use chronik_replicas::partitions::Partition;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -3,7 +3,6 @@
 
 use super::{PAUSE, Remote, RemoteError};
 use crate::coordinators::loading::all_committed;
-use crate::partitions::Partition;
 use chronik_core::batch::batches;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::remote::keys;
@@ -11,6 +10,7 @@ use chronik_core::remote::owner::Verdict;
 use chronik_core::remote::schemas::LiveRecords;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::ReadRange;
+use chronik_replicas::partitions::Partition;
 use std::time::Duration;
 
 /// Bytes read at a time.

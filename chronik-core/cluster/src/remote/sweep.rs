@@ -6,7 +6,7 @@
 use super::RemoteError;
 use super::health::Activity;
 use super::leader::Leading;
-use chronik_core::remote::Head;
+use chronik_core::metadata::remote::Head;
 use chronik_core::remote::garbage::Sweep;
 use chronik_core::remote::keys::Kind;
 use chronik_core::remote::owner::may_delete;

@@ -1,11 +1,11 @@
 //! Tells a backup why an uploaded record cannot be read. A fetch gets the same error for an outage and for a lost object.
 
 use super::{Remote, RemoteError};
-use crate::partitions::Partition;
-use crate::partitions::partition::Source;
 use chronik_core::ids::{LogId, Offset};
-use chronik_core::remote::Head;
+use chronik_core::metadata::remote::Head;
 use chronik_core::remote::manifest::from_offset;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::partition::Source;
 
 impl Remote {
     /// Reads the record at `offset` from the store. Returns the failure, and the end of the records that are lost with this one

@@ -3,16 +3,12 @@
 use super::Repairs;
 use super::rewriting::{Substitutes, lacking, patches, rewrite, segment_of, substitutes};
 use super::sources::Sources;
-use crate::partitions::Partition;
-use crate::partitions::damage::{Entry, PLACES_MAX, repairable, skipped};
-use crate::partitions::inspecting::Stored;
 use crate::remote::RemoteError;
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::metadata::names::is_indispensable;
-use chronik_core::problems::findings::Unrepaired;
-use chronik_core::remote::Head;
+use chronik_core::metadata::remote::Head;
+use chronik_core::names::is_indispensable;
+use chronik_core::repair::choice::Unrepaired;
 use chronik_core::repair::choice::{
     ATTEMPTS_BEFORE_REFILL, Condition, Copied, Facts, Step, Tried, electable_out_of_sync, need_unclean_election,
     next_step,
@@ -20,6 +16,10 @@ use chronik_core::repair::choice::{
 use chronik_core::repair::{in_words, joined};
 use chronik_core::wal::repair::{Damage, Remains};
 use chronik_core::wal::{Cause, ReadRange, WalError};
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::damage::{Entry, PLACES_MAX, repairable, skipped};
+use chronik_replicas::partitions::inspecting::Stored;
+use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) fn is_early(entry: &Entry) -> bool {
 pub(super) async fn run(repairs: &Repairs, id: LogId, known: Entry) {
     let (list, began) = (repairs.list(), repairs.runtime.monotonic());
     let topic = repairs.metadata.image().topic_by_id(id.topic).map(|topic| topic.name.to_string());
-    let Some((stored, topic)) = Stored::of(repairs, id).zip(topic) else { return list.forget(id) };
+    let Some((stored, topic)) = repairs.stored(id).zip(topic) else { return list.forget(id) };
     let partition = repairs.partitions.get(id.topic, id.partition);
     let attempt = Attempt { repairs, stored: &stored, topic: &topic, partition: partition.clone(), known: &known };
     let task = repairs.runtime.tasks().named(super::TASK).on(&topic, id.partition);

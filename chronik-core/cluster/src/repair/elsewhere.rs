@@ -1,15 +1,15 @@
-//! Reads other replicas and the object store for [`crate::partitions::cover`].
+//! Reads other replicas and the object store for [`chronik_replicas::partitions::cover`].
 
 use super::Repairs;
 use super::sources::ANSWER_WITHIN;
-use crate::partitions::cover::{Elsewhere, Piece};
 use async_trait::async_trait;
-use chronik_client::operations::ReadCopy;
-use chronik_client::operations::repair::Position;
 use chronik_core::copies::cover::END;
 use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::remote::Head;
+use chronik_core::metadata::remote::Head;
 use chronik_core::wal::ReadRange;
+use chronik_replicas::partitions::cover::{Elsewhere, Piece};
+use chronik_wire::operations::ReadCopy;
+use chronik_wire::operations::repair::Position;
 
 #[async_trait]
 impl Elsewhere for Repairs {

@@ -3,14 +3,14 @@
 //! The node repeats one request for all of them. So a new controller learns of them, too, and nothing has to be taken back.
 
 use super::Repairs;
-use crate::cluster::forward::call_controller;
-use crate::metadata::ProposeError;
-use crate::runtime::lock;
-use chronik_client::operations::repair::Successor;
-use chronik_client::operations::reports::Text;
-use chronik_client::operations::{HandOverDamaged, Operation};
+use crate::quorum::forward::call_controller;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::controller::{LEADER_MOVES_PER_ROUND, replace_damaged_leader};
+use chronik_replicas::metadata::ProposeError;
+use chronik_runtime::lock;
+use chronik_wire::operations::repair::Successor;
+use chronik_wire::operations::reports::Text;
+use chronik_wire::operations::{HandOverDamaged, Operation};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 const HOLDS_FOR: Duration = Duration::from_secs(5);
 
 /// Runs forever in a cluster. It sleeps while no replica has a successor.
-pub(crate) async fn run(repairs: Arc<Repairs>) {
+pub async fn run(repairs: Arc<Repairs>) {
     let Some(client) = &repairs.peers.controller_client else { return std::future::pending().await };
     let mut round = 0;
     loop {
@@ -47,7 +47,7 @@ pub(crate) async fn run(repairs: Arc<Repairs>) {
 }
 
 /// Runs on the controller.
-pub(crate) async fn serve(repairs: &Repairs, request: HandOverDamaged) -> Result<(), ProposeError<Infallible>> {
+pub async fn serve(repairs: &Repairs, request: HandOverDamaged) -> Result<(), ProposeError<Infallible>> {
     let node = NodeId(request.node);
     if let Some(client) = &repairs.peers.controller_client
         && repairs.metadata.image().broker(node).is_some()

@@ -1,11 +1,12 @@
 //! Asks all nodes for their copies before an operator accepts a loss.
 
 use super::Repairs;
-use chronik_client::operations::ListCopies;
-use chronik_client::operations::repair::Position;
-use chronik_core::copies::inventory::{Holding, Inventory, Order};
+use chronik_core::copies::inventory::{Holding, Inventory};
 use chronik_core::copies::loss::{Loss, loss};
 use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::metadata::controller::forecast::Order;
+use chronik_wire::operations::ListCopies;
+use chronik_wire::operations::repair::Position;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ impl Repairs {
     }
 
     /// It changes nothing, and never fails: what cannot be asked counts as not examined.
-    pub(crate) async fn loss(&self, order: &Order) -> Loss {
+    pub async fn loss(&self, order: &Order) -> Loss {
         let image = self.metadata.image();
         let mut inventory = Inventory::without_nodes(&image, order, "the node has not answered");
         if let Order::GiveUpDisk { node, path, .. } = order

@@ -10,37 +10,37 @@
 
 mod attempt;
 mod elsewhere;
-pub(crate) mod handing_over;
+pub mod handing_over;
 mod inventory;
-pub(crate) mod removals;
+pub mod removals;
 mod rewriting;
-pub(crate) mod scrub;
-pub(crate) mod sources;
-pub(crate) mod unopened;
+pub mod scrub;
+pub mod sources;
+pub mod unopened;
 
-use crate::cluster::controller_client::ControllerClient;
-use crate::cluster::forward::Peers;
-use crate::metadata::MetadataLog;
-use crate::metrics::Count;
-use crate::partitions::PartitionTable;
-use crate::partitions::damage::{DamageList, Entry};
-use crate::partitions::inspecting::Stored;
+use crate::quorum::controller_client::ControllerClient;
+use crate::quorum::forward::Peers;
 use crate::remote::Remote;
-use crate::runtime::{Runtime, lock};
-use chronik_client::operations::DescribeDamage;
-use chronik_client::operations::repair::{Damaged, Totals};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::problems::findings::DamagedLog;
 use chronik_core::time::Timestamp;
 use chronik_core::vitals::Episode;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_replicas::partitions::damage::{DamageList, Entry};
+use chronik_replicas::partitions::inspecting::Stored;
+use chronik_runtime::metrics::Count;
+use chronik_runtime::{Runtime, lock};
+use chronik_wire::operations::DescribeDamage;
+use chronik_wire::operations::repair::{Damaged, Totals};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The name of this task in the status.
-pub(crate) const TASK: &str = "repair";
+pub const TASK: &str = "repair";
 /// Replicas that are repaired at a time. Each needs a few MiB, and room for one segment. For a plug-in, see [`rewriting::patches`].
 const ATTEMPTS_MAX: usize = 2;
 /// How often waiting repairs are looked at.
@@ -63,16 +63,15 @@ pub struct Repairs {
     checked_at: Mutex<Option<Timestamp>>,
 }
 
-impl Stored {
-    pub fn of(repairs: &Repairs, id: LogId) -> Option<Self> {
-        let log = repairs.partitions.engines().paired_log(id).filter(|_| repairs.partitions.is_assigned(id))?;
-        let engines = repairs.partitions.engines().clone();
-        Some(Self { id, log, runtime: repairs.runtime.clone(), engines, is_background: false, is_spare: false })
-    }
-}
-
 impl Repairs {
-    pub(crate) fn new(
+    /// The log of an assigned replica.
+    fn stored(&self, id: LogId) -> Option<Stored> {
+        let log = self.partitions.engines().paired_log(id).filter(|_| self.partitions.is_assigned(id))?;
+        let engines = self.partitions.engines().clone();
+        Some(Stored { id, log, runtime: self.runtime.clone(), engines, is_background: false, is_spare: false })
+    }
+
+    pub fn new(
         metadata: MetadataLog,
         partitions: Arc<PartitionTable>,
         remote: Arc<Remote>,
@@ -120,13 +119,13 @@ impl Repairs {
         }
     }
 
-    pub(crate) fn damaged_logs(&self) -> Vec<DamagedLog> {
+    pub fn damaged_logs(&self) -> Vec<DamagedLog> {
         let mut all = Vec::new();
         self.each_entry(None, |log, _| all.extend(Some(log).filter(|log| !log.ranges.is_empty())));
         all
     }
 
-    pub(crate) fn describe(&self, DescribeDamage { topic, retries }: &DescribeDamage) -> Vec<Damaged> {
+    pub fn describe(&self, DescribeDamage { topic, retries }: &DescribeDamage) -> Vec<Damaged> {
         let mut all = Vec::new();
         self.each_entry(topic.as_deref(), |log, entry| {
             if *retries {
@@ -139,7 +138,7 @@ impl Repairs {
         all
     }
 
-    pub(crate) fn give_up(&self, topic: &str, ignores_offline_disks: bool) {
+    pub fn give_up(&self, topic: &str, ignores_offline_disks: bool) {
         self.each_entry(Some(topic), |log, entry| {
             entry.given_up = log.ranges;
             entry.ignores_offline_disks = ignores_offline_disks;
@@ -149,7 +148,7 @@ impl Repairs {
 }
 
 /// Runs forever. It sleeps while nothing is damaged.
-pub(crate) async fn run(repairs: Arc<Repairs>) {
+pub async fn run(repairs: Arc<Repairs>) {
     let (list, mut read_errors) = (repairs.list(), Episode::new(Duration::ZERO));
     let mut attempts = FuturesUnordered::new();
     // A run that has panicked has left both.

@@ -3,12 +3,12 @@
 //! A new replica is in sync only after it has received all records intact. So the replicas that are removed after that need no check.
 
 use super::{Repairs, sources};
-use crate::error_codes::KafkaError;
-use chronik_client::operations::DescribeDamage;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::controller::{DueRemoval, Reassignment, complete_removals, due_removals};
 use chronik_core::metadata::{Image, Partition};
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::error_codes::KafkaError;
+use chronik_wire::operations::DescribeDamage;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -27,7 +27,7 @@ const REMOVALS_PER_ENTRY: usize = 16;
     "Records of {topic}-{partition} are damaged or missing on node {node}, and a replica that would be removed may have their only \
      intact copy. Run `chronik cluster scrub {topic}`, follow its advice, and repeat the request."
 )]
-pub(crate) struct DamagedReplica {
+pub struct DamagedReplica {
     topic: String,
     partition: i32,
     node: NodeId,
@@ -41,7 +41,7 @@ impl KafkaError for DamagedReplica {
 
 /// What the nodes with remaining replicas have found.
 #[derive(Default)]
-pub(crate) struct KnownDamage {
+pub struct KnownDamage {
     replicas: BTreeSet<DamagedReplica>,
     /// The nodes that were asked and have not answered.
     silent: BTreeSet<NodeId>,
@@ -49,7 +49,7 @@ pub(crate) struct KnownDamage {
 
 impl KnownDamage {
     /// Nodes that are down or late report nothing.
-    pub(crate) async fn collect(repairs: &Repairs, requested: &[Reassignment]) -> Self {
+    pub async fn collect(repairs: &Repairs, requested: &[Reassignment]) -> Self {
         let image = repairs.metadata.image();
         let nodes = BTreeSet::from_iter(requested.iter().flat_map(|wanted| to_check(&image, wanted)));
         let ask = |node| async move {
@@ -74,14 +74,14 @@ impl KnownDamage {
     }
 
     /// The replica whose damage forbids this reassignment.
-    pub(crate) fn refusal(&self, image: &Image, wanted: &Reassignment) -> Option<DamagedReplica> {
+    pub fn refusal(&self, image: &Image, wanted: &Reassignment) -> Option<DamagedReplica> {
         let on = |node| DamagedReplica { topic: wanted.topic.clone(), partition: wanted.partition, node };
         to_check(image, wanted).into_iter().map(on).find(|replica| self.replicas.contains(replica))
     }
 }
 
 /// On the controller, completes the [`due_removals`] with an intact replica and without known damage. It sleeps while there are none.
-pub(crate) async fn run(repairs: Arc<Repairs>) {
+pub async fn run(repairs: Arc<Repairs>) {
     let Some(client) = &repairs.peers.controller_client else { return std::future::pending().await };
     let mut images = repairs.metadata.subscribe();
     while images.wait_for(|image| due_removals(image).next().is_some()).await.is_ok() {

@@ -1,16 +1,16 @@
 //! Writes a damaged segment or log again, from its own intact batches and from copies of the others.
 
 use super::sources::{Found, Sources};
-use crate::partitions::Partition;
-use crate::partitions::damage::repairable;
-use crate::partitions::inspecting::Stored;
-use crate::partitions::second_logs::Patches;
 use chronik_core::batch::{Batch, batches};
 use chronik_core::ids::Offset;
 use chronik_core::pending::Pending;
 use chronik_core::repair::giving_up::LostRange;
 use chronik_core::wal::repair::{Damage, Inspected, Remains, Rewrite};
 use chronik_core::wal::{Cause, Run, WalError};
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::damage::repairable;
+use chronik_replicas::partitions::inspecting::Stored;
+use chronik_replicas::partitions::second_logs::Patches;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -4,22 +4,22 @@
 //! position and asks for one step at a time. So it needs no state here, and ends when the command ends.
 
 use super::Repairs;
-use crate::engines::notes::SCRUB;
-use crate::partitions::damage::PLACES_MAX;
-use crate::partitions::inspecting::Stored;
-use crate::runtime::lock;
-use chronik_client::operations::repair::{Damaged, Position, Step};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::repair::{Inspected, Remains};
 use chronik_core::wal::{Cause, Survives, WalError};
+use chronik_replicas::engines::notes::SCRUB;
+use chronik_replicas::partitions::damage::PLACES_MAX;
+use chronik_replicas::partitions::inspecting::Stored;
+use chronik_runtime::lock;
+use chronik_wire::operations::repair::{Damaged, Position, Step};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The name of this task in the status.
-pub(crate) const TASK: &str = "scrub";
+pub const TASK: &str = "scrub";
 /// The length of a step for a command.
 const STEP: Duration = Duration::from_secs(1);
 /// The length of a step in the background, after which the position is saved. A node that has just started waits as long.
@@ -38,7 +38,7 @@ struct Saved {
 }
 
 /// Runs forever. `rate` is in bytes per second, and `interval` is the pause between two passes.
-pub(crate) async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
+pub async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
     let engines = repairs.partitions.engines();
     let list = repairs.list();
     let mut saved: Saved = engines.read_note(SCRUB).await.unwrap_or_default();
@@ -89,7 +89,7 @@ pub(crate) async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
 }
 
 /// One step for a command.
-pub(crate) async fn step(repairs: &Repairs, topic: Option<TopicId>, from: Option<Position>) -> Step {
+pub async fn step(repairs: &Repairs, topic: Option<TopicId>, from: Option<Position>) -> Step {
     Check { repairs, topic, rate: None, until: repairs.runtime.monotonic() + STEP }.step(from).await
 }
 
@@ -107,7 +107,7 @@ impl Check<'_> {
         let mut replicas = table.assigned(|id| self.topic.is_none_or(|topic| topic == id.topic));
         replicas.retain(|it| table.engines().stored(&it.storage).is_none_or(|it| it.survives != Survives::Nothing));
         step.total_bytes =
-            replicas.iter().filter_map(|it| Stored::of(self.repairs, it.id)).map(|it| it.log.state().bytes).sum();
+            replicas.iter().filter_map(|it| self.repairs.stored(it.id)).map(|it| it.log.state().bytes).sum();
         for replica in replicas.iter().filter(|it| from.as_ref().is_none_or(|from| from.log() <= it.id)) {
             let at = from.clone().filter(|from| from.log() == replica.id);
             let task = self.repairs.runtime.tasks().named(TASK).on(&replica.topic, replica.id.partition);
@@ -137,7 +137,7 @@ impl Check<'_> {
         let (repairs, at) = (self.repairs, at.unwrap_or_default());
         let offline = || WalError::Io(Cause::new("the replica is offline: see the log of its node"));
         let is_served = repairs.partitions.get(id.topic, id.partition).is_some() || repairs.list().holds(id);
-        let stored = Stored::of(repairs, id).filter(|_| is_served).ok_or_else(offline)?;
+        let stored = repairs.stored(id).filter(|_| is_served).ok_or_else(offline)?;
         let stored = Stored { is_background: self.rate.is_some(), ..stored };
         // The log may grow faster than it is checked.
         let mut left = Offset(at.offset)..at.end.map_or(stored.log.state().written_end, Offset);

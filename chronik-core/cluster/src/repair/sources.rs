@@ -1,21 +1,21 @@
 //! The copies that other replicas and spares have of a damaged range. They travel as operations, on the connection for metadata.
 
 use super::Repairs;
-use crate::engines::copies::{Copies, Listing};
-use crate::engines::is_incomplete;
-use crate::partitions::inspecting::Stored;
-use chronik_client::operations::repair::{Offer, Position, SpareOffer};
-use chronik_client::operations::{ReadCopy, ReadSpare};
 use chronik_core::batch::{Batch, batches};
 use chronik_core::copies::{Kind, Place};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::payload::Payload;
-use chronik_core::problems::findings::Unrepaired;
+use chronik_core::repair::choice::Unrepaired;
 use chronik_core::repair::{last_resort, usable};
 use chronik_core::wal::repair::{Damage, Inspected, Remains};
 use chronik_core::wal::{Cause, WalError};
+use chronik_replicas::engines::copies::{Copies, Listing};
+use chronik_replicas::engines::is_incomplete;
+use chronik_replicas::partitions::inspecting::Stored;
+use chronik_wire::operations::repair::{Offer, Position, SpareOffer};
+use chronik_wire::operations::{ReadCopy, ReadSpare};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -24,9 +24,9 @@ use std::time::Duration;
 const CHECK_FOR: Duration = Duration::from_secs(1);
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// With Base64, this fits into an answer. A log with a larger damaged batch is filled again.
-pub(crate) const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
+pub const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
 
-pub(crate) async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) -> Result<Offer, WalError> {
+pub async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) -> Result<Offer, WalError> {
     let engines = repairs.partitions.engines();
     // The asker learns of the disk when it asks for spares, and then waits for it unless the operator has said otherwise.
     if engines.waits_for_disk(from.log()) {
@@ -34,12 +34,12 @@ pub(crate) async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) 
         let compacts = image.topic_by_id(from.log().topic).is_some_and(|topic| topic.config.cleanup_policy.compact);
         return Ok(Offer { is_damaged: true, compacted_to: compacts.then_some(i64::MAX), ..Offer::default() });
     }
-    let stored = Stored::of(repairs, from.log()).ok_or(WalError::Closed)?;
+    let stored = repairs.stored(from.log()).ok_or(WalError::Closed)?;
     offer_from(repairs, &stored, Offset(from.offset), upto.map(Offset), RECORDS_BYTES_MAX).await
 }
 
 /// Also works while the replica has no serving log.
-pub(crate) async fn offer_spare(
+pub async fn offer_spare(
     repairs: &Repairs,
     ReadSpare { from, upto, number }: &ReadSpare,
     bytes_max: usize,
@@ -137,7 +137,7 @@ pub(super) struct Sources<'a> {
     pub epochs: Option<Epochs>,
     /// How far any log of the partition may be compacted.
     pub compacted_to: Option<Offset>,
-    /// No batch of a transaction is taken here: see [`crate::partitions::damage::skipped`].
+    /// No batch of a transaction is taken here: see [`chronik_replicas::partitions::damage::skipped`].
     pub skipped: Option<Range<Offset>>,
     /// The records are given up otherwise. So a compacted log also takes batches that are not identical.
     pub is_last_resort: bool,

@@ -5,11 +5,11 @@
 
 use super::Repairs;
 use super::sources::ANSWER_WITHIN;
-use crate::partitions::table::refused::Unopened;
-use chronik_client::operations::ReadCopy;
-use chronik_client::operations::repair::{Offer, Position};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::requests::Request;
+use chronik_replicas::partitions::table::refused::Unopened;
+use chronik_wire::operations::ReadCopy;
+use chronik_wire::operations::repair::{Offer, Position};
 use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ async fn advance(repairs: &Repairs, log: Unopened) {
 }
 
 /// Runs forever.
-pub(crate) async fn run(repairs: Arc<Repairs>) {
+pub async fn run(repairs: Arc<Repairs>) {
     loop {
         repairs.runtime.sleep(LOOK_EVERY).await;
         let logs = repairs.partitions.awaiting_leaders();

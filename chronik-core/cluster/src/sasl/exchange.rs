@@ -12,7 +12,6 @@ use super::scram::{Challenge, ClientFirst, credential, salt_password};
 use super::turns::Unchecked;
 use super::user_connections::TooManyOfUser;
 use super::{Authentication, derived};
-use crate::identity::{AuthenticationMethod, Identity};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use chronik_core::metadata::OldCredential;
@@ -20,6 +19,7 @@ use chronik_core::metadata::credentials::UsedCredential;
 use chronik_core::security::{Principal, SSO_PREFIX, ScramCredential, ScramMechanism};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_proto_kafka::Uuid;
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
 use std::net::IpAddr;
 
 /// The state of an authentication, which determines how the next token is processed.
@@ -146,7 +146,7 @@ impl AuthenticationError {
     }
 
     /// Whether the next attempt may succeed. The client then gets no answer, because clients do not retry after one.
-    pub(crate) fn is_transient(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(
             self,
             Self::Unchecked(_)

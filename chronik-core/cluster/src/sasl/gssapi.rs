@@ -13,9 +13,9 @@
 use super::Authentication;
 use super::exchange::{Authenticated, AuthenticationError, Exchange, Peer, Step};
 use super::newcomers::REQUEST_BYTES_MAX;
-use crate::identity::{AuthenticationMethod, Identity};
 use chronik_config::{KerberosRules, NoUser};
 use chronik_core::security::Principal;
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -77,7 +77,7 @@ pub enum KerberosError {
 
 /// The beginning of a text, with its control characters escaped.
 fn printable(text: &str) -> String {
-    chronik_client::printable(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)])
+    chronik_wire::printable(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)])
 }
 
 /// What a listener with GSSAPI needs.

@@ -1,4 +1,4 @@
-//! Authentication of clients with SASL. [`crate::kafka::authentication`] serves its requests.
+//! Authentication of clients with SASL. [`chronik_kafka::authentication`] serves its requests.
 //!
 //! - [`exchange`]: the tokens of each mechanism. [`plain`], [`scram`], [`bearer`], `gssapi`: their messages and
 //!   computations.
@@ -18,15 +18,15 @@ pub mod plain;
 pub mod turns;
 pub mod user_connections;
 
-pub use chronik_client::scram;
+pub use chronik_wire::scram;
 
-use crate::metadata::MetadataLog;
-use crate::runtime::{Runtime, lock};
 use bearer::token::TokenRules;
 use bearer::{KeysOwner, TokenValidator};
 use chronik_config::{Config, OAuthBearer, SaslMechanism};
 use chronik_core::metadata::{ClusterSecret, Image};
 use chronik_core::security::{ScramCredential, ScramMechanism};
+use chronik_replicas::metadata::MetadataLog;
+use chronik_runtime::{Runtime, lock};
 use gssapi::Kerberos;
 use newcomers::Newcomers;
 use ring::hmac;
@@ -71,7 +71,7 @@ pub struct Authentication {
     kerberos: OnceLock<BTreeMap<String, Kerberos>>,
     /// Limits wrong passwords.
     pub turns: Turns,
-    pub(crate) session_questions: Semaphore,
+    pub session_questions: Semaphore,
     /// Digests of verified passwords. Further logins with them need no slow hash.
     verified: Mutex<BTreeSet<Digest>>,
     /// By the name of the listener.
@@ -140,7 +140,7 @@ impl Authentication {
         self.kerberos.get_or_init(|| listeners);
     }
 
-    pub(crate) fn kerberos(&self, listener: &str) -> Option<&Kerberos> {
+    pub fn kerberos(&self, listener: &str) -> Option<&Kerberos> {
         self.kerberos.get()?.get(listener)
     }
 

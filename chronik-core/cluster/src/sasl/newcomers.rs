@@ -3,9 +3,9 @@
 //! Their number, time and memory have limits of their own, so that clients that do not authenticate cannot keep others out.
 //! If there are too many, the oldest connection that waits for its client is closed.
 
-use crate::runtime::memory_budget::MemoryBudget;
-use crate::runtime::{Runtime, lock};
 use chronik_core::time::Monotonic;
+use chronik_runtime::memory_budget::MemoryBudget;
+use chronik_runtime::{Runtime, lock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -148,7 +148,7 @@ impl Drop for Waiting<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::clock::Clock;
+    use chronik_runtime::clock::Clock;
     use std::pin::pin;
     use std::task::{Context, Waker};
 

@@ -8,8 +8,8 @@
 //! others is checked soon, and one that waits patiently is checked, too, while others try again and again.
 
 use super::failures::{Failures, beginning, network};
-use crate::runtime::{Runtime, lock};
 use chronik_core::time::Monotonic;
+use chronik_runtime::{Runtime, lock};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard};
@@ -205,7 +205,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::clock::Clock;
+    use chronik_runtime::clock::Clock;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Limits the connections of each user. The user of a connection is known once its client has authenticated, so only then
 //! is it counted. Clients that have not authenticated are limited by their address.
 
-use crate::runtime::lock;
 use chronik_core::security::Principal;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 

@@ -2,10 +2,10 @@
 //!
 //! A subject has the rights of a topic ([`subject::topic`]), since Kafka's tools know no other kind of resource for it.
 
-use crate::audit::{AuditEvent, AuditLog, Kind, Outcome};
-use crate::identity::{AuthenticationMethod, Identity};
-use chronik_client::schemas::{Error, Request, code, subject};
 use chronik_core::security::{Operation, Resource};
+use chronik_runtime::audit::{AuditEvent, AuditLog, Kind, Outcome};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
+use chronik_wire::schemas::{Error, Request, code, subject};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 

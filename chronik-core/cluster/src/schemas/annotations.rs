@@ -1,8 +1,8 @@
 //! The metadata and the rules of schemas. Records have them as JSON with sorted keys and without empty fields, so that equal ones
 //! have equal texts. The empty text means none.
 
-use chronik_client::schemas::{Error, Metadata, RuleSet, code};
 use chronik_core::schemas::Config;
+use chronik_wire::schemas::{Error, Metadata, RuleSet, code};
 use serde_json::Value;
 use std::collections::BTreeSet;
 

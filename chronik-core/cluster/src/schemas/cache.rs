@@ -1,7 +1,7 @@
 //! A bounded cache of schemas by their id, and their context or subject. It never holds the absence of a schema.
 
-use crate::runtime::lock;
 use chronik_core::time::Monotonic;
+use chronik_runtime::lock;
 use chronik_schema::framing::SchemaId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,9 +1,9 @@
 //! Converts between the schemas of requests, those of records, and parsed ones.
 
 use super::annotations;
-use chronik_client::schemas::{self as api, Error, Schema, code};
 use chronik_core::schemas::{Content, Hash, REFERENCES_MAX, Reference};
 use chronik_schema::{Format, Guid, SchemaError, Source, json, limits};
+use chronik_wire::schemas::{self as api, Error, Schema, code};
 use ring::digest::{Context, SHA256};
 use std::sync::Arc;
 

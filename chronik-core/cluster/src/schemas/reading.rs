@@ -3,10 +3,10 @@
 use super::annotations;
 use super::content::{self, json_bytes, text_bytes};
 use super::leader::Work;
-use chronik_client::schemas::{Answer, Deleted, Error, Page, Request, Resolved, Schema, SubjectVersion, code, subject};
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::schemas::{Content, Found, Hash, State, Version, Versions};
 use chronik_core::security::Operation;
+use chronik_wire::schemas::{Answer, Deleted, Error, Page, Request, Resolved, Schema, SubjectVersion, code, subject};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

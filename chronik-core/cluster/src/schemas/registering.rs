@@ -6,10 +6,10 @@ use super::annotations::{self, Annotations};
 use super::content;
 use super::leader::{Step, Work};
 use super::unavailable;
-use crate::runtime::lock;
-use chronik_client::schemas::{Answer, Error, LATEST, Request, Schema, Verdict, check_rules, code, subject};
 use chronik_core::schemas::{Basis, Command, Content, Found, Hash, Level, Mode, REFERENCES_MAX, Reference};
+use chronik_runtime::lock;
 use chronik_schema::{Schema as Parsed, SchemaError};
+use chronik_wire::schemas::{Answer, Error, LATEST, Request, Schema, Verdict, check_rules, code, subject};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 

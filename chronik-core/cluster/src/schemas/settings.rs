@@ -3,9 +3,9 @@
 use super::access::scope_resource;
 use super::annotations::{metadata_of, metadata_text, rules_of, rules_text};
 use super::leader::{Step, Work};
-use chronik_client::schemas::{self as api, Answer, Error, Request, code, subject};
 use chronik_core::schemas::{Command, Config, Done, Level, Mode};
 use chronik_core::security::Operation;
+use chronik_wire::schemas::{self as api, Answer, Error, Request, code, subject};
 
 /// The name of a property.
 const GROUP_BYTES_MAX: usize = 1_000;

@@ -15,17 +15,12 @@ use super::outbox::Outbox;
 use super::outcomes::UnstoredOutcomes;
 use super::stuck::StuckMarkers;
 use super::{Peers, TransactionShard};
-use crate::error_codes::KafkaError;
 use crate::groups::{self, Groups};
-use crate::metadata::MetadataLog;
-use crate::partitions::partition::AckReceiver;
-use crate::partitions::{Partition, PartitionTable};
-use crate::runtime::Runtime;
 use chronik_core::batch::EndMarker;
 use chronik_core::group::Reply;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, ProducerId};
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::metadata::{Image, Topic};
+use chronik_core::names::CONSUMER_OFFSETS;
 use chronik_core::partition::leader::{Abandoned, Leader};
 use chronik_core::partition::producers::{AppendedBatch, MarkerRequest, Producer};
 use chronik_core::time::{Monotonic, Timestamp};
@@ -33,6 +28,11 @@ use chronik_core::txn::transitions::EPOCH_PER_TRANSACTION;
 use chronik_core::txn::{Decision, Identity, Markers, Partitions};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::write_txn_markers::*;
+use chronik_replicas::error_codes::KafkaError;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::partition::AckReceiver;
+use chronik_replicas::partitions::{Partition, PartitionTable};
+use chronik_runtime::Runtime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -245,8 +245,8 @@ pub struct MarkerSender {
     outbox: Outbox<Entry>,
     /// Entries that are sent again after a pause.
     waiting: Mutex<Vec<Entry>>,
-    pub(crate) stuck: StuckMarkers,
-    pub(crate) outcomes: UnstoredOutcomes,
+    pub stuck: StuckMarkers,
+    pub outcomes: UnstoredOutcomes,
 }
 
 impl MarkerSender {

@@ -13,23 +13,17 @@ pub mod adding;
 pub mod markers;
 mod outbox;
 mod outcomes;
-pub(crate) mod resolving;
+pub mod resolving;
 mod stuck;
 
 use self::adding::Adder;
 use self::markers::{MarkerSender, MarkerWriter};
-use crate::cluster::forward::Peers;
 use crate::coordinators::leadership::Leadership;
 use crate::coordinators::lookup::{self, CoordinatorLookup, LookupContext};
 use crate::coordinators::shard::Shard;
 use crate::coordinators::{Coordinators, Kind};
-use crate::error_codes::KafkaError;
 use crate::groups::Groups;
-use crate::metadata::MetadataLog;
-use crate::metadata::settings::coordinator_replicas;
-use crate::metrics::{Count, TransactionSample};
-use crate::partitions::PartitionTable;
-use crate::runtime::Runtime;
+use crate::quorum::forward::Peers;
 use bytes::Bytes;
 use chronik_config::{ByteSize, Config};
 use chronik_core::coordinator::snapshot;
@@ -37,11 +31,18 @@ use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::NewTopic;
 use chronik_core::metadata::features::RELEASE;
-use chronik_core::metadata::names::TRANSACTION_STATE;
+use chronik_core::metadata::features::RELEASE_0_6;
+use chronik_core::names::TRANSACTION_STATE;
 use chronik_core::time::{Monotonic, Now};
 use chronik_core::txn::{Coordinator, Identity, Markers, Settings, State, TransactionError};
 use chronik_proto_kafka::api::describe_transactions::DescribeTransactionsRequest;
 use chronik_proto_kafka::{ErrorCode, decode_response};
+use chronik_replicas::error_codes::KafkaError;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::metadata::settings::coordinator_replicas;
+use chronik_replicas::partitions::PartitionTable;
+use chronik_runtime::Runtime;
+use chronik_runtime::metrics::{Count, TransactionSample};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -75,7 +76,7 @@ impl Kind for TransactionKind {
 
     fn machine(&self) -> Self::Machine {
         let mut coordinator = Coordinator::new(self.settings);
-        coordinator.set_release(self.metadata.image().feature_level(RELEASE));
+        coordinator.store_last_epochs(self.metadata.image().feature_level(RELEASE) >= RELEASE_0_6);
         coordinator
     }
 
@@ -103,7 +104,7 @@ impl Kind for TransactionKind {
 /// All transactions that this broker coordinates or takes part in.
 pub struct Transactions {
     coordinators: Arc<Coordinators<TransactionKind>>,
-    pub(crate) lookup: CoordinatorLookup<TransactionKind>,
+    pub lookup: CoordinatorLookup<TransactionKind>,
     adder: Arc<Adder>,
     writer: Arc<MarkerWriter>,
     metadata: MetadataLog,
@@ -111,7 +112,7 @@ pub struct Transactions {
     ids_max: usize,
     refused_ids: Count,
     peers: Peers,
-    pub(crate) sender: Arc<MarkerSender>,
+    pub sender: Arc<MarkerSender>,
     /// The last unclean epoch of each partition that has had one.
     unclean_epochs: Mutex<BTreeMap<LogId, LeaderEpoch>>,
 }
@@ -289,7 +290,7 @@ pub async fn ask(
 ) -> Result<Identity, ErrorCode> {
     let release = shard.kind().metadata.image().feature_level(RELEASE);
     let mut answer = shard.request(|coordinator, now, key| {
-        coordinator.set_release(release);
+        coordinator.store_last_epochs(release >= RELEASE_0_6);
         command(coordinator, now, key);
     });
     // A later answer follows a committed write, which shows that this broker has led the partition.

@@ -2,8 +2,8 @@
 //! not delay other transactions. Further entries are collected, and the next request contains all of them. So the number of
 //! requests does not grow with the number of producers.
 
-use crate::runtime::lock;
 use chronik_core::ids::NodeId;
+use chronik_runtime::lock;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 

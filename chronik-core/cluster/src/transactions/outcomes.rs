@@ -1,10 +1,10 @@
-//! The outcomes of transactions that the controller has yet to store for deleted topics ([`chronik_core::metadata::undo::Outcomes`]).
+//! The outcomes of transactions that the controller has yet to store for deleted topics ([`chronik_core::partition::outcomes::Outcomes`]).
 
-use crate::runtime::lock;
 use chronik_core::ids::{ProducerId, TopicId};
 use chronik_core::metadata::Topic;
 use chronik_core::metadata::undo::Command;
 use chronik_core::time::Timestamp;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
@@ -17,7 +17,7 @@ type Deletion = (Arc<str>, TopicId, Timestamp);
 
 /// An outcome may be lost here. Its transaction adds it again until the metadata has it.
 #[derive(Default)]
-pub(crate) struct UnstoredOutcomes {
+pub struct UnstoredOutcomes {
     commits: Mutex<BTreeMap<(Deletion, ProducerId), bool>>,
     added: Notify,
 }

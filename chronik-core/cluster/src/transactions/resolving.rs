@@ -8,20 +8,20 @@
 //! transactions, so their coordinators were not newer. A replaced coordinator could otherwise lack a producer that runs.
 
 use super::Transactions;
-use crate::partitions::{Partition, PartitionTable};
-use crate::runtime::lock;
-use chronik_client::operations::ResolveTransactions;
-use chronik_client::operations::repair::Outcomes;
 use chronik_core::batch::{EndMarker, batches};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_6};
-use chronik_core::metadata::names::TRANSACTION_STATE;
+use chronik_core::names::TRANSACTION_STATE;
 use chronik_core::partition::producers::MarkerRequest;
 use chronik_core::problems::coordinators::AbortedTransaction;
 use chronik_core::txn::Partitions;
 use chronik_core::txn::resolution::{OpenTransaction, Outcome, Start};
 use chronik_core::wal::{ReadRange, WalError};
+use chronik_replicas::partitions::{Partition, PartitionTable};
+use chronik_runtime::lock;
+use chronik_wire::operations::ResolveTransactions;
+use chronik_wire::operations::repair::Outcomes;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -132,7 +132,7 @@ impl Transactions {
     }
 
     /// The answer of this node's coordinators to [`ResolveTransactions`].
-    pub(crate) fn outcomes(&self, open: &[OpenTransaction]) -> Outcomes {
+    pub fn outcomes(&self, open: &[OpenTransaction]) -> Outcomes {
         let mut answer = Outcomes::default();
         for shard in self.shards() {
             if let Some(outcomes) = shard.if_loaded(|coordinator, now| coordinator.resolve(now, open)) {
@@ -208,7 +208,7 @@ fn losses(image: &Image) -> Vec<LeaderEpoch> {
 }
 
 /// Runs forever. It sleeps while no partition has had an unclean election.
-pub(crate) async fn run(transactions: Arc<Transactions>, table: Arc<PartitionTable>) {
+pub async fn run(transactions: Arc<Transactions>, table: Arc<PartitionTable>) {
     table.totals().aborted.add(table.engines(), Vec::new()).await;
     let mut images = transactions.metadata.subscribe();
     // The transactions of the last round, and whether their coordinators have them.

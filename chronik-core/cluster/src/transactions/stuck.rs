@@ -1,9 +1,9 @@
 //! The transactions whose markers this node's coordinators keep failing to write.
 
-use crate::runtime::lock;
 use chronik_core::problems::findings::StuckMarker;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -24,7 +24,7 @@ struct Stuck {
 }
 
 #[derive(Default)]
-pub(crate) struct StuckMarkers(Mutex<BTreeMap<Arc<str>, Stuck>>);
+pub struct StuckMarkers(Mutex<BTreeMap<Arc<str>, Stuck>>);
 
 impl StuckMarkers {
     pub(super) fn note(&self, id: &Arc<str>, during: Range<Monotonic>, (topic, index): (&str, i32), code: ErrorCode) {

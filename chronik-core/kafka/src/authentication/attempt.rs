@@ -5,19 +5,20 @@
 
 use super::session::State;
 use super::{failure, revocation};
-use crate::audit::{AuditEvent, Kind, Outcome};
-use crate::identity::{AuthenticationMethod, Identity};
-use crate::kafka::answer::{Close, Encoded};
-use crate::kafka::broker::Broker;
-use crate::kafka::context::ConnectionContext;
-use crate::runtime::Runtime;
-use crate::sasl::exchange::{Authenticated, AuthenticationError, Exchange, Peer, Step};
+use crate::answer::{Close, Encoded};
+use crate::audited::authentication_event;
+use crate::broker::Broker;
+use crate::context::ConnectionContext;
 use bytes::Bytes;
+use chronik_cluster::sasl::exchange::{Authenticated, AuthenticationError, Exchange, Peer, Step};
 use chronik_config::SaslMechanism;
 use chronik_core::security::Principal;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::api::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use chronik_proto_kafka::{ErrorCode, Part, Request, Secret, encode_response};
+use chronik_runtime::Runtime;
+use chronik_runtime::audit::{Kind, Outcome};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,7 +135,7 @@ impl Attempt {
                 false => client.has_old_password.then(|| "with the old password, which is still valid".into()),
             };
             let (outcome, api) = (Outcome::Allowed, SaslAuthenticateRequest::NAME);
-            let event = AuditEvent::authentication(&self.connection, &client.identity, api, outcome, reason);
+            let event = authentication_event(&self.connection, &client.identity, api, outcome, reason);
             broker.audit.record(event);
         }
         match client.has_old_password {

@@ -1,6 +1,6 @@
 //! Removes delegation tokens, old passwords and sessions that have ended. They are not accepted any more, but use memory.
 
-use crate::kafka::broker::Broker;
+use crate::broker::Broker;
 use chronik_core::metadata::controller::{self, Decision};
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,11 +1,12 @@
 //! Clients that are refused before or while they authenticate. Each refusal is recorded here, when it is decided: the client may
 //! close its connection before it has read the answer.
 
-use crate::audit::{AuditEvent, Kind, Outcome};
-use crate::identity::Identity;
-use crate::kafka::broker::Broker;
-use crate::kafka::context::ConnectionContext;
-use crate::sasl::exchange::AuthenticationError;
+use crate::audited::authentication_event;
+use crate::broker::Broker;
+use crate::context::ConnectionContext;
+use chronik_cluster::sasl::exchange::AuthenticationError;
+use chronik_runtime::audit::{Kind, Outcome};
+use chronik_runtime::identity::Identity;
 
 /// Counts, logs and audits a refusal. `claimed` is who the client says it is, and `mechanism` is what it asks for, or empty.
 pub(super) fn record(
@@ -24,7 +25,7 @@ pub(super) fn record(
     }
     if broker.audit.wants(Kind::Other, Outcome::Denied) {
         let reason = Some(why.to_string().into());
-        broker.audit.record(AuditEvent::authentication(connection, claimed, api, Outcome::Denied, reason));
+        broker.audit.record(authentication_event(connection, claimed, api, Outcome::Denied, reason));
     }
     let (listener, name) = (&*connection.listener.config.name, &*claimed.principal.name);
     let user = &name[..name.floor_char_boundary(100)];

@@ -5,19 +5,20 @@
 //! their clients could try passwords against it without the limits on failures.
 
 use super::{attempt, failure};
-use crate::audit::{AuditEvent, Kind, Outcome};
-use crate::identity::{AuthenticationMethod, Identity};
-use crate::kafka::broker::Broker;
-use crate::kafka::context::{ConnectionContext, ListenerContext};
-use crate::runtime::lock;
-use crate::sasl::exchange::{Authenticated, AuthenticationError, Exchange, Peer, Step};
+use crate::audited::authentication_event;
+use crate::broker::Broker;
+use crate::context::{ConnectionContext, ListenerContext};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use chronik_cluster::sasl::exchange::{Authenticated, AuthenticationError, Exchange, Peer, Step};
 use chronik_config::{Listener, SaslMechanism};
 use chronik_core::metadata::credentials::UserCredentials;
 use chronik_core::metadata::{Credentials, OldCredential};
 use chronik_core::security::{Principal, ScramMechanism};
 use chronik_core::time::Timestamp;
+use chronik_runtime::audit::{Kind, Outcome};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
+use chronik_runtime::lock;
 use futures_util::future::BoxFuture;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -200,7 +201,7 @@ pub(super) fn record(broker: &Broker, connection: &ConnectionContext, client: &A
     broker.metrics.authentications.one();
     if broker.audit.wants(Kind::Other, Outcome::Allowed) {
         let reason = client.has_old_password.then(|| "with the old password, which is still valid".into());
-        broker.audit.record(AuditEvent::authentication(connection, &client.identity, API, Outcome::Allowed, reason));
+        broker.audit.record(authentication_event(connection, &client.identity, API, Outcome::Allowed, reason));
     }
     if client.has_old_password {
         tracing::info!(

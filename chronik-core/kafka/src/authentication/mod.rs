@@ -1,4 +1,4 @@
-//! Requests of clients that authenticate with SASL. [`crate::sasl`] has the mechanisms and limits.
+//! Requests of clients that authenticate with SASL. [`chronik_cluster::sasl`] has the mechanisms and limits.
 //!
 //! - [`session`]: the state of one connection. Until its client has authenticated, only the requests for that are served.
 //! - [`attempt`]: processes one token. [`failure`]: the only place that counts, logs and audits clients that are refused.

@@ -2,10 +2,10 @@
 //!
 //! A login is checked after it is stored, and again after each change of the credentials. So no change falls between the two.
 
-use crate::kafka::broker::Broker;
-use crate::kafka::context::ConnectionContext;
-use crate::runtime::lock;
+use crate::broker::Broker;
+use crate::context::ConnectionContext;
 use chronik_core::metadata::credentials::{UsedCredential, Validity};
+use chronik_runtime::lock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -11,22 +11,23 @@
 
 use super::failure;
 use super::http::{self, HttpLogins};
-use crate::audit::{AuditEvent, Kind, Outcome};
-use crate::cluster::forward;
-use crate::identity::{AuthenticationMethod, Identity};
-use crate::kafka::broker::Broker;
-use crate::kafka::context::{ConnectionContext, ListenerContext};
-use crate::kafka::operations::{self, sessions as at_controller};
-use crate::sasl::exchange::{Authenticated, AuthenticationError};
+use crate::audited::authentication_event;
+use crate::broker::Broker;
+use crate::context::{ConnectionContext, ListenerContext};
+use crate::operations::{self, sessions as at_controller};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use chronik_client::operations::{EndSession, OpenSession, Operation};
+use chronik_cluster::quorum::forward;
+use chronik_cluster::sasl::exchange::{Authenticated, AuthenticationError};
 use chronik_core::ids::Offset;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::sessions::SessionId;
 use chronik_core::security::{Principal, SSO_PREFIX};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
+use chronik_runtime::audit::{Kind, Outcome};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
+use chronik_wire::operations::{EndSession, OpenSession, Operation};
 use ring::digest::{SHA256, digest};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -184,7 +185,7 @@ pub async fn end(
     ask(broker, &request, CHANGE_WITHIN, || at_controller::end(broker, request.clone())).await?;
     if broker.audit.wants(Kind::Other, Outcome::Allowed) {
         let connection = ConnectionContext::new(listener.clone(), peer, 0);
-        broker.audit.record(AuditEvent::authentication(&connection, &identity, "HttpLogout", Outcome::Allowed, None));
+        broker.audit.record(authentication_event(&connection, &identity, "HttpLogout", Outcome::Allowed, None));
     }
     Ok(())
 }

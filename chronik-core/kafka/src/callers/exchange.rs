@@ -5,16 +5,16 @@
 
 use super::serving::{Admitted, holding};
 use super::{Caller, CallerError, CallerRequests, Slices};
-use crate::cluster::node::Copies;
-use crate::identity::{AuthenticationMethod, Identity};
-use crate::kafka::broker::Broker;
-use crate::runtime::lock;
-use crate::runtime::memory_budget::MemoryBudget;
+use crate::broker::Broker;
 use bytes::{Buf, Bytes};
+use chronik_cluster::quorum::node::Copies;
 use chronik_core::ids::NodeId;
 use chronik_core::time::Monotonic;
 use chronik_proto_cluster::calls::{self, ANSWERED, BUSY, LOST, NOT_SERVING, REFUSED};
 use chronik_proto_cluster::frames::{ABANDON, CALL, CALLED};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
+use chronik_runtime::lock;
+use chronik_runtime::memory_budget::MemoryBudget;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};

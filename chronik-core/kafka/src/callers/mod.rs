@@ -9,19 +9,19 @@
 mod exchange;
 mod serving;
 
-pub use crate::schemas::Caller;
+pub use chronik_cluster::schemas::Caller;
 pub use exchange::{CallChannel, Exchange};
 pub use serving::Callers;
 
-use super::broker::Broker;
-use super::{dispatch, handlers};
-use crate::runtime::lock;
+use crate::broker::Broker;
+use crate::{dispatch, handlers};
 use bytes::{Buf, Bytes};
 use chronik_core::ids::NodeId;
 use chronik_core::quota::Expires;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::api::fetch::FetchRequest;
 use chronik_proto_kafka::{Decoder, Message, Request, RequestHeader, decode_response, encode_request};
+use chronik_runtime::lock;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,7 +158,8 @@ impl CallerRequests {
     fn controller_for(&self, key: i16, frame: &Slices) -> Option<NodeId> {
         let controller = self.broker.cluster.as_ref()?.controller_client.controller();
         // Joining the slices would copy the records.
-        let api = handlers::find(key).filter(|_| crate::audit::Kind::of_api(key) != crate::audit::Kind::Records)?;
+        let api = handlers::find(key)
+            .filter(|_| chronik_runtime::audit::Kind::of_api(key) != chronik_runtime::audit::Kind::Records)?;
         let mut input = Decoder::new(joined(frame.clone()));
         let header = RequestHeader::decode(&mut input).ok()?;
         controller.filter(|_| dispatch::is_for_controller(&self.broker, api, header.api_version, &input))

@@ -5,20 +5,20 @@
 //! budget. So readers that wait, or that do not read, leave room for writers and for Kafka's clients.
 
 use super::{Caller, CallerError, Exchange, Pause, PauseKey, Slices, without_prefix};
-use crate::identity::AuthenticationMethod;
-use crate::kafka::answer::{Answer, Close, Dispatch, Encoded};
-use crate::kafka::broker::Broker;
-use crate::kafka::context::{ConnectionContext, ListenerContext, NO_CONNECTION};
-use crate::kafka::dispatch::Dispatcher;
-use crate::kafka::file_parts;
-use crate::kafka::quotas::UsageTable;
-use crate::runtime::memory_budget::{MemoryBudget, MemoryPermit};
+use crate::answer::{Answer, Close, Dispatch, Encoded};
+use crate::broker::Broker;
+use crate::context::{ConnectionContext, ListenerContext, NO_CONNECTION};
+use crate::dispatch::Dispatcher;
+use crate::file_parts;
+use crate::quotas::UsageTable;
 use bytes::Bytes;
 use chronik_config::{Limits, Listener};
 use chronik_core::ids::NodeId;
 use chronik_proto_kafka::api::fetch::FetchRequest;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{Part, Request};
+use chronik_runtime::identity::AuthenticationMethod;
+use chronik_runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 

@@ -1,9 +1,9 @@
 //! What one connection has done, and what its client has said about itself.
 
 use super::software::{Counted, SoftwareCounts};
-use crate::identity::{AuthenticationMethod, Identity};
-use crate::runtime::lock;
-use chronik_client::operations::connections::{Row, TEXT_BYTES_MAX, shown, shown_reason};
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
+use chronik_runtime::lock;
+use chronik_wire::operations::connections::{Row, TEXT_BYTES_MAX, shown, shown_reason};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ pub(super) fn millis(time: Duration) -> u64 {
 }
 
 impl Activity {
-    pub(in crate::kafka) fn begin() -> Self {
+    pub(crate) fn begin() -> Self {
         Self {
             opened: Instant::now(),
             last_traffic_ms: AtomicU64::new(0),
@@ -75,7 +75,7 @@ impl Activity {
     }
 
     /// Counts a request. It allocates only for a client id that is longer than all earlier ones.
-    pub(in crate::kafka) fn count_request(&self, client_id: &str) {
+    pub(crate) fn count_request(&self, client_id: &str) {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let client_id = cut(client_id);
         let mut texts = lock(&self.texts);
@@ -85,12 +85,12 @@ impl Activity {
         }
     }
 
-    pub(in crate::kafka) fn count_received(&self, bytes: u64, now: Instant) {
+    pub(crate) fn count_received(&self, bytes: u64, now: Instant) {
         self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.note_traffic(now);
     }
 
-    pub(in crate::kafka) fn count_sent(&self, bytes: u64, now: Instant) {
+    pub(crate) fn count_sent(&self, bytes: u64, now: Instant) {
         self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.note_traffic(now);
     }
@@ -99,11 +99,11 @@ impl Activity {
         self.last_traffic_ms.store(millis(now.saturating_duration_since(self.opened)), Ordering::Relaxed);
     }
 
-    pub(in crate::kafka) fn software(&self) -> Option<(String, String)> {
+    pub(crate) fn software(&self) -> Option<(String, String)> {
         lock(&self.texts).software.clone()
     }
 
-    pub(in crate::kafka) fn set_software(&self, name: &str, version: &str) {
+    pub(crate) fn set_software(&self, name: &str, version: &str) {
         let software = Some((cut(name).to_owned(), cut(version).to_owned()));
         let mut texts = lock(&self.texts);
         if texts.software != software {
@@ -134,7 +134,7 @@ impl Activity {
     }
 
     /// Stores whether the client's password has become the old one of a rotation.
-    pub(in crate::kafka) fn set_old_password(&self, is_old: bool) {
+    pub(crate) fn set_old_password(&self, is_old: bool) {
         if let Some(login) = &mut lock(&self.texts).login {
             login.has_old_password = is_old;
         }

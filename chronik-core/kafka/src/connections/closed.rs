@@ -4,7 +4,7 @@
 //! out all others.
 
 use super::activity::millis;
-use chronik_client::operations::connections::Row;
+use chronik_wire::operations::connections::Row;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -14,15 +14,15 @@ mod tests;
 
 pub use activity::Activity;
 
-use super::broker::Broker;
-use super::connection::Ended;
-use super::context::ConnectionContext;
-use super::late_requests::LateRequests;
-use super::recode::in_pool;
-use crate::runtime::lock;
+use crate::broker::Broker;
+use crate::connection::Ended;
+use crate::context::ConnectionContext;
+use crate::late_requests::LateRequests;
+use crate::recode::in_pool;
 use activity::millis;
-use chronik_client::operations::connections::{Listing, Query, Row, shown, shown_reason};
 use chronik_core::ids::NodeId;
+use chronik_runtime::lock;
+use chronik_wire::operations::connections::{Listing, Query, Row, shown, shown_reason};
 use closed::{Closed, Kind, Latest};
 use software::SoftwareCounts;
 use std::collections::BTreeMap;

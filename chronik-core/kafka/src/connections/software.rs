@@ -1,7 +1,7 @@
 //! Counts the open connections by listener and software as they come and go, so that a scrape visits no connection.
 
-use crate::runtime::lock;
-use chronik_client::operations::connections::shown;
+use chronik_runtime::lock;
+use chronik_wire::operations::connections::shown;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

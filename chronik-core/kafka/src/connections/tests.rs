@@ -1,12 +1,12 @@
 use super::closed::KEPT_MAX;
 use super::software::UNKNOWN;
 use super::*;
-use crate::identity::{AuthenticationMethod, Identity};
-use crate::kafka::answer::Close;
-use crate::kafka::context::ListenerContext;
-use chronik_client::operations::connections::{ROWS_MAX, TEXT_BYTES_MAX};
+use crate::answer::Close;
+use crate::context::ListenerContext;
 use chronik_config::Listener;
 use chronik_core::security::Principal;
+use chronik_runtime::identity::{AuthenticationMethod, Identity};
+use chronik_wire::operations::connections::{ROWS_MAX, TEXT_BYTES_MAX};
 
 fn peer(host: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, host], 4000))

@@ -4,11 +4,11 @@
 //! partition's turn as the key. Only a completed fetch ends being due, so a cancelled one loses no change.
 
 use super::{PartitionResult, Target, TopicRef};
-use crate::identity::Identity;
-use crate::kafka::handler::Call;
-use crate::partitions::watch::Watch;
+use crate::handler::Call;
 use chronik_core::metadata::Position;
 use chronik_core::time::Timestamp;
+use chronik_replicas::partitions::watch::Watch;
+use chronik_runtime::identity::Identity;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 

@@ -8,10 +8,8 @@ pub use chronik_proto_kafka::api::delete_acls::DeleteAclsRequest;
 pub use chronik_proto_kafka::api::describe_acls::DescribeAclsRequest;
 
 use super::actions::{self, Actions, Asked};
-use crate::audit::{Action, ActionResult};
-use crate::error_codes::{CodeAndMessage, KafkaError, code_and_message, with_message};
-use crate::kafka::authorizer::with_a_record;
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::authorizer::with_a_record;
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::metadata::{Image, controller};
 use chronik_core::security::acl::{Acl, AclFilter, PatternFilter, RawAcl, ResourcePattern, UnknownFilter};
 use chronik_core::security::{Operation, Resource};
@@ -19,6 +17,8 @@ use chronik_proto_kafka::api::create_acls::*;
 use chronik_proto_kafka::api::delete_acls::*;
 use chronik_proto_kafka::api::describe_acls::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::{CodeAndMessage, KafkaError, code_and_message, with_message};
+use chronik_runtime::audit::{Action, ActionResult};
 use std::collections::BTreeMap;
 
 /// Checks the client's right, and whether there is anything to ask about.

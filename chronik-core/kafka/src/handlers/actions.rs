@@ -3,11 +3,12 @@
 //! They follow the event of the authorization, which names only the cluster. A request that is refused as a whole has only one,
 //! so that a client without the right cannot fill the log.
 
-use crate::audit::{Action, ActionResult, AuditEvent, Kind, Outcome};
-use crate::error_codes::CodeAndMessage;
-use crate::kafka::handler::Call;
+use crate::audited::request_event;
+use crate::handler::Call;
 use chronik_core::metadata::controller::ACLS_PER_REQUEST_MAX;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::CodeAndMessage;
+use chronik_runtime::audit::{Action, ActionResult, Kind, Outcome};
 
 /// The most events of one request. Each rule that a request can change has its own.
 const EVENTS_MAX: usize = ACLS_PER_REQUEST_MAX;
@@ -22,12 +23,12 @@ pub(super) fn refused(call: &Call, mut asked: impl ExactSizeIterator<Item = Aske
         && let Some((name, target)) = asked.next()
     {
         let action = Action { name, target: and_more(target, asked.len()), result: result(*code, message.as_ref()) };
-        call.broker.audit.record_action(AuditEvent::request(&call.context, None, outcome, None), action);
+        call.broker.audit.record_action(request_event(&call.context, None, outcome, None), action);
     }
 }
 
 /// The actions of an allowed request. They are recorded when this is dropped: a change also takes effect if its client disconnects.
-pub(in crate::kafka) struct Actions<'a> {
+pub(crate) struct Actions<'a> {
     call: &'a Call,
     /// Empty if the audit log does not store them.
     actions: Vec<Action>,
@@ -69,7 +70,7 @@ impl Drop for Actions<'_> {
             last.target = and_more(std::mem::take(&mut last.target), self.further);
         }
         for action in self.actions.drain(..) {
-            let event = AuditEvent::request(&self.call.context, None, Outcome::Allowed, None);
+            let event = request_event(&self.call.context, None, Outcome::Allowed, None);
             self.call.broker.audit.record_action(event, action);
         }
     }
@@ -80,7 +81,7 @@ fn and_more(target: String, further: usize) -> String {
 }
 
 /// The result that a response states.
-pub(in crate::kafka) fn result(code: i16, message: Option<&Str>) -> ActionResult {
+pub(crate) fn result(code: i16, message: Option<&Str>) -> ActionResult {
     let why = || message.map_or_else(|| ErrorCode(code).to_string(), Str::to_string);
     match ErrorCode(code) {
         ErrorCode::NONE => ActionResult::Done,

@@ -3,13 +3,13 @@
 
 pub use chronik_proto_kafka::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 
-use crate::coordinators::lookup::READY_TIMEOUT;
-use crate::coordinators::partitions_of;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::late_requests::{self, Kind};
-use crate::kafka::transactional::{check_id, fenced_code, identity};
+use crate::handler::{Call, Handler, Reply};
+use crate::late_requests::{self, Kind};
+use crate::transactional::{check_id, fenced_code, identity};
+use chronik_cluster::coordinators::lookup::READY_TIMEOUT;
+use chronik_cluster::coordinators::partitions_of;
 use chronik_core::coordinator::coordinator_partition;
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
+use chronik_core::names::CONSUMER_OFFSETS;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::txn::Partitions;
 use chronik_proto_kafka::ErrorCode;

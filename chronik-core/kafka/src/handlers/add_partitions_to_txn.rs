@@ -5,10 +5,10 @@
 
 pub use chronik_proto_kafka::api::add_partitions_to_txn::AddPartitionsToTxnRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::late_requests::{self, Kind};
-use crate::kafka::transactional::{check_id, fenced_code, identity};
-use crate::transactions::adding::results;
+use crate::handler::{Call, Handler, Reply};
+use crate::late_requests::{self, Kind};
+use crate::transactional::{check_id, fenced_code, identity};
+use chronik_cluster::transactions::adding::results;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::add_partitions_to_txn::*;

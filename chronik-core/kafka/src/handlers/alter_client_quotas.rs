@@ -3,13 +3,13 @@
 pub use chronik_proto_kafka::api::alter_client_quotas::AlterClientQuotasRequest;
 
 use super::actions::{self, Actions, Asked};
-use crate::error_codes::{KafkaError, code_and_message, with_message};
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::metadata::client_quotas::QuotaKey;
 use chronik_core::metadata::controller::{self, QuotaAlteration};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::alter_client_quotas::*;
+use chronik_replicas::error_codes::{KafkaError, code_and_message, with_message};
 use std::convert::Infallible;
 
 impl Handler for AlterClientQuotasRequest {

@@ -5,11 +5,10 @@ pub use chronik_proto_kafka::api::alter_configs::AlterConfigsRequest;
 
 use super::describe_configs::secured;
 use super::sent_back;
-use crate::audit::{self, AuditEvent, Kind};
-use crate::error_codes::{KafkaError, code_and_message};
-use crate::kafka::audited;
-use crate::kafka::authorizer::with_a_record;
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::audited;
+use crate::audited::config_change_event;
+use crate::authorizer::with_a_record;
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{
@@ -21,6 +20,8 @@ use chronik_core::metadata::records::Record;
 use chronik_core::security::{Operation, Resource, SUPER_USERS};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::alter_configs::*;
+use chronik_replicas::error_codes::{KafkaError, code_and_message};
+use chronik_runtime::audit::{self, Kind};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
@@ -100,7 +101,7 @@ fn new_cordons<T>(
 
 /// Like [`alter`], for a client that has the right to alter the configurations of these resources. `known_disks` has the
 /// records that are stored with new cordons.
-pub(in crate::kafka) async fn apply<T: Send + 'static>(
+pub(crate) async fn apply<T: Send + 'static>(
     call: &Call,
     allowed: Vec<ResourceAlteration<T>>,
     known_disks: BTreeMap<NodeId, Record>,
@@ -150,6 +151,6 @@ fn record(call: &Call, reply: &AlterConfigsReply, changes: Vec<ConfigChange>) {
         audited::authorized(log, &call.context, Operation::Alter, Resource::Cluster, false);
     }
     if log.wants(Kind::Other, audit::Outcome::Allowed) {
-        changes.into_iter().for_each(|change| log.record(AuditEvent::config_change(&call.context, change)));
+        changes.into_iter().for_each(|change| log.record(config_change_event(&call.context, change)));
     }
 }

@@ -2,15 +2,15 @@
 
 pub use chronik_proto_kafka::api::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 
-use crate::error_codes::{CodeAndMessage, KafkaError, code_and_message};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::repair::removals::KnownDamage;
+use crate::handler::{Call, Handler, Reply};
+use chronik_cluster::repair::removals::KnownDamage;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, Decision, Reassignment};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::alter_partition_reassignments::*;
+use chronik_replicas::error_codes::{CodeAndMessage, KafkaError, code_and_message};
 use std::convert::Infallible;
 
 /// The topic, the partition and the result, in the order of the request.

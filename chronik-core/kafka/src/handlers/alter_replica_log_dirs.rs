@@ -2,14 +2,14 @@
 
 pub use chronik_proto_kafka::api::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
 
-use crate::kafka::broker::Broker;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::partitions::disks::{DiskReport, Refusal};
+use crate::broker::Broker;
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::disks::DiskState;
 use chronik_core::ids::LogId;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::alter_replica_log_dirs::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::partitions::disks::{DiskReport, Refusal};
 use std::collections::BTreeMap;
 
 impl Handler for AlterReplicaLogDirsRequest {

@@ -4,7 +4,7 @@
 //! metadata image.
 
 use super::APIS;
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::metadata::controller;
 use chronik_core::metadata::features::ELIGIBLE_LEADER_REPLICAS;
 use chronik_proto_kafka::api::api_versions::*;

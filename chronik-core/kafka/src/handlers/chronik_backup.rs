@@ -1,14 +1,15 @@
-//! ChronikBackup (20000): the metadata for a backup, and a short delay of commits ([`crate::kafka::commit_hold`]).
+//! ChronikBackup (20000): the metadata for a backup, and a short delay of commits ([`crate::commit_hold`]).
 //!
 //! Only for super users, since the metadata contains the hashes of passwords. No ACL grants it.
 
 pub use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
 
-use crate::audit::{AuditEvent, Kind, Outcome};
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::audited::request_event;
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::security::Resource;
 use chronik_proto_kafka::api::chronik_backup::*;
 use chronik_proto_kafka::{ErrorCode, Secret};
+use chronik_runtime::audit::{Kind, Outcome};
 use std::time::Duration;
 
 impl Handler for ChronikBackupRequest {
@@ -22,7 +23,7 @@ impl Handler for ChronikBackupRequest {
                 (true, false) => "a backup delays or releases the commits of transactions",
             };
             let resource = Some(Resource::Cluster.type_and_name());
-            call.broker.audit.record(AuditEvent::request(&call.context, resource, outcome, Some(reason.into())));
+            call.broker.audit.record(request_event(&call.context, resource, outcome, Some(reason.into())));
         }
         if !is_allowed {
             let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;

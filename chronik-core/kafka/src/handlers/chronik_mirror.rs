@@ -8,23 +8,24 @@
 pub use chronik_proto_kafka::api::chronik_mirror::ChronikMirrorRequest;
 
 use super::delete_records::move_start;
-use crate::audit::{AuditEvent, Kind, Outcome};
-use crate::error_codes::KafkaError;
-use crate::kafka::broker::Broker;
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve;
-use crate::partitions::Partition;
-use crate::partitions::partition::AckReceiver;
+use crate::audited::request_event;
+use crate::broker::Broker;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::{Call, Handler, Reply};
+use crate::resolve;
 use chronik_core::driver::AppendError;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::Image;
 use chronik_core::partition::leader::{Abandoned, Refused};
-use chronik_core::partition::mirrored::{CopiedBatch, NotCopyable};
+use chronik_core::partition::mirrored::CopiedBatch;
 use chronik_core::security::Resource;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::api::chronik_mirror::*;
 use chronik_proto_kafka::{ErrorCode, Request};
+use chronik_replicas::error_codes::KafkaError;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::partition::AckReceiver;
+use chronik_runtime::audit::{Kind, Outcome};
 use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +90,7 @@ fn is_allowed(call: &Call) -> bool {
     // There are as many of these requests as of a producer.
     if call.broker.audit.wants(Kind::Records, outcome) {
         let reason = (!is_allowed).then(|| "only super users may use the logs of mirrored topics".into());
-        call.broker.audit.record(AuditEvent::request(
+        call.broker.audit.record(request_event(
             &call.context,
             Some(Resource::Cluster.type_and_name()),
             outcome,
@@ -169,16 +170,6 @@ impl Entry {
             last_stable_offset: status.last_stable_offset.0,
             ..Default::default()
         })
-    }
-}
-
-impl KafkaError for NotCopyable {
-    fn code(&self) -> ErrorCode {
-        match self {
-            // The bytes may have changed on their way.
-            NotCopyable::Checksum(_) => ErrorCode::CORRUPT_MESSAGE,
-            NotCopyable::NotABatch(_) | NotCopyable::Header(_) | NotCopyable::Gap { .. } => ErrorCode::INVALID_RECORD,
-        }
     }
 }
 

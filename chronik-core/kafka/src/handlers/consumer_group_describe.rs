@@ -1,10 +1,10 @@
 //! ConsumerGroupDescribe (69): the state and members of consumer groups of the new protocol (KIP-848). Classic groups are reported as
 //! missing; clients then ask for them with DescribeGroups.
 
-use crate::kafka::authorized;
-use crate::kafka::coordination::{Refusal, describe};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve;
+use crate::authorized;
+use crate::coordination::{Refusal, describe};
+use crate::handler::{Call, Handler, Reply};
+use crate::resolve;
 use chronik_core::group::consumer::state::ConsumerGroup;
 use chronik_core::group::roster::records::Partitions;
 use chronik_core::metadata::Image;

@@ -1,10 +1,10 @@
 //! ConsumerGroupHeartbeat (68): a member of a consumer group of the new protocol joins, stays or leaves, and gets its assignment
 //! (KIP-848).
 
-use crate::groups::regex;
-use crate::kafka::coordination::{Refusal, check_subscription, coordinator_of_heartbeat};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve;
+use crate::coordination::{Refusal, check_subscription, coordinator_of_heartbeat};
+use crate::handler::{Call, Handler, Reply};
+use crate::resolve;
+use chronik_cluster::groups::regex;
 use chronik_config::Config;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::consumer::assignor::Assignor;

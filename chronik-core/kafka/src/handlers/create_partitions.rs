@@ -2,14 +2,14 @@
 
 pub use chronik_proto_kafka::api::create_partitions::CreatePartitionsRequest;
 
-use crate::error_codes::{KafkaError, code_and_message};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::quotas::decide_within;
+use crate::handler::{Call, Handler, Reply};
+use crate::quotas::decide_within;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::{self, Decision, MorePartitions};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::create_partitions::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::{KafkaError, code_and_message};
 use std::convert::Infallible;
 
 /// The first version with the error for an exceeded quota (KIP-599).

@@ -3,16 +3,17 @@
 
 pub use chronik_proto_kafka::api::create_topics::CreateTopicsRequest;
 
-use crate::audit::{AuditEvent, Kind, Outcome};
-use crate::error_codes::KafkaError;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::quotas::decide_within;
+use crate::audited::authorization_event;
+use crate::handler::{Call, Handler, Reply};
+use crate::quotas::decide_within;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::{self, ConfigChange, CreatedTopic, Decision, NewTopic};
 use chronik_core::metadata::{ConfigResource, Image, describe_config};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::create_topics::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
+use chronik_replicas::error_codes::KafkaError;
+use chronik_runtime::audit::{AuditEvent, Kind, Outcome};
 use std::convert::Infallible;
 
 /// The first version with the error for an exceeded quota (KIP-599).
@@ -89,7 +90,7 @@ fn audit(call: &Call, topic: &str, created: &CreatedTopic, by_cluster_right: boo
     if !log.wants(Kind::Other, Outcome::Allowed) {
         return;
     }
-    let event = || AuditEvent::authorization(context, Operation::Create, Resource::Topic(topic), Outcome::Allowed);
+    let event = || authorization_event(context, Operation::Create, Resource::Topic(topic), Outcome::Allowed);
     if by_cluster_right {
         log.record(event());
     }

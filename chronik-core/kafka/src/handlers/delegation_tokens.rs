@@ -12,12 +12,9 @@ pub use chronik_proto_kafka::api::describe_delegation_token::DescribeDelegationT
 pub use chronik_proto_kafka::api::expire_delegation_token::ExpireDelegationTokenRequest;
 pub use chronik_proto_kafka::api::renew_delegation_token::RenewDelegationTokenRequest;
 
-use crate::audit::{AuditEvent, Kind, Outcome};
-use crate::error_codes::KafkaError;
-use crate::identity::AuthenticationMethod;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::metadata::ProposeError;
-use crate::sasl::derived;
+use crate::audited::request_event;
+use crate::handler::{Call, Handler, Reply};
+use chronik_cluster::sasl::derived;
 use chronik_core::metadata::controller::{self, Decision, NewToken, TokenError};
 use chronik_core::metadata::{Credentials, Image};
 use chronik_core::security::{DelegationToken, Operation, Principal, Resource, USER};
@@ -27,6 +24,10 @@ use chronik_proto_kafka::api::describe_delegation_token::*;
 use chronik_proto_kafka::api::expire_delegation_token::ExpireDelegationTokenResponse;
 use chronik_proto_kafka::api::renew_delegation_token::RenewDelegationTokenResponse;
 use chronik_proto_kafka::{ErrorCode, Secret, Str, Uuid};
+use chronik_replicas::error_codes::KafkaError;
+use chronik_replicas::metadata::ProposeError;
+use chronik_runtime::audit::{Kind, Outcome};
+use chronik_runtime::identity::AuthenticationMethod;
 use std::collections::BTreeSet;
 
 /// The time in responses with an error.
@@ -65,7 +66,7 @@ fn record(call: &Call, id: Option<&str>, refused: Option<&TokenRequestError>) {
     if call.broker.audit.wants(Kind::Other, outcome) {
         let resource = id.map(|id| Resource::DelegationToken(id).type_and_name());
         let reason = refused.map(|why| why.to_string().into());
-        call.broker.audit.record(AuditEvent::request(&call.context, resource, outcome, reason));
+        call.broker.audit.record(request_event(&call.context, resource, outcome, reason));
     }
 }
 

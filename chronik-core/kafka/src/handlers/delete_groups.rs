@@ -1,17 +1,17 @@
 //! DeleteGroups (42): deletes groups without members, and their offsets (KIP-229). A share group is deleted after the states
 //! of its partitions.
 
-use crate::error_codes::{KafkaError, code_of};
-use crate::groups::stored;
-use crate::kafka::coordination::{coordinator, if_any, loaded};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::own_requests::OwnRequests;
-use crate::kafka::resolve::without_duplicates;
-use crate::kafka::shares::changes::carry_out;
+use crate::coordination::{coordinator, if_any, loaded};
+use crate::handler::{Call, Handler, Reply};
+use crate::own_requests::OwnRequests;
+use crate::resolve::without_duplicates;
+use crate::shares::changes::carry_out;
+use chronik_cluster::groups::stored;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::api::delete_groups::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::{KafkaError, code_of};
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 

@@ -2,18 +2,18 @@
 
 pub use chronik_proto_kafka::api::delete_records::DeleteRecordsRequest;
 
-use crate::kafka::broker::Broker;
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::reading::read_error;
-use crate::kafka::resolve;
-use crate::partitions::Partition;
-use crate::remote::RemoteError;
+use crate::broker::Broker;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::{Call, Handler, Reply};
+use crate::reading::read_error;
+use crate::resolve;
+use chronik_cluster::remote::RemoteError;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::remote::Commit;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_records::*;
+use chronik_replicas::partitions::Partition;
 use futures_util::future::join_all;
 use std::sync::Arc;
 

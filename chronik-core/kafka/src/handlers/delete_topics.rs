@@ -3,11 +3,9 @@
 
 pub use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
 
-use crate::error_codes::{KafkaError, code_and_message};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::quotas::decide_within;
-use crate::kafka::resolve;
-use crate::metadata::ProposeError;
+use crate::handler::{Call, Handler, Reply};
+use crate::quotas::decide_within;
+use crate::resolve;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, DeleteTopicError, DeletedTopic, TopicRef};
@@ -15,6 +13,8 @@ use chronik_core::security::{Operation, Resource};
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::delete_topics::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::{KafkaError, code_and_message};
+use chronik_replicas::metadata::ProposeError;
 use std::convert::Infallible;
 
 /// The first version with the error for an exceeded quota (KIP-599).

@@ -2,12 +2,12 @@
 
 pub use chronik_proto_kafka::api::describe_client_quotas::DescribeClientQuotasRequest;
 
-use crate::error_codes::with_message;
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::metadata::client_quotas::{BadFilter, EntityName, FilterPart, QuotaEntity, QuotaFilter, QuotaKey};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_client_quotas::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::with_message;
 use std::collections::BTreeMap;
 
 impl Handler for DescribeClientQuotasRequest {

@@ -2,8 +2,8 @@
 
 pub use chronik_proto_kafka::api::describe_cluster::DescribeClusterRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::{authorized, nodes};
+use crate::handler::{Call, Handler, Reply};
+use crate::{authorized, nodes};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_cluster::*;
 

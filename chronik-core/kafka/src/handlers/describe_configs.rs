@@ -6,20 +6,21 @@
 
 pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsRequest;
 
-use crate::engines::Stored;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::loggers::{self, BROKER_LOGGER, check_own_id};
-use crate::kafka::resolve;
-use crate::metadata::settings;
+use crate::handler::{Call, Handler, Reply};
+use crate::loggers::{self, BROKER_LOGGER, check_own_id};
+use crate::resolve;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::broker_config::{self, BrokerSettings};
 use chronik_core::metadata::controller::AlterResource;
 use chronik_core::metadata::describe_config::{self, ConfigEntry};
 use chronik_core::metadata::second_engine::{MOVE, SHADOW};
-use chronik_core::metadata::{ConfigResource, Image, names};
+use chronik_core::metadata::{ConfigResource, Image};
+use chronik_core::names;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_configs::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::engines::Stored;
+use chronik_replicas::metadata::settings;
 use std::borrow::Cow;
 
 /// A broker setting that is also reported for topics. A request that sets it for a topic has no effect.
@@ -28,8 +29,8 @@ pub(super) const STORAGE_SURVIVES: &str = "chronik.storage.survives";
 const UNKNOWN: &str = "unknown";
 
 /// Kafka's numbers for kinds of resources.
-pub(in crate::kafka) const TOPIC: i8 = 2;
-pub(in crate::kafka) const BROKER: i8 = 4;
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const BROKER: i8 = 4;
 pub(super) const CLIENT_METRICS: i8 = 16;
 pub(super) const GROUP: i8 = 32;
 

@@ -1,9 +1,9 @@
 //! DescribeGroups (15): the state and members of classic groups. A missing group is reported as `Dead`, and from
 //! version 6 as an error (KIP-1043).
 
-use crate::kafka::coordination::{coordinator, if_any};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::{authorized, resolve};
+use crate::coordination::{coordinator, if_any};
+use crate::handler::{Call, Handler, Reply};
+use crate::{authorized, resolve};
 use chronik_core::group::state::{Group, State};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_groups::*;

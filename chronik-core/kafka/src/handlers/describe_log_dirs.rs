@@ -2,15 +2,15 @@
 
 pub use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 
-use crate::kafka::broker::Broker;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::metadata::settings;
-use crate::partitions::Partition;
-use crate::partitions::disks::DiskReport;
+use crate::broker::Broker;
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::disks::DiskState;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_log_dirs::*;
+use chronik_replicas::metadata::settings;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::disks::DiskReport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

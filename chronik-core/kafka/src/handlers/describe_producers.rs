@@ -2,10 +2,10 @@
 
 pub use chronik_proto_kafka::api::describe_producers::DescribeProducersRequest;
 
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve;
-use chronik_core::metadata::names;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::{Call, Handler, Reply};
+use crate::resolve;
+use chronik_core::names;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_producers::*;

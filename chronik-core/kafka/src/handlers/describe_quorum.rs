@@ -3,13 +3,13 @@
 
 pub use chronik_proto_kafka::api::describe_quorum::DescribeQuorumRequest;
 
-use crate::cluster::node::QuorumStatus;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::handlers::raft_voters::RAFT;
-use crate::kafka::resolve;
+use crate::handler::{Call, Handler, Reply};
+use crate::handlers::raft_voters::RAFT;
+use crate::resolve;
+use chronik_cluster::quorum::node::QuorumStatus;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::names;
 use chronik_core::metadata::raft::Member;
+use chronik_core::names;
 use chronik_core::raft_transport::Endpoint;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::time::Monotonic;

@@ -2,10 +2,11 @@
 
 pub use chronik_proto_kafka::api::describe_topic_partitions::DescribeTopicPartitionsRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::{authorized, nodes, resolve};
+use crate::handler::{Call, Handler, Reply};
+use crate::{authorized, nodes, resolve};
 use chronik_core::ids::{LogId, NodeId};
-use chronik_core::metadata::{Image, Partition, names};
+use chronik_core::metadata::{Image, Partition};
+use chronik_core::names;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_topic_partitions::*;
 use chronik_proto_kafka::{ErrorCode, Str};

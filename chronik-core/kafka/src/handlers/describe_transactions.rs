@@ -2,8 +2,8 @@
 
 pub use chronik_proto_kafka::api::describe_transactions::DescribeTransactionsRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve;
+use crate::handler::{Call, Handler, Reply};
+use crate::resolve;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::txn::Partitions;
 use chronik_proto_kafka::ErrorCode;

@@ -2,13 +2,13 @@
 
 pub use chronik_proto_kafka::api::elect_leaders::ElectLeadersRequest;
 
-use crate::error_codes::{KafkaError, code_and_message};
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, ElectionKind};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::elect_leaders::*;
+use chronik_replicas::error_codes::{KafkaError, code_and_message};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;

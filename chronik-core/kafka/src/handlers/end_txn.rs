@@ -3,10 +3,10 @@
 
 pub use chronik_proto_kafka::api::end_txn::EndTxnRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::late_requests::{self, Kind};
-use crate::kafka::transactional::{check_id, fenced_code, fresh_producer_id, identity};
-use crate::transactions::ask;
+use crate::handler::{Call, Handler, Reply};
+use crate::late_requests::{self, Kind};
+use crate::transactional::{check_id, fenced_code, fresh_producer_id, identity};
+use chronik_cluster::transactions::ask;
 use chronik_core::txn::transitions::EPOCH_PER_TRANSACTION;
 use chronik_core::txn::{Decision, EndRequest, Identity, Transaction, TransactionError};
 use chronik_proto_kafka::ErrorCode;

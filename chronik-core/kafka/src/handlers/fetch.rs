@@ -5,13 +5,13 @@
 //! - `min_bytes` counts readable bytes, up to the limit of each partition, since the response cannot contain more.
 //! - A waiting fetch is woken by a new high watermark, a deletion, or its deadline. It never polls, and reads only
 //!   the partitions that have changed ([`reads`]).
-//! - Sessions (KIP-227) are in [`crate::kafka::fetch_sessions`]. From version 13 topics are named by id.
+//! - Sessions (KIP-227) are in [`crate::fetch_sessions`]. From version 13 topics are named by id.
 //! - Recently written or read records are in the page cache. The kernel sends them from their file, without a read
 //!   ([`chronik_core::wal::InFile`]).
 //! - A fetch reserves memory before it reads. It waits for memory only while it holds none. Partitions for which no
 //!   memory is left are omitted until the next fetch. So no fetch waits for memory that a waiting fetch holds.
 //! - Partitions whose reads wait for a device are read at the same time ([`queue`]).
-//! - A partition whose records are being downloaded has none until then ([`crate::remote::reads`]).
+//! - A partition whose records are being downloaded has none until then ([`chronik_cluster::remote::reads`]).
 //! - A fetch that exceeds its client's quota returns no partitions (KIP-219).
 //! - With `read_committed`, the response ends at the last stable offset and lists the aborted transactions in it. The
 //!   consumer skips their records.
@@ -28,12 +28,12 @@ mod replicas;
 
 pub use chronik_proto_kafka::api::fetch::FetchRequest;
 
-use crate::kafka::fetch_sessions::{FetchPosition, SessionError, SessionRequest, Target, TopicRef};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::{nodes, resolve};
+use crate::fetch_sessions::{FetchPosition, SessionError, SessionRequest, Target, TopicRef};
+use crate::handler::{Call, Handler, Reply};
+use crate::{nodes, resolve};
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, NodeId, Offset, TopicId};
-use chronik_core::metadata::names;
+use chronik_core::names;
 use chronik_core::partition::transactions;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::api::fetch::*;

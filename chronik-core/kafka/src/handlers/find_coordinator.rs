@@ -4,9 +4,9 @@
 //! The first request for a group creates `__consumer_offsets`, the first one for a transactional id `__transaction_state`. A
 //! broker is returned only if it serves the key already.
 
-use crate::coordinators::lookup::READY_TIMEOUT;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::nodes;
+use crate::handler::{Call, Handler, Reply};
+use crate::nodes;
+use chronik_cluster::coordinators::lookup::READY_TIMEOUT;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::{Operation, Resource};

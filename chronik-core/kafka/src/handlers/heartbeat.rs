@@ -1,11 +1,11 @@
 //! Heartbeat (12): keeps a member's session alive, and reports whether a rebalance has begun.
 
-use crate::error_codes::code_of;
-use crate::kafka::coordination::coordinator_of_members;
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::coordination::coordinator_of_members;
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::heartbeat::*;
+use chronik_replicas::error_codes::code_of;
 
 pub use chronik_proto_kafka::api::heartbeat::HeartbeatRequest;
 

@@ -4,8 +4,8 @@ pub use chronik_proto_kafka::api::incremental_alter_configs::IncrementalAlterCon
 
 use super::alter_configs::{Outcome, alter, response};
 use super::sent_back;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::loggers::{self, BROKER_LOGGER};
+use crate::handler::{Call, Handler, Reply};
+use crate::loggers::{self, BROKER_LOGGER};
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;

@@ -6,11 +6,11 @@
 
 pub use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::late_requests::{self, Kind};
-use crate::kafka::limits::with_warning;
-use crate::kafka::transactional::{check_id, fenced_code, fresh_producer_id, identity, next_producer_id};
-use crate::transactions::ask;
+use crate::handler::{Call, Handler, Reply};
+use crate::late_requests::{self, Kind};
+use crate::limits::with_warning;
+use crate::transactional::{check_id, fenced_code, fresh_producer_id, identity, next_producer_id};
+use chronik_cluster::transactions::ask;
 use chronik_core::security::{Operation, Resource, ResourceKind};
 use chronik_core::txn::{Identity, Transaction};
 use chronik_proto_kafka::api::init_producer_id::*;

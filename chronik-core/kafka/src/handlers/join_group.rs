@@ -1,15 +1,15 @@
 //! JoinGroup (11): joins a classic group or its next generation. The response is sent when the rebalance is complete.
 
-use crate::error_codes::KafkaError;
-use crate::kafka::coordination::{coordinator_of_members, with_room};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::limits::with_warning;
+use crate::coordination::{coordinator_of_members, with_room};
+use crate::handler::{Call, Handler, Reply};
+use crate::limits::with_warning;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::joining::Join;
 use chronik_core::group::members::Protocol;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::join_group::*;
+use chronik_replicas::error_codes::KafkaError;
 
 pub use chronik_proto_kafka::api::join_group::JoinGroupRequest;
 

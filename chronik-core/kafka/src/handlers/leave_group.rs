@@ -1,11 +1,11 @@
 //! LeaveGroup (13): removes members from a classic group. From version 3 a request may contain several (KIP-345).
 
-use crate::error_codes::code_of;
-use crate::kafka::coordination::coordinator_of_members;
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::coordination::coordinator_of_members;
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::group::membership::Leaver;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::api::leave_group::*;
+use chronik_replicas::error_codes::code_of;
 
 pub use chronik_proto_kafka::api::leave_group::LeaveGroupRequest;
 

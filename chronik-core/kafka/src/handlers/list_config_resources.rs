@@ -4,8 +4,8 @@
 pub use chronik_proto_kafka::api::list_config_resources::ListConfigResourcesRequest;
 
 use super::describe_configs::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::loggers::BROKER_LOGGER;
+use crate::handler::{Call, Handler, Reply};
+use crate::loggers::BROKER_LOGGER;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::list_config_resources::*;
 use chronik_proto_kafka::{ErrorCode, Str};

@@ -1,6 +1,6 @@
 //! ListGroups (16): all groups, optionally filtered by state (KIP-518) and type (KIP-848).
 
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::list_groups::*;
 use chronik_proto_kafka::{ErrorCode, Str};

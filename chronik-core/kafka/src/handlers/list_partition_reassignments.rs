@@ -2,7 +2,7 @@
 
 pub use chronik_proto_kafka::api::list_partition_reassignments::ListPartitionReassignmentsRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller;
 use chronik_core::security::{Operation, Resource};

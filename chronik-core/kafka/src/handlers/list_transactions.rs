@@ -3,7 +3,7 @@
 
 pub use chronik_proto_kafka::api::list_transactions::ListTransactionsRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_config::expressions::{self, Dialect};
 use chronik_core::security::{Operation, Resource};
 use chronik_core::txn::{State, Transaction};

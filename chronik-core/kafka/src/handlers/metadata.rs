@@ -8,12 +8,13 @@
 //! - A topic that the client may not describe is omitted from the list of all topics. If it is named, the answer does not
 //!   tell whether it exists.
 
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::{authorized, failover, nodes, resolve};
+use crate::fetch_sessions::TopicRef;
+use crate::handler::{Call, Handler, Reply};
+use crate::{authorized, failover, nodes, resolve};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::controller::NewTopic;
-use chronik_core::metadata::{Image, Partition, Topic, names};
+use chronik_core::metadata::{Image, Partition, Topic};
+use chronik_core::names;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::metadata::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};

@@ -65,7 +65,7 @@ pub mod unregister_broker;
 pub mod update_features;
 pub mod write_txn_markers;
 
-use super::handler::{Api, api};
+use crate::handler::{Api, api};
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 
 /// All supported APIs, ordered by key.

@@ -1,17 +1,17 @@
 //! OffsetCommit (8): stores a group's offsets. The response is sent when they are committed. From version 10 topics are
 //! named by id.
 
-use crate::error_codes::KafkaError;
-use crate::groups::stored;
-use crate::kafka::committing::{CheckedOffsets, SentOffset};
-use crate::kafka::coordination::{coordinator, with_room};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve;
+use crate::committing::{CheckedOffsets, SentOffset};
+use crate::coordination::{coordinator, with_room};
+use crate::handler::{Call, Handler, Reply};
+use crate::resolve;
+use chronik_cluster::groups::stored;
 use chronik_core::group::GroupError;
 use chronik_core::group::offsets::Commit;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_commit::*;
+use chronik_replicas::error_codes::KafkaError;
 
 pub use chronik_proto_kafka::api::offset_commit::OffsetCommitRequest;
 

@@ -1,13 +1,13 @@
 //! OffsetDelete (47): deletes a group's offsets, except those of topics that the group is subscribed to (KIP-496).
 
-use crate::error_codes::KafkaError;
-use crate::groups::stored;
-use crate::kafka::coordination::{coordinator_of_members, if_any};
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::coordination::{coordinator_of_members, if_any};
+use crate::handler::{Call, Handler, Reply};
+use chronik_cluster::groups::stored;
 use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_delete::*;
+use chronik_replicas::error_codes::KafkaError;
 use std::collections::BTreeMap;
 
 pub use chronik_proto_kafka::api::offset_delete::OffsetDeleteRequest;

@@ -7,12 +7,11 @@
 //! A missing offset is reported as −1 without an error, even if the group does not exist. A null list of topics selects
 //! all offsets of a group.
 
-use crate::error_codes::KafkaError;
-use crate::groups::GroupShard;
-use crate::kafka::coordination::{coordinator, if_any, loaded};
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve;
+use crate::coordination::{coordinator, if_any, loaded};
+use crate::fetch_sessions::TopicRef;
+use crate::handler::{Call, Handler, Reply};
+use crate::resolve;
+use chronik_cluster::groups::GroupShard;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::committed::Offsets;
 use chronik_core::group::kept_offsets::kept_id;
@@ -22,6 +21,7 @@ use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::offset_fetch::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
+use chronik_replicas::error_codes::KafkaError;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 

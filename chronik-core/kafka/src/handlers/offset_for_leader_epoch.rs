@@ -3,10 +3,10 @@
 
 pub use chronik_proto_kafka::api::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::reading::{end_of_source_epochs, with_uploaded_epochs};
-use crate::kafka::resolve;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::{Call, Handler, Reply};
+use crate::reading::{end_of_source_epochs, with_uploaded_epochs};
+use crate::resolve;
 use chronik_core::ids::LeaderEpoch;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;

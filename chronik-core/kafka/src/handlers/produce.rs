@@ -5,7 +5,7 @@
 //!
 //! **Hot path.** The task of the connection checks, appends and writes the batches. With acks=1 the result is available
 //! when the write returns. Only large compressed batches, and batches that must be converted, are processed in another
-//! thread ([`crate::kafka::recode`]); the connection's next request waits until they are appended.
+//! thread ([`crate::recode`]); the connection's next request waits until they are appended.
 //!
 //! [`transactional`]: batches of transactions. [`first_batches`] must learn of each refused batch before the next request.
 //! [`validated`]: batches of topics that validate schemas. [`busy`]: batches that wait for their engine. [`refusal`]: the errors of
@@ -24,18 +24,14 @@ use self::refusal::{check_duplicate, refused, refused_by_leader, too_early};
 use self::response::{answer_when_stored, close_on_error, refuse_all, respond, take_acks};
 use self::transactional::{Transaction, Waiting};
 use self::validated::{Checking, Unvalidated};
-use crate::error_codes::KafkaError;
-use crate::kafka::answer::Close;
-use crate::kafka::broker::Broker;
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::first_batches;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::late_requests;
-use crate::kafka::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
-use crate::kafka::resolve;
-use crate::partitions::ack_latency::AckSampleSlot;
-use crate::partitions::partition::{AckReceiver, AppendOptions};
-use crate::partitions::{Partition, gathering};
+use crate::answer::Close;
+use crate::broker::Broker;
+use crate::fetch_sessions::TopicRef;
+use crate::first_batches;
+use crate::handler::{Call, Handler, Reply};
+use crate::late_requests;
+use crate::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
+use crate::resolve;
 use chronik_core::batch::{CheckedBatch, Header, Rejection, Rules};
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::metadata::{Topic, TopicConfig};
@@ -46,6 +42,10 @@ use chronik_core::vitals::clock::Leeway;
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::produce::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
+use chronik_replicas::error_codes::KafkaError;
+use chronik_replicas::partitions::ack_latency::AckSampleSlot;
+use chronik_replicas::partitions::partition::{AckReceiver, AppendOptions};
+use chronik_replicas::partitions::{Partition, gathering};
 use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,10 +7,8 @@
 pub use chronik_proto_kafka::api::add_raft_voter::AddRaftVoterRequest;
 pub use chronik_proto_kafka::api::remove_raft_voter::RemoveRaftVoterRequest;
 
-use crate::error_codes::{KafkaError, code_and_message};
-use crate::kafka::broker::ClusterHandles;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::runtime::Runtime;
+use crate::broker::ClusterHandles;
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{VoterChange, VoterChangeError, VoterDelay, VoterStep};
 use chronik_core::metadata::requests::{Answer, Request};
@@ -19,9 +17,11 @@ use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::add_raft_voter::{AddRaftVoterResponse, Listener};
 use chronik_proto_kafka::api::remove_raft_voter::RemoveRaftVoterResponse;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::{KafkaError, code_and_message};
+use chronik_runtime::Runtime;
 use std::time::Duration;
 
-pub use chronik_client::RAFT;
+pub use chronik_wire::RAFT;
 /// The maximum duration of a change, whatever the client's timeout is. Equal to that of forwarded requests.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The duration for RemoveRaftVoter, which has no timeout: shorter than the default timeout of clients, 30 s, so that

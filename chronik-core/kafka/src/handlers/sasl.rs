@@ -1,10 +1,10 @@
-//! SaslHandshake (17) and SaslAuthenticate (36). [`crate::kafka::authentication::session`] serves them where clients authenticate. Requests
+//! SaslHandshake (17) and SaslAuthenticate (36). [`crate::authentication::session`] serves them where clients authenticate. Requests
 //! arrive here if there is nothing to do: the listener does not use SASL, or SaslHandshake is missing.
 
 pub use chronik_proto_kafka::api::sasl_authenticate::SaslAuthenticateRequest;
 pub use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::sasl_authenticate::SaslAuthenticateResponse;
 use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeResponse;

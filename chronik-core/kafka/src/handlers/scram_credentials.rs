@@ -10,10 +10,9 @@ pub use chronik_proto_kafka::api::alter_user_scram_credentials::AlterUserScramCr
 pub use chronik_proto_kafka::api::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 
 use super::actions::{self, Actions, Asked};
-use crate::error_codes::{KafkaError, code_and_message};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::sasl::scram;
+use crate::handler::{Call, Handler, Reply};
 use bytes::Bytes;
+use chronik_cluster::sasl::scram;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, AlterScramError, ScramAlteration};
 use chronik_core::metadata::records::OLD_PASSWORDS_SINCE;
@@ -22,6 +21,7 @@ use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::alter_user_scram_credentials::*;
 use chronik_proto_kafka::api::describe_user_scram_credentials::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::{KafkaError, code_and_message};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;

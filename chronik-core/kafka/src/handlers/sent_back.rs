@@ -10,7 +10,7 @@
 //! chronik's own commands send only what their user has typed, so they get the refusal.
 
 use super::describe_configs::{self, STORAGE_SURVIVES, TOPIC, secured};
-use crate::kafka::handler::Call;
+use crate::handler::Call;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration, SuperUsers};
 use chronik_core::metadata::describe_config::{self, ConfigEntry};

@@ -1,18 +1,18 @@
 //! ShareFetch (78) and ShareAcknowledge (79): a member of a share group acquires records, and acknowledges them (KIP-932).
 //!
 //! Acknowledgements take effect when the request arrives, and are answered when they are stored. Meanwhile the same request can
-//! acquire further records. [`crate::kafka::shares`] does the work.
+//! acquire further records. [`crate::shares`] does the work.
 
-use crate::kafka::coordination::Refusal;
-use crate::kafka::coordination::{authorize, check_enabled};
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::nodes;
-use crate::kafka::resolve::{self, by_topic, log_id};
-use crate::kafka::shares::acknowledging::{self, Acknowledged, Acknowledger};
-use crate::kafka::shares::check_group_id;
-use crate::kafka::shares::fetching::{self, Wanted};
-use crate::kafka::shares::sessions::{CLOSE, OPEN, Session, SessionRequest};
+use crate::coordination::Refusal;
+use crate::coordination::{authorize, check_enabled};
+use crate::fetch_sessions::TopicRef;
+use crate::handler::{Call, Handler, Reply};
+use crate::nodes;
+use crate::resolve::{self, by_topic, log_id};
+use crate::shares::acknowledging::{self, Acknowledged, Acknowledger};
+use crate::shares::check_group_id;
+use crate::shares::fetching::{self, Wanted};
+use crate::shares::sessions::{CLOSE, OPEN, Session, SessionRequest};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::group_config::{GroupType, ShareGroupConfig};
 use chronik_core::security::Operation;

@@ -3,11 +3,11 @@
 
 use super::consumer_group_describe;
 use super::consumer_group_heartbeat::{answered, refused};
-use crate::kafka::coordination::{Refusal, check_subscription, coordinator_of_heartbeat, describe};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::own_requests::OwnRequests;
-use crate::kafka::shares::changes;
-use crate::kafka::{authorized, resolve};
+use crate::coordination::{Refusal, check_subscription, coordinator_of_heartbeat, describe};
+use crate::handler::{Call, Handler, Reply};
+use crate::own_requests::OwnRequests;
+use crate::shares::changes;
+use crate::{authorized, resolve};
 use chronik_core::group::roster::members::LEAVE;
 use chronik_core::group::share::heartbeat::Heartbeat;
 use chronik_core::group::share::states::StateChanges;

@@ -1,19 +1,19 @@
 //! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92): the start offsets of share groups.
 //! Clients send them to the group's coordinator, which asks the share coordinators.
 
-use crate::groups::GroupShard;
-use crate::kafka::coordination::{Refusal, check_enabled, coordinator_of_members, with_room};
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::own_requests::OwnRequests;
-use crate::kafka::resolve;
-use crate::kafka::shares::changes::{carry_out, decided};
-use crate::kafka::shares::{check_group_id, states};
+use crate::coordination::{Refusal, check_enabled, coordinator_of_members, with_room};
+use crate::fetch_sessions::TopicRef;
+use crate::handler::{Call, Handler, Reply};
+use crate::own_requests::OwnRequests;
+use crate::resolve;
+use crate::shares::changes::{carry_out, decided};
+use crate::shares::{check_group_id, states};
+use chronik_cluster::groups::GroupShard;
 use chronik_core::group::roster::records::Partitions;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::GroupType;
-use chronik_core::metadata::names::SHARE_GROUP_STATE;
+use chronik_core::names::SHARE_GROUP_STATE;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::share::state::NOT_STARTED;
 use chronik_proto_kafka::api::share_group_offsets::*;

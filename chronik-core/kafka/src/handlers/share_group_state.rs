@@ -1,13 +1,12 @@
 //! InitializeShareGroupState (83), ReadShareGroupState (84), WriteShareGroupState (85), DeleteShareGroupState (86) and
 //! ReadShareGroupStateSummary (87): the requests of brokers to a share coordinator.
 
-use crate::coordinators::shard::Shard;
-use crate::error_codes::KafkaError;
-use crate::kafka::coordination::{Refusal, check_enabled, too_large};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve::{by_topic, log_id};
-use crate::kafka::shares::states::{batches_to_wire, state_of_wire};
-use crate::share_states::ShareKind;
+use crate::coordination::{Refusal, check_enabled, too_large};
+use crate::handler::{Call, Handler, Reply};
+use crate::resolve::{by_topic, log_id};
+use crate::shares::states::{batches_to_wire, state_of_wire};
+use chronik_cluster::coordinators::shard::Shard;
+use chronik_cluster::share_states::ShareKind;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::{Operation, Resource};
@@ -15,6 +14,7 @@ use chronik_core::share::coordinator::{Command, ShareKey, Stored};
 use chronik_core::share::state::NOT_STARTED;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::share_group_state::*;
+use chronik_replicas::error_codes::KafkaError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

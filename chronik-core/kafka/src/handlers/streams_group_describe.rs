@@ -1,9 +1,9 @@
 //! StreamsGroupDescribe (89): the topology, the members and the tasks of streams groups (KIP-1071).
 
 use super::streams_group_heartbeat::{endpoint, task_ids};
-use crate::kafka::coordination::{Refusal, describe};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::{authorized, resolve};
+use crate::coordination::{Refusal, describe};
+use crate::handler::{Call, Handler, Reply};
+use crate::{authorized, resolve};
 use chronik_core::group::roster::records::Partitions;
 use chronik_core::group::streams::records::{self, InternalTopic, Role, Tasks};
 use chronik_core::group::streams::{StreamsGroup, TaskOffsets, assignor};

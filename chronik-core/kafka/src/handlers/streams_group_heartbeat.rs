@@ -2,9 +2,9 @@
 //!
 //! The broker creates the internal topics of the topology, if the client may create them.
 
-use crate::kafka::coordination::{Refusal, authorize_topics, coordinator_of_heartbeat, texts_bytes, too_large};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::internal_topics;
+use crate::coordination::{Refusal, authorize_topics, coordinator_of_heartbeat, texts_bytes, too_large};
+use crate::handler::{Call, Handler, Reply};
+use crate::internal_topics;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::limits::{ELEMENT_BYTES, FIELD_BYTES_MAX, SUBTOPOLOGY_ID_BYTES_MAX};
 use chronik_core::group::roster::members::LEAVE_FOR_A_WHILE;

@@ -1,15 +1,15 @@
 //! SyncGroup (14): the group leader sends the assignments of a generation, and each member receives its own. The
 //! response is sent when they are stored.
 
-use crate::error_codes::KafkaError;
-use crate::kafka::coordination::coordinator_of_members;
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::coordination::coordinator_of_members;
+use crate::handler::{Call, Handler, Reply};
 use bytes::Bytes;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::membership::Sync;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::sync_group::*;
+use chronik_replicas::error_codes::KafkaError;
 
 pub use chronik_proto_kafka::api::sync_group::SyncGroupRequest;
 

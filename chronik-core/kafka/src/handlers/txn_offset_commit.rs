@@ -6,17 +6,14 @@
 
 pub use chronik_proto_kafka::api::txn_offset_commit::TxnOffsetCommitRequest;
 
-use crate::error_codes::KafkaError;
-use crate::groups::stored;
-use crate::kafka::committing::{CheckedOffsets, SentOffset};
-use crate::kafka::coordination::{coordinator_of_members, loaded, with_room};
-use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::late_requests::{self, Kind};
-use crate::kafka::resolve;
-use crate::kafka::transactional::{check_id, identity};
-use crate::partitions::Partition;
-use crate::partitions::partition::turns::{Turn, TurnError};
-use crate::transactions::adding::PartitionsOfTransaction;
+use crate::committing::{CheckedOffsets, SentOffset};
+use crate::coordination::{coordinator_of_members, loaded, with_room};
+use crate::handler::{Call, Handler, Reply};
+use crate::late_requests::{self, Kind};
+use crate::resolve;
+use crate::transactional::{check_id, identity};
+use chronik_cluster::groups::stored;
+use chronik_cluster::transactions::adding::PartitionsOfTransaction;
 use chronik_core::coordinator::WriteTransaction;
 use chronik_core::group::GroupError;
 use chronik_core::group::offsets::Commit;
@@ -25,6 +22,9 @@ use chronik_core::security::Operation;
 use chronik_core::txn::Identity;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::txn_offset_commit::*;
+use chronik_replicas::error_codes::KafkaError;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::partition::turns::{Turn, TurnError};
 use std::sync::Arc;
 
 const TOPIC_IDS_SINCE: i16 = 6;

@@ -4,14 +4,14 @@
 
 pub use chronik_proto_kafka::api::unregister_broker::UnregisterBrokerRequest;
 
-use crate::error_codes::{KafkaError, code_and_message};
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, NotRegistered};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::unregister_broker::*;
+use chronik_replicas::error_codes::{KafkaError, code_and_message};
 
 /// Why a broker was not unregistered.
 #[derive(Debug, thiserror::Error)]

@@ -2,12 +2,12 @@
 
 pub use chronik_proto_kafka::api::update_features::UpdateFeaturesRequest;
 
-use crate::error_codes::code_and_message;
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::metadata::controller::{self, FeatureUpdate, UpdateKind};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::update_features::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::error_codes::code_and_message;
 use std::collections::BTreeSet;
 
 /// The last version with a separate result for each feature.

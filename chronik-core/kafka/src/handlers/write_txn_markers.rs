@@ -3,7 +3,7 @@
 
 pub use chronik_proto_kafka::api::write_txn_markers::WriteTxnMarkersRequest;
 
-use crate::kafka::handler::{Call, Handler, Reply};
+use crate::handler::{Call, Handler, Reply};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::write_txn_markers::*;

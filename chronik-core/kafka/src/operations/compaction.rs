@@ -2,11 +2,11 @@
 
 use super::handlers::of_topic;
 use super::{Outcome, invalid};
-use crate::kafka::handler::Call;
-use crate::metrics::CompactionObstacle;
-use chronik_client::operations::DescribeCompaction;
-use chronik_client::operations::reports::{Compaction, UncompactedLog};
+use crate::handler::Call;
 use chronik_core::ids::LogId;
+use chronik_runtime::metrics::CompactionObstacle;
+use chronik_wire::operations::DescribeCompaction;
+use chronik_wire::operations::reports::{Compaction, UncompactedLog};
 
 pub(super) async fn describe(
     call: Call,

@@ -2,15 +2,15 @@
 
 use super::promotions;
 use super::{Outcome, invalid};
-use crate::kafka::broker::Broker;
-use crate::kafka::handler::Call;
-use crate::partitions::disks::DiskReport;
-use chronik_client::operations::disks::{Disk, NodeDisks};
-use chronik_client::operations::{DescribeDisks, DrainDisk, ForgetDisk, ReplaceDisk};
+use crate::broker::Broker;
+use crate::handler::Call;
 use chronik_core::disks::fitness::Lack;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::problems::disks::DiskFacts;
 use chronik_core::security::{Operation, Resource};
+use chronik_replicas::partitions::disks::DiskReport;
+use chronik_wire::operations::disks::{Disk, NodeDisks};
+use chronik_wire::operations::{DescribeDisks, DrainDisk, ForgetDisk, ReplaceDisk};
 use std::time::Duration;
 
 /// How long a change of `cordoned.log.dirs` waits for the disks of its node, which has them in memory.
@@ -55,7 +55,7 @@ impl Broker {
     }
 
     /// The room on a node's only disk is a problem of the node, so it is left out here.
-    pub(in crate::kafka) fn disk_facts(&self) -> Vec<DiskFacts> {
+    pub(crate) fn disk_facts(&self) -> Vec<DiskFacts> {
         let mut all = self.disks.report();
         if let [only] = &mut all[..] {
             if only.lack.as_ref().is_none_or(|lack| *lack == Lack::Room) {
@@ -85,7 +85,7 @@ impl Broker {
     }
 
     /// The paths of a node's disks that take replicas. `None` if the node does not answer.
-    pub(in crate::kafka) async fn log_dirs_of(&self, node: NodeId) -> Option<Vec<String>> {
+    pub(crate) async fn log_dirs_of(&self, node: NodeId) -> Option<Vec<String>> {
         let disks = if node == self.node {
             self.describe_disks()
         } else {

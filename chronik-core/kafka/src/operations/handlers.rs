@@ -1,19 +1,14 @@
 //! The handlers of the host's operations. The larger ones are in [`move_report`] and [`undo`].
 
 use super::{Operations, Outcome, ask, disks, invalid, mirrors, moves, queues, sessions};
-use crate::cluster::balancing::LoadSource;
-use crate::cluster::load;
-use crate::error_codes::{KafkaError, with_message};
-use crate::kafka::broker::Broker;
-use crate::kafka::handler::Call;
-use crate::kafka::handlers::alter_configs;
-use crate::kafka::{move_report, nodes, registry, undo};
-use crate::metrics::{ShareSample, shares};
-use crate::repair;
+use crate::broker::Broker;
+use crate::handler::Call;
+use crate::handlers::alter_configs;
+use crate::{move_report, nodes, registry, undo};
 use async_trait::async_trait;
-use chronik_client::operations::CompleteTransaction;
-use chronik_client::operations::repair::{Offer, Position, SpareOffer, Step};
-use chronik_client::operations::*;
+use chronik_cluster::quorum::balancing::LoadSource;
+use chronik_cluster::quorum::load;
+use chronik_cluster::repair;
 use chronik_core::causes::with_causes;
 use chronik_core::copies::inventory::Holding;
 use chronik_core::ids::{NodeId, Offset, TopicId};
@@ -24,6 +19,11 @@ use chronik_core::metadata::topic_config::COMPACT_REQUEST;
 use chronik_core::metadata::{Topic, backup, rebalancing};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::error_codes::{KafkaError, with_message};
+use chronik_runtime::metrics::{ShareSample, shares};
+use chronik_wire::operations::CompleteTransaction;
+use chronik_wire::operations::repair::{Offer, Position, SpareOffer, Step};
+use chronik_wire::operations::*;
 use std::convert::Infallible;
 use std::time::Duration;
 

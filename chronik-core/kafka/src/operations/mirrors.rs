@@ -2,19 +2,21 @@
 //! from a backup.
 
 use super::Outcome;
-use crate::audit::{self, AuditEvent, Kind};
-use crate::error_codes::{KafkaError, with_message};
-use crate::kafka::handler::Call;
-use chronik_client::operations::mirrors::{Packed, pack, unpack};
-use chronik_client::operations::{BeginRestore, DescribeMirroredSettings, EndRestore, StoreMirroredSettings};
-use chronik_client::operations::{ChangeMirrors, CreateMirrors, DescribeMirrors, ReportMirrors, StoreSourceEpochs};
+use crate::audited::{config_change_event, request_event};
+use crate::handler::Call;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::controller::{self, ConfigChange, Decision, MirrorsReply};
-use chronik_core::metadata::mirror::settings::{self, MirroredSettingRecord, StoreSettingsError};
-use chronik_core::metadata::mirror::{MIRROR, Mirrored, State};
+use chronik_core::metadata::mirror::settings::{self, MirroredSettingRecord};
+use chronik_core::metadata::mirror::{MIRROR, Mirrored};
 use chronik_core::metadata::{ConfigResource, Image};
+use chronik_core::partition::mirrored::State;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::error_codes::{KafkaError, with_message};
+use chronik_runtime::audit::{self, Kind};
+use chronik_wire::operations::mirrors::{Packed, pack, unpack};
+use chronik_wire::operations::{BeginRestore, DescribeMirroredSettings, EndRestore, StoreMirroredSettings};
+use chronik_wire::operations::{ChangeMirrors, CreateMirrors, DescribeMirrors, ReportMirrors, StoreSourceEpochs};
 use std::convert::Infallible;
 
 type EachTopic = Vec<Result<Packed<Mirrored>, String>>;
@@ -28,12 +30,7 @@ fn require_super_user(call: &Call) -> Outcome<()> {
     }
     if call.broker.audit.wants(Kind::Other, audit::Outcome::Denied) {
         let resource = Some(Resource::Cluster.type_and_name());
-        call.broker.audit.record(AuditEvent::request(
-            &call.context,
-            resource,
-            audit::Outcome::Denied,
-            Some(WHY.into()),
-        ));
+        call.broker.audit.record(request_event(&call.context, resource, audit::Outcome::Denied, Some(WHY.into())));
     }
     Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, WHY.to_owned()))
 }
@@ -60,7 +57,7 @@ fn record(call: &Call, topic: &Mirrored, before: Option<State>) {
     if call.broker.audit.wants(Kind::Other, audit::Outcome::Allowed) {
         let (before, after) = (before.map(|state| state.to_string()), Some(state.to_string()));
         let change = ConfigChange { resource: ConfigResource::Topic(name.clone()), name: MIRROR.into(), before, after };
-        call.broker.audit.record(AuditEvent::config_change(&call.context, change));
+        call.broker.audit.record(config_change_event(&call.context, change));
     }
 }
 
@@ -109,12 +106,6 @@ pub(super) async fn report(call: Call, request: ReportMirrors) -> Outcome<()> {
     decide(&call, move |image| controller::report_mirrors(image, &reports, now)).await
 }
 
-impl KafkaError for StoreSettingsError {
-    fn code(&self) -> ErrorCode {
-        ErrorCode::POLICY_VIOLATION
-    }
-}
-
 pub(super) async fn describe_settings(
     call: Call,
     DescribeMirroredSettings { kind }: DescribeMirroredSettings,
@@ -138,7 +129,7 @@ fn record_restore(call: &Call, name: &str, step: &str) {
     tracing::info!("the restore of topic {name} from a backup {step}");
     if call.broker.audit.wants(Kind::Other, audit::Outcome::Allowed) {
         let (resource, reason) = (Resource::Topic(name).type_and_name(), format!("its restore from a backup {step}"));
-        let event = AuditEvent::request(&call.context, Some(resource), audit::Outcome::Allowed, Some(reason.into()));
+        let event = request_event(&call.context, Some(resource), audit::Outcome::Allowed, Some(reason.into()));
         call.broker.audit.record(event);
     }
 }

@@ -1,4 +1,4 @@
-//! ChronikOperation (20001): checks the rights of the operations in [`chronik_client::operations`], and calls their handlers.
+//! ChronikOperation (20001): checks the rights of the operations in [`chronik_wire::operations`], and calls their handlers.
 //!
 //! - `handlers`: the handlers of the host. The server adds its own with [`Operations::serve`].
 
@@ -12,19 +12,19 @@ mod queues;
 pub(super) mod sessions;
 mod users;
 
-use super::broker::Broker;
-use super::handler::{Call, Handler, Reply};
-use crate::cluster::forward;
-use crate::error_codes::{CodeAndMessage, with_message};
-use crate::runtime::lock;
+use crate::broker::Broker;
+use crate::handler::{Call, Handler, Reply};
 use bytes::Bytes;
-use chronik_client::operations::{BeginRestore, ChangeMirrors, CreateMirrors, ReportMirrors, StoreSourceEpochs};
-use chronik_client::operations::{DescribeLoss, Operation, Place, Right, Schemas, StoreMirroredSettings};
+use chronik_cluster::quorum::forward;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::Answer;
 use chronik_core::security::Resource;
 use chronik_proto_kafka::api::chronik_operation::{ChronikOperationRequest, ChronikOperationResponse};
 use chronik_proto_kafka::{Decoder, ErrorCode, Request, decode_request, decode_response};
+use chronik_replicas::error_codes::{CodeAndMessage, with_message};
+use chronik_runtime::lock;
+use chronik_wire::operations::{BeginRestore, ChangeMirrors, CreateMirrors, ReportMirrors, StoreSourceEpochs};
+use chronik_wire::operations::{DescribeLoss, Operation, Place, Right, Schemas, StoreMirroredSettings};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

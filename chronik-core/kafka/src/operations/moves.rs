@@ -1,13 +1,14 @@
 //! The handlers of `chronik cluster drain --cancel` and `chronik topic replicas --reduce`.
 
 use super::{Outcome, invalid};
-use crate::audit::{self, AuditEvent, Kind};
-use crate::error_codes::KafkaError;
-use crate::kafka::handler::Call;
-use crate::metadata::settings::internal_replicas;
-use chronik_client::operations::{CancelDrain, ReduceReplicas, reports};
+use crate::audited::config_change_event;
+use crate::handler::Call;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::{self, Decision, Reduced, Reduction};
+use chronik_replicas::error_codes::KafkaError;
+use chronik_replicas::metadata::settings::internal_replicas;
+use chronik_runtime::audit::{self, Kind};
+use chronik_wire::operations::{CancelDrain, ReduceReplicas, reports};
 use std::convert::Infallible;
 
 pub(super) async fn cancel_drain(call: Call, CancelDrain { node }: CancelDrain) -> Outcome<()> {
@@ -18,9 +19,7 @@ pub(super) async fn cancel_drain(call: Call, CancelDrain { node }: CancelDrain) 
     });
     let changes = decided.await.map_err(|why| why.code_and_message())?;
     if call.broker.audit.wants(Kind::Other, audit::Outcome::Allowed) {
-        changes
-            .into_iter()
-            .for_each(|change| call.broker.audit.record(AuditEvent::config_change(&call.context, change)));
+        changes.into_iter().for_each(|change| call.broker.audit.record(config_change_event(&call.context, change)));
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! Lets each node promote its best log before an operator gives up a disk. The election then compares those logs.
 
 use super::{Outcome, invalid};
-use crate::kafka::broker::Broker;
-use crate::kafka::handler::Call;
-use chronik_client::operations::PromoteLogs;
-use chronik_client::operations::repair::Position;
+use crate::broker::Broker;
+use crate::handler::Call;
 use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_wire::operations::PromoteLogs;
+use chronik_wire::operations::repair::Position;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,16 +2,16 @@
 
 use super::Outcome;
 use super::handlers::set_in;
-use crate::kafka::handler::Call;
-use crate::kafka::own_requests::OwnRequests;
-use crate::kafka::shares::outdated;
-use chronik_client::operations::reports::{GroupWaits, PartitionWaits};
-use chronik_client::operations::{DescribeWaits, PauseGroup};
+use crate::handler::Call;
+use crate::own_requests::OwnRequests;
+use crate::shares::outdated;
 use chronik_core::metadata::apply::RESOURCE_GROUP;
 use chronik_core::metadata::controller::AlterResource;
 use chronik_core::metadata::group_config::table::PAUSED;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::share::waits::{Waiting, WaitingPartition};
+use chronik_wire::operations::reports::{GroupWaits, PartitionWaits};
+use chronik_wire::operations::{DescribeWaits, PauseGroup};
 
 pub(super) async fn pause(call: Call, PauseGroup { group, pauses }: PauseGroup) -> Outcome<()> {
     let resource = AlterResource { kind: RESOURCE_GROUP as i8, name: group };

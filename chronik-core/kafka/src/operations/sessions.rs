@@ -1,30 +1,24 @@
 //! The controller's part of the console's sessions. A change is acknowledged when all active brokers have applied it.
 
 use super::Outcome;
-use crate::error_codes::{KafkaError, with_message};
-use crate::kafka::broker::Broker;
-use crate::kafka::handler::Call;
-use crate::kafka::handlers::actions::{self, Actions};
-use crate::metadata::ProposeError;
-use chronik_client::operations::{EndSession, LogOutUser, OpenSession};
+use crate::broker::Broker;
+use crate::handler::Call;
+use crate::handlers::actions::{self, Actions};
 use chronik_core::metadata::controller::{self, Decision, OpenSessionError};
 use chronik_core::metadata::sessions::{Session, SessionId};
 use chronik_core::metadata::{Credentials, Image};
 use chronik_core::security::ScramMechanism;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::error_codes::{KafkaError, with_message};
+use chronik_replicas::metadata::ProposeError;
+use chronik_wire::operations::{EndSession, LogOutUser, OpenSession};
 use ring::digest::{Context, SHA256};
 use std::convert::Infallible;
 use std::iter::once;
 
-impl KafkaError for OpenSessionError {
-    fn code(&self) -> ErrorCode {
-        ErrorCode::POLICY_VIOLATION
-    }
-}
-
 /// Changes whenever a present or an old password of the user changes.
-pub(in crate::kafka) fn passwords_digest(credentials: &Credentials, user: &str) -> Vec<u8> {
+pub(crate) fn passwords_digest(credentials: &Credentials, user: &str) -> Vec<u8> {
     let mut digest = Context::new(&SHA256);
     for mechanism in ScramMechanism::ALL {
         let old = credentials.old().get(&(user.into(), mechanism)).map(|old| &old.credential);
@@ -45,7 +39,7 @@ pub(super) fn of_node(call: &Call) -> Outcome<&Broker> {
 }
 
 /// Returns a position of the metadata from which on it has the session.
-pub(in crate::kafka) async fn open(broker: &Broker, request: OpenSession) -> Outcome<i64> {
+pub(crate) async fn open(broker: &Broker, request: OpenSession) -> Outcome<i64> {
     let OpenSession { id, user, method, expires_ms, passwords } = request;
     let now = broker.runtime.expiry_time();
     let opened = broker.metadata.propose(move |image| {
@@ -59,7 +53,7 @@ pub(in crate::kafka) async fn open(broker: &Broker, request: OpenSession) -> Out
 }
 
 /// Returns whether the session existed.
-pub(in crate::kafka) async fn end(broker: &Broker, EndSession { id, dry_run }: EndSession) -> Outcome<bool> {
+pub(crate) async fn end(broker: &Broker, EndSession { id, dry_run }: EndSession) -> Outcome<bool> {
     let ended = if dry_run {
         may_exist(broker, &id)
     } else {

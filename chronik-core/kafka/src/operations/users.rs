@@ -1,23 +1,13 @@
 //! Deletes and demotes users. A change is acknowledged when all active brokers have applied it.
 
 use super::Outcome;
-use crate::error_codes::KafkaError;
-use crate::kafka::authorizer::with_a_record;
-use crate::kafka::handler::Call;
-use crate::kafka::handlers::actions::{self, Actions};
-use chronik_client::operations::RevokeUsers;
+use crate::authorizer::with_a_record;
+use crate::handler::Call;
+use crate::handlers::actions::{self, Actions};
 use chronik_config::{ClientAuth, Config, SaslMechanism};
-use chronik_core::metadata::controller::users::{Revocation, RevocationError, Revoked, revoke_users};
-use chronik_proto_kafka::ErrorCode;
-
-impl KafkaError for RevocationError {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::NotFound(_) => ErrorCode::RESOURCE_NOT_FOUND,
-            Self::LastSuperUser(_) => ErrorCode::POLICY_VIOLATION,
-        }
-    }
-}
+use chronik_core::metadata::controller::users::{Revocation, Revoked, revoke_users};
+use chronik_replicas::error_codes::KafkaError;
+use chronik_wire::operations::RevokeUsers;
 
 /// The revocation of these users, on a node with this configuration.
 pub fn revocation(config: &Config, users: Vec<String>, deletes: bool) -> Revocation {

@@ -5,11 +5,11 @@
 //! connections pause.
 
 use super::{Client, Limit};
-use crate::error_codes::KafkaError;
-use crate::runtime::lock;
 use chronik_core::metadata::controller::Decision;
 use chronik_core::quota::Tokens;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::error_codes::KafkaError;
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,9 +4,9 @@
 //! closed connections have used is kept until it no longer matters, for at most [`UNREFERENCED_MAX`] entries. A client that invents
 //! names could exceed that, but it has a new quota with each name anyway.
 
-use crate::runtime::lock;
 use chronik_core::quota::Expires;
 use chronik_core::time::Monotonic;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

@@ -1,15 +1,15 @@
 //! The acknowledgements in ShareFetch and ShareAcknowledge requests.
 
-use crate::error_codes::KafkaError;
-use crate::kafka::coordination::Refusal;
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::Call;
-use crate::kafka::resolve;
+use crate::coordination::Refusal;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::Call;
+use crate::resolve;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::security::Operation;
 use chronik_core::share::partition::{Limits, Verdict};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::share_acknowledge::{AcknowledgeTopic, AcknowledgementBatch};
+use chronik_replicas::error_codes::KafkaError;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use tokio::sync::oneshot;

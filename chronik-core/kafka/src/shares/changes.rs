@@ -2,16 +2,16 @@
 
 use super::outdated;
 use super::states::{self, Results, Start};
-use crate::error_codes::KafkaError;
-use crate::groups::stored;
-use crate::kafka::coordination::Refusal;
-use crate::kafka::own_requests::OwnRequests;
+use crate::coordination::Refusal;
+use crate::own_requests::OwnRequests;
+use chronik_cluster::groups::stored;
 use chronik_core::group::Reply;
 use chronik_core::group::share::states::StateChanges;
 use chronik_core::ids::LogId;
 use chronik_core::share::coordinator::FIRST_STATE_EPOCH;
 use chronik_core::share::state::NOT_STARTED;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::error_codes::KafkaError;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 

@@ -7,14 +7,14 @@
 
 use super::originals::{self, BATCH_BYTES, Original};
 use super::partition::Led;
-use crate::kafka::own_requests::OwnRequests;
-use crate::kafka::resolve;
+use crate::own_requests::OwnRequests;
+use crate::resolve;
 use chronik_core::batch::{Batch, Builder, HEADER_BYTES, RecordOut};
 use chronik_core::metadata::controller::NewTopic;
+use chronik_core::metadata::dead_letters::{Hindrance, LETTERS, TAKES_LETTERS};
 use chronik_core::metadata::group_config::ShareGroupConfig;
 use chronik_core::metadata::{Image, Topic};
 use chronik_core::problems::queues::LetterLoss;
-use chronik_core::share::letters::{Hindrance, LETTERS, TAKES_LETTERS};
 use chronik_core::share::partition::{Cause, Counts, Delivered};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;

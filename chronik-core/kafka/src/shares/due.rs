@@ -3,11 +3,11 @@
 //! A partition without available records is idle. It is read again when its replica, its share partition or the [`View`] has
 //! changed. A fetch takes this state from its session, and returns it at its end. A fetch that finds none reads all partitions.
 
-use crate::kafka::fetch_sessions::View;
-use crate::partitions::watch::{Watch, Watchers};
+use crate::fetch_sessions::View;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::group_config::ShareGroupConfig;
 use chronik_core::time::Monotonic;
+use chronik_replicas::partitions::watch::{Watch, Watchers};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

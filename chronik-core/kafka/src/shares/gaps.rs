@@ -4,12 +4,12 @@
 //! They must not be acquired. Some clients do not acknowledge a response without records, so its offsets would stay locked, and
 //! become dead letters in the end.
 
-use crate::compression::records::{inflate_batch, stamped_records};
-use crate::kafka::broker::Broker;
+use crate::broker::Broker;
 use chronik_core::batch::{Batch, batches};
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::payload::Payload;
 use chronik_core::share::partition::WINDOW_MAX;
+use chronik_wire::compression::records::{inflate_batch, stamped_records};
 use std::ops::Range;
 
 /// The most gaps within batches that a read finds.

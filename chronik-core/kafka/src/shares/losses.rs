@@ -1,6 +1,5 @@
 //! Remembers for the status which share groups have lost records that waited for a retry, or dead letters.
 
-use crate::runtime::lock;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::topic_config::CleanupPolicy;
@@ -11,6 +10,7 @@ use chronik_core::problems::queues::{
 use chronik_core::share::coordinator::ShareKey;
 use chronik_core::share::partition::Limits;
 use chronik_core::time::Monotonic;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 

@@ -1,13 +1,13 @@
 //! Reads what dead letters copy of their records: the key, the value and the headers.
 
 use super::partition::Led;
-use crate::compression::records::{inflate_batch, stamped_records};
-use crate::kafka::own_requests::OwnRequests;
-use crate::partitions::partition::Source;
+use crate::own_requests::OwnRequests;
 use bytes::Bytes;
 use chronik_core::batch::{Record, RecordHeader, batches};
 use chronik_core::ids::Offset;
 use chronik_core::wal::ReadRange;
+use chronik_replicas::partitions::partition::Source;
+use chronik_wire::compression::records::{inflate_batch, stamped_records};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -4,11 +4,11 @@
 //! But until then, `group describe`, the status and the metrics would show its former waits.
 
 use super::states;
-use crate::kafka::own_requests::OwnRequests;
-use chronik_client::operations::DescribeWaits;
+use crate::own_requests::OwnRequests;
 use chronik_core::ids::{LogId, NodeId};
-use chronik_core::metadata::names::SHARE_GROUP_STATE;
+use chronik_core::names::SHARE_GROUP_STATE;
 use chronik_core::share::state::NOT_STARTED;
+use chronik_wire::operations::DescribeWaits;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;

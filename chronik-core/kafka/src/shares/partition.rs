@@ -9,11 +9,7 @@
 //! them.
 
 use super::{dead_letters, states};
-use crate::kafka::own_requests::OwnRequests;
-use crate::metrics::ShareSample;
-use crate::partitions::Partition;
-use crate::partitions::watch::Watchers;
-use crate::runtime::lock;
+use crate::own_requests::OwnRequests;
 use chronik_core::ids::LeaderEpoch;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::offset_reset::OffsetReset;
@@ -23,6 +19,10 @@ use chronik_core::share::state::{Delivery, NOT_STARTED, ShareState};
 use chronik_core::share::waits::Waiting;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::watch::Watchers;
+use chronik_runtime::lock;
+use chronik_runtime::metrics::ShareSample;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

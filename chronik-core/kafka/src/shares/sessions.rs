@@ -6,16 +6,16 @@
 
 use super::due::Due;
 use super::{Shares, State};
-use crate::kafka::coordination::Refusal;
-use crate::kafka::handler::Call;
-use crate::kafka::limits::with_warning;
-use crate::partitions::watch::Watch;
-use crate::runtime::lock;
+use crate::coordination::Refusal;
+use crate::handler::Call;
+use crate::limits::with_warning;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::ShareGroupConfig;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::partitions::watch::Watch;
+use chronik_runtime::lock;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};

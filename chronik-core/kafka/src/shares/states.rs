@@ -1,8 +1,8 @@
 //! Requests to share coordinators. Each is repeated for some time while its coordinator is not available.
 
-use crate::kafka::handler::Handler;
-use crate::kafka::own_requests::OwnRequests;
-use crate::kafka::resolve::{by_topic, log_id};
+use crate::handler::Handler;
+use crate::own_requests::OwnRequests;
+use crate::resolve::{by_topic, log_id};
 use chronik_core::group::roster::records::Partitions;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::share::coordinator::ShareKey;

@@ -1,24 +1,24 @@
-//! Starts the background tasks of a broker. [`crate::runtime::tasks`] describes what happens if one panics.
+//! Starts the background tasks of a broker. [`chronik_runtime::tasks`] describes what happens if one panics.
 
-use crate::cluster::controller_client::ControllerClient;
-use crate::cluster::heartbeat::{HeartbeatTask, RegistrationError};
-use crate::cluster::obstacles::{OwnObstacles, watch_room};
-use crate::cluster::{alter_partition, log_ends};
-use crate::kafka::authentication::{expiry, revocation};
-use crate::kafka::broker::Broker;
-use crate::kafka::undo;
-use crate::partitions::table::{kept, marking, reopening};
-use crate::partitions::{compaction, maintenance, removed, watermarks};
-use crate::remote::stream;
-use crate::repair::{self, scrub};
-use crate::runtime::TaskHandle;
-use crate::transactions::resolving;
+use crate::authentication::{expiry, revocation};
+use crate::broker::Broker;
+use crate::undo;
+use chronik_cluster::quorum::controller_client::ControllerClient;
+use chronik_cluster::quorum::heartbeat::{HeartbeatTask, RegistrationError};
+use chronik_cluster::quorum::obstacles::{OwnObstacles, watch_room};
+use chronik_cluster::quorum::{alter_partition, log_ends};
+use chronik_cluster::remote::stream;
+use chronik_cluster::repair::{self, scrub};
+use chronik_cluster::transactions::resolving;
 use chronik_config::{Config, Engine};
 use chronik_core::ids::Offset;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::metadata::requests::Request;
 use chronik_core::receive_buffers;
 use chronik_core::room::Room;
+use chronik_replicas::partitions::table::{kept, marking, reopening};
+use chronik_replicas::partitions::{compaction, maintenance, removed, watermarks};
+use chronik_runtime::TaskHandle;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -56,7 +56,10 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         restarting(broker, "logs of deleted topics", |it| kept::run(it.partitions.clone())),
         restarting(broker, "removed records", |it| removed::run(it.partitions.clone())),
         restarting(broker, "remains", |it| {
-            crate::partitions::remains::run(it.partitions.clone(), it.config.storage.segment.free_bytes_min.as_u64())
+            chronik_replicas::partitions::remains::run(
+                it.partitions.clone(),
+                it.config.storage.segment.free_bytes_min.as_u64(),
+            )
         }),
         restarting(broker, "logs that cannot be opened", |it| repair::unopened::run(it.repairs.clone())),
         restarting(broker, "marking of logs", |it| marking::run(it.partitions.clone())),

@@ -1,11 +1,11 @@
 //! Passes the time of expiry from one process of a single voter to the next ([`chronik_core::vitals::downtime`]).
 
-use crate::engines::notes::EXPIRY;
-use crate::partitions::PartitionTable;
 use chronik_config::Config;
 use chronik_core::ids::NodeId;
 use chronik_core::time::Timestamp;
 use chronik_core::vitals::downtime::{STORE_EVERY, Stored};
+use chronik_replicas::engines::notes::EXPIRY;
+use chronik_replicas::partitions::PartitionTable;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Lets the schema registry of a single broker skip ids if its log was removed or has lost records. In a cluster the controller
 //! does that.
 
-use crate::engines::Engines;
-use crate::metadata::MetadataLog;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::schema_ids::{SCHEMA_IDS_SKIPPED, record_loss};
+use chronik_replicas::engines::Engines;
+use chronik_replicas::metadata::MetadataLog;
 use std::convert::Infallible;
 
 /// Whether no engine has the log. Ask before the logs are opened, since that creates the missing ones.

@@ -1,8 +1,8 @@
 //! Lets a single broker take records although its metadata is older than its logs.
 
-use crate::metadata::MetadataLog;
-use crate::partitions::PartitionTable;
 use chronik_core::metadata::controller::skip_lost_numbers;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::partitions::PartitionTable;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 

@@ -1,16 +1,16 @@
 //! Starts the tasks that watch this node's clock, storage and links.
 
 use super::background::restarting;
-use crate::cluster::large_packets;
-use crate::cluster::release::ReleaseTask;
-use crate::engines::notes::CLOCK;
-use crate::kafka::broker::Broker;
-use crate::partitions::table::{PartitionTable, waits};
-use crate::runtime::{Runtime, TaskHandle, lock, watch};
+use crate::broker::Broker;
+use chronik_cluster::quorum::large_packets;
+use chronik_cluster::quorum::release::ReleaseTask;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::time::Timestamp;
 use chronik_core::vitals::clock::{self, Reading, Trouble};
 use chronik_core::vitals::data_directory::Fault;
+use chronik_replicas::engines::notes::CLOCK;
+use chronik_replicas::partitions::table::{PartitionTable, waits};
+use chronik_runtime::{Runtime, TaskHandle, lock, watch};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,20 +100,36 @@ pub(super) fn spawn(broker: &Arc<Broker>, turns_away: watch::Sender<bool>) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engines::Engines;
-    use crate::engines::notes::Notes;
-    use crate::partitions::tests::context;
-    use crate::partitions::tests::small_files::MemoryNotes;
-    use crate::runtime::clock::Clock;
+    use chronik_core::ids::NodeId;
+    use chronik_replicas::engines::Engines;
+    use chronik_replicas::engines::notes::Notes;
+    use chronik_replicas::partitions::NoPeers;
+    use chronik_replicas::partitions::partition::PartitionContext;
+    use chronik_runtime::Runtime;
+    use chronik_runtime::clock::Clock;
     use chronik_storage_memory::MemoryEngine;
+    use std::io;
+
+    /// Has an empty file for the clock, and no other.
+    struct EmptyClock;
+
+    impl Notes for EmptyClock {
+        fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+            if name == CLOCK { Ok(Vec::new()) } else { Err(io::ErrorKind::NotFound.into()) }
+        }
+
+        fn write(&self, _: &str, _: &[u8]) -> io::Result<()> {
+            Ok(())
+        }
+    }
 
     #[tokio::test]
     async fn a_damaged_note_is_named_and_the_clock_counts_as_behind_until_the_start() {
-        let notes = MemoryNotes::default();
-        notes.write(CLOCK, b"").expect("written");
         let mut engines = Engines::only("memory", Arc::new(MemoryEngine::new(1 << 20)));
-        engines.notes = Some(Arc::new(notes));
-        let table = PartitionTable::new(Arc::new(engines), context(Clock::start()));
+        engines.notes = Some(Arc::new(EmptyClock));
+        let runtime = Runtime::tokio(Clock::start()).expect("a thread");
+        let table =
+            PartitionTable::new(Arc::new(engines), PartitionContext::new(NodeId(1), Arc::new(NoPeers), runtime));
         let started = table.runtime().wall();
         read_notes(&table).await.expect("readable");
         assert_eq!(Vec::from_iter(table.engines().damaged_notes().iter().map(|file| file.name)), [CLOCK]);

@@ -5,20 +5,21 @@
 pub mod retention;
 pub mod task;
 
-use super::broker::Broker;
-use super::handler::Call;
-use super::operations::Outcome;
-use super::resolve;
-use crate::audit::{self, AuditEvent, Kind};
-use crate::error_codes::{KafkaError, with_message};
-use chronik_client::operations::reports::{Kept, Text};
-use chronik_client::operations::{ListKept, Undo};
+use crate::audited::config_change_event;
+use crate::broker::Broker;
+use crate::handler::Call;
+use crate::operations::Outcome;
+use crate::resolve;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::controller::{self, ConfigChange, UndoError};
 use chronik_core::metadata::undo::{Command, Restorable, UNDO};
 use chronik_core::metadata::{ConfigResource, Image};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::error_codes::{KafkaError, with_message};
+use chronik_runtime::audit::{self, Kind};
+use chronik_wire::operations::reports::{Kept, Text};
+use chronik_wire::operations::{ListKept, Undo};
 use std::convert::Infallible;
 
 /// Whether this is a deleted topic of a single broker that has no logs. The metadata keeps it until there is room to erase it.
@@ -94,6 +95,6 @@ fn record(call: &Call, name: &str, command: &Command) {
     {
         let resource = ConfigResource::Topic(name.to_owned());
         let change = ConfigChange { resource, name: UNDO.into(), before: None, after: Some(command.to_string()) };
-        call.broker.audit.record(AuditEvent::config_change(&call.context, change));
+        call.broker.audit.record(config_change_event(&call.context, change));
     }
 }

@@ -1,15 +1,15 @@
 //! Stores the retention of this node's configuration file in the metadata, so that a lower one can be undone.
 
-use crate::cluster::forward;
-use crate::error_codes::KafkaError;
-use crate::kafka::broker::Broker;
-use crate::kafka::operations::Outcome;
-use chronik_client::operations::{Operation, StoreRetention};
+use crate::broker::Broker;
+use crate::operations::Outcome;
+use chronik_cluster::quorum::forward;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller;
 use chronik_core::metadata::topic_config::CleanupPolicy;
 use chronik_core::metadata::undo::{FileRetention, Limits};
 use chronik_core::partition::retention::Retention;
+use chronik_replicas::error_codes::KafkaError;
+use chronik_wire::operations::{Operation, StoreRetention};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +69,7 @@ async fn send(broker: &Broker, FileRetention { limits, offsets_ms }: FileRetenti
     StoreRetention::decode(&response, StoreRetention::NAME).map_err(|why| why.to_string())
 }
 
-pub(in crate::kafka) async fn store(broker: &Broker, request: StoreRetention) -> Outcome<usize> {
+pub(crate) async fn store(broker: &Broker, request: StoreRetention) -> Outcome<usize> {
     let StoreRetention { node, ms, bytes, deletes, compacts, offsets_ms } = request;
     let limits = Limits {
         retention: Retention { age_ms_max: ms, bytes_max: bytes },

@@ -3,10 +3,8 @@
 //! Only the controller erases, and it does so on all nodes. So a topic that is listed has all its logs.
 
 use super::is_gone;
-use crate::kafka::broker::Broker;
-use crate::kafka::operations;
-use crate::metadata::ProposeError;
-use chronik_client::operations::{Undo, reports::Text};
+use crate::broker::Broker;
+use crate::operations;
 use chronik_config::Engine;
 use chronik_core::copies::Place;
 use chronik_core::ids::{LogId, TopicId};
@@ -15,6 +13,9 @@ use chronik_core::metadata::{Image, controller};
 use chronik_core::room;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::Refused;
+use chronik_replicas::metadata::ProposeError;
+use chronik_wire::operations::Undo;
+use chronik_wire::operations::reports::Text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -3,11 +3,11 @@
 //! Clients show a record's message without the rest of the response, so each message names the topic. It never names another
 //! subject of a schema, which the producer may have no right to see.
 
-use chronik_client::schemas::subject;
 use chronik_core::batch::Record;
 use chronik_core::metadata::topic_config::{SchemaRules, SubjectStrategy};
 use chronik_schema::RecordError;
 use chronik_schema::framing::{self, FramingError, KEY_HEADER, SchemaId, VALUE_HEADER};
+use chronik_wire::schemas::subject;
 
 /// The characters of a field's path and of a cause in a message. A response may have hundreds of messages.
 const DETAIL_CHARS_MAX: usize = 300;

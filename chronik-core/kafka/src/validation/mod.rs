@@ -12,11 +12,11 @@ mod subjects;
 
 pub use scan::{Scan, Verdict};
 
-use super::broker::Broker;
-use super::handler::Call;
-use crate::partitions::Partition;
-use crate::schemas::Known;
+use crate::broker::Broker;
+use crate::handler::Call;
+use chronik_cluster::schemas::Known;
 use chronik_core::time::Monotonic;
+use chronik_replicas::partitions::Partition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -6,11 +6,11 @@
 use super::Sources;
 use super::flaw::{Flaw, Part};
 use super::subjects::{Asked, Failure, Subjects};
-use crate::compression::with_decompressor;
-use crate::kafka::recode;
+use crate::recode;
 use chronik_core::batch::{Batch, Compression, Record, Records, Rejection};
 use chronik_core::metadata::topic_config::{SchemaLevel, SchemaRule, SchemaRules, SubjectStrategy};
 use chronik_schema::framing::{Framed, SchemaId};
+use chronik_wire::compression::with_decompressor;
 use std::io::BufRead;
 use std::sync::Arc;
 
@@ -107,7 +107,7 @@ impl Scan {
         self.subjects.restart();
     }
 
-    /// Reads the batch if that is fast enough for the task of a connection. See [`crate::kafka::recode::AT_ONCE_BYTES`].
+    /// Reads the batch if that is fast enough for the task of a connection. See [`crate::recode::AT_ONCE_BYTES`].
     pub fn read_at_once(&mut self, batch: &Batch, at_once_bytes: &mut usize, sources: &Sources<'_>) {
         if batch.header.attributes.compression() != Some(Compression::None) {
             if let Some(limit) = recode::at_once_limit(batch, *at_once_bytes) {

@@ -5,10 +5,10 @@
 
 use super::Sources;
 use super::flaw::{Flaw, Part};
-use crate::schemas::Known;
-use chronik_client::schemas::subject;
+use chronik_cluster::schemas::Known;
 use chronik_core::metadata::topic_config::{SchemaLevel, SchemaRule, SchemaRules, SubjectStrategy};
 use chronik_schema::framing::SchemaId;
+use chronik_wire::schemas::subject;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! Tests of the whole crate. They are one program, because each test program takes seconds to build.
 
 mod authorization;
-mod layers;
 mod slow_disk;

@@ -9,7 +9,6 @@ use super::logs::{Found, Unsynced, unmarked};
 use super::mark::{self, is_incomplete};
 use super::remains::Reason;
 use super::{Engines, LogError};
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::compaction::{Progress, progress};
 use chronik_core::copies::Place;
@@ -20,6 +19,7 @@ use chronik_core::metadata::second_engine::MOVE;
 use chronik_core::metadata::{ConfigResource, Image, Topic};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Survives, Wal, WalError};
+use chronik_runtime::lock;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
@@ -169,7 +169,7 @@ impl Engines {
     }
 
     pub(crate) fn may_have_transactions(&self) -> bool {
-        self.metadata().is_none_or(|(_, image)| image.topic(chronik_core::metadata::names::TRANSACTION_STATE).is_some())
+        self.metadata().is_none_or(|(_, image)| image.topic(chronik_core::names::TRANSACTION_STATE).is_some())
     }
 
     /// Notes the replicas that this node had before its start. Call it before their logs are opened.

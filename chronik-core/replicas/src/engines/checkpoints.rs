@@ -8,7 +8,6 @@
 
 use super::Engines;
 use super::logs::Replica;
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::causes::with_causes;
 use chronik_core::crc32c::crc32c_append;
@@ -18,12 +17,13 @@ use chronik_core::partition::parts::{self, Head, counterpart};
 use chronik_core::pending::{Done, Pending};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, Survives, Wal, WalError};
+use chronik_runtime::lock;
 use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Larger checkpoints are stored in parts: from about 1,200 producers, or 20,000 aborted transactions.
-pub(crate) const WHOLE_BYTES_MAX: usize = 128 << 10;
+pub const WHOLE_BYTES_MAX: usize = 128 << 10;
 /// All parts are written again when their log is this many times as large as the checkpoint.
 const GROWTH_MAX: u64 = 3;
 const SEGMENT_BYTES: u64 = 64 << 20;
@@ -33,7 +33,7 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 type Values = Vec<(String, Option<Bytes>)>;
 
 /// A checkpoint with which the state is rebuilt from all records of the log. It keeps what they cannot show.
-pub(crate) fn stand_in(of: &Checkpoint) -> Bytes {
+pub fn stand_in(of: &Checkpoint) -> Bytes {
     let Checkpoint { high_watermark, removed_tombstones_end, .. } = *of;
     Checkpoint { high_watermark, removed_tombstones_end, ..Checkpoint::default() }.encode().into()
 }

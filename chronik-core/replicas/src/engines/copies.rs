@@ -4,7 +4,6 @@ use super::logs::{Found, Replica, Unsynced, unmarked};
 use super::mark::is_incomplete;
 use super::paired_log::NamedLog;
 use super::{Engines, LogError};
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::compaction::progress;
 use chronik_core::copies::mark::{Candidate, choose};
@@ -15,6 +14,7 @@ use chronik_core::metadata::log_marks::Verdict;
 use chronik_core::partition::checkpoint::{self, Checkpoint};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Wal, WalError};
+use chronik_runtime::lock;
 use std::sync::Arc;
 
 /// For a log whose topic is unknown. Nothing is appended to it.
@@ -22,7 +22,7 @@ const SEGMENT_BYTES: u64 = 1 << 30;
 
 /// What a node has of one replica.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Listing {
+pub struct Listing {
     pub copies: Vec<Copy>,
     /// The places that may have a log and could not be examined, each with the reason. A disk that is offline may have a
     /// former log, too. It is only named here if the list names it for the replica.
@@ -31,7 +31,7 @@ pub(crate) struct Listing {
 
 /// The logs of one replica.
 #[derive(Clone, Copy)]
-pub(crate) struct Copies<'a> {
+pub struct Copies<'a> {
     pub(super) engines: &'a Engines,
     pub(super) id: LogId,
 }

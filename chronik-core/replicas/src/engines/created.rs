@@ -8,10 +8,10 @@
 
 use super::Engines;
 use super::notes::{CREATED_LOGS, MARKED_LOGS};
-use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::{Image, Partition, Topic};
 use chronik_core::wal::Survives;
+use chronik_runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Mutex;
@@ -45,7 +45,7 @@ pub(super) fn replicas_of(node: NodeId, image: &Image) -> impl Iterator<Item = (
 }
 
 impl Engines {
-    pub(crate) async fn read_created(&self) -> io::Result<()> {
+    pub async fn read_created(&self) -> io::Result<()> {
         self.read_lost_ends().await?;
         let marked: Option<Vec<String>> = self.read_note(MARKED_LOGS).await?;
         let created: Option<Stored> = self.read_note(CREATED_LOGS).await?;

@@ -1,15 +1,15 @@
 //! The engines that stay busy while producers wait for them.
 
-use crate::runtime::lock;
 use chronik_core::time::Monotonic;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
 /// An engine hangs if no wait for it has succeeded for so long.
-pub(crate) const HUNG_AFTER: Duration = Duration::from_secs(5);
+pub const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// No batch waits for a hung engine for this time. Otherwise each request for it would delay those for other engines.
-pub(crate) const HUNG_FOR: Duration = Duration::from_secs(30);
+pub const HUNG_FOR: Duration = Duration::from_secs(30);
 
 struct Busy {
     /// The beginning of the first wait since the last successful one.
@@ -25,7 +25,7 @@ pub struct HungEngines(Mutex<BTreeMap<String, Busy>>);
 
 impl HungEngines {
     /// Returns `false` if the engine hangs, so that the batch must not wait.
-    pub(crate) fn may_wait(&self, engine: &str, now: Monotonic) -> bool {
+    pub fn may_wait(&self, engine: &str, now: Monotonic) -> bool {
         let mut engines = lock(&self.0);
         if let Some(busy) = engines.get_mut(engine) {
             match busy.hung_until {
@@ -42,11 +42,11 @@ impl HungEngines {
         true
     }
 
-    pub(crate) fn wait_succeeded(&self, engine: &str) {
+    pub fn wait_succeeded(&self, engine: &str) {
         lock(&self.0).remove(engine);
     }
 
-    pub(crate) fn wait_expired(&self, engine: &str, now: Monotonic) {
+    pub fn wait_expired(&self, engine: &str, now: Monotonic) {
         if let Some(busy) = lock(&self.0).get_mut(engine)
             && now >= busy.since + HUNG_AFTER
         {

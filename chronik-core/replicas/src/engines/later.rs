@@ -1,10 +1,10 @@
 //! What changes while the broker runs: engines are added or upgraded, and the processes of engines end and start again.
 
 use super::{Configured, Engines};
-use crate::runtime::lock;
 use chronik_core::copies::Place;
 use chronik_core::ids::LogId;
 use chronik_core::wal::WalEngine;
+use chronik_runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 

@@ -8,7 +8,6 @@ use super::pairing::Pairing;
 use super::remains::Reason;
 use super::strays::Unnamed;
 use super::{Engines, LogError, LostEnd};
-use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
 use chronik_core::copies::mark::{Candidate, Mark, choose};
@@ -17,6 +16,7 @@ use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::log_marks::LogMark;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, LogState, OpenMode, OpenOptions, Segmented, Wal, WalError};
+use chronik_runtime::{Runtime, lock};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -88,7 +88,7 @@ impl Copies<'_> {
         self.engines.remove_in_turn(&replica, engine, self.id, Removal::SetAside(reason)).await
     }
 
-    pub(crate) async fn open_copy(self, place: &Place, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
+    pub async fn open_copy(self, place: &Place, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
         let Self { engines, id } = self;
         let replica = lock(&engines.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
         let _turn = replica.turn.lock().await;

@@ -8,10 +8,10 @@
 use super::Engines;
 use super::created::replicas_of;
 use super::notes::LOST_ENDS;
-use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
+use chronik_runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Mutex;

@@ -11,7 +11,7 @@ const KEY: &str = "engine.mark";
 pub(super) const INCOMPLETE: &str = "engine.incomplete";
 
 /// Whether the log may have records, a checkpoint or a progress of compaction that do not fit each other.
-pub(crate) async fn is_incomplete(log: &dyn Wal) -> Result<bool, WalError> {
+pub async fn is_incomplete(log: &dyn Wal) -> Result<bool, WalError> {
     Ok(Pending::start(|done| log.meta_get(INCOMPLETE, done)).await?.is_some())
 }
 

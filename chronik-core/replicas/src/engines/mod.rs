@@ -19,8 +19,8 @@
 //! - [`owner`], [`strays`]: whether a log belongs to a replica, and what becomes of the others.
 
 mod absent;
-pub(crate) mod checkpoints;
-pub(crate) mod copies;
+pub mod checkpoints;
+pub mod copies;
 mod created;
 pub mod disks;
 pub mod hung;
@@ -32,7 +32,7 @@ pub mod notes;
 mod owner;
 pub mod paired_log;
 pub mod pairing;
-pub(crate) mod remains;
+pub mod remains;
 pub mod removed_files;
 pub(crate) mod spares;
 mod strays;
@@ -42,10 +42,8 @@ pub use disks::engine_of;
 pub use later::{Changes, Processes};
 pub use logs::Unsynced;
 pub(crate) use lost_ends::LostEnd;
-pub(crate) use mark::is_incomplete;
+pub use mark::is_incomplete;
 
-use crate::observer::LogObserver;
-use crate::runtime::lock;
 use async_trait::async_trait;
 use chronik_core::copies::Place;
 use chronik_core::ids::{LogId, TopicId};
@@ -54,6 +52,8 @@ use chronik_core::metadata::log_marks::Stray;
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::partition::parts::is_checkpoint_log;
 use chronik_core::wal::{EngineError, Survives, Usage, WalEngine};
+use chronik_runtime::lock;
+use chronik_runtime::observer::LogObserver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicI16;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -156,7 +156,7 @@ pub struct Engines {
     checkpoint_logs: Mutex<BTreeSet<LogId>>,
     whole_checkpoint_bytes_max: usize,
     /// For the time limit of checkpoints. Set by the table of the replicas.
-    pub(crate) runtime: std::sync::OnceLock<crate::runtime::Runtime>,
+    pub runtime: std::sync::OnceLock<chronik_runtime::Runtime>,
     /// The remains that this process has added for [`remains::Reason::Replaced`].
     remains_with_tails: Mutex<BTreeSet<(Place, chronik_core::wal::remains::Name)>>,
     owner: owner::Owner,
@@ -351,7 +351,7 @@ impl Engines {
         &self.metadata
     }
 
-    pub(crate) fn engine(&self, place: &Place) -> Result<Arc<dyn WalEngine>, LogError> {
+    pub fn engine(&self, place: &Place) -> Result<Arc<dyn WalEngine>, LogError> {
         if let Some(engine) = self.engine_of_disk(place) {
             return engine;
         }

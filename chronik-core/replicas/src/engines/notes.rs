@@ -4,10 +4,10 @@
 //! checksum and writes none. A damaged note is named in the status. Its reader assumes the most cautious content, and writes that.
 
 use super::Engines;
-use crate::runtime::lock;
 use chronik_core::crc32c::crc32c;
 use chronik_core::problems::findings::DamagedFile;
 use chronik_core::problems::{Refused, Remedy};
+use chronik_runtime::lock;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -149,7 +149,7 @@ pub fn forget_created(notes: &dyn Notes) -> io::Result<()> {
 
 impl Engines {
     /// Returns the default for a note that is missing or damaged. [`Self::is_note_damaged`] tells the two apart.
-    pub(crate) async fn read_note<T: DeserializeOwned + Default>(&self, name: &'static str) -> io::Result<T> {
+    pub async fn read_note<T: DeserializeOwned + Default>(&self, name: &'static str) -> io::Result<T> {
         let Some((notes, runtime)) = self.notes.clone().zip(self.runtime.get()) else { return Ok(T::default()) };
         let read = runtime.blocking(move || notes.read(name)).await;
         match content(name, read)? {
@@ -160,7 +160,7 @@ impl Engines {
         Ok(T::default())
     }
 
-    pub(crate) async fn write_note(&self, name: &'static str, content: impl Serialize) -> io::Result<()> {
+    pub async fn write_note(&self, name: &'static str, content: impl Serialize) -> io::Result<()> {
         let Some((notes, runtime)) = self.notes.clone().zip(self.runtime.get()) else { return Ok(()) };
         let bytes = encode(content)?;
         runtime.blocking(move || notes.write(name, &bytes)).await?;
@@ -174,16 +174,16 @@ impl Engines {
     }
 
     /// Whether the note was found damaged, and has not been written since.
-    pub(crate) fn is_note_damaged(&self, name: &str) -> bool {
+    pub fn is_note_damaged(&self, name: &str) -> bool {
         lock(&self.damaged_notes).get(name) == Some(&false)
     }
 
-    pub(crate) fn damaged_notes(&self) -> Vec<DamagedFile> {
+    pub fn damaged_notes(&self) -> Vec<DamagedFile> {
         lock(&self.damaged_notes).iter().map(|(&name, &is_replaced)| DamagedFile { name, is_replaced }).collect()
     }
 
     /// Ends the reports of damaged notes that were written again.
-    pub(crate) fn forget_replaced_notes(&self) {
+    pub fn forget_replaced_notes(&self) {
         lock(&self.damaged_notes).retain(|_, is_replaced| !*is_replaced);
     }
 }

@@ -6,7 +6,6 @@
 use super::logs::{Found, Replica, unmarked};
 use super::strays::Unnamed;
 use super::{Engines, LogError};
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
@@ -14,6 +13,7 @@ use chronik_core::metadata::features::RELEASE;
 use chronik_core::metadata::log_marks::{LogMark, META_KEY, Stray, Verdict};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Wal, WalError};
+use chronik_runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -57,7 +57,7 @@ impl Engines {
         }
     }
 
-    pub(crate) fn metadata(&self) -> Option<(NodeId, Arc<Image>)> {
+    pub fn metadata(&self) -> Option<(NodeId, Arc<Image>)> {
         lock(&self.owner.metadata).clone()
     }
 

@@ -9,7 +9,6 @@ mod replacing;
 pub(crate) use replacing::{Announced, BetweenReplacements, joined};
 
 use super::pairing::{Call, Caller, Outcome, Pairing, Timings};
-use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::copies::Place;
 use chronik_core::ids::Offset;
@@ -20,6 +19,7 @@ use chronik_core::wal::{
     Appended, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Refused, Rejected, Replacement, Run,
     SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
 };
+use chronik_runtime::{Runtime, lock};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 

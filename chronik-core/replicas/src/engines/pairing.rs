@@ -4,12 +4,12 @@
 //! it gets the result of the serving log at once. If the second log fails or is slow, the pairing *ends* and the callers
 //! continue without it. During a handover they continue only when it is decided which log serves.
 
-use crate::metrics::stages::StageTimes;
-use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::Offset;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::{LogState, WalError};
+use chronik_runtime::metrics::stages::StageTimes;
+use chronik_runtime::{Runtime, lock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -272,7 +272,7 @@ impl Pairing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::clock::Clock;
+    use chronik_runtime::clock::Clock;
 
     type Results = Arc<Mutex<Vec<Option<i64>>>>;
 

@@ -3,7 +3,6 @@
 use super::copies::Copies;
 use super::logs::Replica;
 use super::{Engines, LogError};
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::compaction::progress;
 use chronik_core::copies::remains::{Remains, STALE_KEY};
@@ -15,12 +14,13 @@ use chronik_core::partition::checkpoint::{self, Checkpoint};
 use chronik_core::pending::Pending;
 use chronik_core::wal::remains::{Name, RemainsStore};
 use chronik_core::wal::{EngineError, Wal, WalEngine};
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// One folder of remains.
 #[derive(Clone)]
-pub(crate) struct Folder {
+pub struct Folder {
     pub place: Place,
     pub name: Name,
     engine: Arc<dyn WalEngine>,
@@ -80,7 +80,7 @@ impl Folder {
 
 /// Why a log becomes remains.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub enum Reason {
     /// Each of its records may have been acknowledged.
     Uncovered,
     /// It cannot be used, and its leader has all committed records. It may end with others, which need no cover.

@@ -3,7 +3,6 @@
 use super::copies::Copies;
 use super::logs::{Replica, unmarked};
 use super::{LogError, mark};
-use crate::runtime::lock;
 use chronik_core::copies::cover::Covered;
 use chronik_core::copies::mark::Mark;
 use chronik_core::copies::{Copy, Place};
@@ -11,10 +10,11 @@ use chronik_core::disks::Number;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, WalError};
+use chronik_runtime::lock;
 
 /// Why a replica continues with other disks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Relocation {
+pub enum Relocation {
     /// Nothing depends on its records, and its leader fills it.
     Refill,
     /// The records of an only copy are given up. The new log has this epoch or a later one.

@@ -4,7 +4,6 @@ use super::copies::Copies;
 use super::logs::{Unsynced, unmarked};
 use super::owner::put_mark;
 use super::{Engines, LogError};
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
 use chronik_core::disks::Number;
@@ -14,6 +13,7 @@ use chronik_core::metadata::log_marks::{Stray, Verdict};
 use chronik_core::partition::parts::{counterpart, is_checkpoint_log};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions};
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -87,7 +87,7 @@ impl Engines {
     }
 
     /// Lets [`Self::settle`] judge a former log on a disk, if the node no longer has its replica.
-    pub(crate) async fn note_unnamed_former(&self, id: LogId, disk: Number) {
+    pub async fn note_unnamed_former(&self, id: LogId, disk: Number) {
         let replica = self.replica(id);
         let _turn = replica.turn.lock().await;
         let is_unnamed = self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none());
@@ -112,7 +112,7 @@ impl Engines {
     }
 
     /// Ends the doubt in the metadata of a single broker, unless a place may have newer logs that were not marked as such.
-    pub(crate) fn trust_metadata(&self) {
+    pub fn trust_metadata(&self) {
         if self.owner.knows_all_unnamed.load(Ordering::SeqCst) {
             self.disk_state().into_iter().for_each(|mut state| state.trust_metadata());
         }

@@ -11,7 +11,6 @@
 use super::runs::{self, ReplayError};
 use super::super_users::{self, NoSuperUser};
 use super::writer::{Command, DecisionProposal, Storage, Writer};
-use crate::runtime::{Runtime, watch};
 use async_trait::async_trait;
 use bytes::Bytes;
 use chronik_config::Authorization;
@@ -21,6 +20,7 @@ use chronik_core::metadata::migration::migration;
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image, Listener};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Refused, Wal, WalEngine, WalError};
+use chronik_runtime::{Runtime, watch};
 use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -9,8 +9,8 @@
 //! - [`settings`]: the configuration file under Kafka's names. [`super_users`]: whether there are any.
 
 pub mod log;
-pub(crate) mod outage;
-pub(crate) mod restoring;
+pub mod outage;
+pub mod restoring;
 mod runs;
 pub mod settings;
 pub mod single;

@@ -4,9 +4,9 @@
 //! device keeps failing for another reason, the process exits after [`GIVE_UP_AFTER`]. In a cluster, other nodes take over
 //! earlier ([`Unwritable`]).
 
-use crate::runtime::Runtime;
 use chronik_core::time::{Backoff, Monotonic};
 use chronik_core::wal::{EngineError, WalError};
+use chronik_runtime::Runtime;
 use std::time::Duration;
 
 /// The pauses between attempts.

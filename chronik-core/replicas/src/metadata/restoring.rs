@@ -31,7 +31,7 @@ pub enum RestoreError {
 }
 
 /// Appends a run. A failure of its write is reported by the next sync.
-pub(crate) async fn append(log: &dyn Wal, run: Run) -> Result<(), RestoreError> {
+pub async fn append(log: &dyn Wal, run: Run) -> Result<(), RestoreError> {
     let Err(rejected) = log.append(run, Done::ignored()) else { return Ok(()) };
     if rejected.why != Refused::Busy {
         // A failed log reports the cause here.
@@ -43,7 +43,7 @@ pub(crate) async fn append(log: &dyn Wal, run: Run) -> Result<(), RestoreError> 
 }
 
 /// Makes all runs durable.
-pub(crate) async fn sync(log: &dyn Wal) -> Result<(), WalError> {
+pub async fn sync(log: &dyn Wal) -> Result<(), WalError> {
     log.write_queued();
     Pending::start(|done| log.sync(log.state().end, done)).await.map(drop)
 }
@@ -64,7 +64,7 @@ pub async fn check_is_free(engine: &dyn WalEngine) -> Result<(), RestoreError> {
 }
 
 /// A metadata log from which no broker starts.
-pub(crate) struct RestoringLog(Arc<dyn Wal>);
+pub struct RestoringLog(Arc<dyn Wal>);
 
 impl RestoringLog {
     /// Begins a restore, and removes what an unfinished one has written.

@@ -8,8 +8,8 @@ use chronik_core::metadata::broker_config::{BROKER_CONFIGS, BrokerSettings};
 use chronik_core::metadata::controller::CoordinatorReplicas;
 use chronik_core::metadata::dynamic_broker_config::DYNAMIC_BROKER_CONFIGS;
 use chronik_core::metadata::group_config::{GroupDefaults, Limited, Times};
-use chronik_core::metadata::names::{CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use chronik_core::metadata::topic_config::TOPIC_CONFIGS;
+use chronik_core::names::{CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
@@ -85,7 +85,7 @@ pub fn coordinator_replicas(config: &Config) -> [CoordinatorReplicas; 3] {
 }
 
 /// [`coordinator_replicas`], and those of `__chronik_schemas`.
-pub(crate) fn internal_replicas(config: &Config) -> [CoordinatorReplicas; 4] {
+pub fn internal_replicas(config: &Config) -> [CoordinatorReplicas; 4] {
     let cluster_size = config.cluster.voters.0.len().max(1);
     let replicas = |topic, key, factor| CoordinatorReplicas {
         topic,

@@ -3,10 +3,10 @@
 use super::log::{METADATA_LOG, OPEN_OPTIONS, OpenError, check_owner, stored_directory_id};
 use super::runs::{self, Replayed};
 use super::writer::{WriteError, try_to_write};
-use crate::runtime::Runtime;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::{ClusterDefaults, Image};
 use chronik_core::wal::{OpenMode, OpenOptions, Wal, WalEngine};
+use chronik_runtime::Runtime;
 use std::sync::Arc;
 
 /// The replayed log.

@@ -4,10 +4,6 @@
 use super::log::METADATA_LOG;
 use super::runs::ReplayError;
 use super::{MetadataListener, MetadataLog, OpenError, Options, ProposeError};
-use crate::cluster::ProducerIds;
-use crate::partitions::failing::{FailingEngine, Failures};
-use crate::runtime::clock::Clock;
-use crate::runtime::{Runtime, random};
 use async_trait::async_trait;
 use chronik_core::ids::{NodeId, Offset, TopicId};
 use chronik_core::metadata::controller::{self, CreateTopicError, NewTopic, TopicRef};
@@ -16,11 +12,12 @@ use chronik_core::metadata::{Change, ClusterDefaults, Delta, Image};
 use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::*;
+use chronik_kit::failing::{FailingEngine, Failures};
+use chronik_runtime::clock::Clock;
+use chronik_runtime::{Runtime, random};
 use chronik_storage_memory::MemoryEngine;
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Waker};
 use std::time::Duration;
 
 fn runtime() -> Runtime {
@@ -198,32 +195,6 @@ async fn a_proposal_is_carried_out_after_its_caller_was_dropped() {
     }
     drop(gone);
     images.wait_for(|image| image.topic("orphan").is_some()).await.expect("the topic is created");
-}
-
-#[tokio::test]
-async fn producer_ids_survive_restarts_without_repeating() {
-    let engine = engine();
-    let mut given = BTreeSet::new();
-    for _ in 0..3 {
-        let log = open(&engine).await;
-        let ids = ProducerIds::new(runtime(), log.clone(), None);
-        for _ in 0..1_500 {
-            assert!(given.insert(ids.next().await.expect("there are many")), "given out twice");
-        }
-        log.close().await;
-    }
-}
-
-#[tokio::test]
-async fn a_request_that_is_not_polled_keeps_no_producer_ids_from_others() {
-    let log = open(&engine()).await;
-    let ids = ProducerIds::new(runtime(), log.clone(), None);
-    let mut unpolled = Box::pin(ids.next());
-    assert!(unpolled.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-    let other = tokio::time::timeout(Duration::from_secs(60), ids.next()).await;
-    assert!(other.is_ok_and(|given| given.is_ok()));
-    assert!(unpolled.await.is_ok());
-    log.close().await;
 }
 
 #[tokio::test]

@@ -11,13 +11,13 @@
 use super::log::{METADATA_LOG, MetadataListener, OPEN_OPTIONS, ProposeError};
 use super::outage::{Outage, is_engine_error_retriable, is_wal_error_retriable};
 use super::runs;
-use crate::runtime::{Runtime, watch};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::metadata::controller::Decision;
 use chronik_core::metadata::{ApplyError, Delta, Image, Record};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, Refused, Run, Wal, WalEngine, WalError};
+use chronik_runtime::{Runtime, watch};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -414,7 +414,7 @@ impl ProposalBatch {
 }
 
 /// The size of a change, and whether it is within [`CHANGE_BYTES_MAX`] and the `bytes_max` that the log takes at once.
-pub(crate) fn measure(records: &[Record], bytes_max: usize) -> (usize, Outcome) {
+pub fn measure(records: &[Record], bytes_max: usize) -> (usize, Outcome) {
     let (mut bytes, mut requested) = (0, 0);
     for record in records {
         let size = record.to_bytes().len() + RECORD_OVERHEAD_BYTES;

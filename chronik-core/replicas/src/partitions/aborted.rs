@@ -3,15 +3,15 @@
 
 use crate::engines::Engines;
 use crate::engines::notes::ABORTED_TRANSACTIONS;
-use crate::runtime::lock;
 use chronik_core::problems::coordinators::AbortedTransaction;
+use chronik_runtime::lock;
 use std::sync::Mutex;
 
 /// The node's log has further ones.
 const NAMED_MAX: usize = 1_000;
 
 #[derive(Default)]
-pub(crate) struct Aborted {
+pub struct Aborted {
     all: Mutex<Vec<AbortedTransaction>>,
     /// The content of the note, once it was read. Held during a change.
     stored: tokio::sync::Mutex<Option<Vec<AbortedTransaction>>>,

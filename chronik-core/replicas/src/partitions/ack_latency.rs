@@ -1,6 +1,6 @@
 //! Measures how long the stages of acknowledged produce requests take. One batch of a partition at a time is measured,
 //! from the first byte of its request to the last byte of its response. Followers measure from the arrival of a frame
-//! to its sync. The results are in [`crate::metrics::stages`].
+//! to its sync. The results are in [`chronik_runtime::metrics::stages`].
 //!
 //! **Sampled**, so that it can always be enabled: a node measures at most one batch in [`SAMPLE_EVERY`], the next one
 //! of any partition that has no measurement in progress. Other batches cost a few atomic loads and a comparison. A
@@ -14,13 +14,13 @@
 //! **Only this node's clock is used.** A leader cannot separate its followers' writes from the network, so followers
 //! measure them, for frames that they sample on their own.
 
-use crate::metrics::stages::{AckStages, Awaited, EngineStages, Stage};
-use crate::runtime::lock;
 use chronik_core::batch::Batch;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::{Acks, Durability, Leader};
 use chronik_core::time::Monotonic;
+use chronik_runtime::lock;
+use chronik_runtime::metrics::stages::{AckStages, Awaited, EngineStages, Stage};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -4,18 +4,18 @@ use super::inspecting::Stored;
 use super::totals::Totals;
 use crate::engines::Engines;
 use crate::engines::remains::Folder;
-use crate::runtime::Runtime;
 use async_trait::async_trait;
 use chronik_core::batch::batches;
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Copy;
 use chronik_core::copies::cover::{Basis, Content, Cover, Covered, END, Side, Span, Uncovered};
 use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::metadata::remote::Head;
 use chronik_core::payload::Payload;
-use chronik_core::remote::Head;
 use chronik_core::wal::remains::{Cursor, Portion};
 use chronik_core::wal::repair::{Inspected, Remains};
 use chronik_core::wal::{Wal, WalError};
+use chronik_runtime::Runtime;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const READ_WITHIN: Duration = Duration::from_secs(30);
 
 /// What one read has returned.
 #[derive(Default)]
-pub(crate) struct Piece {
+pub struct Piece {
     /// The start of the log. The other fields do not count if it is beyond the offset that was asked for.
     pub start: Offset,
     /// Whole batches. Empty at damage, and at the end of the log.
@@ -63,13 +63,13 @@ async fn read_remains(remains: Option<&Folder>, from: Offset, cursor: &mut Curso
 
 /// The copies outside this node. The layers that reach them implement it.
 #[async_trait]
-pub(crate) trait Elsewhere: Send + Sync {
+pub trait Elsewhere: Send + Sync {
     async fn read_peer(&self, node: NodeId, log: LogId, from: Offset) -> Result<Piece, String>;
     async fn read_store(&self, log: LogId, head: Head, from: Offset) -> Result<Piece, String>;
 }
 
 /// Tests copies for cover.
-pub(crate) struct Covers {
+pub struct Covers {
     engines: Arc<Engines>,
     runtime: Runtime,
     totals: Arc<Totals>,
@@ -78,7 +78,7 @@ pub(crate) struct Covers {
 }
 
 /// One test.
-pub(crate) struct Question<'a> {
+pub struct Question<'a> {
     pub id: LogId,
     pub copy: &'a Copy,
     /// The records of the copy. `None` if it cannot be opened.

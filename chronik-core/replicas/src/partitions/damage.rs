@@ -2,13 +2,13 @@
 //!
 //! Such a replica stays online: it may have the only intact copy of other records.
 
-use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::pending::Pending;
-use chronik_core::problems::findings::Unrepaired;
+use chronik_core::repair::choice::Unrepaired;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::repair::Repairable;
 use chronik_core::wal::{Wal, WalError};
+use chronik_runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,13 +16,13 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 /// The reported offsets, and the damaged ranges, of one replica. Further ones are found after these are repaired.
-pub(crate) const PLACES_MAX: usize = 1_000;
+pub const PLACES_MAX: usize = 1_000;
 
 /// The value of a log with two offsets of 8 bytes each: see [`skipped`].
 const SKIPPED_KEY: &str = "skipped.1";
 
 /// A range in which a recovery has skipped damaged records. The replica does not know which transactions there were aborted.
-pub(crate) async fn skipped(log: &dyn Wal) -> Result<Option<Range<Offset>>, WalError> {
+pub async fn skipped(log: &dyn Wal) -> Result<Option<Range<Offset>>, WalError> {
     let value = Pending::start(|done| log.meta_get(SKIPPED_KEY, done)).await?.unwrap_or_default();
     let offset = |bytes: &[u8; 8]| Offset(i64::from_be_bytes(*bytes));
     Ok(value.first_chunk().zip(value.last_chunk()).map(|(start, end)| offset(start)..offset(end)))
@@ -34,13 +34,13 @@ pub(crate) async fn note_skipped(log: &dyn Wal, range: Range<Offset>) -> Result<
     Pending::start(|done| log.meta_put(vec![(SKIPPED_KEY.into(), Some(value.into()))], done)).await
 }
 
-pub(crate) fn repairable(log: &dyn Wal) -> Option<Arc<dyn Repairable>> {
+pub fn repairable(log: &dyn Wal) -> Option<Arc<dyn Repairable>> {
     log.segmented()?.repairable()
 }
 
 /// What is known about one replica.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// All reported offsets, and those whose segments have not been checked since.
     pub reported: BTreeSet<Offset>,
     pub unchecked: BTreeSet<Offset>,
@@ -65,7 +65,7 @@ pub(crate) struct Entry {
 }
 
 #[derive(Default)]
-pub(crate) struct DamageList {
+pub struct DamageList {
     /// A task repairs the damage. Without one, a damaged replica fails and is filled again.
     is_served: AtomicBool,
     pub entries: Mutex<BTreeMap<LogId, Entry>>,

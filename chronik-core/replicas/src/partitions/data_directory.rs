@@ -8,10 +8,10 @@
 
 use super::PartitionTable;
 use super::table::waits::Wait;
-use crate::runtime::lock;
 use chronik_core::time::Monotonic;
 use chronik_core::vitals::data_directory::{Fault, Tests};
 use chronik_core::vitals::storage::STALLED;
+use chronik_runtime::lock;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,7 +21,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The state of the tests.
 #[derive(Default)]
-pub(crate) struct DataDirectory {
+pub struct DataDirectory {
     tests: Mutex<Tests>,
     running_since: Mutex<Option<Monotonic>>,
 }

@@ -2,13 +2,13 @@
 
 use crate::engines::Engines;
 use crate::partitions::damage::{PLACES_MAX, repairable};
-use crate::runtime::Runtime;
 use chronik_core::causes::with_causes;
 use chronik_core::compaction::progress;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::pending::Pending;
 use chronik_core::wal::repair::{Damage, Inspected, Remains};
 use chronik_core::wal::{Chunk, ReadRange, Wal, WalError};
+use chronik_runtime::Runtime;
 use futures_util::FutureExt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const SINGLE_RUNS_MAX: usize = 100;
 
 /// The log of a replica. It may be open although its replica is not, because the recovery has found damage.
 #[derive(Clone)]
-pub(crate) struct Stored {
+pub struct Stored {
     pub id: LogId,
     pub log: Arc<dyn Wal>,
     pub runtime: Runtime,

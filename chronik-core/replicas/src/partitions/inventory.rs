@@ -4,17 +4,18 @@ use super::PartitionTable;
 use crate::engines::Engines;
 use crate::engines::copies::Copies;
 use crate::engines::remains::{Folder, folders};
-use crate::runtime::lock;
 use chronik_core::copies::choice::Facts;
-use chronik_core::copies::inventory::{Examined, Extent, Holding, Inventory, Order, Unexamined};
+use chronik_core::copies::inventory::{Examined, Extent, Holding, Inventory, Unexamined};
 use chronik_core::copies::loss::{Loss, loss};
 use chronik_core::copies::mark::Mark;
 use chronik_core::copies::{Copy, Kind, Place};
 use chronik_core::disks::identity::Found;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::controller::forecast::Order;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::WalEngine;
+use chronik_runtime::lock;
 use futures_util::future::{join, join_all};
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
@@ -55,7 +56,7 @@ async fn add_remains(
 
 impl PartitionTable {
     /// In the order of `logs`.
-    pub(crate) async fn holdings(&self, logs: &[LogId]) -> Vec<Holding> {
+    pub async fn holdings(&self, logs: &[LogId]) -> Vec<Holding> {
         let until = self.runtime().monotonic() + EXAMINE_WITHIN;
         let (remains, unused) = join(
             self.runtime().timeout(EXAMINE_WITHIN / 2, folders(self.engines())),
@@ -131,7 +132,7 @@ impl PartitionTable {
     }
 
     /// Logs this node's part of the inventory for an option of `chronik serve`. Call it before the order takes effect.
-    pub(crate) async fn log_loss(&self, node: NodeId, image: &Image, order: &Order) {
+    pub async fn log_loss(&self, node: NodeId, image: &Image, order: &Order) {
         let mut inventory = Inventory::without_nodes(image, order, "it is not asked during a start");
         let logs = Vec::from_iter(inventory.partitions.keys().copied());
         inventory.add(node, &logs, self.holdings(&logs).await);

@@ -1,8 +1,8 @@
 //! Lists of the replicas that need attention, so that no periodic task visits the others.
 
 use super::{Partition, PartitionTable};
-use crate::runtime::lock;
 use chronik_core::ids::LogId;
+use chronik_runtime::lock;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,7 +12,7 @@ const PARTS: usize = 16;
 
 /// Has at most one entry for each replica. Each of its locks is held with no other one.
 #[derive(Default)]
-pub(crate) struct List([Mutex<BTreeSet<LogId>>; PARTS]);
+pub struct List([Mutex<BTreeSet<LogId>>; PARTS]);
 
 impl List {
     fn part(&self, id: LogId) -> MutexGuard<'_, BTreeSet<LogId>> {
@@ -42,7 +42,7 @@ impl List {
 
 impl PartitionTable {
     /// The listed replicas for which `holds`. Removes the others. A replica must be added after `holds` has become true.
-    pub(crate) fn listed(&self, list: &List, holds: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
+    pub fn listed(&self, list: &List, holds: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
         let find = |id: LogId| self.get(id.topic, id.partition).filter(|partition| holds(partition));
         let find_or_remove = |id| {
             find(id).or_else(|| {

@@ -1,7 +1,6 @@
 //! The acknowledged records that the storage of an only copy has lost. The log keeps their offsets until an operator has run a scrub.
 
 use super::PartitionTable;
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::copies::Kind;
 use chronik_core::copies::loss::{Continues, PartitionLoss};
@@ -9,6 +8,7 @@ use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Wal, WalError};
+use chronik_runtime::lock;
 use std::ops::Range;
 
 /// The value has two offsets of 8 bytes each.
@@ -33,7 +33,7 @@ pub(super) async fn with_stored(log: &dyn Wal, found: Range<Offset>) -> Option<R
 }
 
 impl PartitionTable {
-    pub(crate) fn lost_records(&self, node: NodeId, image: &Image) -> Vec<PartitionLoss> {
+    pub fn lost_records(&self, node: NodeId, image: &Image) -> Vec<PartitionLoss> {
         let all = lock(&self.totals().lost_records).clone();
         let describe = |(id, range): (LogId, Range<Offset>)| {
             let topic = image.topic_by_id(id.topic)?;
@@ -52,7 +52,7 @@ impl PartitionTable {
     }
 
     /// Ends the reports. That of a log which refuses the change stays.
-    pub(crate) async fn forget_lost_records(&self) {
+    pub async fn forget_lost_records(&self) {
         let all = Vec::from_iter(lock(&self.totals().lost_records).keys().copied());
         for id in all {
             let Some(log) = self.engines().paired_log(id) else { continue };

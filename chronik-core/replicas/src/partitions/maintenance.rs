@@ -8,30 +8,31 @@
 //! An engine in memory is small compared with a segment and with what is written in an interval. So its segments cover only a part of
 //! the retention time, and retention runs every second while more than half of the engine is used.
 //!
-//! With a remote tier, only the local limits apply here, and also after each upload. [`crate::remote`] applies the others.
+//! With a remote tier, only the local limits apply here, and also after each upload. [`chronik_cluster::remote`] applies the others.
 
 mod schedule;
 mod visit;
 
-pub(crate) use schedule::TASK;
 pub use schedule::run;
 pub(crate) use visit::Failures;
 
+pub use schedule::TASK;
+
 use super::table::kept::Kept;
 use super::{Partition, PartitionTable};
-use crate::runtime::lock;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::remote::Pointer;
 use chronik_core::metadata::topic_config::Tiering;
 use chronik_core::metadata::undo::{Hidden, Lowered};
 use chronik_core::partition::retention::{AppendTimes, Retention, Rolling, drop_old, is_outgrown, keep_newest};
 use chronik_core::partition::saving::Unsaved;
 use chronik_core::pending::Pending;
-use chronik_core::remote::Pointer;
 use chronik_core::remote::cover::Term;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{SegmentInfo, SegmentTimes, Segmented, Survives, WalError};
+use chronik_runtime::lock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,7 +41,7 @@ use visit::Visit;
 
 /// The first retention run after a start is not later than this, whatever the interval: otherwise a broker that is
 /// restarted often would never delete anything. Equal to Kafka's default interval.
-pub(crate) const FIRST_RETENTION_WITHIN: Duration = Duration::from_secs(5 * 60);
+pub const FIRST_RETENTION_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// In an engine in memory, the retention time is spread over at least this many segments.
 const SEGMENTS_IN_MEMORY_MIN: i64 = 8;
@@ -90,19 +91,19 @@ impl Rules {
     }
 
     /// The limits that remove records, and the former ones. The default stands for none.
-    pub(crate) fn limits(&self) -> [Retention; 2] {
+    pub fn limits(&self) -> [Retention; 2] {
         [self.deletes.then_some(self.retention), self.lowered.map(|lowered| lowered.limits.deleting())]
             .map(Option::unwrap_or_default)
     }
 
     /// Whether the replica was created with other limits.
-    pub(crate) fn have_changed_for(&self, partition: &Partition) -> bool {
+    pub fn have_changed_for(&self, partition: &Partition) -> bool {
         partition.first_limits.get().is_some_and(|first| *first != self.limits())
     }
 
     /// Returns the offset below which records are deleted, given those below which they exceed [`Rules::limits`]. While a lower
     /// retention can be undone, the records that only it removes are hidden instead.
-    pub(crate) fn hide_or_delete(
+    pub fn hide_or_delete(
         &self,
         (partition, kept): (&Arc<Partition>, &Kept),
         status: &ReplicaStatus,
@@ -235,13 +236,13 @@ async fn retain(
     Ok(())
 }
 
-pub(crate) fn log_removal(partition: &Partition, start: Offset) {
+pub fn log_removal(partition: &Partition, start: Offset) {
     let (topic, partition) = (partition.topic(), partition.index());
     tracing::info!(topic, partition, log_start = start.0, "retention removed old records");
 }
 
 /// On the leader, deletes the local records below the log start, and the uploaded ones that exceed the local limits. Those
-/// wait until [`crate::remote`] has read their objects back, which causes another visit.
+/// wait until [`chronik_cluster::remote`] has read their objects back, which causes another visit.
 async fn trim_uploaded(
     partition: &Arc<Partition>,
     status: &ReplicaStatus,
@@ -388,7 +389,7 @@ async fn roll_if_due(partition: &Partition, rolling: &Rolling, known: &mut Known
     None
 }
 
-pub(crate) async fn times(partition: &Partition, base: Offset) -> SegmentTimes {
+pub async fn times(partition: &Partition, base: Offset) -> SegmentTimes {
     let log = partition.log().clone();
     let look = move || log.segmented().map_or_else(SegmentTimes::default, |segmented| segmented.times(base));
     let found = partition.unless_disk_fails(partition.runtime().blocking(look)).await;

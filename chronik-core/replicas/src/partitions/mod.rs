@@ -39,22 +39,20 @@
 mod aborted;
 pub mod ack_latency;
 pub mod compaction;
-pub(crate) mod cover;
-pub(crate) mod damage;
+pub mod cover;
+pub mod damage;
 pub mod data_directory;
 pub mod disks;
-#[cfg(test)]
-pub(crate) mod failing;
-pub(crate) mod gathering;
-pub(crate) mod inspecting;
+pub mod gathering;
+pub mod inspecting;
 pub mod inventory;
 mod lists;
 mod lost_records;
 pub mod maintenance;
 pub mod partition;
 pub mod recovery;
-pub(crate) mod remains;
-pub(crate) mod removed;
+pub mod remains;
+pub mod removed;
 pub mod second_logs;
 mod send_budget;
 mod spares;
@@ -63,11 +61,11 @@ pub mod throttle;
 pub mod timer;
 pub mod totals;
 mod unrecorded_losses;
-pub(crate) mod watch;
-pub(crate) mod watermarks;
+pub mod watch;
+pub mod watermarks;
 
 pub use partition::Partition;
-pub(crate) use partition::{Unreadable, Uploaded};
+pub use partition::{Unreadable, Uploaded};
 pub use table::PartitionTable;
 
 /// The replication channel of a single broker.

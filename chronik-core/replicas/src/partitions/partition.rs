@@ -40,7 +40,7 @@ mod undo;
 pub use self::appending::AppendOptions;
 pub use self::completions::complete_together;
 pub use self::tier::Source;
-pub(crate) use self::tier::{Unreadable, Uploaded};
+pub use self::tier::{Unreadable, Uploaded};
 
 use self::completions::{Completions, DurableInbox, ReadInbox, WrittenInbox};
 use self::turns::Turns;
@@ -49,27 +49,28 @@ use super::throttle::Throttling;
 use super::timer::Timer;
 use super::totals::Totals;
 use super::watch::Watchers;
-use crate::metrics::{Count, TopicMetrics};
-use crate::observer::{Observer, ReplicaObserver};
-use crate::runtime::{Runtime, lock};
 use chronik_core::compaction::skipping::EMPTY_BATCH_BYTES;
 use chronik_core::driver::{Environment, Inboxes, Part, PartitionDriver, ReplicaStatus, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
-use chronik_core::metadata::undo::{Marks, Outcomes};
+use chronik_core::metadata::remote::Pointer;
+use chronik_core::metadata::undo::Marks;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::follower::Phase;
 use chronik_core::partition::leader::{Abandoned, Durability, Leader};
 use chronik_core::partition::mirrored::{MirroredLog, is_copied};
+use chronik_core::partition::outcomes::Outcomes;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::replicas::{InSyncRequest, Membership};
 use chronik_core::partition::retention::Retention;
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::pending::Pending;
-use chronik_core::remote::Pointer;
 use chronik_core::replication::{Message, ReplicationChannel};
 use chronik_core::time::{Monotonic, Now};
 use chronik_core::wal::{Chunk, ChunkInFiles, LogState, ReadRange, Wal, WalError};
+use chronik_runtime::metrics::{Count, TopicMetrics};
+use chronik_runtime::observer::{Observer, ReplicaObserver};
+use chronik_runtime::{Runtime, lock};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -95,6 +96,14 @@ pub struct PartitionContext {
     pub observer: Option<Arc<dyn Observer>>,
 }
 
+impl PartitionContext {
+    /// A context with the default limits, and without an observer.
+    pub fn new(node: NodeId, channel: Arc<dyn ReplicationChannel>, runtime: Runtime) -> Self {
+        let (throttling, totals, sampling, no_room) = Default::default();
+        Self { node, channel, throttling, totals, sampling, runtime, no_room, observer: None }
+    }
+}
+
 /// A replica of a partition on this broker. It is the leader or a follower.
 pub struct Partition {
     id: LogId,
@@ -106,7 +115,7 @@ pub struct Partition {
     log: Arc<dyn Wal>,
     driver: Mutex<PartitionDriver<Waiter>>,
     completions: Arc<Completions>,
-    pub(crate) watchers: Watchers,
+    pub watchers: Watchers,
     /// The log has failed, or the replica was still offline after its log was reopened. Readable without the driver's
     /// lock.
     may_be_offline: AtomicBool,
@@ -290,7 +299,7 @@ impl Partition {
     }
 
     /// See [`PartitionDriver::keeps_up`]. A change wakes the watchers.
-    pub(crate) fn keeps_up(&self) -> bool {
+    pub fn keeps_up(&self) -> bool {
         lock(&self.driver).keeps_up()
     }
 
@@ -448,7 +457,7 @@ impl Partition {
     }
 
     /// See [`PartitionDriver::missed_records`].
-    pub(crate) fn missed_records(self: &Arc<Self>, from: NodeId) {
+    pub fn missed_records(self: &Arc<Self>, from: NodeId) {
         self.change(|driver, now| driver.missed_records(from, now));
     }
 
@@ -462,7 +471,7 @@ impl Partition {
     }
 
     /// See [`PartitionDriver::next_synced_request`].
-    pub(crate) fn next_synced_request(self: &Arc<Self>) -> Option<InSyncRequest> {
+    pub fn next_synced_request(self: &Arc<Self>) -> Option<InSyncRequest> {
         self.change(|driver, _| driver.next_synced_request())
     }
 
@@ -484,7 +493,7 @@ impl Partition {
     }
 
     /// Like [`Self::aborted`], for records that were read. Fails if they have been deleted since: their aborts may be unknown now.
-    pub(crate) fn aborted_of_read(&self, from: Offset, upto: Offset) -> Result<Vec<AbortedTransaction>, WalError> {
+    pub fn aborted_of_read(&self, from: Offset, upto: Offset) -> Result<Vec<AbortedTransaction>, WalError> {
         let aborted = self.aborted(from, upto);
         let LogState { start, end, .. } = self.log.state();
         if from < start { Err(WalError::OutOfRange { start, end }) } else { Ok(aborted) }
@@ -533,7 +542,7 @@ impl Partition {
     }
 
     /// Must follow each change of what consumers see: fetch sessions do not read an idle replica again without it.
-    pub(crate) fn wake_watchers(&self) {
+    pub fn wake_watchers(&self) {
         self.watchers.wake();
     }
 
@@ -548,7 +557,7 @@ impl Partition {
     }
 
     /// Like [`Self::in_files`], but `None` if one of the batches has no records.
-    pub(crate) fn records_in_files(&self, range: ReadRange) -> Option<ChunkInFiles> {
+    pub fn records_in_files(&self, range: ReadRange) -> Option<ChunkInFiles> {
         self.log.in_files_without_short_runs(range, EMPTY_BATCH_BYTES + 1)
     }
 

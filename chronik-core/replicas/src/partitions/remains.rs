@@ -5,7 +5,6 @@ use super::PartitionTable;
 use super::cover::Question;
 use crate::engines::remains::{Folder, folders};
 use crate::metadata::settings::absolute;
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
 use chronik_core::copies::remains::{Local, Remains, Step, next_step};
@@ -13,6 +12,7 @@ use chronik_core::problems::remains::{KeptRemains, Stays};
 use chronik_core::room::Room;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::remains::Name;
+use chronik_runtime::lock;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -40,7 +40,7 @@ struct Entry {
 
 /// What a node knows about its remains.
 #[derive(Default)]
-pub(crate) struct KnownRemains(Mutex<BTreeMap<(Place, Name), Entry>>);
+pub struct KnownRemains(Mutex<BTreeMap<(Place, Name), Entry>>);
 
 impl KnownRemains {
     fn update<T>(&self, folder: &Folder, change: impl FnOnce(&mut Entry) -> T) -> T {
@@ -54,7 +54,7 @@ impl KnownRemains {
 }
 
 impl PartitionTable {
-    pub(crate) fn kept_remains(&self, data_dir: &Path) -> Vec<KeptRemains> {
+    pub fn kept_remains(&self, data_dir: &Path) -> Vec<KeptRemains> {
         let image = self.engines().metadata().map(|(_, image)| image);
         let kept = |((place, name), entry): (&(Place, Name), &Entry)| {
             let further = place.disk().and_then(|number| Some(self.engines().disk_state()?.path(number)?.to_owned()));
@@ -72,7 +72,7 @@ impl PartitionTable {
     }
 
     /// A further sentence for a wait for room. It names the largest remains, if there are any.
-    pub(crate) fn remains_in_words(&self, data_dir: &Path) -> String {
+    pub fn remains_in_words(&self, data_dir: &Path) -> String {
         let all = self.kept_remains(data_dir);
         let Some(largest) = all.iter().max_by_key(|remains| remains.bytes) else { return String::new() };
         let mebibytes = all.iter().map(|remains| remains.bytes).sum::<u64>().div_ceil(1 << 20);
@@ -202,7 +202,7 @@ impl Task {
 }
 
 /// Runs forever.
-pub(crate) async fn run(table: Arc<PartitionTable>, reserved_bytes: u64) {
+pub async fn run(table: Arc<PartitionTable>, reserved_bytes: u64) {
     let runtime = table.runtime().clone();
     let task = &Task { table, reserved_bytes };
     let mut testing: Option<BoxFuture<'_, ()>> = None;

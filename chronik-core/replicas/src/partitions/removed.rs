@@ -16,7 +16,6 @@ use super::PartitionTable;
 use crate::engines::Engines;
 use crate::engines::removed_files::RemovedFiles;
 use crate::metadata::settings::absolute;
-use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
@@ -29,6 +28,7 @@ use chronik_core::partition::removed::{
 use chronik_core::problems::findings::RemovedRecords;
 use chronik_core::repair::{in_words, joined};
 use chronik_core::wal::{Wal, WalError};
+use chronik_runtime::{Runtime, lock};
 use reading::{Portion, read_portion};
 use refills::Refill;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +48,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const LIST_EVERY: Duration = Duration::from_secs(3);
 
 /// The removed records of a node.
-pub(crate) struct Removed {
+pub struct Removed {
     /// Includes the files that are being written, and `unwritten`.
     inventory: Mutex<Inventory>,
     /// The files of `inventory` that are on further disks.
@@ -332,7 +332,7 @@ impl<'a> Keeper<'a> {
 
 /// Finds the files of earlier processes, notices deleted ones, deletes those of erased topics, and checks [`refills`]. It sleeps
 /// while there are none of these, unless a further disk can return with files.
-pub(crate) async fn run(table: Arc<PartitionTable>) {
+pub async fn run(table: Arc<PartitionTable>) {
     let removed = &table.totals().removed;
     let Some(keeper) = Keeper::new(removed, table.engines()) else { return };
     let mut has_failed = false;

@@ -9,11 +9,11 @@
 //! batch, which may exceed its permit. Streams that wait are served by their [`Urgency`], and then in turn. While none waits, a permit
 //! takes no lock.
 
-use crate::runtime::tasks::Tasks;
-use crate::runtime::{Runtime, lock, yield_now};
 use chronik_core::driver::budget::{SendBudget, Urgency};
 use chronik_core::ids::NodeId;
 use chronik_core::replication::{Account, Permit};
+use chronik_runtime::tasks::Tasks;
+use chronik_runtime::{Runtime, lock, yield_now};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};

@@ -4,7 +4,6 @@ use super::cover::{Covers, Question};
 use super::totals::Totals;
 use crate::engines::copies::{Copies, Listing};
 use crate::engines::{Engines, LogError};
-use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::copies::choice::{Facts, Replica, Step, Test, Tried, Wait, next_step};
 use chronik_core::copies::cover::{Covered, Uncovered};
@@ -13,6 +12,7 @@ use chronik_core::disks::fitness::Lack;
 use chronik_core::ids::{LeaderEpoch, LogId};
 use chronik_core::time::Monotonic;
 use chronik_core::wal::EngineError;
+use chronik_runtime::{Runtime, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -106,7 +106,7 @@ impl Spares {
     }
 
     /// Whether a test of one of the replica's spares has ended, and its result still counts.
-    pub(super) fn has_result(&self, id: LogId) -> bool {
+    pub fn has_result(&self, id: LogId) -> bool {
         let now = self.runtime.monotonic();
         let is_result = |entry: &(Known, Monotonic)| matches!(entry.0, Known::Tested(..)) && counts(entry, now);
         lock(&self.known).get(&id).is_some_and(|known| known.values().any(is_result))

@@ -17,10 +17,10 @@ pub mod marking;
 mod offline_reports;
 mod open_replicas;
 mod opening;
-pub(crate) mod refused;
+pub mod refused;
 pub mod reopening;
 mod shortened;
-pub(crate) mod waits;
+pub mod waits;
 
 use self::open_replicas::OpenReplicas;
 use super::Partition;
@@ -31,21 +31,22 @@ use super::spares::Spares;
 use super::throttle::Throttling;
 use super::totals::Totals;
 use crate::engines::{Engines, LogError};
-use crate::metrics::TopicMetrics;
-use crate::runtime::{Runtime, lock};
 use chronik_core::batch;
 use chronik_core::driver::reopening::OfflineUntil;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, ProducerId, TopicId};
-use chronik_core::metadata::names::TRANSACTION_STATE;
+use chronik_core::metadata::remote::Pointer;
 use chronik_core::metadata::second_engine::SecondEngine;
-use chronik_core::metadata::undo::{Marks, Outcomes};
+use chronik_core::metadata::undo::Marks;
+use chronik_core::names::TRANSACTION_STATE;
 use chronik_core::partition::mirrored::MirroredLog;
+use chronik_core::partition::outcomes::Outcomes;
 use chronik_core::problems::Unusable;
 use chronik_core::problems::coordinators::AbortedTransaction;
-use chronik_core::remote::Pointer;
 use chronik_core::replication::Event;
 use chronik_core::wal::{EngineError, Survives, WalError};
+use chronik_runtime::metrics::TopicMetrics;
+use chronik_runtime::{Runtime, lock};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -125,9 +126,9 @@ pub struct PartitionTable {
     engines: Arc<Engines>,
     pub second_logs: Arc<SecondLogs>,
     pub kept: Kept,
-    pub(crate) covers: Arc<Covers>,
+    pub covers: Arc<Covers>,
     pub(super) spares: Arc<Spares>,
-    pub(crate) remains: super::remains::KnownRemains,
+    pub remains: super::remains::KnownRemains,
     context: PartitionContext,
     replicas: RwLock<OpenReplicas>,
     /// Logs that were opened without records that had been committed.
@@ -191,7 +192,7 @@ impl PartitionTable {
         &self.context.runtime
     }
 
-    pub fn rack_traffic(&self) -> &crate::metrics::racks::RackTraffic {
+    pub fn rack_traffic(&self) -> &chronik_runtime::metrics::racks::RackTraffic {
         &self.context.totals.racks
     }
 
@@ -243,11 +244,11 @@ impl PartitionTable {
         &self.context.throttling
     }
 
-    pub(crate) fn channel(&self) -> &dyn chronik_core::replication::ReplicationChannel {
+    pub fn channel(&self) -> &dyn chronik_core::replication::ReplicationChannel {
         &*self.context.channel
     }
 
-    pub(crate) fn totals(&self) -> &Totals {
+    pub fn totals(&self) -> &Totals {
         &self.context.totals
     }
 
@@ -481,7 +482,7 @@ impl PartitionTable {
     }
 
     /// Lets these logs get new checkpoints. Otherwise the next start would report their losses again.
-    pub(crate) fn losses_are_reported(&self) {
+    pub fn losses_are_reported(&self) {
         self.damaged().iter().filter_map(|id| self.get(id.topic, id.partition)).for_each(|it| it.add_uncheckpointed(1));
     }
 
@@ -508,7 +509,7 @@ impl PartitionTable {
     }
 
     /// Whether no record of the replica can be read or written. A log that has only failed still serves reads.
-    pub(crate) fn has_no_log(&self, id: LogId) -> bool {
+    pub fn has_no_log(&self, id: LogId) -> bool {
         match self.get(id.topic, id.partition) {
             Some(partition) => partition.may_be_offline() && self.engines.waits_for_disk(id),
             None => lock(&self.unopened).contains_key(&id),

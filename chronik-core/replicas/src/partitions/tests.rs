@@ -2,17 +2,12 @@
 
 mod shared_sync;
 mod size;
-pub(crate) mod small_files;
+mod small_files;
 
-use super::failing::FailingEngine;
 use super::partition::PartitionContext;
 use super::table::Assignment;
-use super::throttle::Throttling;
 use super::{NoPeers, Partition, PartitionTable, gathering, maintenance};
 use crate::engines::Engines;
-use crate::metrics::Metrics;
-use crate::runtime::Runtime;
-use crate::runtime::clock::Clock;
 use chronik_core::batch::{Builder, CheckedBatch, RecordOut};
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
@@ -26,7 +21,11 @@ use chronik_core::partition::retention::{Retention, Rolling};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, WalEngine, WalError};
 use chronik_kit::disk::SimDisk;
+use chronik_kit::failing::FailingEngine;
 use chronik_kit::threads::SimThreads;
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
+use chronik_runtime::metrics::Metrics;
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::collections::BTreeSet;
@@ -36,17 +35,8 @@ use std::time::Duration;
 
 const ME: NodeId = NodeId(1);
 
-pub(crate) fn context(clock: Clock) -> PartitionContext {
-    PartitionContext {
-        node: ME,
-        channel: Arc::new(NoPeers),
-        throttling: Throttling::default(),
-        sampling: Arc::default(),
-        runtime: Runtime::tokio(clock).expect("a thread"),
-        totals: Default::default(),
-        no_room: Default::default(),
-        observer: None,
-    }
+pub(super) fn context(clock: Clock) -> PartitionContext {
+    PartitionContext::new(ME, Arc::new(NoPeers), Runtime::tokio(clock).expect("a thread"))
 }
 
 /// The role of the only replica, which is the leader.
@@ -74,7 +64,7 @@ pub(super) fn single_replica() -> RoleChange {
 }
 
 /// The only replica of a partition in the memory engine.
-pub(crate) fn assignment() -> Assignment {
+pub(super) fn assignment() -> Assignment {
     Assignment {
         id: LogId::default(),
         topic: "t".into(),

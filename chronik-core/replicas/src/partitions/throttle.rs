@@ -5,11 +5,11 @@
 //! locks here are held for a few arithmetic operations. They may be taken while a partition's driver is locked, but not
 //! the other way round.
 
-use crate::metrics::{Count, ThrottleSample};
-use crate::runtime::lock;
 use chronik_core::metadata::dynamic_broker_config::DynamicBrokerConfig;
 use chronik_core::throttle::{Bucket, Throttle, Throttles};
 use chronik_core::time::Monotonic;
+use chronik_runtime::lock;
+use chronik_runtime::metrics::{Count, ThrottleSample};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The bucket of one side, with its counters.

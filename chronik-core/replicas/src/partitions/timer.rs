@@ -5,8 +5,8 @@
 //! milliseconds) must not wait for long ones (a throttled replica, in about a second). When the timer fires, the
 //! partition computes its deadline again.
 
-use crate::runtime::{TaskHandle, lock};
 use chronik_core::time::Monotonic;
+use chronik_runtime::{TaskHandle, lock};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 

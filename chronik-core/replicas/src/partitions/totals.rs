@@ -8,11 +8,11 @@ use super::send_budget::Budget;
 use super::table::waits::Wait;
 use super::watermarks::Watermarks;
 use crate::engines::Engines;
-use crate::metrics::racks::RackTraffic;
 use chronik_config::Config;
 use chronik_core::copies::loss::Loss;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::time::Timestamp;
+use chronik_runtime::metrics::racks::RackTraffic;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -27,37 +27,37 @@ pub(super) const PRODUCER_IDLE_MIN: Duration = Duration::from_mins(15);
 
 pub struct Totals {
     pub(super) sending: Arc<Budget>,
-    pub(crate) producers: ProducerTotal,
+    pub producers: ProducerTotal,
     /// The replicas that have changed since the maintenance has visited them.
     pub(super) changed: List,
     /// See [`chronik_core::driver::PartitionDriver::is_settled`].
-    pub(crate) unsettled: List,
+    pub unsettled: List,
     /// The replicas that may be offline, that hide records, and whose logs have refused records for lack of room.
     pub(super) offline: List,
     pub(super) hiding: List,
-    pub(crate) refusing: List,
-    pub(crate) failures: Failures,
-    pub(crate) damage: DamageList,
+    pub refusing: List,
+    pub failures: Failures,
+    pub damage: DamageList,
     /// See [`super::lost_records`].
     pub(super) lost_records: Mutex<BTreeMap<LogId, Range<Offset>>>,
     pub(super) unrecorded_losses: super::unrecorded_losses::UnrecordedLosses,
-    pub(crate) aborted: super::aborted::Aborted,
+    pub aborted: super::aborted::Aborted,
     pub(super) logged_loss: Mutex<Option<Loss>>,
-    pub(crate) removed: Removed,
+    pub removed: Removed,
     pub(super) watermarks: Watermarks,
     pub(super) racks: RackTraffic,
     /// The replicas that may wait for a write or a sync, and the longest of these waits at the last look.
     pub(super) waiting: List,
-    pub(crate) longest_wait: Mutex<Option<Wait>>,
-    pub(crate) data_directory: super::data_directory::DataDirectory,
+    pub longest_wait: Mutex<Option<Wait>>,
+    pub data_directory: super::data_directory::DataDirectory,
     /// See [`chronik_core::vitals::clock::behind_until`].
-    pub(crate) clock_behind_until: Mutex<Timestamp>,
+    pub clock_behind_until: Mutex<Timestamp>,
     /// See [`chronik_core::vitals::release::Doubt::has_lost_controller`].
-    pub(crate) has_lost_controller: AtomicBool,
+    pub has_lost_controller: AtomicBool,
     /// For the checkpoint logs. Set by the table of the replicas.
     pub(super) engines: OnceLock<Weak<Engines>>,
-    /// Set by [`crate::remote`].
-    pub(crate) uploads: OnceLock<Weak<dyn super::Uploaded>>,
+    /// Set by [`chronik_cluster::remote`].
+    pub uploads: OnceLock<Weak<dyn super::Uploaded>>,
 }
 
 impl Totals {
@@ -91,7 +91,7 @@ impl Totals {
     }
 
     /// The bytes of `replication.memory_bytes` that are in use.
-    pub(crate) fn sending_bytes(&self) -> u64 {
+    pub fn sending_bytes(&self) -> u64 {
         self.sending.used_bytes()
     }
 }
@@ -103,7 +103,7 @@ impl Default for Totals {
 }
 
 /// The producers of all replicas. Followers, recovery and mirrors add to it without a limit.
-pub(crate) struct ProducerTotal {
+pub struct ProducerTotal {
     count: AtomicUsize,
     pub bytes_max: usize,
 }

@@ -3,13 +3,13 @@
 //! unclean, and a coordinator waits.
 
 use super::{Partition, PartitionTable};
-use crate::runtime::lock;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::ShortenedLog;
 use chronik_core::metadata::features::{RELEASE, RELEASE_0_6};
-use chronik_core::metadata::names::TRANSACTION_STATE;
+use chronik_core::names::TRANSACTION_STATE;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
@@ -35,7 +35,7 @@ impl PartitionTable {
     }
 
     /// Notes the losses that the start has found before it had the metadata.
-    pub(crate) fn note_losses_of_start(&self, image: &Image) {
+    pub fn note_losses_of_start(&self, image: &Image) {
         let states = image
             .topic(TRANSACTION_STATE)
             .into_iter()
@@ -69,7 +69,7 @@ impl PartitionTable {
 }
 
 impl Partition {
-    pub(crate) fn has_unrecorded_loss(&self) -> bool {
+    pub fn has_unrecorded_loss(&self) -> bool {
         let metadata = self.totals().engines.get().and_then(|engines| engines.upgrade()?.metadata());
         self.totals().unrecorded_losses.has(self.id(), metadata.as_ref().map(|(_, image)| &**image))
     }

@@ -3,14 +3,14 @@
 //! A registration ends with the first change. So a replica has at most one for each request or session, and a [`Watch`] has at
 //! most one key for each of its registrations.
 
-use crate::runtime::lock;
+use chronik_runtime::lock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::Notify;
 
 /// Collects which of many replicas have changed.
 #[derive(Default)]
-pub(crate) struct Watch {
+pub struct Watch {
     changed: Mutex<Vec<u64>>,
     pub wake: Notify,
 }
@@ -29,11 +29,11 @@ impl Watch {
 
 /// The number of changes that a replica had before its state was read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seen(u64);
+pub struct Seen(u64);
 
 /// The registrations at one replica.
 #[derive(Default)]
-pub(crate) struct Watchers {
+pub struct Watchers {
     /// Raised under the lock.
     changes: AtomicU64,
     registered: Mutex<Vec<Watcher>>,

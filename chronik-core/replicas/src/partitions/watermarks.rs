@@ -11,13 +11,13 @@
 use super::lists::List;
 use super::{Partition, PartitionTable};
 use crate::engines::notes::WATERMARKS;
-use crate::runtime::lock;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::Lost;
 use chronik_core::metadata::log_comparison::LogEnd;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::watermark::StoredWatermark;
+use chronik_runtime::lock;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -108,7 +108,7 @@ impl Content {
 
 impl PartitionTable {
     /// Call it before logs are opened, and only on the node of a cluster.
-    pub(crate) async fn read_watermarks(&self, directory_id: [u8; 16]) {
+    pub async fn read_watermarks(&self, directory_id: [u8; 16]) {
         let watermarks = &self.totals().watermarks;
         watermarks.directory_id.get_or_init(|| directory_id);
         let is_unusable = match self.engines().read_note::<Option<Content>>(WATERMARKS).await {
@@ -126,12 +126,7 @@ impl PartitionTable {
 
     /// The value of [`Lost::short`]. A log that is not open yet may turn out to be short after a crash. After a clean stop, its
     /// checkpoint shows that.
-    pub(crate) fn short_logs(
-        &self,
-        node: NodeId,
-        image: &Image,
-        was_stop_clean: bool,
-    ) -> Vec<(LogId, StoredWatermark)> {
+    pub fn short_logs(&self, node: NodeId, image: &Image, was_stop_clean: bool) -> Vec<(LogId, StoredWatermark)> {
         let all = lock(&self.totals().watermarks.latest).clone();
         let missing = BTreeSet::from_iter(self.missing());
         let (mut short, mut unopened) = (Vec::new(), Vec::new());
@@ -157,7 +152,7 @@ impl PartitionTable {
     }
 
     /// Writes one line for all short logs of a registration.
-    pub(crate) fn warn_of_short_logs(&self, lost: &Lost) {
+    pub fn warn_of_short_logs(&self, lost: &Lost) {
         let short = Vec::from_iter(lost.short.iter().filter(|(id, stored)| self.is_short(*id, *stored) == Some(true)));
         let Some((id, stored)) = short.first() else { return };
         let Some(first) = self.get(id.topic, id.partition) else { return };
@@ -247,7 +242,7 @@ fn warn_of_failure(why: &io::Error) {
 }
 
 /// Runs forever. It sleeps while no watermark changes.
-pub(crate) async fn run(table: Arc<PartitionTable>) {
+pub async fn run(table: Arc<PartitionTable>) {
     let mut has_failed = false;
     loop {
         table.runtime().sleep(WRITE_AFTER).await;
@@ -270,8 +265,8 @@ mod tests {
     use crate::engines::Engines;
     use crate::partitions::table::Assignment;
     use crate::partitions::tests::{assignment, context};
-    use crate::runtime::clock::Clock;
     use chronik_core::ids::TopicId;
+    use chronik_runtime::clock::Clock;
     use chronik_storage_memory::MemoryEngine;
     use std::sync::mpsc;
 

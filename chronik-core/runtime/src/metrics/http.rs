@@ -1,7 +1,7 @@
 //! The counters of the HTTP API for records.
 
 use super::Count;
-use crate::runtime::lock;
+use crate::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 

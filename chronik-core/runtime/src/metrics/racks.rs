@@ -3,8 +3,8 @@
 //! Each byte counts on one node: replication where it arrives, and records for consumers where they leave. A node without a rack
 //! counts nothing. Producers do not tell their rack.
 
-use chronik_client::operations::racks::RackBytes;
 use chronik_core::metadata::Image;
+use chronik_wire::operations::racks::RackBytes;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -39,7 +39,7 @@ pub struct RackTraffic {
 }
 
 impl RackTraffic {
-    pub(crate) fn new(own: Option<String>) -> Self {
+    pub fn new(own: Option<String>) -> Self {
         Self { own, replication: ByRack::default(), consumers: ByRack::default() }
     }
 
@@ -49,12 +49,12 @@ impl RackTraffic {
     }
 
     /// Whether this node counts anything.
-    pub(crate) fn is_on(&self) -> bool {
+    pub fn is_on(&self) -> bool {
         self.own.is_some()
     }
 
     /// Counts records for a consumer. `rack` is empty if it names none.
-    pub(crate) fn count_fetched(&self, image: &Image, rack: &str, bytes: usize) {
+    pub fn count_fetched(&self, image: &Image, rack: &str, bytes: usize) {
         let has_label = rack.is_empty() || image.brokers().values().any(|it| it.rack.as_deref() == Some(rack));
         let label = if has_label { rack } else { OTHER_RACKS };
         self.consumers.counter(label).fetch_add(bytes as u64, Ordering::Relaxed);

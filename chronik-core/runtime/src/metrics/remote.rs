@@ -1,6 +1,6 @@
 //! The values of tiered storage on one node.
 
-use chronik_client::operations::reports::{RemoteFailure, RemotePartition};
+use chronik_wire::operations::reports::{RemoteFailure, RemotePartition};
 
 use chronik_core::problems::{LostObject, RemoteFacts};
 

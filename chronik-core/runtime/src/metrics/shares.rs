@@ -2,12 +2,12 @@
 //! shows the sums of the cluster.
 
 use super::ShareSample;
-use chronik_client::operations::reports::Shares;
+use chronik_wire::operations::reports::Shares;
 
 /// Further samples are left out, since a large response delays the heartbeats between nodes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-pub(crate) fn report(samples: Vec<ShareSample>) -> Vec<Shares> {
+pub fn report(samples: Vec<ShareSample>) -> Vec<Shares> {
     let all = samples.into_iter().map(
         |ShareSample { group, topic, acquired, failing, archiving, mut waiting, mut counts }| {
             let waits = waiting.named().into_iter().filter(|(_, value)| **value > 0);
@@ -24,7 +24,7 @@ pub(crate) fn report(samples: Vec<ShareSample>) -> Vec<Shares> {
     all.take_while(fits).collect()
 }
 
-pub(crate) fn of_report(report: Vec<Shares>) -> Vec<ShareSample> {
+pub fn of_report(report: Vec<Shares>) -> Vec<ShareSample> {
     let sample = |(group, topic, acquired, failing, archiving, counts): Shares| {
         let mut sample = ShareSample { group, topic, acquired, failing, archiving, ..ShareSample::default() };
         for (name, count) in sample.counts.named().into_iter().chain(sample.waiting.named()) {

@@ -1,12 +1,12 @@
 //! Values that are collected when `/metrics` is requested.
 
 use async_trait::async_trait;
-use chronik_client::operations::repair::Totals;
 use chronik_core::problems::findings::Findings;
 use chronik_core::share::partition::Counts;
 use chronik_core::share::waits::Waiting;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::Usage;
+use chronik_wire::operations::repair::Totals;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -42,9 +42,9 @@ pub struct Snapshot {
     /// The number of replicas whose maintenance keeps failing.
     pub unmaintained: u64,
     pub findings: Findings,
-    pub disks: Vec<chronik_client::operations::disks::Disk>,
+    pub disks: Vec<chronik_wire::operations::disks::Disk>,
     pub scrub: Totals,
-    pub rack_bytes: Vec<chronik_client::operations::racks::RackBytes>,
+    pub rack_bytes: Vec<chronik_wire::operations::racks::RackBytes>,
     /// The number of partitions that this node leads although their topics prefer other racks.
     pub led_outside_racks: usize,
     /// The topics whose preferred racks have no node.
@@ -63,7 +63,7 @@ pub struct Snapshot {
     pub moves: MovesSample,
     /// `None` if the cluster knows of no backup.
     pub backup_age: Option<Duration>,
-    pub mirrors: Vec<chronik_client::status::MirrorStatus>,
+    pub mirrors: Vec<chronik_wire::status::MirrorStatus>,
 }
 
 /// The schema registry on this node.
@@ -122,7 +122,7 @@ pub struct LinkSample {
     pub is_encrypted: bool,
     /// It cannot use the transport or the encryption that it should.
     pub is_held_back: bool,
-    pub path: Option<chronik_client::status::Path>,
+    pub path: Option<chronik_wire::status::Path>,
 }
 
 /// A certificate of this process.

@@ -1,9 +1,9 @@
 //! Histograms of the stages of acknowledged produce requests, by stage, storage engine and acks.
 //!
 //! **The stages of a path are consecutive**, so their durations may be added. Different paths overlap.
-//! [`crate::partitions::ack_latency`] measures the stages.
+//! [`chronik_replicas::partitions::ack_latency`] measures the stages.
 
-use crate::runtime::lock;
+use crate::lock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
 use super::*;
-use crate::runtime::clock::Clock;
+use crate::clock::Clock;
 use futures_util::FutureExt;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;

@@ -6,11 +6,12 @@
 mod words;
 
 use super::Kind;
-use super::inventory::{Examined, Extent, Holding, Holdings, Inventory, Order};
+use super::inventory::{Examined, Extent, Holding, Holdings, Inventory};
 use crate::ids::{LogId, NodeId};
+use crate::metadata::controller::forecast::Order;
 use crate::metadata::controller::forecast::{Candidate, after_order};
-use crate::metadata::names::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_indispensable};
 use crate::metadata::{Image, Partition, Topic};
+use crate::names::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_indispensable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;

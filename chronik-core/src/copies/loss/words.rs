@@ -4,8 +4,8 @@ use super::{Continues, Loss, OPEN, PartitionLoss};
 use crate::copies::Kind;
 use crate::copies::inventory::Extent;
 use crate::ids::NodeId;
-use crate::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
-use crate::problems::words;
+use crate::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use crate::words;
 use std::collections::BTreeSet;
 use std::ops::Range;
 

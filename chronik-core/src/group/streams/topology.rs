@@ -8,7 +8,8 @@
 use super::heartbeat::{Status, StatusCode};
 use super::records::{Copartitioned, InternalTopic, Role, Subtopology, Tasks, Topology};
 use crate::group::limits::REPEATED_PARTITIONS_MAX;
-use crate::metadata::{Image, names};
+use crate::metadata::Image;
+use crate::names;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A topology with the numbers of its partitions.

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::metadata::history::Standing;
-use crate::metadata::names;
 use crate::metadata::schema_ids::{SCHEMA_IDS_SKIPPED, SCHEMA_IDS_SKIPPED_MAX};
 use crate::metadata::snapshot::{partition_record, topic_record};
 use crate::metadata::survivor::{Holding, Survivor, continue_alone};
+use crate::names;
 
 impl Cluster {
     /// The follower reports that the present leader lacks its committed records.

@@ -263,7 +263,7 @@ fn a_deleted_topic_is_restored_with_the_best_log() {
 fn the_registry_skips_ids_unless_a_second_log_was_compared() {
     for answers in [1, 2] {
         let (mut cluster, _) = finalized(MIN_2);
-        let topic = crate::metadata::names::SCHEMAS;
+        let topic = crate::names::SCHEMAS;
         let replicas = CoordinatorReplicas { topic, key: "the.key", factor: 3, cluster_size: 3 };
         cluster.carry_out(create_registry_topic(&cluster.image, replicas, TopicId([200; 16])).expect("created"));
         let log = cluster.image.schemas_log().expect("created");

@@ -3,8 +3,8 @@
 use super::*;
 use crate::metadata::guards::{DELETE_PROTECTION, MIN_REPLICAS};
 use crate::metadata::moves::DEFAULT_REPLICAS;
-use crate::metadata::names::CONSUMER_OFFSETS;
 use crate::metadata::undo::{Command, Restore};
+use crate::names::CONSUMER_OFFSETS;
 use std::sync::Arc;
 
 fn set(value: &str) -> AlterOp {

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::copies::Kind::{self, Serving, Spare};
-use crate::copies::inventory::{Examined, Extent, Holding, Inventory, Order, Unexamined};
+use crate::copies::inventory::{Examined, Extent, Holding, Inventory, Unexamined};
 use crate::copies::loss::{Continues, Loss, OPEN, PartitionLoss, loss};
+use crate::metadata::controller::forecast::Order;
 
 fn extent(end: i64, epoch: i32) -> Extent {
     Extent { start: 0, end, last_epoch: Some(epoch), high_watermark: end }

@@ -3,7 +3,6 @@
 use super::*;
 use crate::metadata::backup::{EPOCHS_SKIPPED, NewBroker, PRODUCER_IDS_SKIPPED};
 use crate::metadata::image::ConfigResource;
-use crate::metadata::mirror::State::*;
 use crate::metadata::mirror::records::Encoded;
 use crate::metadata::mirror::*;
 use crate::metadata::obstacles::Obstacle;
@@ -12,6 +11,8 @@ use crate::metadata::snapshot::config_record;
 use crate::metadata::survivor::{Survivor, continue_alone};
 use crate::metadata::topic_config::check_tiering;
 use crate::metadata::undo::{Command, Restore};
+use crate::partition::mirrored::State;
+use crate::partition::mirrored::State::*;
 use crate::problems::{self, Kind, MirrorFacts};
 use crate::security::acl::{Acl, RawAcl};
 use crate::time::Timestamp;

@@ -1,9 +1,10 @@
 //! Drains, and topics that get more replicas: a test for each rule.
 
+use super::super::ConfigResource;
 use super::super::moves::{DEFAULT_REPLICAS, DEPARTED, DRAIN, MOVE_RATE, REPLICAS};
 use super::super::obstacles::{Obstacle, Obstacles};
-use super::super::{ConfigResource, names};
 use super::*;
+use crate::names;
 use std::sync::Arc;
 
 pub(super) fn set(value: impl ToString) -> AlterOp {

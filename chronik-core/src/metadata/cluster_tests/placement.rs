@@ -1,8 +1,8 @@
 //! Placement and reassignment of replicas.
 
 use super::*;
-use crate::metadata::names;
 use crate::metadata::obstacles::{Obstacle, Obstacles};
+use crate::names;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Topics that get fewer replicas.
 
 use super::super::moves::REPLICAS;
-use super::super::names::CONSUMER_OFFSETS as INTERNAL;
 use super::*;
+use crate::names::CONSUMER_OFFSETS as INTERNAL;
 
 impl Cluster {
     fn reduce(&mut self, topic: &str, replicas: usize, is_for_all: bool) -> Result<Reduced, String> {

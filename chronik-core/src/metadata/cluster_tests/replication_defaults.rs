@@ -2,6 +2,7 @@
 
 use super::moves::set;
 use super::*;
+use crate::metadata::Change;
 use crate::metadata::cordons::CORDONED;
 use crate::metadata::describe_config::{
     ConfigEntry, ConfigSource, all_brokers_entries, broker_entries, entries_of_topic,
@@ -9,7 +10,7 @@ use crate::metadata::describe_config::{
 use crate::metadata::features::{RELEASE, RELEASE_0_5, RELEASE_0_6};
 use crate::metadata::moves::{DEFAULT_REPLICAS, REPLICAS};
 use crate::metadata::topic_config::MIN_INSYNC_REPLICAS;
-use crate::metadata::{Change, names};
+use crate::names;
 use std::sync::Arc;
 
 impl Cluster {

@@ -4,7 +4,8 @@ use super::*;
 use crate::ids::ProducerId;
 use crate::metadata::features::{RELEASE, RELEASE_0_6};
 use crate::metadata::image::ConfigResource;
-use crate::metadata::undo::{Command, Hidden, OUTCOMES_MAX, Restore};
+use crate::metadata::undo::{Command, Hidden, Restore};
+use crate::partition::outcomes::OUTCOMES_MAX;
 use crate::time::Timestamp;
 use std::sync::Arc;
 

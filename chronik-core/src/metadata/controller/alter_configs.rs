@@ -18,12 +18,12 @@ use crate::metadata::engines::STORAGE;
 use crate::metadata::image::{ConfigResource, Image, Partition};
 use crate::metadata::leader_racks;
 use crate::metadata::moves::NEED_ALTER;
-use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::records::Record;
 use crate::metadata::second_engine;
 use crate::metadata::snapshot::config_record;
 use crate::metadata::topic_config::{self, Durability, InvalidConfig, Kind, TopicConfig, TopicConfigDef, Valid};
 use crate::metadata::{broker_config, config_advice, cordons, dynamic_broker_config, group_config};
+use crate::names::{self, BadTopicName};
 use crate::security::SUPER_USERS;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,12 +4,12 @@ use super::Decision;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, ProducerId};
 use crate::metadata::features::{FEATURES, Feature};
 use crate::metadata::image::{Image, Listener, Partition};
-use crate::metadata::names;
 use crate::metadata::records::{
     ClusterRecord, FeatureLevelRecord, METADATA_VERSION, METADATA_VERSION_MIN, ProducerIdsRecord, Record,
     RegisterBrokerRecord,
 };
 use crate::metadata::snapshot::{feature_records, listener_records, log_record, partition_record};
+use crate::names;
 use crate::partition::watermark::StoredWatermark;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

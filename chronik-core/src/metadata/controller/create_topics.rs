@@ -8,10 +8,10 @@ use crate::metadata::guards::MIN_REPLICAS;
 use crate::metadata::image::{ConfigResource, Image};
 use crate::metadata::leader_racks::{self, LeaderRacks};
 use crate::metadata::moves::REPLICAS;
-use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::second_engine;
 use crate::metadata::snapshot::{config_record, partition_record, topic_record};
 use crate::metadata::topic_config::{self, InvalidConfig, TopicConfigDef};
+use crate::names::{self, BadTopicName};
 use crate::wal::Survives;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,8 +4,8 @@ use super::Decision;
 use crate::ids::TopicId;
 use crate::metadata::guards::DELETE_PROTECTION;
 use crate::metadata::image::Image;
-use crate::metadata::names;
 use crate::metadata::records::{Record, TopicDeletedRecord};
+use crate::names;
 use std::collections::BTreeMap;
 
 /// A topic as identified in a request.

@@ -3,13 +3,15 @@
 use super::draft::Draft;
 use super::partition_state::Lead;
 use super::{Comparisons, LEADER_MOVES_PER_ROUND, give_up_logs, offer_spares, undo, unregister_broker};
-use crate::copies::inventory::Order;
 use crate::ids::{LogId, NodeId, TopicId};
 use crate::metadata::Image;
 use crate::metadata::log_comparison::{LogEnd, ReportedEnd};
 use crate::metadata::undo::{Command, Restore};
 use crate::time::{Monotonic, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Between two rounds. No election waits that long for an absent replica, unless it has no time limit.
@@ -111,4 +113,44 @@ fn compare(draft: &mut Draft, candidates: &Candidates) {
         }
         records.into_iter().for_each(|record| draft.push(record));
     }
+}
+
+/// A command that accepts a loss.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// `chronik disk replace` if `is_replaced`, and otherwise `chronik disk forget`.
+    GiveUpDisk {
+        node: i32,
+        path: String,
+        is_replaced: bool,
+    },
+    /// `found` has the partitions and offsets that the command knows to be damaged, also on nodes that are not examined.
+    GiveUpDamage {
+        topic: String,
+        found: Vec<(i32, Range<i64>)>,
+    },
+    /// Without a topic, for all that do not have their own setting.
+    ElectUnclean {
+        topic: Option<String>,
+    },
+    Restore {
+        topic_id: [u8; 16],
+    },
+    Unregister {
+        node: i32,
+    },
+    /// The offsets that the object store lacks, by the names of their partitions.
+    AdoptStore {
+        lacking: BTreeMap<String, Vec<Range<i64>>>,
+    },
+    ServeCopy {
+        node: i32,
+        topics: Vec<String>,
+    },
+    ReplaceNode {
+        node: i32,
+    },
+    Recover {
+        node: i32,
+    },
 }

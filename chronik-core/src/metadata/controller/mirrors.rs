@@ -8,11 +8,12 @@ use crate::metadata::backup::PRODUCER_IDS_SKIPPED;
 use crate::metadata::image::{Image, Partition, Topic};
 use crate::metadata::mirror::{
     BASE_EPOCH_DISTANCE, Ends, Mirror, MirrorChange, Mirrored, MirroredPartition, NewMirror, NewSourceEpochs, Seen,
-    SourceChange, State,
+    SourceChange,
 };
-use crate::metadata::names;
 use crate::metadata::records::{PartitionRecord, ProducerIdsRecord, Record};
 use crate::metadata::snapshot::partition_record;
+use crate::names;
+use crate::partition::mirrored::State;
 use crate::time::Timestamp;
 use std::collections::BTreeMap;
 

@@ -23,7 +23,7 @@ mod draft;
 mod elect_leaders;
 mod election;
 mod first_user;
-pub(crate) mod forecast;
+pub mod forecast;
 mod given_up_logs;
 mod invariants;
 mod lacking_leaders;

@@ -7,9 +7,9 @@ use crate::ids::TopicId;
 use crate::metadata::engines::{BUILT_IN, STORAGE};
 use crate::metadata::image::Image;
 use crate::metadata::moves::REPLICAS;
-use crate::metadata::names::{self, SCHEMAS};
 use crate::metadata::second_engine::{MOVE, SHADOW};
 use crate::metadata::topic_config::{InvalidConfig, MIN_INSYNC_REPLICAS};
+use crate::names::{self, SCHEMAS};
 use crate::wal::Survives;
 use std::collections::BTreeMap;
 

@@ -8,7 +8,8 @@ use crate::metadata::image::{Image, Partition};
 use crate::metadata::mirror::{Mirror, NewMirror, Source};
 use crate::metadata::records::Record;
 use crate::metadata::snapshot::partition_record;
-use crate::metadata::{names, topic_config};
+use crate::metadata::topic_config;
+use crate::names;
 use crate::time::Timestamp;
 
 /// What must be equal for a restore to continue. [`Source::addresses`] has the command's options for people, and a checksum of the

@@ -1,8 +1,8 @@
 //! The topic of the schema registry.
 
 use super::*;
-use crate::metadata::names::SCHEMAS as TOPIC;
 use crate::metadata::undo::{Command, Restore};
+use crate::names::SCHEMAS as TOPIC;
 use crate::time::Timestamp;
 
 fn create_registry(cluster: &mut Cluster) -> Result<(), String> {

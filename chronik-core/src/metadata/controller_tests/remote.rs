@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::ids::LogId;
+use crate::metadata::remote::Head;
+use crate::metadata::remote::Stamp;
 use crate::metadata::remote::{Commit, commit_all, purged};
-use crate::remote::Head;
-use crate::remote::keys::Stamp;
 use std::sync::Arc;
 
 const ENABLE: &str = "remote.storage.enable=true";

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::metadata::engines::{EngineTraits, STORAGE, StorageEngines};
-use crate::metadata::names::{self, CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use crate::metadata::second_engine::{MOVE, SHADOW};
+use crate::names::{self, CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use crate::wal::Survives;
 
 /// The plug-in "cold" is the default engine. "older" cannot replace segments.

@@ -2,13 +2,14 @@
 
 use super::{
     Ends, MIRROR, Mirror, MirrorChange, Mirrored, MirroredPartition, NewMirror, NewSourceEpochs, SOURCE_EPOCHS_MAX,
-    Seen, Source, SourceChange, SourceEpoch, State,
+    Seen, Source, SourceChange, SourceEpoch,
 };
 use crate::ids::{LeaderEpoch, Offset, TopicId};
 use crate::metadata::access::{AclRecord, acl, acl_record};
 use crate::metadata::apply::{ApplyError, Change, Delta, topic_id};
 use crate::metadata::image::Image;
 use crate::metadata::records::{NotARecord, Record};
+use crate::partition::mirrored::State;
 use crate::time::Timestamp;
 use prost::Message;
 use std::sync::Arc;

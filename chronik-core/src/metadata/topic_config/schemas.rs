@@ -1,7 +1,8 @@
 //! The configurations that make a topic validate its records against the schema registry, and the rules between them.
 
 use super::{InvalidConfig, Value};
-use crate::metadata::{Image, names};
+use crate::metadata::Image;
+use crate::names;
 use crate::schemas::subject;
 use std::collections::BTreeMap;
 

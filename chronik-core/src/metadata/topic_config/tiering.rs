@@ -1,8 +1,9 @@
 //! The configurations of tiered storage, and the rules between them. They are Kafka's.
 
 use super::{InvalidConfig, TopicConfig, Value};
-use crate::metadata::mirror::State;
-use crate::metadata::{Image, names};
+use crate::metadata::Image;
+use crate::names;
+use crate::partition::mirrored::State;
 use crate::partition::retention::Retention;
 
 pub const REMOTE_ENABLE: &str = "remote.storage.enable";

@@ -1,7 +1,8 @@
 //! The configuration that lets a topic replicate through the object store ([`crate::remote::stream`]).
 
 use super::InvalidConfig;
-use crate::metadata::{Image, names};
+use crate::metadata::Image;
+use crate::names;
 use std::collections::BTreeMap;
 
 pub const REPLICATION_VIA: &str = "chronik.replication.via";

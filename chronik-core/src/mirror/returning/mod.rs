@@ -17,7 +17,8 @@ pub use partition::{Answer, Diverged, Last, Local, Look, Need, Partition, QUIET}
 pub use writes::{Backlog, Reading, Write};
 
 use crate::ids::{Offset, TopicId};
-use crate::metadata::mirror::{MirrorChange, Mirrored, NewSourceEpochs, SourceChange, State};
+use crate::metadata::mirror::{MirrorChange, Mirrored, NewSourceEpochs, SourceChange};
+use crate::partition::mirrored::State;
 use crate::time::Monotonic;
 use partition::Standing;
 use std::collections::BTreeMap;

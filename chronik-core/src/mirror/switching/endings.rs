@@ -2,7 +2,8 @@
 
 use super::{Refusal, SourceTopic};
 use crate::ids::{Offset, TopicId};
-use crate::metadata::mirror::{MirrorChange, Mirrored, State};
+use crate::metadata::mirror::{MirrorChange, Mirrored};
+use crate::partition::mirrored::State;
 use std::collections::BTreeMap;
 
 /// The reason of a topic that a failover has stopped.

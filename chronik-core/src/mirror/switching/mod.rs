@@ -17,7 +17,8 @@ pub use endings::{Cancel, FAILING_OVER, FailOver, cancel, fail_over, finish, wri
 
 use super::lock::{self, NoLock, Rules};
 use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
-use crate::metadata::mirror::{MirrorChange, Mirrored, SourceChange, State};
+use crate::metadata::mirror::{MirrorChange, Mirrored, SourceChange};
+use crate::partition::mirrored::State;
 use crate::security::acl::Acl;
 use crate::time::Monotonic;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Decides whether a follower can continue with a leader that has removed tombstones. [`crate::compaction`] has the rules.
 
 use super::{Effect, Follower, Offline};
-use crate::compaction::Removal;
+use crate::partition::removal::Removal;
 use crate::replication::RemovedTombstones;
 
 impl Follower {

@@ -1,6 +1,6 @@
 use super::Step::*;
 use super::*;
-use crate::problems::findings::Unrepaired::*;
+use crate::repair::choice::Unrepaired::*;
 
 const INTACT: NodeId = NodeId(2);
 const AWAY: NodeId = NodeId(3);

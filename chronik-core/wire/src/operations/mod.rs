@@ -1,7 +1,7 @@
 //! Commands and reports for which Kafka has no API. They are sent as JSON in the API ChronikOperation.
 //!
-//! A new operation needs a row in the table below, the type of its report in [`reports`], and a handler in `kafka::operations` of
-//! the host. Its name is part of the protocol, and stands for the API in the audit log.
+//! A new operation needs a row in the table below, the type of its report in [`reports`], and a handler in
+//! `chronik_kafka::operations`. Its name is part of the protocol, and stands for the API in the audit log.
 
 pub mod connections;
 pub mod disks;
@@ -11,12 +11,13 @@ pub mod repair;
 pub mod reports;
 pub mod store_test;
 
-use crate::{Client, ClientError, To, check, schemas};
-use chronik_core::copies::inventory::{Holding, Order};
+use crate::error::{ClientError, check};
+use crate::schemas;
+use chronik_core::copies::inventory::Holding;
 use chronik_core::copies::loss::Loss;
 use chronik_core::ids::TopicId;
+use chronik_core::metadata::controller::forecast::Order;
 use chronik_core::metadata::controller::users::Revoked;
-use chronik_core::metadata::features::OPERATIONS;
 use chronik_core::metadata::mirror::settings::{MirroredSettingRecord, SettingKind};
 use chronik_core::metadata::mirror::{MirrorChange, Mirrored, NewMirror, NewSourceEpochs, Seen};
 use chronik_core::metadata::undo::Command;
@@ -245,42 +246,4 @@ pub trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {
 pub fn unsupported(doing: &str) -> ClientError {
     let message = "the node runs an older release, which cannot do this. Upgrade all nodes first";
     ClientError::refused(doing, ErrorCode::UNSUPPORTED_VERSION, message)
-}
-
-impl Client {
-    /// Repeats `attempt` with the node for this place, as [`Client::retry_anywhere`] does.
-    pub fn retry_at<T>(
-        &mut self,
-        place: Place,
-        attempt: impl Fn(&mut Self, To) -> Result<T, ClientError>,
-    ) -> Result<T, ClientError> {
-        self.retry_anywhere(|client| {
-            let to = if place == Place::Controller { client.controller()? } else { To::Any };
-            attempt(client, to)
-        })
-    }
-
-    /// Whether the release of a broker has this feature.
-    pub fn supports_feature(&mut self, to: To, name: &str) -> Result<bool, ClientError> {
-        let versions = self.ask(to, &crate::connection::versions_request())?;
-        Ok(versions.supported_features.iter().any(|feature| *feature.name == *name))
-    }
-
-    /// Runs an operation on the controller or on any node. Tries for the time-out, because nodes may change or stop.
-    pub fn operate<O: Operation>(&mut self, request: &O, doing: &str) -> Result<O::Report, ClientError> {
-        self.retry_at(O::PLACE, |client, to| client.operate_at(to, request, doing))
-    }
-
-    /// Sends an operation to a node, once. Fails with `UNSUPPORTED_VERSION` if the node lacks it.
-    pub fn operate_at<O: Operation>(&mut self, to: To, request: &O, doing: &str) -> Result<O::Report, ClientError> {
-        // A broker without the API would close the connection.
-        if !self.supports_feature(to, OPERATIONS)? {
-            return Err(unsupported(doing));
-        }
-        let response = match self.changes.sends_once(O::NAME) {
-            true => self.ask_once(to, &request.encode(), O::TAKES),
-            false => self.ask_waiting(to, &request.encode(), 0, O::TAKES),
-        };
-        O::decode(&response?, doing)
-    }
 }

@@ -1,7 +1,7 @@
 //! The requests of the schema registry, and their answers. The HTTP routes, the commands, the page and the nodes all use them.
 //!
 //! - [`Request`]: one variant for each route of Confluent's API. [`Answer`], [`Error`]: what the route returns.
-//! - [`Source`]: something that answers requests. [`Client`] is one, through the Kafka listener.
+//! - [`Source`]: something that answers requests. The Kafka client is one.
 //! - [`decoder`]: loads schemas from a source, and decodes records with them.
 
 mod answer;
@@ -20,12 +20,7 @@ pub use error::{Error, code};
 pub use request::{Deleted, LATEST, Page, Request, parse_version};
 pub use rules::check_rules;
 
-use crate::operations::{Place, Schemas};
-use crate::{Client, ClientError};
-use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
-use chronik_proto_kafka::{ErrorCode, Request as _};
 use serde::{Deserialize, Serialize};
-use std::cell::Cell;
 use std::net::SocketAddr;
 
 /// The answer to `GET /schemas/types`.
@@ -50,43 +45,4 @@ pub struct Forwarded {
     pub is_enabled: bool,
     /// How many of the references in a [`Resolved`] that node has received already.
     pub references_from: usize,
-}
-
-impl Client {
-    /// Sends a request to any node, and repeats it while the registry is unavailable. The outer error is one of the connection.
-    pub fn ask_registry(&mut self, request: &Request) -> Result<Result<Answer, Error>, ClientError> {
-        use ClientError::{Broken, Closed, TimedOut};
-        const DOING: &str = "asking the schema registry";
-        let (operation, unavailable) = (Schemas { request: request.clone(), client: None }, Cell::new(None));
-        let answered = self.retry_at(Place::Any, |client, to| {
-            unavailable.set(None);
-            match client.operate_at(to, &operation, DOING) {
-                Ok(Err(why)) if why.is_transient() => {
-                    unavailable.set(Some(why));
-                    Err(ClientError::not_yet(DOING))
-                }
-                Err(why @ (Closed { api, .. } | TimedOut { api, .. } | Broken { api, .. }))
-                    if request.is_deletion() && api == ChronikOperationRequest::NAME =>
-                {
-                    let message = format!("{why}. The deletion may have taken effect: check that.");
-                    Ok(Err(Error::new(code::OUTCOME_UNKNOWN, message)))
-                }
-                answer => answer,
-            }
-        });
-        answered.or_else(|why| unavailable.take().map(Err).ok_or(why))
-    }
-}
-
-impl Source for Client {
-    fn ask(&mut self, request: &Request) -> Result<Answer, Error> {
-        self.ask_registry(request).unwrap_or_else(|why| {
-            let code = match why.code() {
-                Some(ErrorCode::UNSUPPORTED_VERSION) => code::OFF,
-                _ if why.is_transient() => code::UNAVAILABLE,
-                _ => code::INTERNAL,
-            };
-            Err(Error::new(code, why.to_string()))
-        })
-    }
 }

@@ -3,10 +3,10 @@
 
 use crate::changing_engines::fjall_plugin;
 use crate::validation::{WITH_REGISTRY, register};
-use chronik_client::schemas::{Metadata, Reference, Schema};
 use chronik_e2e::broker::{Broker, binary};
 use chronik_e2e::client::{cache, chronik, is_missing, run, sources};
 use chronik_e2e::cluster::Cluster;
+use chronik_wire::schemas::{Metadata, Reference, Schema};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};

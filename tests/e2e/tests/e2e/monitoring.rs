@@ -2,7 +2,8 @@
 
 use chronik_client::Client;
 use chronik_core::ids::{self, TopicId};
-use chronik_core::metadata::mirror::{Ends, MirrorChange, NewMirror, Seen, State};
+use chronik_core::metadata::mirror::{Ends, MirrorChange, NewMirror, Seen};
+use chronik_core::partition::mirrored::State;
 use chronik_e2e::client::{cache, chronik, is_missing, sources};
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::debian::succeeds;

@@ -15,8 +15,8 @@ use chronik_core::metadata::topic_config::CompressionPolicy;
 use chronik_core::partition::mirrored::CopiedBatch;
 use chronik_core::partition::producers::Producers;
 use chronik_core::time::Timestamp;
-use chronik_host::compression::{InflateError, deflate, inflate, with_decompressor};
-use chronik_host::kafka::recode::{self, BatchCheck, BatchRequirements};
+use chronik_kafka::recode::{self, BatchCheck, BatchRequirements};
+use chronik_wire::compression::{InflateError, deflate, inflate, with_decompressor};
 
 /// The target `batches`.
 pub struct Batches;

@@ -3,9 +3,9 @@
 use crate::target::{Seen, Target, about};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use chronik_api::records::read::cursor::Cursor;
-use chronik_api::records::read::query::Query;
 use chronik_core::batch::put_varint;
+use chronik_web::records::read::cursor::Cursor;
+use chronik_web::records::read::query::Query;
 
 const NOW_MS: i64 = 1_800_000_000_000;
 

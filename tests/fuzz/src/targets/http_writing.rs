@@ -2,9 +2,9 @@
 
 use crate::target::{Seen, Target, about};
 use bytes::Bytes;
-use chronik_api::records::write::body::{self, FORMATS, Format};
-use chronik_api::records::write::webhook;
 use chronik_schema::json;
+use chronik_web::records::write::body::{self, FORMATS, Format};
+use chronik_web::records::write::webhook;
 
 /// The target `http-body`. The first byte selects the format.
 pub struct Bodies;

@@ -11,11 +11,11 @@
 //! depends on earlier inputs; the same seed with one job repeats all of them.
 
 use crate::target::{Seen, Target, about};
-use chronik_api::cluster::StartOptions;
 use chronik_api::config::{ByteSize, Config, Engine};
 use chronik_api::server;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::time::Timestamp;
+use chronik_node::cluster::StartOptions;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{Request, decode_response, encode_request};
 use std::collections::BTreeMap;

@@ -4,13 +4,13 @@
 //! password.
 
 use crate::target::{Seen, Target, about};
+use chronik_cluster::sasl::bearer::keys::{Algorithm, KeySet};
+use chronik_cluster::sasl::bearer::message::BearerMessage;
+use chronik_cluster::sasl::bearer::token::TokenRules;
+use chronik_cluster::sasl::plain::PlainMessage;
+use chronik_cluster::sasl::scram::{Challenge, ClientFirst, credential};
 use chronik_core::security::{ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use chronik_core::time::Timestamp;
-use chronik_host::sasl::bearer::keys::{Algorithm, KeySet};
-use chronik_host::sasl::bearer::message::BearerMessage;
-use chronik_host::sasl::bearer::token::TokenRules;
-use chronik_host::sasl::plain::PlainMessage;
-use chronik_host::sasl::scram::{Challenge, ClientFirst, credential};
 use std::sync::LazyLock;
 use std::time::Duration;
 

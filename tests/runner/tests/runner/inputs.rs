@@ -13,7 +13,7 @@ fn a_part_depends_on_what_it_builds_runs_and_reads() {
     for (name, file, is_input) in [
         ("cluster", "Cargo.lock", true),
         ("cluster", "rust-toolchain.toml", true),
-        ("cluster", "chronik-api/src/page/web/main.js", true),
+        ("cluster", "chronik-api/web/src/page/web/main.js", true),
         ("cluster", "proto/raft-codec/src/lib.rs", true),
         ("cluster", "tests/e2e/clients/go/go.mod", true),
         ("cluster", "chronik-api/packaging/helm/files/alerts.yml", true),

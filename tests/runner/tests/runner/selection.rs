@@ -66,8 +66,8 @@ fn parts_have_different_names_and_quick_ones_install_nothing() {
 fn a_file_belongs_to_the_innermost_package() {
     let workspace = Workspace::read().expect("cargo reads it");
     let of = |file: &str| Vec::from_iter(workspace.packages_of(&[file.to_owned()]));
-    assert_eq!(of("chronik-core/host/src/lib.rs"), ["chronik-host"]);
-    assert_eq!(of("chronik-core/hosts.md"), ["chronik-core"]);
+    assert_eq!(of("chronik-core/kafka/src/lib.rs"), ["chronik-kafka"]);
+    assert_eq!(of("chronik-core/kafkas.md"), ["chronik-core"]);
     assert!(of("README.md").is_empty());
     assert_eq!(of("Cargo.lock").len(), workspace.packages.len());
 }

@@ -64,9 +64,15 @@ fn crates_import_only_from_the_layers_below_them() {
     assert_eq!(ours("chronik-config"), ["chronik-base", "chronik-config", "chronik-core"]);
     assert_eq!(ours("chronik-schema"), ["chronik-schema"]);
     assert_eq!(ours("chronik-tls"), ["chronik-tls"]);
-    let host = ["base", "client", "config", "core", "gssapi", "host", "proto-cluster", "proto-kafka", "schema", "tls"];
-    assert_eq!(ours("chronik-host"), host.map(|name| format!("chronik-{name}")));
-    assert!(!ours("chronik-commands").contains(&"chronik-host".to_owned()));
+    for (package, unknown) in [
+        ("chronik-kafka", &["chronik-client", "chronik-link", "chronik-storage-segment"][..]),
+        ("chronik-commands", &["chronik-runtime"]),
+        ("chronik-web", &["chronik-commands", "clap"]),
+        ("chronik-backup", &["chronik-commands", "clap"]),
+    ] {
+        let below = names(&[package], "normal");
+        assert!(unknown.iter().all(|it| !below.contains(*it)), "{package} must import none of {unknown:?}");
+    }
     let workspace = Workspace::read().expect("cargo reads it");
     for (package, directory) in &workspace.packages {
         if ["storage", "plugins"].iter().any(|folder| directory.starts_with(workspace.root.join(folder))) {

@@ -6,7 +6,7 @@ use super::compaction::{CompactedForms, SentRecords};
 use crate::facts::{Fact, Placed, Replica};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::remote::Pointer;
+use chronik_core::metadata::remote::Pointer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

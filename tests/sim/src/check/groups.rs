@@ -5,7 +5,7 @@ use super::cluster_state::ClusterState;
 use super::{Rule, Violation, violation};
 use crate::facts::{ALONE, Fact};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
+use chronik_core::names::CONSUMER_OFFSETS;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// In a generation each partition is assigned to one member.

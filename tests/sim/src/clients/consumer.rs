@@ -10,8 +10,7 @@ use crate::simulation::Simulation;
 use chronik_core::batch;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::payload::Payload;
-use chronik_host::kafka::broker::Broker;
-use chronik_host::partitions::partition::Source;
+use chronik_kafka::broker::Broker;
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
 use chronik_proto_kafka::api::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -21,6 +20,7 @@ use chronik_proto_kafka::api::offset_for_leader_epoch::{
     OffsetForLeaderTopic,
 };
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
+use chronik_replicas::partitions::partition::Source;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::simulation::Simulation;
 use chronik_core::ids::NodeId;
 use chronik_core::security::acl::{AclOperation, PatternType, Permission, WILDCARD};
 use chronik_core::security::{Operation, Principal, ResourceKind};
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
 use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest, CreateAclsResponse};
 use chronik_proto_kafka::api::delete_acls::{DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse};
 use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};

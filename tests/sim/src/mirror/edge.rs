@@ -10,8 +10,6 @@ use crate::clients::PATIENCE;
 use crate::clients::connection::Client;
 use crate::rt::SIMULATION;
 use bytes::Bytes;
-use chronik_client::operations::mirrors::{pack, unpack};
-use chronik_client::operations::{ChangeMirrors, DescribeMirrors, Operation, StoreSourceEpochs};
 use chronik_client::records::Unread;
 use chronik_core::batch::Batch;
 use chronik_core::ids::{LeaderEpoch, NodeId, Offset};
@@ -24,6 +22,8 @@ use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, 
 use chronik_proto_kafka::api::offset_commit::*;
 use chronik_proto_kafka::api::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use chronik_proto_kafka::{Request, Str, Uuid};
+use chronik_wire::operations::mirrors::{pack, unpack};
+use chronik_wire::operations::{ChangeMirrors, DescribeMirrors, Operation, StoreSourceEpochs};
 use futures::future::{Either, select};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

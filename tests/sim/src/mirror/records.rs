@@ -2,10 +2,10 @@
 
 use crate::keyed::hash;
 use crate::rng::Rng;
-use chronik_client::compression::records::{StampedRecord, stamped_records};
 use chronik_core::batch::{Batch, Builder, EndMarker, RecordOut};
 use chronik_core::ids::{Offset, ProducerId};
 use chronik_core::time::Timestamp;
+use chronik_wire::compression::records::{StampedRecord, stamped_records};
 use std::collections::BTreeMap;
 
 /// Few keys, so that compactions find much to remove. Each cluster has its own.

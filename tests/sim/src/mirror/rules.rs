@@ -8,7 +8,8 @@ use super::source::{APPLICATION, BROKERS, STRANGER};
 use crate::check::{Violation, violation};
 use chronik_core::batch::Batch;
 use chronik_core::ids::Offset;
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
+use chronik_core::partition::mirrored::State;
 use chronik_core::security::Operation;
 use std::collections::BTreeMap;
 

@@ -7,12 +7,13 @@ use super::switch::LOOK_MS;
 use chronik_client::records::Unread;
 use chronik_core::batch::{Compression, EndMarker};
 use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::metadata::mirror::{Ends, Mirrored, SourceChange, State};
+use chronik_core::metadata::mirror::{Ends, Mirrored, SourceChange};
 use chronik_core::mirror::groups::{self, Decision, Way};
 use chronik_core::mirror::lock;
 use chronik_core::mirror::returning::{
     Answer, Goal, LEASE, Last, Local, Look, Need, Partition, Reading, Refusal, Return, Step, Survey, Write,
 };
+use chronik_core::partition::mirrored::State;
 use chronik_core::security::Operation;
 use chronik_core::security::acl::Acl;
 use chronik_core::time::Timestamp;

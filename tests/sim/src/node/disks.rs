@@ -4,8 +4,8 @@ use super::mount_point::{DiskLanes, MountPoint, SimDirectory, path_of};
 use super::{NodeSettings, ProcessContext};
 use crate::disk::{Power, SimDisk};
 use crate::own_engine::EngineDirectory;
-use chronik_host::engines::disks::{Directory, Setup};
-use chronik_host::engines::notes::DISKS;
+use chronik_replicas::engines::disks::{Directory, Setup};
+use chronik_replicas::engines::notes::DISKS;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -28,6 +28,9 @@ use crate::single_faults::Setup;
 use crate::tiers::Tiers;
 use crate::tiers::store::{self, SimStore};
 use alone::Directory;
+use chronik_cluster::quorum::disk::{Disk, NoReserve};
+use chronik_cluster::quorum::node::{Forwarded, QuorumStatus};
+use chronik_cluster::quorum::opening::{self, EVENTS_MAX, Opening, OpeningError};
 use chronik_config::{ByteSize, Config, Durability, Millis, Principals, Voter, Voters};
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
@@ -39,22 +42,19 @@ use chronik_core::problems::remedy::{Refused, Remedy, remedies_of};
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::security::Principal;
 use chronik_core::wal::WalEngine;
-use chronik_host::audit::NoAudit;
-use chronik_host::cluster::disk::{Disk, NoReserve};
-use chronik_host::cluster::node::{Forwarded, QuorumStatus};
-use chronik_host::cluster::opening::{self, EVENTS_MAX, Opening, OpeningError};
-use chronik_host::engines::Engines;
-use chronik_host::kafka::authorizer;
-use chronik_host::kafka::broker::{Broker, ClusterHandles};
-use chronik_host::kafka::context::ListenerContext;
-use chronik_host::kafka::forwarded::{Serve, is_for_controller};
-use chronik_host::metadata::MetadataLog;
-use chronik_host::metadata::settings::cluster_defaults;
-use chronik_host::metrics::Metrics;
-use chronik_host::partitions::NoPeers;
-use chronik_host::partitions::compaction::Timing;
-use chronik_host::runtime::{Runtime, lock, watch};
-use chronik_host::start::{self, ClusterParts, Parts, Running};
+use chronik_kafka::authorizer;
+use chronik_kafka::broker::{Broker, ClusterHandles};
+use chronik_kafka::context::ListenerContext;
+use chronik_kafka::forwarded::{Serve, is_for_controller};
+use chronik_kafka::start::{self, ClusterParts, Parts, Running};
+use chronik_replicas::engines::Engines;
+use chronik_replicas::metadata::MetadataLog;
+use chronik_replicas::metadata::settings::cluster_defaults;
+use chronik_replicas::partitions::NoPeers;
+use chronik_replicas::partitions::compaction::Timing;
+use chronik_runtime::audit::NoAudit;
+use chronik_runtime::metrics::Metrics;
+use chronik_runtime::{Runtime, lock, watch};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use network::{SimChannel, SimNetwork};
 use observed::{NodeObserver, ObservedLogs, RecordsObserver, Reporter};
@@ -395,7 +395,7 @@ impl Node {
         }
         if settings.keeps_all_notes || settings.single_fault.is_some() {
             let notes = notes::DiskNotes(drive);
-            chronik_host::engines::notes::check_formats(&notes)?;
+            chronik_replicas::engines::notes::check_formats(&notes)?;
             engines.notes = Some(Arc::new(notes));
         }
         if let Some(setup) = &settings.single_fault {

@@ -3,14 +3,14 @@
 use super::observed::Reporter;
 use crate::net::{Outgoing, Reachable};
 use async_trait::async_trait;
+use chronik_cluster::quorum::network::RaftNetwork;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::raft::{Member, Places};
 use chronik_core::pending::{Done, Started};
 use chronik_core::raft_transport::{Message, Peer, RaftTransport};
 use chronik_core::replication::{self, ReplicationChannel};
-use chronik_host::cluster::network::RaftNetwork;
-use chronik_host::runtime::{Runtime, lock};
 use chronik_link::handshake::Replaced;
+use chronik_runtime::{Runtime, lock};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -123,7 +123,7 @@ pub struct SimChannel {
     pub reporter: Reporter,
     pub reachable: Arc<Reachable>,
     /// Set if lanes are slow.
-    pub runtime: Option<chronik_host::runtime::Runtime>,
+    pub runtime: Option<chronik_runtime::Runtime>,
 }
 
 /// How long a slow lane keeps the permit of a message.

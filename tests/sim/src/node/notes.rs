@@ -1,6 +1,6 @@
 //! The small files of a node, in the root of its disk for records.
 
-use chronik_host::engines::notes::Notes;
+use chronik_replicas::engines::notes::Notes;
 use chronik_storage_segment::disk::{self, Disk, Durable};
 use std::io;
 use std::path::Path;

@@ -22,8 +22,8 @@ use chronik_core::wal::{
     Appended, Chunk, FileInfo, IncomingFile, LogState, OpenOptions, ReadRange, Rejected, Replacement, Run, SealedFile,
     SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
 };
-use chronik_host::observer::{LogObserver, Observer, ReplicaObserver};
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
+use chronik_runtime::observer::{LogObserver, Observer, ReplicaObserver};
 use chronik_storage_segment::threads::{Lane, Threads};
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -9,7 +9,7 @@ use chronik_core::wal::{
     Appended, Capabilities, Chunk, EngineError, LogState, OpenOptions, ReadRange, Rejected, Run, Usage, Wal, WalEngine,
     WalError,
 };
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

@@ -2,8 +2,8 @@
 
 use super::notes::DiskNotes;
 use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
-use chronik_host::engines::notes::{DISK_COUNTERS, DISKS, Notes, WATERMARKS};
-use chronik_host::engines::removed_files::RemovedFiles;
+use chronik_replicas::engines::notes::{DISK_COUNTERS, DISKS, Notes, WATERMARKS};
+use chronik_replicas::engines::removed_files::RemovedFiles;
 use chronik_storage_segment::disk::{self, Durable};
 use std::io;
 use std::path::Path;

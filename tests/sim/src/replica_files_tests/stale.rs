@@ -7,11 +7,11 @@ use chronik_core::batch::{Batch, batches};
 use chronik_core::metadata::controller::{AlterOp, AlterResource, Reassignment, ResourceAlteration, SuperUsers};
 use chronik_core::metadata::features::RELEASE_0_5;
 use chronik_core::wal::remains::Name;
-use chronik_host::partitions::Partition;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
 use chronik_proto_kafka::api::end_txn::EndTxnRequest;
 use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
+use chronik_replicas::partitions::Partition;
 use std::sync::Arc;
 
 const COMPACTED: &[(&str, &str)] = &[

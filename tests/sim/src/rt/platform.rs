@@ -3,7 +3,7 @@
 use super::{Process, Put, Shared};
 use crate::rng::Rng;
 use chronik_core::time::{Monotonic, Now, Timestamp};
-use chronik_host::runtime::{Platform, TaskHandle, Work, lock};
+use chronik_runtime::{Platform, TaskHandle, Work, lock};
 use chronik_storage_segment::threads::Lane;
 use std::future::Future;
 use std::pin::Pin;

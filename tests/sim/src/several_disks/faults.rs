@@ -7,7 +7,7 @@ use crate::rng::Rng;
 use crate::simulation::Simulation;
 use chronik_core::disks::DiskState;
 use chronik_core::ids::NodeId;
-use chronik_host::engines::disks::{IDENTITY_FILE, decode_identity, recorded_counters};
+use chronik_replicas::engines::disks::{IDENTITY_FILE, decode_identity, recorded_counters};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;

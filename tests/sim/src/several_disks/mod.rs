@@ -24,7 +24,7 @@ use crate::rt::SIMULATION;
 use crate::simulation::Simulation;
 use chronik_config::{ByteSize, Config, Millis};
 use chronik_core::ids::NodeId;
-use chronik_host::partitions::disks::DiskReport;
+use chronik_replicas::partitions::disks::DiskReport;
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::rt::SIMULATION;
 use crate::simulation::Simulation;
 use chronik_core::disks::DiskState;
 use chronik_core::ids::{LogId, NodeId};
-use chronik_host::partitions::disks::{DiskReport, Disks};
+use chronik_replicas::partitions::disks::{DiskReport, Disks};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;

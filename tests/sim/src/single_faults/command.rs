@@ -4,7 +4,7 @@ use super::workload::LOST_ABORT;
 use crate::cli::{catch_panic, processor_time, program, run_jobs};
 use crate::simulation::Outcome;
 use crate::trace::TraceOutput;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::process::ExitCode;

@@ -5,7 +5,7 @@ use super::files::{OnDisk, directory_name, is_listed};
 use super::injection::BLOCK_BYTES;
 use crate::disk::{Kind, SimDisk};
 use chronik_core::ids::NodeId;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use chronik_storage_segment::disk::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, Wait, write_all};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! The kinds of files of a node. A run fails if a node creates a file that is not in this list.
 
 use chronik_core::metadata::raft::store::{ENTRIES_LOG, SNAPSHOTS_LOG};
-use chronik_host::engines::disks::IDENTITY_FILE;
-use chronik_host::engines::notes;
+use chronik_replicas::engines::disks::IDENTITY_FILE;
+use chronik_replicas::engines::notes;
 use std::path::Path;
 
 /// The kind of a directory.

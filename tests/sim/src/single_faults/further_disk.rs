@@ -9,8 +9,8 @@ use crate::node::Disks;
 use crate::node::mount_point::path_of;
 use crate::several_disks::is_outdated;
 use chronik_core::ids::NodeId;
-use chronik_host::engines::disks::IDENTITY_FILE;
-use chronik_host::runtime::lock;
+use chronik_replicas::engines::disks::IDENTITY_FILE;
+use chronik_runtime::lock;
 
 const KEEPS_DISK: &str = "only failed reads, a damaged journal or identity, and the disk's own faults need a new disk";
 /// The index of the mount point.

@@ -8,7 +8,7 @@ use crate::check::{Violation, violation};
 use crate::disk::SimDisk;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::raft::store::{ENTRIES_LOG, SNAPSHOTS_LOG};
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use chronik_storage_segment::disk::{Disk, write_all};
 use std::io;
 use std::path::Path;

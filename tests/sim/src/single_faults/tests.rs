@@ -1,7 +1,7 @@
 use super::case::{FileFault, select};
 use super::files::is_listed;
 use super::*;
-use chronik_host::engines::notes::{NOTES, OTHER_FILES};
+use chronik_replicas::engines::notes::{NOTES, OTHER_FILES};
 use std::path::Path;
 
 fn named(name: &str) -> Case {

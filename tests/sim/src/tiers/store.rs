@@ -6,7 +6,7 @@ use crate::rng::Rng;
 use async_trait::async_trait;
 use bytes::Bytes;
 use chronik_core::remote::store::{Listing, Refusal, RemoteStore, StoreError};
-use chronik_host::runtime::{Runtime, lock};
+use chronik_runtime::{Runtime, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};

@@ -17,7 +17,7 @@ use chronik_core::metadata::leader_racks::LEADER_RACKS;
 use chronik_core::metadata::topic_config::REPLICATION_VIA;
 use chronik_core::remote::store::StoreError;
 use chronik_core::remote::stream::FOLDER;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::rc::Rc;
 use std::time::Duration;
 

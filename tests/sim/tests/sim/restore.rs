@@ -1,5 +1,6 @@
 //! A restore on the simulated disk. The power is cut, or the process is killed, before each of its changes to the disk.
 
+use chronik_cluster::restore::{Restore, RestoreError};
 use chronik_core::batch::{self, Batch, Builder, EndMarker, RecordOut};
 use chronik_core::compaction::gaps;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, ProducerId, TopicId};
@@ -12,9 +13,8 @@ use chronik_core::partition::recovery::Recovering;
 use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, WalEngine};
-use chronik_host::metadata::single::SingleLog;
-use chronik_host::metadata::{METADATA_LOG, OpenError};
-use chronik_host::restore::{Restore, RestoreError};
+use chronik_replicas::metadata::single::SingleLog;
+use chronik_replicas::metadata::{METADATA_LOG, OpenError};
 use chronik_sim::disk::SimDisk;
 use chronik_sim::rng::Rng;
 use chronik_storage_segment::disk::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, Wait};

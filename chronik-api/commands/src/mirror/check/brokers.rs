@@ -1,12 +1,14 @@
 //! Checks the brokers of the source, their logins, and the groups, ACLs and quotas.
 
 use super::report::{Broker, Level, Report};
-use crate::configs::{Described, Owner};
+use crate::acl;
 use crate::mirror::groups::read;
 use crate::mirror::source::api_versions;
 use crate::mirror::topics::ByName;
 use crate::mirror::{quotas, settings};
-use crate::{acl, user};
+use chronik_admin::configs::Described;
+use chronik_admin::configs::Owner;
+use chronik_admin::user;
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::client_quotas::QuotaKey;
 use chronik_core::metadata::features::OPERATIONS;

@@ -1,11 +1,11 @@
 //! Checks the topics of the source: their sizes, configurations and first batches, hanging transactions, and the user's rights.
 
 use super::report::{Level, Report};
-use crate::configs::Owner;
 use crate::mirror::ends;
 use crate::mirror::settings::{self, Wanted};
 use crate::mirror::survey::{Survey, WayBack};
 use crate::mirror::topics::ByName;
+use chronik_admin::configs::Owner;
 use chronik_client::fetcher::{Fetcher, Position};
 use chronik_client::leaders::{Led, by_leader, partitions_in};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To, check};
@@ -211,8 +211,7 @@ type Open = (String, i32, i64, i64);
 
 /// The open transactions whose last record is older than a transaction can be.
 fn old_transactions(client: &mut Client, partitions: &[Led], report: &mut Report) -> BTreeSet<Open> {
-    let (what, limit, mut old) =
-        ("hanging transactions", chronik_client::now().0 - TRANSACTION_MS_MAX, BTreeSet::new());
+    let (what, limit, mut old) = ("hanging transactions", chronik_wire::now().0 - TRANSACTION_MS_MAX, BTreeSet::new());
     for (leader, of_leader) in by_leader(partitions).into_iter().filter(|(leader, _)| *leader >= 0) {
         let topics = of_leader.chunk_by(|one, other| one.topic == other.topic).map(|of_topic| TopicRequest {
             name: (&*of_topic[0].topic).into(),

@@ -1,7 +1,10 @@
 //! What `chronik mirror check` has found. In JSON, what is unknown is null.
 
 use crate::mirror::{states, topics};
-use crate::output::{self, Failure, Table, counted, or_dash};
+use crate::output::{self, Table};
+use chronik_admin::failure::Failure;
+use chronik_admin::text;
+use chronik_admin::text::{counted, or_dash};
 use chronik_client::ClientError;
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use serde_json::{Value, json};
@@ -146,7 +149,7 @@ impl Report {
             for topic in &self.topics {
                 let word = |works: Option<bool>| works.map_or("unknown", |works| if works { "yes" } else { "no" });
                 let [copy, lock, back] = [topic.copy, topic.lock, topic.way_back].map(word);
-                let (offsets, size) = (or_dash(topic.offsets), or_dash(topic.bytes.map(output::size)));
+                let (offsets, size) = (or_dash(topic.offsets), or_dash(topic.bytes.map(text::size)));
                 table.row([&topic.name, &topic.partitions, &topic.replicas, &offsets, &size, &copy, &lock, &back]);
             }
             output::line("")?;
@@ -156,7 +159,7 @@ impl Report {
             Some(counted(self.topics.len(), "topic")),
             Some(counted(self.partitions(), "partition")),
             self.sum(|topic| topic.offsets).map(|offsets| counted(offsets as usize, "offset")),
-            self.sum(|topic| topic.bytes).map(output::size),
+            self.sum(|topic| topic.bytes).map(text::size),
             self.groups.map(|groups| counted(groups, "group")),
             self.acls.map(|acls| counted(acls, "ACL")),
             self.quotas.map(|quotas| counted(quotas, "quota")),

@@ -7,7 +7,7 @@ pub use reading::Part;
 
 use super::source::{Sides, at_source};
 use super::states::named;
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_client::Client;
 use chronik_core::metadata::mirror::{Mirrored, may_be_same};
 use chronik_core::mirror::comparison::{Difference, Side, compare};
@@ -125,7 +125,7 @@ impl<'a> Comparison<'a> {
                 let is_first = named.insert((std::mem::discriminant(&it), words::group(&it).cloned(), refuses));
                 if is_first || matches!(it, Difference::ShorterRetention { .. }) {
                     let anyway = option.map_or(String::new(), |option| format!(" To continue anyway, add {option}."));
-                    lines.push(crate::output::printable(&format!("{}.{anyway}", words::of(topic, &it))));
+                    lines.push(chronik_wire::printable(&format!("{}.{anyway}", words::of(topic, &it))));
                 }
             }
         }

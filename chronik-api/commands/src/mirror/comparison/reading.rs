@@ -1,9 +1,9 @@
 //! Reads what is compared from one cluster. It changes nothing.
 
-use crate::acl;
-use crate::configs::Owner;
 use crate::mirror::groups::read;
-use crate::mirror::{ends, lock, settings};
+use crate::mirror::{ends, settings};
+use chronik_admin::configs::Owner;
+use chronik_admin::{acl, mirror_locks};
 use chronik_client::leaders::{Led, by_leader};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To, check};
 use chronik_core::metadata::mirror::Mirrored;
@@ -105,7 +105,7 @@ impl Cluster {
             }
         }
         for ((age_ms, bytes_max), partitions) in by_limits {
-            let horizon = Some(chronik_client::now().0.saturating_sub(age_ms)).filter(|it| *it > 0).unwrap_or(EARLIEST);
+            let horizon = Some(chronik_wire::now().0.saturating_sub(age_ms)).filter(|it| *it > 0).unwrap_or(EARLIEST);
             let young = ends::all(client.offsets_of(&partitions, horizon, Isolation::ReadUncommitted))?;
             for (led, young) in partitions.iter().zip(young) {
                 let Some(Topic { side, bytes, .. }) = self.topics.get_mut(&*led.topic) else { continue };
@@ -142,7 +142,7 @@ impl Cluster {
         if ErrorCode(answer.error_code) != ErrorCode::SECURITY_DISABLED {
             check(answer.error_code, answer.error_message.as_ref(), || "listing ACLs".into())?;
         }
-        let all = lock::parse(&answer);
+        let all = mirror_locks::parse(&answer);
         for (name, topic) in &mut self.topics {
             topic.side.rules = Some([deny(name), allow(name)].into_iter().filter(|it| all.contains(it)).collect());
         }

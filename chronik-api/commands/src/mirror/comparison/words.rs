@@ -1,8 +1,8 @@
 //! The text of each difference, with its remedy.
 
 use super::Part;
-use crate::mirror::lock::removal;
 use crate::mirror::states::named;
+use chronik_admin::mirror_locks::removal;
 use chronik_core::metadata::mirror::{LACKS_OLD_RECORDS, Mirrored};
 use chronik_core::mirror::comparison::Difference::{self, *};
 use chronik_core::mirror::comparison::Place;

@@ -3,14 +3,14 @@
 use super::super::source::Sides;
 use super::asking::{self, Answers};
 use super::{Route, Trouble, routes};
-use crate::output;
+use chronik_admin::failure;
 use chronik_client::fetcher::Fetcher;
 use chronik_client::mirrored::{Append, Sent};
-use chronik_client::now;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset, TopicId};
 use chronik_core::metadata::mirror::{Mirrored, NewSourceEpochs};
 use chronik_core::mirror::copying::{Answer, Asked, PartitionCopy, Question, Step, Write};
 use chronik_core::time::{Backoff, Timestamp};
+use chronik_wire::now;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -239,7 +239,7 @@ impl Lane {
                         && Offset::ZERO < end
                         && end < offset
                     {
-                        output::note(&format!(
+                        failure::note(&format!(
                             "{source}: the source has deleted the offsets from {end} up to {offset} before they were copied. \
                              The copy continues after them."
                         ));

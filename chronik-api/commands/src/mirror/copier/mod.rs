@@ -14,13 +14,15 @@ pub use routes::{Route, Router};
 
 use super::source::{Sides, at_source};
 use super::{settings, states};
-use crate::hints;
-use crate::output::{self, Failure};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::hints;
 use chronik_client::fetcher::Fetcher;
 use chronik_client::{ClientError, Isolation};
 use chronik_core::ids::LogId;
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::switching::Leaders;
+use chronik_core::partition::mirrored::State;
 use chronik_core::throttle::Bucket;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
@@ -241,7 +243,7 @@ impl CatchUp {
         }
         let mut lines = Vec::new();
         _ = settings::follow(&mut sides.source, &mut sides.target, topics, false, &mut lines);
-        lines.iter().filter(|line| self.said.insert((*line).clone())).for_each(|line| output::note(line));
+        lines.iter().filter(|line| self.said.insert((*line).clone())).for_each(|line| failure::note(line));
         self.policies_copied_at = Some(Instant::now());
     }
 

@@ -3,12 +3,14 @@
 use super::super::source::{Sides, at_source, by_name, followed_partitions};
 use super::super::{settings, states};
 use super::Trouble;
-use crate::configs::{Described, Owner};
-use crate::output::Failure;
+use chronik_admin::configs::Described;
+use chronik_admin::configs::Owner;
+use chronik_admin::failure::Failure;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_core::ids::TopicId;
-use chronik_core::metadata::mirror::{MirrorChange, Mirrored, State};
+use chronik_core::metadata::mirror::{MirrorChange, Mirrored};
 use chronik_core::mirror::copying::Reason;
+use chronik_core::partition::mirrored::State;
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -8,7 +8,7 @@ pub use chronik_core::mirror::groups::Way;
 use super::group_settings;
 use super::source::{Sides, at_source};
 use crate::group::delete_offsets;
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_client::leaders::Led;
 use chronik_client::offsets::{self, Offsets};
 use chronik_client::{Client, ClientError, Isolation, LATEST};
@@ -156,7 +156,7 @@ pub fn renew_marks(target: &mut Client, topics: &[&str]) {
         Err(why) => vec![why],
     };
     if let Some(why) = failures.first() {
-        crate::output::note(&format!(
+        chronik_admin::failure::note(&format!(
             "If release 0.2.0 has copied offsets, repeat the command to update their metadata: {why}"
         ));
     }

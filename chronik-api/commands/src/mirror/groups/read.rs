@@ -6,9 +6,9 @@ use chronik_client::fetcher::not_now;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::offsets::{BY_NAME, Offsets};
 use chronik_client::{Client, ClientError, To, check, groups, shares};
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::mirror::comparison::Author;
 use chronik_core::mirror::groups::{is_mark, may_be_copy};
+use chronik_core::names::CONSUMER_OFFSETS;
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 use chronik_proto_kafka::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponsePartition,

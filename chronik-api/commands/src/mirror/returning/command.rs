@@ -7,13 +7,17 @@ use crate::mirror::groups::{self, Way};
 use crate::mirror::plan::Plan;
 use crate::mirror::source::{Sides, at_source};
 use crate::mirror::states::{STOP_MEMBERS, listed, named};
-use crate::mirror::{choice, ends, lock, settings};
-use crate::output::{self, Failure, counted};
+use crate::mirror::{ends, lock, settings};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
+use chronik_admin::topic::patterns;
 use chronik_client::ClientError;
-use chronik_client::operations::mirrors::CHANGED_MEANWHILE;
 use chronik_core::ids::Offset;
-use chronik_core::metadata::mirror::{Ends, MirrorChange, Mirrored, Seen, State};
+use chronik_core::metadata::mirror::{Ends, MirrorChange, Mirrored, Seen};
 use chronik_core::mirror::returning::{Goal, LEASE, Partition, QUIET, Refusal, Step};
+use chronik_core::partition::mirrored::State;
+use chronik_wire::operations::mirrors::CHANGED_MEANWHILE;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -99,10 +103,12 @@ impl Command<'_> {
             if printed_at.elapsed() >= PRINT_EVERY {
                 printed_at = Instant::now();
                 let left: u64 = self.work.machine.topics().map(|(_, partitions)| left(partitions)).sum();
-                output::note(&match self.obstacle().filter(|_| written == 0 || advanced_at.elapsed() >= PRINT_EVERY) {
-                    Some(why) => format!("waiting: {why}"),
-                    None => format!("{written} offsets are written back, and {left} are left"),
-                });
+                failure::note(
+                    &match self.obstacle().filter(|_| written == 0 || advanced_at.elapsed() >= PRINT_EVERY) {
+                        Some(why) => format!("waiting: {why}"),
+                        None => format!("{written} offsets are written back, and {left} are left"),
+                    },
+                );
             }
         }
     }
@@ -163,7 +169,7 @@ impl Command<'_> {
             changed => changed?,
         };
         match state {
-            Some(State::EndingReturn) => output::note("Writes here are refused from now on."),
+            Some(State::EndingReturn) => failure::note("Writes here are refused from now on."),
             Some(State::Following) => self.report_ends(&changed),
             _ => {}
         }
@@ -173,7 +179,7 @@ impl Command<'_> {
     /// Stores that the topics are up to date. Otherwise a later copier would count the time since the switch as a lag, in which
     /// it may have missed tombstones.
     fn report_ends(&mut self, changed: &[Mirrored]) {
-        let now = chronik_client::now();
+        let now = chronik_wire::now();
         let ends = |it: &Partition| {
             let end = it.equal_below().unwrap_or(Offset::ZERO);
             Ends { source: end, copied: end, caught_up: it.is_level().then_some(now) }
@@ -219,7 +225,7 @@ impl Command<'_> {
         }
         let skipped =
             outcome.busy.iter().chain(&outcome.unstable).map(|it| format!("the offsets of group {it} are not copied"));
-        skipped.chain(outcome.notes).for_each(|note| output::note(&note));
+        skipped.chain(outcome.notes).for_each(|note| failure::note(&note));
         self.groups = outcome.copied;
         Ok(())
     }
@@ -245,7 +251,7 @@ impl Command<'_> {
         let mirrored = BTreeSet::from_iter(self.sides.target.describe_mirrors()?.into_iter().map(|topic| topic.name));
         let all = self.sides.target.retry_anywhere(|target| target.metadata(None, false))?.topics;
         let names = all.into_iter().filter_map(|topic| Some(topic.name?.to_string())).filter(|it| !it.starts_with('_'));
-        let is_chosen = |name: &String| self.args.topics.iter().any(|pattern| choice::matches(pattern, name));
+        let is_chosen = |name: &String| self.args.topics.iter().any(|pattern| patterns::matches(pattern, name));
         Ok(names.filter(|name| is_chosen(name) && !mirrored.contains(name)).collect())
     }
 

@@ -11,14 +11,20 @@ use super::schemas::SchemaArgs;
 use super::settings::number;
 use super::source::{Sides, SourceArgs, at_source};
 use super::{choice, ends, settings, survey};
+use crate::ClientArgs;
 use crate::announce::DryRun;
-use crate::configs::{Described, OF_TOPIC};
-use crate::output::{self, Failure, Table, counted};
-use crate::{ClientArgs, values};
+use crate::output::{self, Table};
+use chronik_admin::configs::Described;
+use chronik_admin::configs::OF_TOPIC;
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::counted;
+use chronik_admin::values;
 use chronik_client::Retries;
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::comparison::{Author, Difference};
 use chronik_core::mirror::returning::{Goal, Refusal, Return, Setting, Survey};
+use chronik_core::partition::mirrored::State;
 use clap::Args;
 use command::{Command, Ended};
 use serde_json::{Value, json};
@@ -128,7 +134,7 @@ fn compare(args: &ReturnArgs, sides: &mut Sides, topics: &[Mirrored]) -> Result<
     let mut retries = Retries::within(args.wait);
     let comparison = loop {
         match Comparison::of(sides, topics).with(needed).and_then(|it| it.of_all(sides)) {
-            Err(Failure::Unavailable(why)) if retries.pause() => output::note(&format!("waiting: {why}")),
+            Err(Failure::Unavailable(why)) if retries.pause() => failure::note(&format!("waiting: {why}")),
             outcome => break outcome?,
         }
     };

@@ -2,8 +2,7 @@
 
 use crate::mirror::ends;
 use crate::mirror::source::{Sides, at_source, by_name, followed_partitions};
-use crate::output::Failure;
-use chronik_client::compression::deflate;
+use chronik_admin::failure::Failure;
 use chronik_client::fetcher::{Fetcher, Position, batches, millis, not_now, unreadable};
 use chronik_client::leaders::Led;
 use chronik_client::records::{Aborted, Unread};
@@ -16,6 +15,7 @@ use chronik_proto_kafka::api::fetch::PartitionData;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData};
 use chronik_proto_kafka::api::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest};
 use chronik_proto_kafka::{ErrorCode, Uuid};
+use chronik_wire::compression::deflate;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -13,11 +13,14 @@ mod watcher;
 use super::copier::{CatchUp, IDLE_PAUSE, Lane, LaneId, Meter, Progress, Route, by_lane, why_stopped};
 use super::extras::{self, Extras, ExtrasArgs};
 use super::source::{Link, Sides, SourceArgs};
-use crate::output::{self, Failure};
+use crate::ClientArgs;
 use crate::signals::stop_when_asked;
-use crate::{ClientArgs, values};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::values;
 use chronik_core::ids::LogId;
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
+use chronik_core::partition::mirrored::State;
 use clap::Args;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -61,7 +64,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
     let mut extras = Extras::new(&args.extras, &args.client, &sides.link, args.once)?;
     extras.start(&mut sides)?;
     let (from, to) = (sides.source.bootstrapped_at(), sides.target.bootstrapped_at());
-    output::note(&format!("copying from cluster {} at {from} to the cluster at {to}", sides.link.source_id));
+    failure::note(&format!("copying from cluster {} at {from} to the cluster at {to}", sides.link.source_id));
     let watcher = Watcher::new(args.extras.choice.clone(), args.client.json && !args.once);
     match args.once {
         true => copy_once(args, &mut sides, extras, watcher),
@@ -86,12 +89,12 @@ fn copy_once(args: &RunArgs, sides: &mut Sides, mut extras: Extras, mut watcher:
     }) {
         // A topic that has stopped does not keep the others from being copied.
         let Some(left) = following(sides, &watcher).ok().filter(|left| left.len() < topics.len()) else {
-            extras.failure().into_iter().for_each(output::note);
+            extras.failure().into_iter().for_each(failure::note);
             return Err(why);
         };
         topics = left;
     }
-    extras.pass(sides).iter().for_each(|line| output::note(line));
+    extras.pass(sides).iter().for_each(|line| failure::note(line));
     let topics = watcher.topics(sides)?;
     let seen = watcher.look(sides);
     let summary = watcher.store(sides, &seen?, &progress(&catch_up), &groups_of(&extras, &topics), meter.bytes())?;
@@ -199,7 +202,7 @@ fn watch(shared: &Shared, mut sides: Sides, mut watcher: Watcher) {
 fn copy_extras(shared: &Shared, mut extras: Extras) {
     let mut sides = shared.connect();
     loop {
-        extras.pass(&mut sides).iter().for_each(|line| output::note(line));
+        extras.pass(&mut sides).iter().for_each(|line| failure::note(line));
         let topics = shared.board().topics.clone();
         shared.board().groups_on_both_sides = groups_of(&extras, &topics);
         thread::sleep(extras::INTERVAL);

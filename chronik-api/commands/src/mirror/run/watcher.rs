@@ -5,11 +5,16 @@ use super::super::comparison::words;
 use super::super::copier::{Progress, Route, Router, Trouble, why_stopped};
 use super::super::ends;
 use super::super::source::Sides;
-use crate::output::{self, Failure, about, counted, size};
-use chronik_client::{EARLIEST, Isolation, now};
+use crate::output::{self, about};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::text::{counted, size};
+use chronik_client::{EARLIEST, Isolation};
 use chronik_core::ids::{LogId, Offset, TopicId};
-use chronik_core::metadata::mirror::{Ends, Mirrored, Seen, State, time_between};
+use chronik_core::metadata::mirror::{Ends, Mirrored, Seen, time_between};
 use chronik_core::mirror::comparison::{Difference, Extent, Side, compare};
+use chronik_core::partition::mirrored::State;
+use chronik_wire::now;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -117,7 +122,11 @@ impl Watcher {
             Ok(summary) => {
                 self.print_troubles(&summary.troubles);
                 let told = std::mem::replace(&mut self.told_incomplete, summary.incomplete.keys().copied().collect());
-                summary.incomplete.iter().filter(|(id, _)| !told.contains(id)).for_each(|(_, line)| output::note(line));
+                summary
+                    .incomplete
+                    .iter()
+                    .filter(|(id, _)| !told.contains(id))
+                    .for_each(|(_, line)| failure::note(line));
                 self.print_progress(summary);
             }
             Err(why) if self.failing_since.entry(None).or_insert_with(Instant::now).elapsed() >= TROUBLE_AFTER => {
@@ -185,18 +194,18 @@ impl Watcher {
             self.states.insert(*id, mirror.state);
             match mirror.state {
                 state if before.get(id).copied().unwrap_or_default() == state => {}
-                State::Stopped => output::note(&why_stopped(topic)),
-                state => output::note(&format!("topic {name} is in the state {state}")),
+                State::Stopped => failure::note(&why_stopped(topic)),
+                state => failure::note(&format!("topic {name} is in the state {state}")),
             }
         }
     }
 
     fn print_troubles(&mut self, troubles: &BTreeSet<String>) {
         for trouble in troubles.difference(&self.told_troubles).take(TROUBLES_MAX) {
-            output::note(&format!("trying again: {trouble}"));
+            failure::note(&format!("trying again: {trouble}"));
         }
         if troubles.is_empty() && !self.told_troubles.is_empty() {
-            output::note("all requests succeed again");
+            failure::note("all requests succeed again");
         }
         self.told_troubles.clone_from(troubles);
     }
@@ -221,7 +230,7 @@ impl Watcher {
                 }
                 _ => String::new(),
             };
-            output::note(&format!("{summary} ({}/s){left}", size(rate)));
+            failure::note(&format!("{summary} ({}/s){left}", size(rate)));
         }
         self.printed = (Instant::now(), summary);
     }

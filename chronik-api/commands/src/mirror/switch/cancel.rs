@@ -4,10 +4,11 @@ use super::SwitchArgs;
 use crate::mirror::plan::Plan;
 use crate::mirror::source::{Sides, at_source};
 use crate::mirror::{ends, lock, states};
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
 use chronik_client::{Client, Retries};
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::switching::{Cancel, cancel};
+use chronik_core::partition::mirrored::State;
 use serde_json::json;
 
 fn next(topics: &[Mirrored]) -> Result<Cancel, Failure> {

@@ -10,16 +10,21 @@ use super::schemas::{SchemaArgs, Schemas};
 use super::source::{Sides, SourceArgs, at_source};
 use super::survey::{Survey, WayBack};
 use super::{copier, ends, lock, security, settings, states, topics};
+use crate::ClientArgs;
 use crate::announce::DryRun;
-use crate::output::{self, Failure};
-use crate::{ClientArgs, values};
+use crate::output;
+use chronik_admin::failure::Failure;
+use chronik_admin::topic::patterns;
+use chronik_admin::values;
+use chronik_admin::{failure, mirror_locks};
 use chronik_client::Client;
 use chronik_client::mirrored::Ends;
 use chronik_core::ids::Offset;
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::comparison::{Author, Difference};
 use chronik_core::mirror::lock::{NoLock, deny};
 use chronik_core::mirror::switching::{self, LogEnd, Observed, Options, PAUSE, Pending, Step, Switch, Topic};
+use chronik_core::partition::mirrored::State;
 use chronik_core::time::Monotonic;
 use clap::Args;
 use serde_json::{Value, json};
@@ -98,7 +103,7 @@ struct Attempt<'a> {
 pub fn run(args: &SwitchArgs) -> Result<(), Failure> {
     let mut target = args.client.connect()?;
     let mut chosen = super::mirrored(&mut target, &args.topics)?;
-    chosen.retain(|topic| !args.exclude.iter().any(|pattern| choice::matches(pattern, &topic.name)));
+    chosen.retain(|topic| !args.exclude.iter().any(|pattern| patterns::matches(pattern, &topic.name)));
     if chosen.is_empty() {
         return Err(Failure::usage("--exclude leaves no topic"));
     }
@@ -143,7 +148,7 @@ pub fn run(args: &SwitchArgs) -> Result<(), Failure> {
         return say(args, &mut attempt.sides.target, &chosen, json!({ "plan": plan }), "");
     }
     let seconds = attempt.began.elapsed().as_secs_f64();
-    attempt.notes.iter().for_each(|note| output::note(&output::printable(note)));
+    attempt.notes.iter().for_each(|note| failure::note(&chronik_wire::printable(note)));
     let line = words::switched(&attempt.topics, attempt.groups, seconds);
     let details = json!({ "plan": plan, "groups": attempt.groups, "notes": attempt.notes, "seconds": seconds });
     say(args, &mut attempt.sides.target, &chosen, details, &line)?;
@@ -160,7 +165,7 @@ fn say(
 ) -> Result<(), Failure> {
     let topics = states::again(target, topics)?;
     if let Some(Err(why)) = (!args.dry_run.is_on).then(|| ends::all_here(target, &topics)) {
-        output::note(&format!("Not all partitions are available here: {why}"));
+        failure::note(&format!("Not all partitions are available here: {why}"));
     }
     if !args.dry_run.is_on && !args.cancel {
         groups::renew_marks(target, &ends::names(&topics));
@@ -268,7 +273,9 @@ impl Attempt<'_> {
         if self.args.allow_locked_source {
             return Ok(());
         }
-        let Ok(rules) = self.sides.source.retry_anywhere(lock::rules).map_err(at_source)? else { return Ok(()) };
+        let Ok(rules) = self.sides.source.retry_anywhere(mirror_locks::rules).map_err(at_source)? else {
+            return Ok(());
+        };
         // A switch to this cluster changes the state before it locks, so the states are read second.
         let mut topics = states::again(&mut self.sides.target, &self.topics)?;
         topics.retain(|it| it.mirror.state == State::Following && rules.to_add([&deny(&it.name)]).is_empty());
@@ -354,7 +361,7 @@ impl Attempt<'_> {
             }
             if is_held_up && printed_at.elapsed() >= PRINT_EVERY {
                 printed_at = Instant::now();
-                output::note(&format!("Waiting: {}", why.lines().next().unwrap_or_default()));
+                failure::note(&format!("Waiting: {}", why.lines().next().unwrap_or_default()));
             }
             if is_waiting {
                 std::thread::sleep(LOOK_EVERY);

@@ -6,9 +6,10 @@ use crate::mirror::lock::Change;
 use crate::mirror::plan::Plan;
 use crate::mirror::states::{STOP_MEMBERS, listed, named, offsets};
 use crate::mirror::survey::{Survey, WayBack};
-use crate::output::counted;
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_admin::text::counted;
+use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::switching::{Observed, Pending, Topic};
+use chronik_core::partition::mirrored::State;
 use chronik_core::security::Operation;
 
 pub(super) fn plan(args: &SwitchArgs, survey: &Survey, observed: &Observed) -> Plan {

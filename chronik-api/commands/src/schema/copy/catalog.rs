@@ -1,10 +1,10 @@
 //! All that a registry has, in memory.
 
 use super::super::change::scopes;
-use super::super::references;
 use super::super::registry::Registry;
 use super::super::show::format_of;
-use chronik_client::schemas::{Answer, Config, Deleted, Error, Request, Schema, Source, code, decoder, subject};
+use chronik_admin::schema::references;
+use chronik_wire::schemas::{Answer, Config, Deleted, Error, Request, Schema, Source, code, decoder, subject};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A subject and a version.

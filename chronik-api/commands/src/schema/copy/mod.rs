@@ -9,16 +9,20 @@ mod topic;
 mod write;
 
 use super::address::{AddressArgs, FROM, TO};
-use super::registry::{Registry, failure};
+use super::registry::Registry;
 use super::{RegistryArgs, ids, in_context};
 use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::cluster_choice::without_protocols;
-use crate::output::{self, Failure, counted, printable};
+use crate::output;
 use crate::signals::stop_when_asked;
 use catalog::Catalog;
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::registry::failure;
+use chronik_admin::text::counted;
 use chronik_client::Client;
-use chronik_client::schemas::subject;
+use chronik_wire::printable;
+use chronik_wire::schemas::subject;
 use clap::{ArgGroup, Args};
 use plan::Plan;
 use serde_json::{Value, json};
@@ -337,9 +341,9 @@ impl Report {
             lines
                 .iter()
                 .take(LINES_MAX)
-                .for_each(|line| output::note(&format!("chronik: {kind}: {}", printable(line))));
+                .for_each(|line| chronik_admin::failure::note(&format!("chronik: {kind}: {}", printable(line))));
             if let Some(more @ 1..) = lines.len().checked_sub(LINES_MAX) {
-                output::note(&format!("chronik: {more} more of these. --json lists all."));
+                chronik_admin::failure::note(&format!("chronik: {more} more of these. --json lists all."));
             }
         }
         let (versions, settings) = (counted(*copied, "version"), counted(*settings, "setting"));

@@ -4,7 +4,7 @@
 
 use super::Report;
 use super::catalog::{Catalog, Id, Key, context_of, has_additions, id_of, named, needs};
-use chronik_client::schemas::{Config, Schema, subject};
+use chronik_wire::schemas::{Config, Schema, subject};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -205,7 +205,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_client::schemas::Reference;
+    use chronik_wire::schemas::Reference;
 
     /// Each line has a subject, a version, an id, a text, and the subjects whose first versions it refers to.
     fn catalog(lines: &[&str]) -> Catalog {

@@ -2,12 +2,12 @@
 
 use super::super::registry::for_writing;
 use super::catalog::{Catalog, Key, canonical, id_of, named};
-use crate::hints::explained;
-use crate::output::Failure;
+use chronik_admin::failure::Failure;
+use chronik_admin::hints::explained;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::reader::Reader;
-use chronik_client::schemas::Schema;
 use chronik_client::{Client, EARLIEST, Isolation, LATEST};
+use chronik_wire::schemas::Schema;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,7 +130,7 @@ impl Replay {
                 catalog.versions.range_mut(versions).for_each(|(_, schema)| schema.deleted = true);
             }
             ("CLEAR_SUBJECT", Some(_)) => {
-                let (context, name) = chronik_client::schemas::subject::split(&subject);
+                let (context, name) = chronik_wire::schemas::subject::split(&subject);
                 let is_in_scope = |other: &str| match (context, name) {
                     (_, "") => other.starts_with(&subject),
                     _ => other == subject,

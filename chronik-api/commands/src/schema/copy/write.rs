@@ -3,13 +3,15 @@
 //! Only one subject at a time is in the mode IMPORT, so the clients of the others are not disturbed. It gets its mode back also
 //! after a failure or a signal.
 
-use super::super::http::NO_ROUTE;
-use super::super::registry::{Registry, failure, found, is_gone};
+use super::super::registry::Registry;
 use super::Report;
 use super::catalog::{Catalog, Key, context_of, named, needs};
 use super::plan::{IMPORT, Plan};
-use crate::output::{self, Failure};
-use chronik_client::schemas::{Error, Request, Schema, Source, code};
+use chronik_admin::failure::Failure;
+use chronik_admin::schema::registry::NO_ROUTE;
+use chronik_admin::schema::registry::{failure, found, is_gone};
+use chronik_admin::text;
+use chronik_wire::schemas::{Error, Request, Schema, Source, code};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -158,7 +160,11 @@ impl Writer<'_> {
             })?;
             refused.extend((!is_written).then(|| key.clone()));
             if last_line.elapsed() >= PROGRESS_EVERY {
-                output::note(&format!("copied {} of {} versions", self.report.copied, plan.versions.len()));
+                chronik_admin::failure::note(&format!(
+                    "copied {} of {} versions",
+                    self.report.copied,
+                    plan.versions.len()
+                ));
                 last_line = Instant::now();
             }
         }
@@ -191,7 +197,7 @@ impl Writer<'_> {
         }?;
         let what = named(key);
         if stored.id != original.id {
-            let (id, wanted) = (output::or_dash(stored.id), output::or_dash(original.id));
+            let (id, wanted) = (text::or_dash(stored.id), text::or_dash(original.id));
             let why = format!("the target has given {what} the id {id} instead of {wanted}, so it cannot keep ids");
             return Err(Fault::Fatal(Failure::failed(why).with_hint("Delete that version there.")));
         }

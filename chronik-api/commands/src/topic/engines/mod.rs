@@ -3,13 +3,16 @@
 mod report;
 
 use crate::ClientArgs;
-use crate::configs::{self, Operation, Owner};
+use crate::configs;
 use crate::follow::follow;
-use crate::output::{self, Failure, print_json};
+use crate::output::print_json;
+use chronik_admin::configs::{Operation, Owner};
+use chronik_admin::failure;
+use chronik_admin::failure::Failure;
 use chronik_client::Client;
-use chronik_client::operations::RestartShadow;
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::{MOVE, Move, SHADOW, SecondEngine, Shadow};
+use chronik_wire::operations::RestartShadow;
 use clap::Args;
 use report::{DURABILITY, Report};
 use std::io::{self, Write};
@@ -174,7 +177,7 @@ pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
             let other = moves.other_than(storage);
             // A topic in a volatile engine gets this durability without asking for it.
             if args.confirm && report.is_unsynced {
-                output::note(&format!(
+                failure::note(&format!(
                     "topic {name} still has {DURABILITY}=replicated, so a power failure can lose its latest records. \
                      If its engine can sync: chronik topic configure {name} {DURABILITY}=fsync"
                 ));
@@ -237,7 +240,7 @@ fn wait(client: &mut Client, topic: &str, moves: &Move, is_done: fn(&Report) -> 
                     (if is_known { "was ended by someone else" } else { "has not begun" }, report.storage);
                 return Err(Failure::failed(format!("the move of topic {topic} {how}: it is kept by {storage}")));
             }
-            output::note(&report.progress());
+            failure::note(&report.progress());
         }
         Ok(None)
     })

@@ -1,13 +1,16 @@
 //! The state of a topic's shadow or move, from all brokers that have a replica.
 
-use crate::configs::{self, Owner};
-use crate::hints::explained;
-use crate::output::{Table, printable, size};
-use chronik_client::operations::DescribeSecondLogs;
-use chronik_client::operations::reports::SecondLogs;
+use crate::output::Table;
+use chronik_admin::configs;
+use chronik_admin::configs::Owner;
+use chronik_admin::hints::explained;
+use chronik_admin::text::size;
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::engines::{BUILT_IN, STORAGE};
 use chronik_core::metadata::second_engine::{MOVE, SHADOW, SecondEngine};
+use chronik_wire::operations::DescribeSecondLogs;
+use chronik_wire::operations::reports::SecondLogs;
+use chronik_wire::printable;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -1,10 +1,10 @@
 //! Finds the paths of `storage.disks` that lead to one directory, through links or further mounts.
 
 use super::{IDENTITY_FILE, LOGS_DIRECTORY, NoteFiles, on_each};
-use crate::config::Config;
+use chronik_config::Config;
 use chronik_core::disks::names::{Listed, Name, first_names};
-use chronik_host::engines::disks::past;
-use chronik_host::metadata::settings::absolute;
+use chronik_replicas::engines::disks::past;
+use chronik_replicas::metadata::settings::absolute;
 use std::fmt;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -37,7 +37,7 @@ fn locate(path: &Path) -> Option<Location> {
 }
 
 /// A path that the node ignores.
-pub(crate) struct SecondName {
+pub struct SecondName {
     path: PathBuf,
     first: PathBuf,
 }
@@ -52,7 +52,7 @@ impl fmt::Display for SecondName {
 
 /// The configuration in which each directory has one name, and the names that were left out. A second name of the data directory
 /// lets that take replicas. A disk that does not answer in time keeps its name.
-pub(crate) fn without_second_names(config: &Config) -> (Config, Vec<SecondName>) {
+pub fn without_second_names(config: &Config) -> (Config, Vec<SecondName>) {
     let mut resolved = config.clone();
     let further = config.further_disks();
     if further.is_empty() {
@@ -110,7 +110,7 @@ pub(super) fn check_data_dir(config: &Config) -> Result<(), String> {
 
 /// Undoes what [`mistaken_disk`] describes. The caller has locked the data directory. After a crash or a failure between the two
 /// steps, the status names an unlisted disk without replicas.
-pub(crate) fn forget_mistaken_disk(config: &Config) {
+pub fn forget_mistaken_disk(config: &Config) {
     let (file, notes) = (identity_file(config), NoteFiles(config.node.data_dir.clone()));
     let Some(disk) = fs::read(&file).ok().and_then(|identity| past::unused_disk(&notes, identity)) else { return };
     match crate::assemble::notes::remove(&file).and_then(|()| past::forget(&notes, disk.number)) {

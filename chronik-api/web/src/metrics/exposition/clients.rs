@@ -1,7 +1,7 @@
 //! The connections by the software of their clients.
 
 use super::{Families, worst};
-use chronik_host::metrics::Snapshot;
+use chronik_runtime::metrics::Snapshot;
 use std::fmt;
 
 /// The maximum number of series. Clients choose two of the labels.

@@ -1,9 +1,9 @@
 //! The metrics of each disk of a node.
 
 use super::{Families, Series};
-use chronik_client::operations::disks::Disk;
 use chronik_core::problems::disks::DiskFacts;
-use chronik_host::metrics::Snapshot;
+use chronik_runtime::metrics::Snapshot;
+use chronik_wire::operations::disks::Disk;
 use std::fmt;
 
 pub(super) fn encode(Snapshot { disks, findings, .. }: &Snapshot, out: &mut Families<'_>) -> fmt::Result {

@@ -1,7 +1,7 @@
 //! The metrics of a node's checks of its records, its storage and its clock.
 
 use super::Families;
-use chronik_host::metrics::Snapshot;
+use chronik_runtime::metrics::Snapshot;
 use std::collections::BTreeSet;
 use std::fmt;
 

@@ -1,7 +1,7 @@
 //! The metrics of the groups that this broker coordinates.
 
 use super::{Families, Series, worst};
-use chronik_host::metrics::{GroupSample, PartitionLag, Snapshot};
+use chronik_runtime::metrics::{GroupSample, PartitionLag, Snapshot};
 use std::fmt;
 
 /// The maximum number of groups with their own series, two each. They take about 3 MB.

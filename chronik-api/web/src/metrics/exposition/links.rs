@@ -1,8 +1,8 @@
 //! What the transports report about the links of this node, in the direction to the peer. The counters begin with each session.
 
 use super::{Families, Series};
-use chronik_client::status::Path;
-use chronik_host::metrics::LinkSample;
+use chronik_runtime::metrics::LinkSample;
+use chronik_wire::status::Path;
 use prometheus_client::metrics::MetricType;
 use std::fmt;
 

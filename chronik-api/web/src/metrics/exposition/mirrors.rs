@@ -1,7 +1,7 @@
 //! The metrics of mirrored topics. They come from the metadata, so all nodes report the same values.
 
 use super::{Families, Series, worst};
-use chronik_client::status::MirrorStatus;
+use chronik_wire::status::MirrorStatus;
 use std::fmt;
 
 /// The maximum number of topics with their own series.

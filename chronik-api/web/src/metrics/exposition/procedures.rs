@@ -1,7 +1,7 @@
 //! The metrics of drains, rebalances and backups. They come from the metadata, so all nodes report the same values.
 
 use super::Families;
-use chronik_host::metrics::Snapshot;
+use chronik_runtime::metrics::Snapshot;
 use std::fmt;
 
 pub(super) fn encode(snapshot: &Snapshot, out: &mut Families<'_>) -> fmt::Result {

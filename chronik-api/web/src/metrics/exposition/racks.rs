@@ -1,7 +1,7 @@
 //! The bytes between racks, and the leaders outside their preferred racks.
 
 use super::Families;
-use chronik_host::metrics::Snapshot;
+use chronik_runtime::metrics::Snapshot;
 use std::fmt;
 
 pub(super) fn encode(snapshot: &Snapshot, out: &mut Families<'_>) -> fmt::Result {

@@ -1,7 +1,7 @@
 //! The HTTP API for records.
 
 use super::Families;
-use chronik_host::metrics::Metrics;
+use chronik_runtime::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -1,8 +1,8 @@
 //! The metrics of tiered storage. Those of topics are sums over the partitions that this broker leads.
 
 use super::{Families, Series, worst};
-use chronik_client::operations::reports::RemotePartition;
-use chronik_host::metrics::{RemoteRequests, RemoteSample, StreamSample};
+use chronik_runtime::metrics::{RemoteRequests, RemoteSample, StreamSample};
+use chronik_wire::operations::reports::RemotePartition;
 use std::collections::BTreeMap;
 use std::fmt;
 

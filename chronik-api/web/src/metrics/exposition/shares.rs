@@ -3,7 +3,7 @@
 
 use super::{Families, Series, worst};
 use chronik_core::share::waits::{Waiting, WaitingPartition};
-use chronik_host::metrics::{PartitionLag, ShareLags, ShareSample};
+use chronik_runtime::metrics::{PartitionLag, ShareLags, ShareSample};
 use std::fmt;
 
 /// The maximum number of pairs of group and topic with their own series, about a dozen each.

@@ -1,9 +1,9 @@
 //! Each test exceeds a limit of the manual, and puts the worst values last.
 
 use super::*;
-use chronik_client::operations::reports::RemotePartition;
-use chronik_client::status::MirrorStatus;
-use chronik_host::metrics::{CompactionObstacle, CompactionSample, GroupSample, PartitionLag, ShareSample};
+use chronik_runtime::metrics::{CompactionObstacle, CompactionSample, GroupSample, PartitionLag, ShareSample};
+use chronik_wire::operations::reports::RemotePartition;
+use chronik_wire::status::MirrorStatus;
 
 struct Fixed(Snapshot);
 

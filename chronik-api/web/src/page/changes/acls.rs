@@ -6,15 +6,16 @@
 use super::{Change, Done, Error, Work};
 use crate::page::Person;
 use crate::page::access::is_super_user;
-use chronik_commands::acl::plan::{Addition, Shown, resource_kind};
-use chronik_commands::acl::{self, words};
-use chronik_commands::names::{Users, resource_doubt};
-use chronik_commands::output::counted;
+use chronik_admin::acl;
+use chronik_admin::acl::plan::{Addition, Shown, resource_kind};
+use chronik_admin::acl::words;
+use chronik_admin::names::{Users, resource_doubt};
+use chronik_admin::text::counted;
 use chronik_core::security::acl::{
     Acl, AclFilter, Acls, Client, PatternFilter, PatternType, Permission, ResourcePattern, WILDCARD, WithoutAcls,
 };
 use chronik_core::security::{Operation, Principal, Resource, ResourceKind};
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -2,9 +2,9 @@
 
 use super::topics::not_yet_visible;
 use super::{Change, Done, Error, Work};
+use chronik_admin::configs::{OF_TOPIC, Owner, Plan};
+use chronik_admin::values;
 use chronik_client::{Role, To};
-use chronik_commands::configs::{OF_TOPIC, Owner, Plan};
-use chronik_commands::values;
 use chronik_core::copies::inventory::UNCLEAN_ELECTIONS;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::describe_config::topic_entries;

@@ -1,10 +1,10 @@
 //! Why a change, or other work on a client, has failed.
 
 use crate::http;
+use chronik_admin::failure::Failure;
+use chronik_admin::plans::Refusal;
 use chronik_client::ClientError;
-use chronik_commands::output::Failure;
-use chronik_commands::plans::Refusal;
-use chronik_host::kafka::callers::CallerError;
+use chronik_kafka::callers::CallerError;
 use chronik_proto_kafka::ErrorCode;
 use hyper::StatusCode;
 use std::fmt;

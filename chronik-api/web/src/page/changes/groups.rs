@@ -1,12 +1,14 @@
 //! Resets the offsets of a group to those that a preview has shown.
 
 use super::{Change, Done, Error, Work};
+use chronik_admin::group::reset;
+use chronik_admin::group::reset::{Position, Reset, Selection};
+use chronik_admin::offsets::Place;
+use chronik_admin::plans::Remark;
+use chronik_admin::text::counted;
+use chronik_admin::values;
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, check};
-use chronik_commands::group::reset::{self, Place, Position, Reset, Selection};
-use chronik_commands::output::counted;
-use chronik_commands::plans::Remark;
-use chronik_commands::values;
 use chronik_core::security::Resource;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -61,7 +63,7 @@ impl ResetGroup {
             Target::Start => Position::At(Place::Earliest),
             Target::End => Position::At(Place::Latest),
             Target::Time => {
-                Position::At(Place::Time(values::time(value, chronik_client::now().0).map_err(Error::Invalid)?))
+                Position::At(Place::Time(values::time(value, chronik_wire::now().0).map_err(Error::Invalid)?))
             }
             Target::Offset => Position::At(Place::At(number(0)?)),
             Target::Back => Position::Shifted(-number(1)?),

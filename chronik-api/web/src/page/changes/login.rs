@@ -1,9 +1,9 @@
 //! How the commands that the console shows reach the cluster as the same person.
 
-use crate::config::{ClientAuth, SaslMechanism};
 use crate::page::Person;
-use chronik_host::identity::AuthenticationMethod;
-use chronik_host::kafka::broker::Broker;
+use chronik_config::{ClientAuth, SaslMechanism};
+use chronik_kafka::broker::Broker;
+use chronik_runtime::identity::AuthenticationMethod;
 use serde_json::{Value, json};
 
 /// The needs of the Kafka listener whose logins the console takes.

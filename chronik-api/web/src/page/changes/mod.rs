@@ -28,13 +28,14 @@ pub(super) use work::{Threads, Use, Work};
 
 use super::guard::Visitor;
 use super::{Asker, Page, Person};
-use crate::cluster::StartOptions;
-use crate::config::Config;
 use crate::http::router::Takes;
 use crate::http::{self, Answer, Response, refuse};
-use chronik_host::audit::{Action, ActionResult, AuditEvent, Kind, Outcome};
-use chronik_host::kafka::broker::Broker;
-use chronik_host::kafka::context::RequestContext;
+use chronik_config::Config;
+use chronik_kafka::audited::request_event;
+use chronik_kafka::broker::Broker;
+use chronik_kafka::context::RequestContext;
+use chronik_node::cluster::StartOptions;
+use chronik_runtime::audit::{Action, ActionResult, Kind, Outcome};
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use serde::de::DeserializeOwned;
@@ -73,7 +74,7 @@ pub(super) fn are_allowed(config: &Config, options: &StartOptions) -> bool {
 }
 
 /// Whether every process of this machine, and no other, can change everything as a Kafka client.
-pub(crate) fn is_open(config: &Config) -> bool {
+pub fn is_open(config: &Config) -> bool {
     config.admin.listen.is_loopback()
         && config.listeners().iter().all(|it| it.listen.is_loopback() && it.is_plain())
         && !config.authorization.enabled
@@ -171,7 +172,7 @@ impl Page {
     }
 
     /// Carries out a change or its preview. A visitor of the admin endpoint has passed `Guard::check_changes`.
-    pub(crate) async fn apply(&self, asker: Asker<'_>, body: &[u8]) -> Answer {
+    pub async fn apply(&self, asker: Asker<'_>, body: &[u8]) -> Answer {
         let may_change = match asker {
             Asker::Admin(_) => self.allows_changes,
             Asker::Person(person) => person.may_change,
@@ -262,7 +263,7 @@ fn record(
         Some((Error::Unknown(_), why)) => ActionResult::Unknown(why),
         Some((_, why)) => ActionResult::Failed(why),
     };
-    let event = AuditEvent::request(context, Some(resource), outcome, None);
+    let event = request_event(context, Some(resource), outcome, None);
     broker.audit.record_action(event, Action { name, target, result });
 }
 

@@ -1,11 +1,11 @@
 //! Sets and removes quotas, as `chronik quota` does.
 
 use super::{Change, Done, Error, Work};
+use chronik_admin::configs::BROKERS_LAG_MAX;
+use chronik_admin::names::Users;
+use chronik_admin::quota::{Part, Plan, part};
+use chronik_admin::values::{check_length, size};
 use chronik_client::Retries;
-use chronik_commands::configs::BROKERS_LAG_MAX;
-use chronik_commands::names::Users;
-use chronik_commands::quota::{Part, Plan, part};
-use chronik_commands::values::{check_length, size};
 use chronik_core::metadata::client_quotas::QuotaKey;
 use chronik_core::metadata::controller::{QuotaAlteration, alter_client_quotas};
 use chronik_core::security::{Operation, Resource};

@@ -3,11 +3,11 @@
 use super::{Change, Done, Error, Work};
 use crate::page::decoding::Blocking;
 use crate::page::schemas::Registry;
-use chronik_client::schemas::decoder::Format;
-use chronik_client::schemas::{self, Reference, Schema, code, subject};
-use chronik_commands::output::or_dash;
-use chronik_commands::schema::candidate::{Candidate, Finding};
+use chronik_admin::schema::candidate::{Candidate, Finding};
+use chronik_admin::text::or_dash;
 use chronik_core::security::Operation;
+use chronik_wire::schemas::decoder::Format;
+use chronik_wire::schemas::{self, Reference, Schema, code, subject};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Recognizes a change that arrives twice. Browsers and proxies repeat a request if its connection closes before the response.
 
 use super::Error;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 

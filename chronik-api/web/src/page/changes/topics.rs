@@ -1,11 +1,11 @@
 //! Creates, extends, deletes and restores topics.
 
 use super::{Change, Done, Error, Work, configs};
+use chronik_admin::announce::amount_of_topic;
+use chronik_admin::plans::Remark;
+use chronik_admin::topic::create::NewTopic;
+use chronik_admin::topic::{change, create, delete, undo};
 use chronik_client::{Client, ClientError};
-use chronik_commands::announce::amount_of_topic;
-use chronik_commands::plans::Remark;
-use chronik_commands::topic::create::{self, NewTopic};
-use chronik_commands::topic::{change, delete, undo};
 use chronik_core::metadata::undo::Restore;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::delete_topics::DeleteTopicState;

@@ -4,14 +4,15 @@
 
 use super::{Change, Done, Error, Work};
 use crate::page::access::is_super_user;
-use chronik_commands::output::counted;
-use chronik_commands::user::plan::{
-    Deletion, NewPassword, check_name, demote, log_out, make_super_user, still_configured,
-};
-use chronik_commands::values::check_length;
+use chronik_admin::text::counted;
+use chronik_admin::user::log_out;
+use chronik_admin::user::plan::{NewPassword, check_name};
+use chronik_admin::user::revocation::{Deletion, demote, still_configured};
+use chronik_admin::user::super_users::make_super_user;
+use chronik_admin::values::check_length;
 use chronik_core::metadata::controller::users::revoke_users;
 use chronik_core::security::{ITERATIONS_MAX, Operation, Principal, Resource, ScramMechanism};
-use chronik_host::kafka::operations::revocation;
+use chronik_kafka::operations::revocation;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

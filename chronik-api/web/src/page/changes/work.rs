@@ -1,14 +1,14 @@
 //! The threads on which the page uses a Kafka client, which blocks.
 
 use super::Error;
-use crate::cluster::node_stream;
 use crate::http::{self, refuse};
 use crate::page::guard::Visitor;
 use crate::page::limits::LimitForEach;
 use crate::page::{Asker, Page, Person};
 use chronik_client::Client;
 use chronik_core::security::{Operation, Principal, Resource};
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
+use chronik_node::cluster::node_stream;
 use hyper::StatusCode;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ mod topics;
 use super::{Records, route};
 use crate::http::router::Route;
 use crate::http::{self, JSON};
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
 use hyper::StatusCode;
 use std::sync::Arc;
 use tokio::sync::Semaphore;

@@ -6,13 +6,13 @@
 use super::cursor::{Cursor, Position, read_length};
 use super::shown::Show;
 use crate::records::refusal::{Refusal, code};
-use chronik_client::compression::records::stamped_records;
-use chronik_client::compression::with_decompressor;
 use chronik_client::fetcher::batches;
 use chronik_client::records::Aborted;
 use chronik_core::batch::{Batch, Compression, put_varint};
-use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use chronik_proto_kafka::api::fetch::PartitionData;
+use chronik_runtime::memory_budget::{MemoryBudget, MemoryPermit};
+use chronik_wire::compression::records::stamped_records;
+use chronik_wire::compression::with_decompressor;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::io::{self, BufRead, ErrorKind, Read, Write};

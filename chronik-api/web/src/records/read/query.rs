@@ -1,8 +1,8 @@
 //! The parameters of `GET /topics/T/records`. Unknown and repeated ones are refused.
 
 use super::cursor::{Cursor, PARTITIONS_MAX, PREFIX};
+use chronik_admin::values;
 use chronik_client::{EARLIEST, LATEST};
-use chronik_commands::values;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

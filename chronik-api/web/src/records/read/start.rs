@@ -10,7 +10,7 @@ use crate::records::topic::Topic as Described;
 use chronik_client::LATEST;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::Topic;
-use chronik_host::kafka::callers::CallerRequests;
+use chronik_kafka::callers::CallerRequests;
 use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataRequestTopic};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};

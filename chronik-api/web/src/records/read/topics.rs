@@ -9,7 +9,7 @@ use crate::records::topic::Topic as Described;
 use chronik_client::{EARLIEST, LATEST};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::Topic;
-use chronik_host::kafka::callers::CallerRequests;
+use chronik_kafka::callers::CallerRequests;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};

@@ -6,7 +6,7 @@ use crate::http::{self, Response};
 use crate::records::refusal::Refusal;
 use crate::records::{Records, V2, pieces};
 use bytes::Bytes;
-use chronik_host::runtime::memory_budget::MemoryPermit;
+use chronik_runtime::memory_budget::MemoryPermit;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::StatusCode;

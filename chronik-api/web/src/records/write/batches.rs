@@ -9,7 +9,7 @@ use chronik_core::batch::{Builder, HEADER_BYTES, RecordOut, TimestampType};
 use chronik_core::metadata::TopicConfig;
 use chronik_core::time::Timestamp;
 use chronik_core::vitals::clock::Leeway;
-use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
+use chronik_runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use std::collections::BTreeMap;
 
 /// The maximum size of a batch with several records: the default limit of a topic.

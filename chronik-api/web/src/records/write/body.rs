@@ -8,7 +8,7 @@ use crate::records::refusal::{Refusal, code};
 use base64::Engine;
 use base64::engine::general_purpose;
 use bytes::Bytes;
-use chronik_client::schemas::{decoder, optional_integer};
+use chronik_wire::schemas::{decoder, optional_integer};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;

@@ -8,10 +8,10 @@
 use crate::records::refusal::{Refusal, code};
 use chronik_core::batch::{Batch, Builder, sequence_after};
 use chronik_core::ids::{NodeId, ProducerId};
-use chronik_host::kafka::callers::CallerRequests;
-use chronik_host::runtime::lock;
+use chronik_kafka::callers::CallerRequests;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::{ErrorCode, Uuid};
+use chronik_runtime::lock;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -2,11 +2,11 @@
 
 use super::body::{NamedSchema, Record};
 use crate::records::refusal::{Refusal, code};
-use chronik_client::schemas::decoder::{self, Format, Part, SchemaId};
-use chronik_client::schemas::encoder::Encoder;
-use chronik_client::schemas::{self, Answer, LATEST, Request, Resolved, Schema};
-use chronik_host::kafka::callers::CallerRequests;
-use chronik_host::kafka::registry;
+use chronik_kafka::callers::CallerRequests;
+use chronik_kafka::registry;
+use chronik_wire::schemas::decoder::{self, Format, Part, SchemaId};
+use chronik_wire::schemas::encoder::Encoder;
+use chronik_wire::schemas::{self, Answer, LATEST, Request, Resolved, Schema};
 
 /// A schema of the registry, not yet parsed.
 pub struct Found {

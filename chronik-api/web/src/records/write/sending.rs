@@ -10,7 +10,7 @@ use crate::records::topic::Topic;
 use bytes::Bytes;
 use chronik_core::batch::Batch;
 use chronik_core::ids::NodeId;
-use chronik_host::kafka::callers::{CallerError, CallerRequests};
+use chronik_kafka::callers::{CallerError, CallerRequests};
 use chronik_proto_kafka::api::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
 };

@@ -2,13 +2,13 @@
 
 use super::mounts::Node;
 use super::*;
-use crate::engines::notes::DISKS;
-use crate::partitions::disks::Refusal;
-use crate::runtime::lock;
 use chronik_config::Rebalance;
 use chronik_core::disks::DiskState;
 use chronik_core::metadata::log_comparison::ComparisonRecord;
 use chronik_core::metadata::records::PartitionRecord;
+use chronik_replicas::engines::notes::DISKS;
+use chronik_replicas::partitions::disks::Refusal;
+use chronik_runtime::lock;
 use std::fs;
 use std::path::Path;
 
@@ -115,7 +115,7 @@ async fn what_may_be_a_second_name_of_a_used_directory_does_not_become_a_new_dis
     assert!(refusal.contains("identity of another disk"), "{refusal}");
 
     fs::remove_dir_all(cluster.path("b")).expect("unmounted");
-    let metadata = format!("{}/logs/{}", cluster.path("b"), crate::metadata::log::METADATA_LOG);
+    let metadata = format!("{}/logs/{}", cluster.path("b"), chronik_replicas::metadata::log::METADATA_LOG);
     fs::create_dir_all(metadata).expect("created");
     let refusal = node.disks.replace(&cluster.path("b"), true).await.expect_err("it may be the data directory");
     assert!(refusal.contains("metadata log"), "{refusal}");

@@ -3,11 +3,11 @@
 use super::disks::{BOTH, running, stopped};
 use super::mounts::{Call, Stall};
 use super::*;
-use crate::runtime::lock;
 use chronik_core::disks::DiskState;
 use chronik_core::metadata::records::PartitionRecord;
 use chronik_core::metadata::requests::Request;
 use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
+use chronik_runtime::lock;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;

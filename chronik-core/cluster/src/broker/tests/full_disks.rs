@@ -3,8 +3,8 @@
 use super::disks::{BOTH, OTHER, running};
 use super::mounts::Node;
 use super::*;
-use crate::runtime::lock;
 use chronik_core::disks::fitness::Lack;
+use chronik_runtime::lock;
 use std::fs;
 use std::path::Path;
 

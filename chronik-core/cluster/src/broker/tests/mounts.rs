@@ -1,12 +1,12 @@
 //! Node 1 with two further disks, `a` and `b`. They are folders, which a test renames to mount them.
 
 use super::*;
-use crate::engines::disks::{Directory, Folder, IDENTITY_FILE, Setup};
-use crate::engines::notes::Notes;
-use crate::partitions::disks::{DiskReport, Disks};
-use crate::partitions::table::reopening;
-use crate::runtime::{TaskHandle, lock};
 use chronik_config::{Config, Millis, Rebalance};
+use chronik_replicas::engines::disks::{Directory, Folder, IDENTITY_FILE, Setup};
+use chronik_replicas::engines::notes::Notes;
+use chronik_replicas::partitions::disks::{DiskReport, Disks};
+use chronik_replicas::partitions::table::reopening;
+use chronik_runtime::{TaskHandle, lock};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -106,7 +106,7 @@ impl Directory for Mount {
         Ok(entries.filter(|it| it.path().is_dir()).filter_map(|it| it.file_name().into_string().ok()).collect())
     }
 
-    fn removed_files(&self) -> io::Result<Box<dyn crate::engines::removed_files::RemovedFiles>> {
+    fn removed_files(&self) -> io::Result<Box<dyn chronik_replicas::engines::removed_files::RemovedFiles>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
@@ -154,7 +154,7 @@ impl Notes for NoteFolder {
             fs::write(self.0.join("waits"), "")?;
             std::thread::sleep(Duration::from_millis(5));
         }
-        if name == crate::engines::notes::DISKS && self.1.has_ended::<()>().is_some() {
+        if name == chronik_replicas::engines::notes::DISKS && self.1.has_ended::<()>().is_some() {
             return Err(io::Error::other("the process has ended"));
         }
         fs::write(self.0.join(name), content)

@@ -3,11 +3,11 @@
 use super::disks::{BOTH, copy, running, stopped};
 use super::mounts::Node;
 use super::*;
-use crate::engines::copies::Copies;
-use crate::engines::disks::IDENTITY_FILE;
 use chronik_core::copies::Place;
 use chronik_core::disks::DiskState;
 use chronik_core::metadata::records::PartitionRecord;
+use chronik_replicas::engines::copies::Copies;
+use chronik_replicas::engines::disks::IDENTITY_FILE;
 use std::fs;
 use std::path::PathBuf;
 

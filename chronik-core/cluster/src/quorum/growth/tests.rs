@@ -1,16 +1,16 @@
 //! Growth in the memory engine, stopped after each write.
 
 use super::*;
-use crate::cluster::disk::NoReserve;
-use crate::metadata::{METADATA_LOG, MetadataLog, Options};
-use crate::partitions::failing::{FailingEngine, Failures};
-use crate::runtime::clock::Clock;
-use crate::runtime::random;
+use crate::quorum::disk::NoReserve;
 use chronik_core::metadata::controller::{self, NewTopic};
 use chronik_core::metadata::raft::HardState;
 use chronik_core::metadata::{ClusterDefaults, Image};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{OpenMode, OpenOptions};
+use chronik_kit::failing::{FailingEngine, Failures};
+use chronik_replicas::metadata::{METADATA_LOG, MetadataLog, Options};
+use chronik_runtime::clock::Clock;
+use chronik_runtime::random;
 use chronik_storage_memory::MemoryEngine;
 use std::convert::Infallible;
 use std::sync::Mutex;
@@ -65,7 +65,7 @@ impl Directory {
         growth.carry_out(&self.runtime, raft, Arc::new(NoReserve)).await.is_ok()
     }
 
-    async fn open_node(&self) -> (Disk, crate::cluster::disk::Start) {
+    async fn open_node(&self) -> (Disk, crate::quorum::disk::Start) {
         Disk::open(self.runtime.clone(), self.raft.clone(), Arc::new(NoReserve), NODE).await.expect("it opens")
     }
 

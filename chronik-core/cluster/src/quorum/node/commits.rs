@@ -6,9 +6,9 @@
 use super::Node;
 use super::controller::PROPOSALS_PER_ENTRY;
 use super::reply::Reply;
-use crate::metadata::writer::Proposal;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::requests::Request;
+use chronik_replicas::metadata::writer::Proposal;
 use std::collections::VecDeque;
 
 /// Queued requests. Further ones get no answer, so their senders repeat them after a time-out and not at once.

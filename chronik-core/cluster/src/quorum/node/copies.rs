@@ -25,7 +25,7 @@ const COUNTER_BITS: u32 = 32;
 
 /// The latest forwarded requests of each node.
 #[derive(Default)]
-pub(crate) struct Copies {
+pub struct Copies {
     numbers: BTreeMap<NodeId, Latest>,
     /// By process and producer.
     markers: BTreeMap<NodeId, Recent<(u64, ProducerId), LastMarker>>,
@@ -79,7 +79,7 @@ impl Unstarted {
 
 impl Copies {
     /// Notes a request, and returns whether it has arrived before.
-    pub(crate) fn is_copy(&mut self, from: NodeId, number: u64) -> bool {
+    pub fn is_copy(&mut self, from: NodeId, number: u64) -> bool {
         !self.numbers.entry(from).or_default().insert(number)
     }
 
@@ -122,11 +122,11 @@ fn producers_that_keep_their_epoch(frame: &Bytes) -> Vec<ProducerId> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::cluster::forward;
+    use crate::quorum::forward;
     use chronik_proto_kafka::api::write_txn_markers::WritableTxnMarker;
 
     /// A request with a marker for each of these producers.
-    pub(in crate::cluster::node) fn markers(producers: &[i64], transaction_version: i8) -> Bytes {
+    pub(in crate::quorum::node) fn markers(producers: &[i64], transaction_version: i8) -> Bytes {
         let marker = |&producer_id: &i64| WritableTxnMarker {
             producer_id,
             producer_epoch: 0,

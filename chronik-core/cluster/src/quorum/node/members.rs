@@ -1,9 +1,7 @@
 //! The members of the metadata's Raft group and their addresses.
 
 use super::{Node, place};
-use crate::cluster::network::RaftNetwork;
-use crate::metadata::outage::Unwritable;
-use crate::runtime::lock;
+use crate::quorum::network::RaftNetwork;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{
@@ -15,6 +13,8 @@ use chronik_core::raft_transport::Endpoint;
 use chronik_core::raft_transport::{Message, Peer};
 use chronik_core::time::Monotonic;
 use chronik_proto_cluster::frames::{ASK_IDENTITY, ASK_TO_JOIN};
+use chronik_replicas::metadata::outage::Unwritable;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;

@@ -4,13 +4,13 @@
 //! decides nothing, and it hands its role to such a node if it can.
 
 use super::Node;
-use crate::metadata::writer::DecisionProposal;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::Decision;
 use chronik_core::metadata::migration::{MIGRATING, migration};
 use chronik_core::metadata::raft::Input;
 use chronik_core::time::{Monotonic, PauseDetector};
+use chronik_replicas::metadata::writer::DecisionProposal;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Sends the controller's answers.
 
-use crate::cluster::network::RaftNetwork;
+use crate::quorum::network::RaftNetwork;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::Answer;
 use chronik_core::raft_transport::Message;

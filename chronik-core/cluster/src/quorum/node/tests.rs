@@ -2,11 +2,9 @@
 
 use super::LocalRequest;
 use super::copies::tests::markers;
-use crate::cluster::disk::{Disk, NoReserve};
-use crate::cluster::forward::own_request;
-use crate::cluster::opening::{self, NodeHandle, Opened, Opening};
-use crate::runtime::Runtime;
-use crate::runtime::clock::Clock;
+use crate::quorum::disk::{Disk, NoReserve};
+use crate::quorum::forward::own_request;
+use crate::quorum::opening::{self, NodeHandle, Opened, Opening};
 use async_trait::async_trait;
 use chronik_config::Config;
 use chronik_core::ids::NodeId;
@@ -16,6 +14,8 @@ use chronik_core::metadata::raft::{Member, Members, Places, Recovered};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::raft_transport::{Event, Message, Peer, RaftNetwork, RaftTransport, Replaced};
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,9 +1,6 @@
 //! Compares this node's clock and storage with those of the other nodes ([`chronik_core::vitals`]). That needs no controller.
 
 use super::{Node, Parts};
-use crate::metadata::outage::Unwritable;
-use crate::partitions::table::waits::Wait;
-use crate::runtime::lock;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::metadata::raft::Input;
@@ -13,6 +10,9 @@ use chronik_core::vitals::clock::{Clocks, Reading, Trouble, roughly};
 use chronik_core::vitals::storage::Waits;
 use chronik_core::vitals::{Episode, REPORT_AGE_MAX, Report};
 use chronik_proto_cluster::frames::ASK_VITALS;
+use chronik_replicas::metadata::outage::Unwritable;
+use chronik_replicas::partitions::table::waits::Wait;
+use chronik_runtime::lock;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

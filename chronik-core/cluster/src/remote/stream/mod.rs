@@ -14,12 +14,7 @@ mod writing;
 
 use super::objects::Objects;
 use super::{Remote, RemoteError};
-use crate::metadata::MetadataListener;
-use crate::metrics::Count;
-use crate::metrics::remote::StreamSample;
-use crate::runtime::{Runtime, lock};
 use async_trait::async_trait;
-use chronik_client::operations::store_test::Probe;
 use chronik_config::Config;
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::{Change, Delta, Image};
@@ -30,18 +25,23 @@ use chronik_core::remote::stream::slowness::Slowness;
 use chronik_core::remote::stream::{Memory, lack_of_racks};
 use chronik_core::replication::{Event, Message, Permit, ReplicationChannel};
 use chronik_core::time::Monotonic;
+use chronik_replicas::metadata::MetadataListener;
+use chronik_runtime::metrics::Count;
+use chronik_runtime::metrics::remote::StreamSample;
+use chronik_runtime::{Runtime, lock};
+use chronik_wire::operations::store_test::Probe;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 /// The name of the tasks in the status.
-pub(crate) const TASK: &str = "replication through the store";
+pub const TASK: &str = "replication through the store";
 /// The time limit of a request. A usual one takes a tenth of it.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
 
 /// A channel that sends the records of some topics through the store, and all else over the link.
-pub(crate) struct StoreChannel {
+pub struct StoreChannel {
     me: Weak<Self>,
     node: NodeId,
     rack: Option<String>,

@@ -4,11 +4,11 @@
 use super::StoreChannel;
 use crate::remote::{Remote, RemoteError};
 use bytes::Bytes;
-use chronik_client::operations::store_test::Probe;
 use chronik_core::ids::NodeId;
 use chronik_core::remote::stream;
 use chronik_core::replication::ObjectId;
 use chronik_core::time::Timestamp;
+use chronik_wire::operations::store_test::Probe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ impl StoreChannel {
 
 impl Remote {
     /// Writes an object, or looks for that of another node. `None` if it is missing. The error is for operators.
-    pub(crate) async fn probe(&self, of_other: Option<Probe>) -> Result<Option<Probe>, String> {
+    pub async fn probe(&self, of_other: Option<Probe>) -> Result<Option<Probe>, String> {
         let channel = self.stream.get().ok_or("this node is not in a cluster")?;
         let Some(probe) = of_other else { return channel.in_time("write", channel.write_probe()).await.map(Some) };
         let exists = channel.in_time("read", async { channel.objects()?.has(&key(&probe)).await }).await?;

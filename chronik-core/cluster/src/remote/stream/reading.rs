@@ -5,12 +5,12 @@
 //! the leader and attaches again.
 
 use super::{StoreChannel, TASK, sha256};
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::remote::stream::outbox::NO_MEMORY;
 use chronik_core::remote::stream::{self, MESSAGE_BYTES, StreamId, bytes_of, layout, only_watermark};
 use chronik_core::replication::{Attached, Message, ObjectId, Permit, Span, Stored};
+use chronik_runtime::lock;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,12 +1,7 @@
 //! A leader and a follower of one partition, with a store that fails on demand.
 
 use super::*;
-use crate::engines::Engines;
-use crate::metadata::{MetadataLog, Options};
-use crate::partitions::partition::PartitionContext;
-use crate::partitions::tests::{assignment, context};
-use crate::partitions::{Partition, PartitionTable};
-use crate::runtime::clock::Clock;
+use crate::fixtures::{assignment, context};
 use bytes::Bytes;
 use chronik_config::units::ByteSize;
 use chronik_core::batch::{Batch, Builder, CheckedBatch, Compression, RecordOut};
@@ -18,6 +13,11 @@ use chronik_core::remote::stream::{bytes_of, key};
 use chronik_core::replication::ObjectId;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::ReadRange;
+use chronik_replicas::engines::Engines;
+use chronik_replicas::metadata::{MetadataLog, Options};
+use chronik_replicas::partitions::partition::PartitionContext;
+use chronik_replicas::partitions::{Partition, PartitionTable};
+use chronik_runtime::clock::Clock;
 use chronik_storage_memory::MemoryEngine;
 use std::collections::BTreeMap;
 use std::ops::Range;

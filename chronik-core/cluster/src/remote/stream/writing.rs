@@ -5,7 +5,6 @@
 
 use super::{StoreChannel, TASK, sha256};
 use crate::remote::{Remote, RemoteError};
-use crate::runtime::lock;
 use chronik_core::remote::owner::{NotOwner, Verdict};
 use chronik_core::remote::store::Listing;
 use chronik_core::remote::stream::layout::{self, Places};
@@ -13,6 +12,7 @@ use chronik_core::remote::stream::outbox::{Opened, Sealed};
 use chronik_core::remote::stream::{self, FOLDER, StreamId};
 use chronik_core::replication::{Message, ObjectId, Permit};
 use chronik_core::time::Monotonic;
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,13 +112,13 @@ impl StoreChannel {
 }
 
 impl Remote {
-    pub(crate) fn has_stream_store(&self) -> bool {
+    pub fn has_stream_store(&self) -> bool {
         self.stream.get().is_some_and(|channel| channel.objects().is_ok_and(|objects| objects.has_store()))
     }
 
     /// Lets all records use the link, and gives followers the time for their last reads. The successors of a node that stops do
     /// not wait for it.
-    pub(crate) async fn stop_stream(&self) {
+    pub async fn stop_stream(&self) {
         let Some(channel) = self.stream.get() else { return };
         let referred_at = lock(&channel.outbox).stop();
         if let Some(at) = referred_at {
@@ -127,7 +127,7 @@ impl Remote {
     }
 
     /// On the controller, deletes the objects of replication that their writers have left. Runs forever.
-    pub(crate) async fn sweep_stream(self: Arc<Self>) {
+    pub async fn sweep_stream(self: Arc<Self>) {
         let Some(channel) = self.stream.get() else { return };
         let age = self.config.delete_delay_ms.duration().max(channel.request_max * SWEPT_AFTER_REQUESTS);
         loop {

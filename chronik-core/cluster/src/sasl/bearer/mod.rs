@@ -7,7 +7,7 @@ pub mod keys;
 pub mod message;
 pub mod token;
 
-use crate::runtime::{Runtime, watch};
+use chronik_runtime::{Runtime, watch};
 use keys::KeySet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ impl KeysOwner {
 mod tests {
     use super::token::tests::{Provider, claims, rules};
     use super::*;
-    use crate::runtime::clock::Clock;
+    use chronik_runtime::clock::Clock;
     use serde_json::json;
 
     #[tokio::test(start_paused = true)]

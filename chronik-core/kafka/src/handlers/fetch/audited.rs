@@ -1,11 +1,11 @@
 //! The events of fetch requests in the audit log.
 
-use crate::audit::{Kind, Outcome};
-use crate::kafka::audited;
-use crate::kafka::fetch_sessions::{Target, TopicRef};
-use crate::kafka::handler::Call;
+use crate::audited;
+use crate::fetch_sessions::{Target, TopicRef};
+use crate::handler::Call;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
+use chronik_runtime::audit::{Kind, Outcome};
 use std::collections::BTreeSet;
 
 /// Whether each fetch has an event for each topic of its session, so that idle partitions must be read as well.

@@ -4,10 +4,8 @@
 //! marker. So each of their transactions either reaches into the last read, or has lost its marker and must not be listed: the
 //! consumer would skip the next transaction of that producer.
 
-use crate::kafka::handler::Call;
-use crate::kafka::reading;
-use crate::partitions::Partition;
-use crate::runtime::yield_now;
+use crate::handler::Call;
+use crate::reading;
 use chronik_core::batch::Batch;
 use chronik_core::compaction::skipping::{Selected, end_of_gap, select};
 use chronik_core::ids::Offset;
@@ -15,6 +13,8 @@ use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::payload::Payload;
 use chronik_core::wal::{Chunk, ReadRange, WalError};
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::partitions::Partition;
+use chronik_runtime::yield_now;
 use std::sync::Arc;
 
 /// The least size of a further read, so that a consumer with a small limit does not need a read for each empty batch.

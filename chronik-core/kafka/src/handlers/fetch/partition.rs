@@ -2,14 +2,14 @@
 
 use super::replicas::{FOLLOWERS_SERVE_SINCE, has_lost_controller, leader_if_behind, nearer};
 use super::{Outcome, Parameters};
-use crate::kafka::fetch_sessions::Target;
-use crate::kafka::handler::Call;
-use crate::kafka::{reading, resolve};
-use crate::partitions::Partition;
+use crate::fetch_sessions::Target;
+use crate::handler::Call;
+use crate::{reading, resolve};
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::{ErrorCode, Records};
+use chronik_replicas::partitions::Partition;
 use std::sync::Arc;
 
 pub(super) enum Examined {

@@ -9,16 +9,16 @@
 use super::gaps::{self, Found};
 use super::partition::Readable;
 use super::{Outcome, Parameters};
-use crate::kafka::handler::Call;
-use crate::kafka::reading::{self, Begun, ReadResult, sent_from_files, with_permit};
-use crate::partitions::Partition;
-use crate::partitions::partition::Source;
-use crate::runtime::memory_budget::MemoryPermit;
+use crate::handler::Call;
+use crate::reading::{self, Begun, ReadResult, sent_from_files, with_permit};
 use chronik_core::compaction::skipping::may_have_empty;
 use chronik_core::ids::Offset;
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::wal::{Chunk, ReadRange};
 use chronik_proto_kafka::{ErrorCode, Records};
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::partition::Source;
+use chronik_runtime::memory_budget::MemoryPermit;
 use futures_util::future::BoxFuture;
 use std::collections::VecDeque;
 

@@ -10,12 +10,12 @@
 use super::partition::{self, Examined};
 use super::queue::Queue;
 use super::{Outcome, Parameters, audited, replicas};
-use crate::kafka::fetch_sessions::{Fetch, InSession, PartitionResult, Partitions, Target, View};
-use crate::kafka::handler::Call;
-use crate::partitions::Partition;
-use crate::partitions::watch::{Seen, Watch};
-use crate::runtime::lock;
+use crate::fetch_sessions::{Fetch, InSession, PartitionResult, Partitions, Target, View};
+use crate::handler::Call;
 use chronik_proto_kafka::Records;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::watch::{Seen, Watch};
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::time::Duration;
 

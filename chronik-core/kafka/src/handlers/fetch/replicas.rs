@@ -7,14 +7,14 @@
 //! The conditions of the two sides are opposites, so that a consumer is not sent back and forth.
 
 use super::Outcome;
-use crate::kafka::fetch_sessions::Target;
-use crate::kafka::handler::Call;
-use crate::kafka::{nodes, resolve};
-use crate::partitions::Partition;
-use crate::runtime::lock;
+use crate::fetch_sessions::Target;
+use crate::handler::Call;
+use crate::{nodes, resolve};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::partition::leader::Leader;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::partitions::Partition;
+use chronik_runtime::lock;
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 

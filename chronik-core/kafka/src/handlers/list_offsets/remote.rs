@@ -1,14 +1,14 @@
 //! The parts of ListOffsets that need the remote tier.
 
 use super::{Found, first_in, inflated_max};
-use crate::kafka::handler::Call;
-use crate::partitions::Partition;
-use crate::partitions::partition::Source;
+use crate::handler::Call;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::remote::object::Batches;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::partition::Source;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,17 +5,17 @@
 
 use super::transactional::Transaction;
 use super::{Entry, PartitionError, Slot, Stored, refused, try_append};
-use crate::engines::hung::{HUNG_AFTER, HungEngines};
-use crate::kafka::handler::Call;
-use crate::partitions::Partition;
-use crate::partitions::ack_latency::AckSampleSlot;
-use crate::partitions::partition::AppendOptions;
-use crate::runtime::Runtime;
+use crate::handler::Call;
 use chronik_core::batch::CheckedBatch;
 use chronik_core::driver::AppendError;
 use chronik_core::partition::leader::Acks;
 use chronik_core::time::{Backoff, Monotonic, Now};
 use chronik_core::wal::Refused;
+use chronik_replicas::engines::hung::{HUNG_AFTER, HungEngines};
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::ack_latency::AckSampleSlot;
+use chronik_replicas::partitions::partition::AppendOptions;
+use chronik_runtime::Runtime;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -130,8 +130,8 @@ pub async fn append_and_write(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engines::hung::HUNG_FOR;
-    use crate::runtime::clock::Clock;
+    use chronik_replicas::engines::hung::HUNG_FOR;
+    use chronik_runtime::clock::Clock;
 
     type Outcome = Result<(), ()>;
     const APPENDED: Outcome = Ok(());

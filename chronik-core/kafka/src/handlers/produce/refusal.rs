@@ -1,14 +1,14 @@
 //! Chooses the error of a batch that is not appended, and notes it for the batches behind it.
 
 use super::PartitionError;
-use crate::kafka::broker::Broker;
-use crate::kafka::first_batches::{self, Awaited};
-use crate::kafka::resolve;
-use crate::partitions::Partition;
+use crate::broker::Broker;
+use crate::first_batches::{self, Awaited};
+use crate::resolve;
 use chronik_core::batch::Header;
 use chronik_core::driver::{AppendError, Found};
 use chronik_core::partition::{leader, producers};
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::partitions::Partition;
 use std::fmt::Display;
 
 /// Notes that a batch was not appended, and returns its error.

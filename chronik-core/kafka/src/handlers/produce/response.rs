@@ -1,14 +1,14 @@
 //! Waits for the acknowledgements of a request, and builds its response.
 
 use super::{Entry, NEW_LEADERS_SINCE, Names, PartitionError, Slot, Stored, topic_ref};
-use crate::error_codes::KafkaError;
-use crate::kafka::answer::Close;
-use crate::kafka::fetch_sessions::TopicRef;
-use crate::kafka::handler::Call;
-use crate::kafka::{nodes, resolve};
+use crate::answer::Close;
+use crate::fetch_sessions::TopicRef;
+use crate::handler::Call;
+use crate::{nodes, resolve};
 use chronik_core::partition::leader::Abandoned;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::*;
+use chronik_replicas::error_codes::KafkaError;
 use std::time::Duration;
 use tokio::sync::oneshot::error::TryRecvError;
 

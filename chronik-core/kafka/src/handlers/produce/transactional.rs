@@ -8,12 +8,9 @@
 
 use super::busy::{self, Wait};
 use super::{Entry, PartitionError, Slot, refused, refused_by_leader};
-use crate::kafka::handler::Call;
-use crate::kafka::late_requests::{self, Kind};
-use crate::partitions::Partition;
-use crate::partitions::partition::AppendOptions;
-use crate::partitions::partition::turns::{Turn, TurnError};
-use crate::transactions::adding::PartitionsOfTransaction;
+use crate::handler::Call;
+use crate::late_requests::{self, Kind};
+use chronik_cluster::transactions::adding::PartitionsOfTransaction;
 use chronik_core::batch::{CheckedBatch, Header};
 use chronik_core::partition::leader::Acks;
 use chronik_core::partition::verification::{Unverified, VerificationToken};
@@ -21,6 +18,9 @@ use chronik_core::security::{Operation, Resource};
 use chronik_core::txn::Identity;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_replicas::partitions::Partition;
+use chronik_replicas::partitions::partition::AppendOptions;
+use chronik_replicas::partitions::partition::turns::{Turn, TurnError};
 use futures_util::future::{join, join_all};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Batches of topics that validate schemas. See [`crate::kafka::validation`].
+//! Batches of topics that validate schemas. See [`crate::validation`].
 //!
 //! A batch whose schemas are cached is validated together with its other checks, and a compressed one is decompressed only once.
 //! If the check of payloads must continue in the blocking pool, it gets a **copy** of the decompressed records. Their size is
@@ -6,10 +6,9 @@
 //! wait for its append.
 
 use super::{Entry, PartitionError, Slot, Stored, check_duplicate, refused};
-use crate::kafka::handler::Call;
-use crate::kafka::recode::{self, BatchCheck, BatchRequirements, Recode};
-use crate::kafka::validation::{self, Questions, Scan, Sources, Verdict};
-use crate::partitions::Partition;
+use crate::handler::Call;
+use crate::recode::{self, BatchCheck, BatchRequirements, Recode};
+use crate::validation::{self, Questions, Scan, Sources, Verdict};
 use bytes::Bytes;
 use chronik_core::batch::{CheckedBatch, Header, Rejection, Validation};
 use chronik_core::metadata::topic_config::SchemaRules;
@@ -17,6 +16,7 @@ use chronik_core::partition::leader::Acks;
 use chronik_core::time::Now;
 use chronik_core::vitals::clock::Leeway;
 use chronik_proto_kafka::ErrorCode;
+use chronik_replicas::partitions::Partition;
 use std::sync::Arc;
 
 /// How many invalid records of a batch the response names, in how many batches of a request. It names one of each further batch,

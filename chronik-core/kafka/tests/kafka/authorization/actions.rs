@@ -1,8 +1,7 @@
 //! The audit events of requests that change ACLs, users and quotas.
 
 use super::broker::TestBroker;
-use chronik_host::audit::{Action, ActionResult, Outcome};
-use chronik_host::kafka::answer::{Answer, Dispatch};
+use chronik_kafka::answer::{Answer, Dispatch};
 use chronik_proto_kafka::api::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -10,6 +9,7 @@ use chronik_proto_kafka::api::alter_user_scram_credentials::{
 use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
 use chronik_proto_kafka::api::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use chronik_proto_kafka::{Request, Secret, encode_request};
+use chronik_runtime::audit::{Action, ActionResult, Outcome};
 
 /// The actions of a request, each as `NAME TARGET: RESULT`. Those of a refused client begin with `denied`.
 async fn actions<R: Request>(broker: &TestBroker, user: &str, request: &R) -> Vec<String> {

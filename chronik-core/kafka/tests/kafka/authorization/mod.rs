@@ -1,5 +1,5 @@
 //! Each API as clients with different rights see it. [`apis`] has a row for each right that an API needs. The rows must
-//! correspond to the table that the documentation shows ([`chronik_host::kafka::rights`]), and that to the handlers.
+//! correspond to the table that the documentation shows ([`chronik_kafka::rights`]), and that to the handlers.
 
 mod actions;
 mod apis;
@@ -9,12 +9,11 @@ mod kerberos;
 mod operations;
 mod schemas;
 mod share_and_streams;
-mod undo;
 
 use apis::{Need, Row};
 use broker::TestBroker;
 use chronik_core::security::{Operation, Resource, ResourceKind};
-use chronik_host::kafka::rights::RIGHTS;
+use chronik_kafka::rights::RIGHTS;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic};
@@ -28,8 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 async fn every_api_needs_exactly_the_rights_in_its_rows() {
     let broker = TestBroker::start(false).await;
     let t = chronik_proto_kafka::Uuid(broker.broker.metadata.image().topic("t").expect("created").id.0);
-    for row in apis::rows().into_iter().chain(share_and_streams::rows(t)).chain(undo::rows()).chain(operations::rows())
-    {
+    for row in apis::rows().into_iter().chain(share_and_streams::rows(t)).chain(operations::rows()) {
         let Row { name, needs, done, ask } = &row;
         let all: Vec<_> = needs.iter().map(|need| (true, need.operation, need.resource)).collect();
         for (at, Need { operation, resource, refused }) in needs.iter().enumerate() {
@@ -55,11 +53,9 @@ async fn every_api_needs_exactly_the_rights_in_its_rows() {
 fn every_documented_right_has_a_row() {
     type Rights = BTreeSet<(Operation, ResourceKind)>;
     let mut tested: BTreeMap<i16, Rights> = BTreeMap::new();
-    for Row { name, needs, .. } in
-        apis::rows().into_iter().chain(share_and_streams::rows(Default::default())).chain(undo::rows())
-    {
+    for Row { name, needs, .. } in apis::rows().into_iter().chain(share_and_streams::rows(Default::default())) {
         let rights = needs.iter().map(|need| (need.operation, need.resource.kind()));
-        let api = chronik_host::kafka::handlers::APIS.iter().find(|api| api.name == name).expect("served");
+        let api = chronik_kafka::handlers::APIS.iter().find(|api| api.name == name).expect("served");
         tested.entry(api.key).or_default().extend(rights);
     }
     let documented: BTreeMap<i16, Rights> = RIGHTS

@@ -2,16 +2,20 @@
 
 use super::apis::{NO_CLUSTER, NO_GROUP, NO_TOPIC, Row, T, row};
 use super::broker::TestBroker;
-use chronik_client::operations::mirrors::{pack, unpack};
-use chronik_client::operations::reports::Text;
-use chronik_client::operations::*;
 use chronik_core::ids::TopicId;
-use chronik_core::metadata::mirror::{NewMirror, State};
-use chronik_core::metadata::undo::{Command, Restore};
+use chronik_core::metadata::mirror::NewMirror;
+use chronik_core::metadata::undo::{Command, Restore, UNDO};
+use chronik_core::partition::mirrored::State;
 use chronik_core::security::Operation::{self as Access, *};
 use chronik_core::security::Resource::{self, Cluster};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
+use chronik_proto_kafka::api::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use chronik_wire::operations::mirrors::{pack, unpack};
+use chronik_wire::operations::reports::Text;
+use chronik_wire::operations::*;
 
 fn needing(needs: &[(Access, Resource<'static>)], request: impl Operation, done: ErrorCode) -> Row {
     let refusal = |resource: &Resource<'_>| match resource {
@@ -20,6 +24,12 @@ fn needing(needs: &[(Access, Resource<'static>)], request: impl Operation, done:
         _ => NO_TOPIC,
     };
     let needs: Vec<_> = needs.iter().map(|(access, resource)| (*access, *resource, refusal(resource))).collect();
+    row(&needs, 0, request.encode(), |answer| answer.error_code, done)
+}
+
+/// For rights on the cluster that stand in for those on a topic.
+fn on_cluster(needs: &[Access], request: Undo, done: ErrorCode) -> Row {
+    let needs = Vec::from_iter(needs.iter().map(|access| (*access, Cluster, NO_TOPIC)));
     row(&needs, 0, request.encode(), |answer| answer.error_code, done)
 }
 
@@ -40,6 +50,8 @@ pub fn rows() -> Vec<Row> {
         needing(&[], ListKept {}, done),
         needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, Restore::default())), not_kept),
         needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, replace)), not_kept),
+        on_cluster(&[Create, Delete], undo(Command::Restore(id, Restore::default())), not_kept),
+        on_cluster(&[Delete], undo(Command::EraseRecords(id)), done),
         needing(&[(AlterConfigs, T)], undo(Command::RestoreRecords(id)), not_kept),
         needing(&[(Delete, T)], undo(Command::Erase(id)), done),
         needing(&[(ClusterAction, Cluster)], undo(Command::Hide(id, Vec::new())), done),
@@ -89,6 +101,24 @@ async fn the_audit_log_has_the_name_of_the_operation() {
         events.iter().map(|it| (&*it.api, it.change.is_some())).collect::<Vec<_>>(),
         [("Undo", false), ("Undo", true)]
     );
+    let changes = events.into_iter().filter_map(|event| event.change).map(|change| (change.name, change.after));
+    assert_eq!(Vec::from_iter(changes), [(UNDO.into(), Some(Command::Erase(TopicId([7; 16])).to_string()))]);
+}
+
+#[tokio::test]
+async fn a_client_sees_what_can_be_restored_only_of_topics_that_it_may_describe() {
+    let broker = TestBroker::start(false).await;
+    let configs =
+        vec![AlterableConfig { name: "retention.bytes".into(), config_operation: 0, value: Some("1000000000".into()) }];
+    let resource = AlterConfigsResource { resource_type: 2, resource_name: "t".into(), configs };
+    broker.ask("admin", 1, &IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false }).await;
+    let listed = async || {
+        let report = ListKept::decode(&broker.ask("tester", 0, &ListKept {}.encode()).await, "").expect("a report");
+        Vec::from_iter(report.into_iter().map(|it| it.topic))
+    };
+    assert_eq!(listed().await, [""; 0]);
+    broker.set_rules("tester", &[(true, Describe, T)]).await;
+    assert_eq!(listed().await, ["t"]);
 }
 
 #[tokio::test]

@@ -1,15 +1,13 @@
 //! The rights on subjects, and on the topic that stores them.
 
 use super::broker::{Rule, TestBroker};
-use chronik_client::operations::{Operation as _, Schemas};
-use chronik_client::schemas::{
-    self as api, Answer, Config, Deleted, Forwarded, Page, Reference, Request, Schema, code,
-};
-use chronik_core::metadata::names::SCHEMAS;
+use chronik_core::names::SCHEMAS;
 use chronik_core::security::Operation::*;
 use chronik_core::security::Resource::{Cluster, Topic};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use chronik_wire::operations::{Operation as _, Schemas};
+use chronik_wire::schemas::{self as api, Answer, Config, Deleted, Forwarded, Page, Reference, Request, Schema, code};
 
 async fn ask(broker: &TestBroker, user: &str, request: Request) -> Result<Answer, u32> {
     let response = broker.ask(user, 0, &Schemas { request, client: None }.encode()).await;

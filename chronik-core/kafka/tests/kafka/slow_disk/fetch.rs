@@ -59,8 +59,7 @@ async fn a_first_batch_above_its_limit_displaces_what_was_read_ahead() {
     let cold = filled(3, 5 * VALUE_BYTES, Config::default()).await;
     assert_eq!(fetch(&cold, 0..3, 2 * BATCH_BYTES, 6 * BATCH_BYTES).await, (3, vec![1, 1, 0]));
     let topic = cold.0.broker.metadata.image().topic("wide").expect("created").clone();
-    let fetched =
-        |index| chronik_host::kafka::resolve::replica(&cold.0.broker, &topic, index).expect("open").traffic()[1];
+    let fetched = |index| chronik_kafka::resolve::replica(&cold.0.broker, &topic, index).expect("open").traffic()[1];
     assert_eq!((fetched(1) / VALUE_BYTES as u64, fetched(2)), (1, 0), "only what was sent counts");
 }
 

@@ -1,9 +1,9 @@
 use super::*;
 use chronik_core::batch::Compression;
 use chronik_core::ids::ProducerId;
-use chronik_host::compression::deflate;
-use chronik_host::kafka::recode::AT_ONCE_BYTES;
-use chronik_host::kafka::requests::PendingLimits;
+use chronik_kafka::recode::AT_ONCE_BYTES;
+use chronik_kafka::requests::PendingLimits;
+use chronik_wire::compression::deflate;
 
 #[tokio::test]
 async fn requests_that_are_checked_in_another_thread_wait_for_no_sync_of_earlier_ones() {

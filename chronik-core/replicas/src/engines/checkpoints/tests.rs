@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::engines::Unsynced;
-use crate::runtime::Runtime;
-use crate::runtime::clock::Clock;
 use chronik_core::batch::{Builder, EndMarker, Header, RecordOut};
 use chronik_core::ids::{ProducerId, TopicId};
 use chronik_kit::disk::{Kind, SimDisk};
+use chronik_runtime::Runtime;
+use chronik_runtime::clock::Clock;
 use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::ops::Range;

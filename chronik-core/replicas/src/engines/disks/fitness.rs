@@ -6,7 +6,6 @@ use super::is_shortage;
 use super::state::{Disk, State, is_among};
 use crate::engines::logs::{Found, Unsynced};
 use crate::engines::{Engines, LogError};
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
 use chronik_core::disks::fitness::{Fitness, Lack};
@@ -15,6 +14,7 @@ use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::{EngineError, OpenOptions, Usage};
+use chronik_runtime::lock;
 use std::io;
 
 /// Whether a write has failed for lack of bytes or inodes, on the device or in a quota.
@@ -122,7 +122,7 @@ impl Engines {
     }
 
     /// Why no disk takes new replicas. `None` if one does, or if `cordoned.log.dirs` has all: the controller knows that.
-    pub(crate) fn why_no_disk(&self) -> Option<String> {
+    pub fn why_no_disk(&self) -> Option<String> {
         let cordoned = self.cordoned();
         let Some(state) = self.disk_state() else {
             let lack = self.fitness_of_only_disk()?.lasting_lack()?;

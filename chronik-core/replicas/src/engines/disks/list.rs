@@ -9,10 +9,10 @@
 use super::state::State;
 use crate::engines::Engines;
 use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
-use crate::runtime::lock;
 use chronik_core::disks::identity::{Identity, Known};
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
+use chronik_runtime::lock;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -107,7 +107,7 @@ impl StoredList {
 
 /// What is recorded about one replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The disks that may have the log with its records. During a move, the target is the last one. A number without a disk
     /// stands for one that was given up.
     pub disks: Vec<Number>,
@@ -134,7 +134,7 @@ pub(crate) struct Entry {
 
 /// The entries of all replicas in the built-in engine.
 #[derive(Default)]
-pub(crate) struct Places {
+pub struct Places {
     entries: BTreeMap<LogId, Entry>,
     counts: BTreeMap<Number, usize>,
     counts_of_topics: BTreeMap<(Number, TopicId), usize>,
@@ -256,7 +256,7 @@ impl State {
 
 impl Engines {
     /// Returns when the changes of this replica, or all changes, are durable. Waiting callers share one write.
-    pub(crate) async fn record_disks(&self, id: Option<LogId>) -> io::Result<()> {
+    pub async fn record_disks(&self, id: Option<LogId>) -> io::Result<()> {
         let Some(disks) = &self.disks else { return Ok(()) };
         let is_due = |places: &Places| match id {
             Some(id) => places.awaited.get(&id).is_some_and(|change| *change > places.recorded),

@@ -27,17 +27,17 @@ mod unused;
 mod watch;
 
 pub use list::{decode_identity, lists_replicas, recorded_counters};
-pub(crate) use start::is_loss_reported;
+pub use start::is_loss_reported;
 pub use start::{Examined, examine};
 pub(crate) use watch::is_shortage;
 
 use super::removed_files::RemovedFiles;
 use super::{Engines, LogError};
-use crate::runtime::lock;
 use chronik_core::copies::Place;
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::{Usage, WalEngine};
+use chronik_runtime::lock;
 use state::State;
 use std::collections::BTreeSet;
 use std::io;
@@ -127,7 +127,7 @@ impl Engines {
     }
 
     /// `None` if the node has only its data directory.
-    pub(crate) fn disk_state(&self) -> Option<MutexGuard<'_, State>> {
+    pub fn disk_state(&self) -> Option<MutexGuard<'_, State>> {
         self.disks.as_ref().map(|disks| lock(&disks.state))
     }
 
@@ -193,7 +193,7 @@ impl Engines {
     }
 
     /// The size and the free space of a place's device. A further disk has reported them in its last test.
-    pub(crate) fn device_of(&self, place: &Place) -> Option<(u64, u64)> {
+    pub fn device_of(&self, place: &Place) -> Option<(u64, u64)> {
         if let Some(number) = place.disk().filter(|number| *number != DATA_DIRECTORY) {
             return self.disk_state()?.online().find(|disk| disk.known.number == number)?.device();
         }
@@ -202,13 +202,13 @@ impl Engines {
     }
 
     /// `None` unless the engine has several disks.
-    pub(crate) fn sum_of_disks(&self, engine: &str) -> Option<(u64, u64)> {
+    pub fn sum_of_disks(&self, engine: &str) -> Option<(u64, u64)> {
         let add = |all: (u64, u64), one: (u64, u64)| (all.0.saturating_add(one.0), all.1.saturating_add(one.1));
         self.devices(engine).into_iter().reduce(add)
     }
 
     /// The device of the default engine that has the most free bytes.
-    pub(crate) fn emptiest_device(&self) -> Option<(u64, u64)> {
+    pub fn emptiest_device(&self) -> Option<(u64, u64)> {
         self.devices(&self.default).into_iter().max_by_key(|(_, free)| *free).or_else(|| self.default_device())
     }
 }

@@ -56,7 +56,7 @@ pub(super) fn older_copy(disk: &str) -> Refused {
 
 impl State {
     /// Ends [`State::doubts_metadata`] with the next list that is written.
-    pub(crate) fn trust_metadata(&mut self) {
+    pub fn trust_metadata(&mut self) {
         self.doubts_metadata = false;
         self.places.note_change();
     }

@@ -3,10 +3,10 @@
 use super::Directory;
 use super::state::{ROUNDS_PER_TIMEOUT, State};
 use crate::engines::Engines;
-use crate::runtime::{Runtime, lock};
 use chronik_core::disks::identity::{Found, Verdict};
 use chronik_core::disks::{DiskState, Number};
 use chronik_core::ids::{LogId, TopicId};
+use chronik_runtime::{Runtime, lock};
 
 const STILL_HANGS: &str =
     "it does not answer. Unmount it with `umount --lazy`, mount an empty disk there, and repeat this";

@@ -23,7 +23,6 @@ use crate::engines::copies::Copies;
 use crate::engines::logs::{Found, Replica, Unsynced};
 use crate::engines::notes::DISKS;
 use crate::engines::{Engines, LogError};
-use crate::runtime::lock;
 use chronik_core::copies::Place;
 use chronik_core::disks::Number;
 use chronik_core::ids::{LogId, Offset, TopicId};
@@ -31,6 +30,7 @@ use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::partition::parts::is_checkpoint_log;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::{Cause, EngineError, OpenOptions, WalError};
+use chronik_runtime::lock;
 
 const NO_DISK: &str = "no disk of this node that takes replicas is online";
 
@@ -64,7 +64,7 @@ impl Engines {
     }
 
     /// The place of the log that serves a replica whose topic has this engine, or that probably would.
-    pub(crate) fn place(&self, id: LogId, engine: &str) -> Place {
+    pub fn place(&self, id: LogId, engine: &str) -> Place {
         let serving = self.paired_log(id).map(|log| log.serving().place).filter(|place| place.engine() == engine);
         serving.or_else(|| self.places_in(engine, id).into_iter().next()).unwrap_or_else(|| Place::of_engine(engine))
     }
@@ -78,7 +78,7 @@ impl Engines {
     }
 
     /// Whether all logs of the replica are on offline disks.
-    pub(crate) fn waits_for_disk(&self, id: LogId) -> bool {
+    pub fn waits_for_disk(&self, id: LogId) -> bool {
         let places = if self.disks.is_some() { Copies::of(self, id).listed() } else { Vec::new() };
         let Some(state) = self.disk_state().filter(|_| !places.is_empty()) else { return false };
         places.iter().all(|place| place.disk().is_some_and(|number| !state.is_online(number)))
@@ -129,7 +129,7 @@ impl Engines {
 
     /// Stops waiting for work with a replica's files when its disk goes offline. A call to a disk that hangs never returns, and
     /// the task that waits for it may also serve the replicas of other disks.
-    pub(crate) async fn unless_disk_fails<T>(&self, id: LogId, work: impl Future<Output = T>) -> Result<T, WalError> {
+    pub async fn unless_disk_fails<T>(&self, id: LogId, work: impl Future<Output = T>) -> Result<T, WalError> {
         let failure = async {
             let Some((disks, number)) = self.disks.as_ref().zip(self.serving_disk(id)) else {
                 return std::future::pending().await;
@@ -150,7 +150,7 @@ impl Engines {
     }
 
     /// A log has refused records for lack of room. Returns whether that concerns the whole node.
-    pub(crate) fn note_refusal(&self, id: LogId, now: Monotonic) -> bool {
+    pub fn note_refusal(&self, id: LogId, now: Monotonic) -> bool {
         let Some((number, mut state)) = self.serving_disk(id).zip(self.disk_state()) else { return true };
         if let Some(disk) = state.disks.get_mut(&number) {
             if !disk.room.is_full() {
@@ -163,7 +163,7 @@ impl Engines {
     }
 
     /// Whether the replica waits for a disk that is full or seems to hang. Then the node as a whole is not slow.
-    pub(crate) fn is_disk_to_blame(&self, id: LogId) -> bool {
+    pub fn is_disk_to_blame(&self, id: LogId) -> bool {
         let Some((number, state)) = self.serving_disk(id).zip(self.disk_state()) else { return false };
         let is_bad = |disk: &Disk| disk.engine.is_none() || disk.late_rounds > 0 || disk.room.is_full();
         state.disks.get(&number).is_none_or(is_bad)

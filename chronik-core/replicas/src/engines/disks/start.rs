@@ -19,7 +19,6 @@ use super::{Directory, DiskSet};
 use crate::engines::Engines;
 use crate::engines::copies::Copies;
 use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
-use crate::runtime::{Runtime, lock};
 use chronik_config::Storage;
 use chronik_core::copies::Place;
 use chronik_core::disks::identity::{Found, Known, Owner, Verdict};
@@ -30,6 +29,7 @@ use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::problems::Refused;
 use chronik_core::room::Room;
 use chronik_core::wal::{Cause, EngineError, WalEngine};
+use chronik_runtime::{Runtime, lock};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -173,7 +173,7 @@ pub fn examine(notes: &dyn Notes, node: NodeId, directories: &[Arc<dyn Directory
 
 /// Whether the controller must know that this replica may lack records. It then relies on another replica, or the schema
 /// registry skips ids. Any other only copy would just stay offline.
-pub(crate) fn is_loss_reported(image: &Image, node: NodeId, id: LogId) -> bool {
+pub fn is_loss_reported(image: &Image, node: NodeId, id: LogId) -> bool {
     image.replica_of(node, id).is_some_and(|state| !state.is_only_copy(node) || image.schemas_log() == Some(id))
 }
 
@@ -260,7 +260,7 @@ impl DiskSet {
 
 impl Engines {
     /// Takes the disks into use, unless that was done. Call it before the logs are opened, with metadata that names the cluster.
-    pub(crate) async fn start_disks(
+    pub async fn start_disks(
         self: &Arc<Self>,
         node: NodeId,
         is_alone: bool,
@@ -433,18 +433,18 @@ impl Engines {
     }
 
     /// Whether no disk has lost unsynced records before this start. One may have, although the node has stopped in order.
-    pub(crate) fn were_disks_clean(&self) -> bool {
+    pub fn were_disks_clean(&self) -> bool {
         self.disk_state().is_none_or(|state| !state.was_unclean)
     }
 
     /// The replicas whose logs were found on other disks than the recorded ones.
-    pub(crate) fn doubted(&self) -> Vec<LogId> {
+    pub fn doubted(&self) -> Vec<LogId> {
         let Some(state) = self.disk_state() else { return Vec::new() };
         state.places.iter().filter(|(_, entry)| entry.is_doubted).map(|(id, _)| id).collect()
     }
 
     /// The registration has reported [`Self::were_disks_clean`] and [`Self::doubted`].
-    pub(crate) fn doubts_are_reported(&self) {
+    pub fn doubts_are_reported(&self) {
         let doubted = self.doubted();
         let Some(mut state) = self.disk_state() else { return };
         state.was_unclean = false;

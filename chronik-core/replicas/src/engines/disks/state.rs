@@ -24,7 +24,7 @@ pub(crate) const ROUNDS_PER_TIMEOUT: u32 = 4;
 pub(super) const START_TIMEOUTS: u32 = 8;
 
 /// A disk that the node has.
-pub(crate) struct Disk {
+pub struct Disk {
     pub known: Known,
     /// `None` while it is offline.
     pub engine: Option<Arc<dyn WalEngine>>,
@@ -94,7 +94,7 @@ impl Disk {
 }
 
 /// A configured directory.
-pub(crate) struct Row {
+pub struct Row {
     pub path: String,
     pub found: Found,
     pub verdict: Verdict,
@@ -102,7 +102,7 @@ pub(crate) struct Row {
 
 /// A replica's move to another disk.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Move {
+pub struct Move {
     pub to: Number,
     /// The number of failed attempts, and the reason of the last one.
     pub failures: u32,
@@ -110,7 +110,7 @@ pub(crate) struct Move {
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+pub struct State {
     /// `None` until the disks are started.
     pub(super) owner: Option<(String, NodeId)>,
     pub(super) round: Duration,
@@ -140,7 +140,7 @@ pub(crate) struct State {
     pub(super) was_unclean: bool,
     /// A single broker has lost its list, so its metadata may be older than its logs. Until the start has dealt with that, the
     /// metadata proves no deletion.
-    pub(crate) doubts_metadata: bool,
+    pub doubts_metadata: bool,
     /// A disk has failed since this start.
     pub(super) has_failed: bool,
     pub(super) is_closing: bool,

@@ -17,13 +17,13 @@ use crate::engines::logs::{Found, unmarked};
 use crate::engines::paired_log::{NamedLog, PairedLog};
 use crate::engines::pairing::{Pairing, in_words};
 use crate::engines::{LogError, mark};
-use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
 use chronik_core::copies::mark::Mark;
 use chronik_core::disks::Number;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, Wal, WalError};
+use chronik_runtime::{Runtime, lock};
 use std::time::Duration;
 
 /// Whether a log lacks the room to store a mark.

@@ -3,10 +3,10 @@
 use super::state::{Row, State};
 use super::watch::log_of;
 use crate::engines::Engines;
-use crate::runtime::lock;
 use chronik_core::disks::DiskState;
 use chronik_core::disks::identity::{Found, Verdict};
 use chronik_core::ids::LogId;
+use chronik_runtime::lock;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ impl Row {
 }
 
 impl State {
-    pub(crate) fn has_unused_logs(&self, path: &str) -> bool {
+    pub fn has_unused_logs(&self, path: &str) -> bool {
         self.rows.iter().any(|row| row.path == path && row.has_unused_logs())
     }
 }

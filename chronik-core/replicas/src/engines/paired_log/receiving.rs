@@ -1,8 +1,8 @@
 //! Files of another replica for a log that may get a second log.
 
 use super::{Changes, PairedLog};
-use crate::runtime::lock;
 use chronik_core::wal::{Cause, FileInfo, IncomingFile, Segmented, WalError};
+use chronik_runtime::lock;
 use std::sync::{Arc, Mutex};
 
 /// A received file. The second log would lack its runs, so it is refused after a pairing, and prevents one as any change does.

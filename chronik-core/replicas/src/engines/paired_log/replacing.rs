@@ -20,11 +20,11 @@
 use super::{Changes, PairedLog, Second};
 use crate::engines::mark::INCOMPLETE;
 use crate::engines::pairing::in_words;
-use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::ids::Offset;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, Replacement, Run, Wal, WalError};
+use chronik_runtime::{Runtime, lock};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Received files and truncations that overlap other calls of a paired log.
 
 use super::*;
-use crate::partitions::failing::FailingEngine;
-use crate::runtime::clock::Clock;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
 use chronik_core::wal::{OpenMode, OpenOptions, WalEngine};
+use chronik_kit::failing::FailingEngine;
+use chronik_runtime::clock::Clock;
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::sync::atomic::Ordering;

@@ -1,9 +1,9 @@
 //! The codecs that a compaction uses.
 
-use crate::compression::{InflateError, deflate, inflate};
 use bytes::Bytes;
 use chronik_core::batch::{Batch, Compression};
 use chronik_core::compaction::rewrite;
+use chronik_wire::compression::{InflateError, deflate, inflate};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Codecs {

@@ -17,8 +17,6 @@ mod tests;
 
 use super::maintenance::times;
 use super::{Partition, PartitionTable};
-use crate::metrics::{CompactionObstacle, CompactionSample};
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::compaction::Progress;
 use chronik_core::compaction::plan::Extent;
@@ -26,6 +24,8 @@ use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::Topic;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{Cause, SegmentInfo, WalError};
+use chronik_runtime::lock;
+use chronik_runtime::metrics::{CompactionObstacle, CompactionSample};
 use log::{CompactError, Compacted};
 use pace::Pace;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The name of this task in the status.
-pub(crate) const TASK: &str = "compaction";
+pub const TASK: &str = "compaction";
 /// Delay before a log is tried again after an error that may pass, such as a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 

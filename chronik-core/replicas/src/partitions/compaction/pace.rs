@@ -1,9 +1,9 @@
 //! Delays compactions: to keep their rate, and while replicas on this broker catch up.
 
 use crate::partitions::PartitionTable;
-use crate::runtime::Runtime;
 use chronik_core::compaction::plan::Patience;
 use chronik_core::time::Monotonic;
+use chronik_runtime::Runtime;
 use std::time::Duration;
 
 /// The interval between checks for replicas that catch up. A check looks at all partitions.

@@ -5,10 +5,8 @@ mod second_logs;
 use super::log::{CompactError, compact};
 use super::*;
 use crate::engines::Engines;
-use crate::partitions::failing::FailingEngine;
 use crate::partitions::partition::AppendOptions;
 use crate::partitions::tests::{assignment, context, single_replica};
-use crate::runtime::clock::Clock;
 use chronik_core::batch::{Batch, Builder, CheckedBatch, EndMarker, RecordOut, Records, batches};
 use chronik_core::driver::{Cut, Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, ProducerId};
@@ -17,6 +15,8 @@ use chronik_core::partition::producers::MarkerRequest;
 use chronik_core::partition::verification::Unverified;
 use chronik_core::pending::Pending;
 use chronik_core::wal::ReadRange;
+use chronik_kit::failing::FailingEngine;
+use chronik_runtime::clock::Clock;
 use chronik_storage_memory::MemoryEngine;
 use std::sync::atomic::Ordering;
 
@@ -210,7 +210,7 @@ async fn markers_of_a_truncated_log_are_not_forgotten() {
     let before = log.partition.truncations();
     log.truncate(2).await;
     assert_eq!(aborted(), 1);
-    let removal = chronik_core::compaction::Removal { end: Offset(2), aborts: vec![Offset(1)] };
+    let removal = chronik_core::partition::removal::Removal { end: Offset(2), aborts: vec![Offset(1)] };
     assert!(matches!(log.partition.begin_tombstone_removal(removal.clone(), before).await, Ok(None)));
     assert_eq!(aborted(), 1);
     assert!(matches!(log.partition.begin_tombstone_removal(removal, log.partition.truncations()).await, Ok(Some(_))));

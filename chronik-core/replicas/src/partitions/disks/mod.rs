@@ -18,11 +18,11 @@ use super::PartitionTable;
 use crate::engines::Engines;
 use crate::engines::disks::state::ROUNDS_PER_TIMEOUT;
 use crate::metadata::settings::absolute;
-use crate::runtime::lock;
 use chronik_config::{Config, Rebalance};
 use chronik_core::disks::Number;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::requests::Request;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub struct Disks {
 }
 
 impl Disks {
-    pub(crate) fn new(config: &Config, table: Arc<PartitionTable>) -> Arc<Self> {
+    pub fn new(config: &Config, table: Arc<PartitionTable>) -> Arc<Self> {
         let storage = &config.storage;
         Arc::new(Self {
             table,
@@ -78,17 +78,17 @@ impl Disks {
     }
 
     /// Whether the node has more than its data directory, or had.
-    pub(crate) fn are_several(&self) -> bool {
+    pub fn are_several(&self) -> bool {
         self.engines().disk_state().is_some()
     }
 
     /// The time after which the reported free space shows a deletion.
-    pub(crate) fn measuring_time(&self) -> Duration {
+    pub fn measuring_time(&self) -> Duration {
         if self.are_several() { 2 * self.round } else { Duration::ZERO }
     }
 
     /// Does what is due. Returns the requests for the controller, which still counts on logs that are given up.
-    pub(crate) async fn work(&self) -> Vec<Request> {
+    pub async fn work(&self) -> Vec<Request> {
         let Some((_, image)) = self.engines().metadata() else { return Vec::new() };
         let mut stuck = BTreeMap::new();
         let requests = self.refill(&image, &mut stuck).await;
@@ -99,7 +99,7 @@ impl Disks {
     }
 
     /// Returns when [`Self::work`] is due again.
-    pub(crate) async fn rest(&self) {
+    pub async fn rest(&self) {
         let is_busy = self.engines().disk_state().is_some_and(|state| !state.moves.is_empty());
         let pause = self.round.min(if is_busy { BUSY_ROUND } else { ROUND_MAX });
         let _is_due = self.table.runtime().timeout(pause, self.has_order.notified()).await;

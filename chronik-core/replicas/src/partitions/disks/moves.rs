@@ -84,7 +84,7 @@ impl State {
 }
 
 impl Disks {
-    pub(super) async fn advance_moves(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) {
+    pub async fn advance_moves(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) {
         let mut mover = self.mover.lock().await;
         let now = self.table.runtime().monotonic();
         let round = Round {

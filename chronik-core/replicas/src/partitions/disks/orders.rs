@@ -149,7 +149,7 @@ impl Disks {
     }
 
     /// The refusals of [`Self::replace`] that no new mount ends. Returns the directory, and the disk that is expected there.
-    pub(crate) fn check_replace(&self, path: &str) -> Result<(usize, Option<Number>), String> {
+    pub fn check_replace(&self, path: &str) -> Result<(usize, Option<Number>), String> {
         let (row, number) = self.find(path)?;
         if number.is_some_and(|number| number == DATA_DIRECTORY || self.with_state(|state| state.is_online(number))) {
             return Err(format!(
@@ -166,7 +166,7 @@ impl Disks {
     }
 
     /// Like [`Self::replace`]. `prepare` runs only if the order is not refused.
-    pub(crate) async fn replace_after(
+    pub async fn replace_after(
         &self,
         path: &str,
         gives_up: bool,
@@ -180,7 +180,7 @@ impl Disks {
     }
 
     /// The refusals of [`Self::forget`] that `--give-up` does not end.
-    pub(crate) fn check_forget(&self, path: &str) -> Result<(), String> {
+    pub fn check_forget(&self, path: &str) -> Result<(), String> {
         match self.find(path)?.1 {
             None => Ok(()),
             Some(DATA_DIRECTORY) => {

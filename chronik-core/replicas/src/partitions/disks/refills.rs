@@ -80,7 +80,7 @@ impl Disks {
     }
 
     /// Deletes the covered former logs in a place, or begins their tests. Returns whether room may be freed without a loss.
-    pub(crate) async fn frees_room(&self, place: &Place) -> bool {
+    pub async fn frees_room(&self, place: &Place) -> bool {
         let former = self.engines().disk_state().map(|state| state.former.clone()).unwrap_or_default();
         let mut frees_room = self.table.remains.may_free_room(place);
         for (id, _) in former.into_iter().filter(|(_, number)| place.disk() == Some(*number)).take(VISITS_MAX) {
@@ -94,13 +94,13 @@ impl Disks {
     }
 
     /// The highest start that the logs of a replica know.
-    pub(crate) async fn known_start(&self, id: LogId) -> Offset {
+    pub async fn known_start(&self, id: LogId) -> Offset {
         self.table.spares.facts(id).await.map_or(Offset::ZERO, |facts| facts.start())
     }
 
     /// Lets the best log of a replica serve, if its partition has no leader. An operator accepts a loss. Call [`Self::record`]
     /// after the last one.
-    pub(crate) async fn promote(&self, id: LogId, start: Offset) -> Result<(), String> {
+    pub async fn promote(&self, id: LogId, start: Offset) -> Result<(), String> {
         match self.advance(id, None, Some(start)).await {
             Some(Step::Wait(why @ Wait::Failed(..))) => Err(format!("the replica {id} {why}")),
             _ => Ok(()),
@@ -109,7 +109,7 @@ impl Disks {
 
     /// The replicas on a disk whose partitions have other replicas and no leader, with the nodes of those. There are none if
     /// the disk cannot be given up: it is online, or `is_replaced` and `storage.disks` does not name it.
-    pub(crate) fn without_leader(&self, path: &str, is_replaced: bool, image: &Image) -> BTreeMap<NodeId, Vec<LogId>> {
+    pub fn without_leader(&self, path: &str, is_replaced: bool, image: &Image) -> BTreeMap<NodeId, Vec<LogId>> {
         let on_disk = self.with_state(|state| {
             let (row, number) = state.find(path)?;
             let number = number.filter(|number| !state.is_online(*number) && (row.is_some() || !is_replaced))?;
@@ -126,7 +126,7 @@ impl Disks {
     }
 
     /// See [`Self::work`] for the result.
-    pub(super) async fn refill(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) -> Vec<Request> {
+    pub async fn refill(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) -> Vec<Request> {
         let mut ended = self.with_state(|state| Vec::from_iter(state.refills.keys().copied()));
         ended.retain(|id| !self.table.is_assigned(*id) || self.is_complete(image, *id));
         let now = self.table.runtime().monotonic();
@@ -173,7 +173,7 @@ impl Disks {
     }
 
     /// Also ends promotions.
-    pub(super) async fn remove_former_logs(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) {
+    pub async fn remove_former_logs(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) {
         let (former, mut all) = self.with_state(|state| {
             let promoted = state.places.iter().filter(|(_, entry)| entry.promoted_from.is_some());
             (state.former.clone(), BTreeSet::from_iter(promoted.map(|(id, _)| id)))

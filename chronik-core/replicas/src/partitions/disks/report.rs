@@ -3,13 +3,13 @@
 use super::Disks;
 use crate::engines::copies::Copies;
 use crate::engines::disks::state::{State, is_among};
-use crate::runtime::lock;
 use chronik_core::copies::Place;
 use chronik_core::disks::fitness::Lack;
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::LogId;
 use chronik_core::partition::removed;
 use chronik_core::time::Timestamp;
+use chronik_runtime::lock;
 
 /// A disk, or a configured directory without one.
 #[derive(Clone, Debug)]

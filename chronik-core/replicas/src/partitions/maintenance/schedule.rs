@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The name of this task in the status.
-pub(crate) const TASK: &str = "retention";
+pub const TASK: &str = "retention";
 /// The maximum delay of a visit, unless others wait for the disk.
 const ROUND: Duration = Duration::from_secs(1);
 /// Longer intervals have no practical effect, and timers cannot represent all of them.

@@ -3,13 +3,13 @@
 use super::{Known, Rules, Settings, retain_if_outdated, roll_if_due};
 use crate::partitions::totals::PRODUCER_IDLE_MIN;
 use crate::partitions::{Partition, PartitionTable};
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::LogId;
 use chronik_core::partition::saving;
 use chronik_core::problems::MAINTENANCE_FAILING_MAX;
 use chronik_core::time::{Monotonic, Now, Timestamp};
 use chronik_core::wal::WalError;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,7 +19,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The replicas whose last visit has failed: since when, their names, and why.
 #[derive(Default)]
-pub(crate) struct Failures(Mutex<BTreeMap<LogId, (Monotonic, String, String)>>);
+pub struct Failures(Mutex<BTreeMap<LogId, (Monotonic, String, String)>>);
 
 impl Failures {
     /// Logs a new reason, and returns the time of the first failure.

@@ -3,7 +3,6 @@
 use super::completions::WRITING;
 use super::{AckReceiver, Partition};
 use crate::partitions::ack_latency::{AckSampleSlot, AppendedBatch};
-use crate::runtime::lock;
 use chronik_core::batch::{CheckedBatch, HEADER_BYTES, Header};
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::ids::{LeaderEpoch, ProducerId};
@@ -12,6 +11,7 @@ use chronik_core::partition::producers::{self, MarkerRequest, Verdict};
 use chronik_core::partition::verification::VerificationToken;
 use chronik_core::time::Now;
 use chronik_core::wal::Refused;
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::oneshot;
@@ -165,7 +165,7 @@ impl Partition {
     }
 
     /// Whether a transactional batch has a sequence number of a transaction that has ended.
-    pub(crate) fn reuses_sequence(&self, header: &Header) -> bool {
+    pub fn reuses_sequence(&self, header: &Header) -> bool {
         header.attributes.is_transactional()
             && matches!(
                 lock(&self.driver).producers().check_sequence(header),

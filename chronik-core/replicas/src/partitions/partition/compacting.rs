@@ -2,13 +2,14 @@
 
 use super::Partition;
 use crate::engines::paired_log::{Announced, PairedLog};
-use crate::runtime::lock;
 use bytes::Bytes;
-use chronik_core::compaction::{ProducerHistory, Progress, Removal, progress};
+use chronik_core::compaction::{ProducerHistory, Progress, progress};
 use chronik_core::ids::Offset;
 use chronik_core::metadata::features::RELEASE_0_6;
+use chronik_core::partition::removal::Removal;
 use chronik_core::pending::Pending;
 use chronik_core::wal::WalError;
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

@@ -2,12 +2,12 @@
 
 use super::Partition;
 use crate::partitions::ack_latency::AckSampler;
-use crate::runtime::tasks::Task;
-use crate::runtime::{Runtime, Work, lock};
 use chronik_core::driver::Completion;
 use chronik_core::ids::Offset;
 use chronik_core::pending::Inbox;
 use chronik_core::wal::{Appended, Chunk, WalError};
+use chronik_runtime::tasks::Task;
+use chronik_runtime::{Runtime, Work, lock};
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};

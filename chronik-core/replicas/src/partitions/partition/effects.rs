@@ -143,7 +143,7 @@ impl Partition {
     }
 
     /// See [`crate::engines::Engines::unless_disk_fails`].
-    pub(crate) async fn unless_disk_fails<T>(&self, work: impl Future<Output = T>) -> Result<T, WalError> {
+    pub async fn unless_disk_fails<T>(&self, work: impl Future<Output = T>) -> Result<T, WalError> {
         let work = std::pin::pin!(work);
         match self.engines() {
             Some(engines) => engines.unless_disk_fails(self.id, work).await,

@@ -1,12 +1,12 @@
 //! Enters a replica in the lists and totals of its node.
 
 use super::{Partition, Waiter};
-use crate::runtime::lock;
 use chronik_core::driver::PartitionDriver;
 use chronik_core::ids::Offset;
 use chronik_core::partition::watermark::StoredWatermark;
 use chronik_core::time::Monotonic;
 use chronik_core::time::Timestamp;
+use chronik_runtime::lock;
 use std::sync::TryLockError;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -45,7 +45,7 @@ impl Partition {
     }
 
     /// Since when the replica waits for its log. It is listed again while it does.
-    pub(in crate::partitions) fn check_wait(&self) -> Option<Monotonic> {
+    pub fn check_wait(&self) -> Option<Monotonic> {
         self.listed.as_waiting.store(false, Ordering::SeqCst);
         let since_us = Some(self.listed.waits_since_us.load(Ordering::SeqCst)).filter(|us| *us > 0)?;
         self.context.totals.waiting.add_once(self.id, &self.listed.as_waiting);
@@ -53,11 +53,11 @@ impl Partition {
     }
 
     /// Whether another replica may lead, although the metadata names this one.
-    pub(crate) fn is_released(&self) -> bool {
+    pub fn is_released(&self) -> bool {
         self.listed.is_released.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_released(&self, is_released: bool) {
+    pub fn set_released(&self, is_released: bool) {
         self.listed.is_released.store(is_released, Ordering::Relaxed);
     }
 
@@ -69,7 +69,7 @@ impl Partition {
     }
 
     /// Ends a check of the in-sync set. The replica is listed again, unless it is settled.
-    pub(crate) fn end_in_sync_check(&self) {
+    pub fn end_in_sync_check(&self) {
         let mut driver = lock(&self.driver);
         let is_settled = driver.pause_in_sync_checks();
         self.listed.as_unsettled.store(!is_settled, Ordering::Relaxed);
@@ -79,7 +79,7 @@ impl Partition {
     }
 
     /// The maintenance visits this replica in its next round.
-    pub(crate) fn wake_maintenance(&self) {
+    pub fn wake_maintenance(&self) {
         self.context.totals.changed.add_once(self.id, &self.listed.as_changed);
     }
 

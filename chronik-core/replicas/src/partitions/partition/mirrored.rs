@@ -1,11 +1,11 @@
 //! What a replica of a mirrored topic does ([`chronik_core::partition::mirrored`]).
 
 use super::{AckReceiver, Partition};
-use crate::runtime::lock;
 use chronik_core::driver::AppendError;
 use chronik_core::ids::Offset;
 use chronik_core::partition::mirrored::{CopiedBatch, MirroredLog};
 use chronik_core::wal::Refused;
+use chronik_runtime::lock;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 

@@ -6,10 +6,10 @@
 //! It does not wait for new metadata to learn whether the topic has a tier. A node with a full disk gets none until it has trimmed.
 
 use super::Partition;
-use crate::runtime::{Runtime, lock};
 use chronik_core::ids::Offset;
 use chronik_core::time::Backoff;
 use chronik_core::wal::WalError;
+use chronik_runtime::{Runtime, lock};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

@@ -2,18 +2,18 @@
 
 use super::Partition;
 use crate::partitions::damage::{DamageList, repairable};
-use crate::runtime::lock;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::driver::reopening::{ConfirmedState, OfflineUntil};
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::log_comparison::LogEnd;
-use chronik_core::metadata::names::{is_internal, is_registry};
+use chronik_core::names::{is_internal, is_registry};
 use chronik_core::partition::follower::{Offline, Phase};
 use chronik_core::partition::transactions::AbortedTransactions;
 use chronik_core::problems::findings::DivergedReplica;
 use chronik_core::repair::joined;
 use chronik_core::time::Timestamp;
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -51,7 +51,7 @@ impl Partition {
     }
 
     /// The committed records that the leader lacks, unless this follower is elected because of them.
-    pub(crate) fn diverged(&self, image: &Image) -> Option<DivergedReplica> {
+    pub fn diverged(&self, image: &Image) -> Option<DivergedReplica> {
         let epoch = self.epoch_of_lacking_leader()?;
         let (_, Phase::Offline(Offline::CommittedRecordsMissing { from, high_watermark })) = self.phase()? else {
             return None;
@@ -74,7 +74,7 @@ impl Partition {
     }
 
     /// Where the log ends in an epoch without a leader. `None` while the log may still change, or if it has failed.
-    pub(crate) fn idle_log_end(&self, epoch: LeaderEpoch) -> Option<LogEnd> {
+    pub fn idle_log_end(&self, epoch: LeaderEpoch) -> Option<LogEnd> {
         let driver = lock(&self.driver);
         let follower = driver.follower().filter(|it| it.epoch() == epoch && it.phase() == Phase::Detached)?;
         Some(LogEnd { last_epoch: follower.epochs().latest(), offset: follower.log_end() })
@@ -96,7 +96,7 @@ impl Partition {
     }
 
     /// The replica has failed, and opening its log again would not help.
-    pub(crate) fn needs_refill(&self) -> bool {
+    pub fn needs_refill(&self) -> bool {
         self.is_damaged() || self.is_stale()
     }
 
@@ -113,12 +113,12 @@ impl Partition {
     }
 
     /// The damaged replicas of this node.
-    pub(crate) fn damage_list(&self) -> &DamageList {
+    pub fn damage_list(&self) -> &DamageList {
         &self.context.totals.damage
     }
 
     /// A read has failed. A check shows whether the records are damaged.
-    pub(crate) fn report_unreadable(&self, offset: Offset) {
+    pub fn report_unreadable(&self, offset: Offset) {
         self.context.totals.damage.report(self.id, offset, false);
     }
 
@@ -151,12 +151,12 @@ impl Partition {
     }
 
     /// `None` while the log is being truncated.
-    pub(crate) fn all_aborted(&self) -> Option<AbortedTransactions> {
+    pub fn all_aborted(&self) -> Option<AbortedTransactions> {
         Some(lock(&self.driver).settled_producers()?.transactions().aborted.clone())
     }
 
     /// Lets the log be filled again; see [`chronik_core::driver::PartitionDriver::found_damaged`].
-    pub(crate) fn fail_as_damaged(self: &Arc<Self>, offset: Offset) {
+    pub fn fail_as_damaged(self: &Arc<Self>, offset: Offset) {
         self.change(|driver, now| driver.found_damaged(offset, now));
         if self.has_failed() {
             // The log may have failed before this call: a plug-in that returns corrupt data fails in all its

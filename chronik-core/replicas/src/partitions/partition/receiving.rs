@@ -1,12 +1,12 @@
 //! Stores a sealed segment that a follower receives as a file, in the steps that the driver requests.
 
 use super::Partition;
-use crate::runtime::lock;
 use chronik_core::batch::{EndMarker, HEADER_BYTES, Header};
 use chronik_core::partition::follower::files::{BatchInFile, FileStep};
 use chronik_core::pending::Pending;
 use chronik_core::replication::FilePart;
 use chronik_core::wal::{Cause, IncomingFile, Wal, WalError};
+use chronik_runtime::lock;
 use std::sync::Arc;
 
 pub(super) type Incoming = Option<Box<dyn IncomingFile>>;

@@ -1,12 +1,12 @@
 //! What a replica knows of its partition's remote tier ([`chronik_core::remote`]).
 
 use super::Partition;
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+use chronik_core::metadata::remote::{Head, Pointer};
 use chronik_core::remote::cover::Cover;
-use chronik_core::remote::{Head, Pointer};
+use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -32,7 +32,7 @@ pub(super) struct UploadedGap {
 
 /// Connects the maintenance, which trims the local log, with the leader's task that reads objects back before.
 #[derive(Default)]
-pub(crate) struct Trims {
+pub struct Trims {
     /// Locked during a trim, and while objects are read.
     pub cover: tokio::sync::Mutex<Cover>,
     /// The generation of the store when the maintenance last got its rules.
@@ -47,7 +47,7 @@ pub(crate) struct Trims {
 
 /// Local records that count as uploaded, but may have no other copy.
 #[derive(Default)]
-pub(crate) struct Unreadable {
+pub struct Unreadable {
     /// Their objects are missing or damaged.
     pub lost: Vec<Range<Offset>>,
     /// The store fails, or is not that of the cluster.
@@ -56,7 +56,7 @@ pub(crate) struct Unreadable {
 
 /// The uploaded records of all partitions.
 #[async_trait::async_trait]
-pub(crate) trait Uploaded: Send + Sync {
+pub trait Uploaded: Send + Sync {
     /// Those of these offsets that count as uploaded, and whose objects the store does not return.
     async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Unreadable;
 
@@ -77,7 +77,7 @@ impl Partition {
     }
 
     /// Only partitions with a remote tier allocate it.
-    pub(crate) fn trims(&self) -> &Arc<Trims> {
+    pub fn trims(&self) -> &Arc<Trims> {
         self.trims.get_or_init(Arc::default)
     }
 
@@ -119,7 +119,7 @@ impl Partition {
     }
 
     /// Extends or replaces the [`UploadedGap`].
-    pub(crate) fn note_uploaded_gap(&self, offsets: Range<Offset>) {
+    pub fn note_uploaded_gap(&self, offsets: Range<Offset>) {
         let Source::Remote(Head { generation, .. }) = self.source(offsets.end) else { return };
         match &mut *lock(&self.uploaded_gap) {
             Some(gap) if gap.generation == generation && gap.offsets.end == offsets.start => {
@@ -130,7 +130,7 @@ impl Partition {
     }
 
     /// The end of the [`UploadedGap`], if it contains this offset.
-    pub(crate) fn end_of_uploaded_gap(&self, offset: Offset) -> Option<Offset> {
+    pub fn end_of_uploaded_gap(&self, offset: Offset) -> Option<Offset> {
         let Source::Remote(head) = self.source(offset) else { return None };
         match &*lock(&self.uploaded_gap) {
             Some(gap) if gap.generation == head.generation && gap.offsets.contains(&offset) => Some(gap.offsets.end),

@@ -5,7 +5,6 @@ use crate::engines::Engines;
 use crate::engines::checkpoints::Saved;
 use crate::partitions::recovery::{self, RecoverError};
 use crate::partitions::removed::Keeper;
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::compaction::{Progress, progress};
 use chronik_core::driver::Cut;
@@ -16,6 +15,7 @@ use chronik_core::partition::removed::{DIRECTORY, NODE_BYTES_MAX, RemovedRange, 
 use chronik_core::pending::Pending;
 use chronik_core::repair::in_words;
 use chronik_core::wal::{Cause, ReadRange, WalError};
+use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -5,11 +5,11 @@
 //! batch that arrives meanwhile waits for the one before it. Without a verification, no batch waits.
 
 use super::Partition;
-use crate::runtime::lock;
 use chronik_core::driver::AppendError;
 use chronik_core::ids::ProducerId;
 use chronik_core::partition::verification::{Unverified, Verification, VerificationToken};
 use chronik_proto_kafka::ErrorCode;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;

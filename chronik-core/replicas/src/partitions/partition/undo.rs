@@ -1,13 +1,14 @@
 //! What a replica does so that a deletion or a lower retention can be undone ([`chronik_core::metadata::undo`]).
 
 use super::Partition;
-use crate::runtime::lock;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::metadata::undo::{Hidden, Marks, Outcomes};
+use chronik_core::metadata::undo::{Hidden, Marks};
 use chronik_core::partition::checkpoint::Checkpoint;
+use chronik_core::partition::outcomes::Outcomes;
 use chronik_core::pending::Pending;
 use chronik_core::wal::WalError;
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

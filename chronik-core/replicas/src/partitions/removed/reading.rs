@@ -1,9 +1,9 @@
 //! Reads the records for one file, also from a log with damage.
 
-use crate::runtime::yield_now;
 use chronik_core::ids::Offset;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Chunk, ReadRange, Wal, WalError};
+use chronik_runtime::yield_now;
 use std::ops::Range;
 
 /// A file ends with the batch that reaches this size. It is held in memory, and costs two syncs.

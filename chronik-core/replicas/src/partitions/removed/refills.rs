@@ -5,11 +5,11 @@
 use super::Keeper;
 use crate::partitions::PartitionTable;
 use crate::partitions::table::Assignment;
-use crate::runtime::lock;
 use chronik_core::driver::Part;
 use chronik_core::ids::Offset;
 use chronik_core::partition::removed::RemovedRange;
 use chronik_core::partition::watermark::StoredWatermark;
+use chronik_runtime::lock;
 
 const REASON: &str = "the leader lacks them, and the log was damaged. Its remains are in a directory with the suffix .damaged, in \
     a file with the suffix .cut, or where its storage plug-in has put them";
@@ -37,7 +37,7 @@ impl PartitionTable {
 
 impl Keeper<'_> {
     /// Compares the replicas that are in sync again.
-    pub(super) async fn check_refills(&self, table: &PartitionTable) {
+    pub async fn check_refills(&self, table: &PartitionTable) {
         let mut refills = lock(&self.removed.refills).clone();
         for log in refills.keys().filter(|log| !table.is_assigned(**log)) {
             lock(&self.removed.refills).remove(log);

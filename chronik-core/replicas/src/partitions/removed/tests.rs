@@ -1,8 +1,6 @@
 //! Keeping records with failing disks and logs. The simulator tests it with real elections.
 
 use super::*;
-use crate::partitions::failing::FailingEngine;
-use crate::runtime::clock::Clock;
 use chronik_core::batch::EndMarker;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, ProducerId};
 use chronik_core::partition::removed::{HEADER_BYTES, NODE_BYTES_MAX};
@@ -11,6 +9,8 @@ use chronik_core::pending::Done;
 use chronik_core::problems::findings::Findings;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, Run, WalEngine};
+use chronik_kit::failing::FailingEngine;
+use chronik_runtime::clock::Clock;
 use chronik_storage_memory::MemoryEngine;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU32;

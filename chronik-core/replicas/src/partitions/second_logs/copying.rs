@@ -3,7 +3,6 @@
 use super::Patches;
 use crate::engines::paired_log::{NamedLog, PairedLog};
 use crate::engines::pairing::{Timings, in_words};
-use crate::runtime::Runtime;
 use chronik_core::batch::batches;
 use chronik_core::compaction::{gaps, progress};
 use chronik_core::ids::Offset;
@@ -11,6 +10,7 @@ use chronik_core::metadata::log_marks;
 use chronik_core::partition::{checkpoint, parts};
 use chronik_core::pending::{Done, Pending, Started};
 use chronik_core::wal::{Chunk, LogState, ReadRange, Refused, Run, Wal, WalError};
+use chronik_runtime::Runtime;
 use std::time::Duration;
 
 /// Bytes that are copied or compared at a time.

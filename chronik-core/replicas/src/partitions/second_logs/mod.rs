@@ -22,17 +22,17 @@ mod replacing;
 pub mod report;
 mod task;
 
-pub(crate) use patches::Patches;
+pub use patches::Patches;
 
 use super::Partition;
 use super::spares::Spares;
 use super::table::Assignment;
 use crate::engines::Engines;
 use crate::engines::pairing::Timings;
-use crate::runtime::{Runtime, lock};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Topic;
 use chronik_core::metadata::second_engine::SecondEngine;
+use chronik_runtime::{Runtime, lock};
 use report::Progress;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -99,7 +99,7 @@ impl SecondLogs {
     }
 
     /// The result comes when an intact log serves the replica, before it has moved back.
-    pub(super) fn rebuild(
+    pub fn rebuild(
         self: &Arc<Self>,
         assignment: &Assignment,
         partition: &Arc<Partition>,
@@ -121,7 +121,7 @@ impl SecondLogs {
     }
 
     /// Like [`Self::assign`], for the open log of a deleted topic.
-    pub(super) fn assign_kept(self: &Arc<Self>, id: LogId, topic: &Topic) {
+    pub fn assign_kept(self: &Arc<Self>, id: LogId, topic: &Topic) {
         let (storage, segment_bytes) = (topic.config.storage.clone(), topic.config.segment_bytes);
         self.start(
             id,

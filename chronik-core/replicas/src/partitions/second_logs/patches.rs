@@ -7,7 +7,7 @@ use chronik_core::wal::{Chunk, ReadRange};
 
 /// One chunk for each batch, in order. A chunk includes the gap before its batch.
 #[derive(Default)]
-pub(crate) struct Patches(Vec<Chunk>);
+pub struct Patches(Vec<Chunk>);
 
 impl Patches {
     /// Adds the first batch from an offset on. It is copied, so that it does not keep a larger buffer.

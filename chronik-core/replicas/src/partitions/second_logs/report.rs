@@ -2,13 +2,13 @@
 
 use super::{Entry, SecondLogs, Wanted};
 use crate::engines::pairing::Timings;
-use crate::metrics::stages::StageTimes;
 use crate::partitions::table::Assignment;
-use crate::runtime::lock;
-use chronik_client::operations::reports::{self, Durations, LogFailure};
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
 use chronik_core::problems::{Kind, Problem, Remedy};
+use chronik_runtime::lock;
+use chronik_runtime::metrics::stages::StageTimes;
+use chronik_wire::operations::reports::{self, Durations, LogFailure};
 use std::collections::BTreeMap;
 
 /// The failures that a report lists, and the length of each: a configuration value has at most 32 KiB.
@@ -96,7 +96,7 @@ impl SecondLogs {
     }
 
     /// Describes each replica that has failed to move to its topic's engine, as after a rebuild.
-    pub(crate) fn failed_moves(&self) -> Vec<String> {
+    pub fn failed_moves(&self) -> Vec<String> {
         let describe = |(id, entry): (&LogId, &Entry)| {
             let why = entry.move_failure.as_ref()?;
             let Wanted { topic, storage, .. } = entry.wanted.as_ref()?;

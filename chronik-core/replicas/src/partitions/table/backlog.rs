@@ -9,9 +9,9 @@ use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::LogError;
 use crate::engines::copies::Copies;
 use crate::partitions::Partition;
-use crate::runtime::lock;
 use chronik_core::ids::LogId;
 use chronik_core::partition::retention::Retention;
+use chronik_runtime::lock;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -60,7 +60,7 @@ impl PartitionTable {
     }
 
     /// Like [`Self::assign`], without waiting for the disk.
-    pub(crate) fn assign_soon(self: &Arc<Self>, assignments: impl Iterator<Item = Assignment>) {
+    pub fn assign_soon(self: &Arc<Self>, assignments: impl Iterator<Item = Assignment>) {
         let others = self.assign_to_open(assignments);
         self.add_to_backlog(|backlog| backlog.to_assign.extend(others));
     }
@@ -141,12 +141,12 @@ impl PartitionTable {
     }
 
     /// Notes the retention of a replica that is about to be created.
-    pub(crate) fn set_first_limits(&self, id: LogId, limits: [Retention; 2]) {
+    pub fn set_first_limits(&self, id: LogId, limits: [Retention; 2]) {
         lock(&self.backlog).first_limits.insert(id, limits);
     }
 
     /// Whether a replica that is not open may still be in the backlog.
-    pub(crate) fn is_being_opened(&self, id: LogId) -> bool {
+    pub fn is_being_opened(&self, id: LogId) -> bool {
         let has_task = lock(&self.backlog).has_task;
         has_task && self.is_assigned(id) && !lock(&self.unopened).contains_key(&id)
     }
@@ -161,7 +161,7 @@ impl PartitionTable {
     }
 
     /// Like [`Self::delete`], but only the replicas are gone on return.
-    pub(crate) async fn delete_soon(self: &Arc<Self>, storage: &str, ids: Vec<LogId>) {
+    pub async fn delete_soon(self: &Arc<Self>, storage: &str, ids: Vec<LogId>) {
         let queue = |backlog: &mut Backlog, id, storage| {
             self.remove_for_deletion(id);
             backlog.to_delete.insert(id, storage);
@@ -290,7 +290,7 @@ impl PartitionTable {
     }
 
     /// Returns when no log waits to be created or deleted.
-    pub(crate) async fn wait_for_backlog(&self) {
+    pub async fn wait_for_backlog(&self) {
         let ended = self.backlog_ended.notified();
         if lock(&self.backlog).has_task {
             ended.await;
@@ -316,8 +316,8 @@ mod tests {
     use super::*;
     use crate::engines::Engines;
     use crate::partitions::tests::{assignment, context};
-    use crate::runtime::clock::Clock;
     use chronik_core::wal::WalEngine;
+    use chronik_runtime::clock::Clock;
     use chronik_storage_memory::MemoryEngine;
     use futures_util::FutureExt;
 

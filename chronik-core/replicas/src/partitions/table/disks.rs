@@ -7,7 +7,6 @@ use crate::engines::copies::Copies;
 use crate::engines::remains::Folder;
 use crate::engines::spares::Relocation;
 use crate::engines::{LogError, Unsynced};
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::copies::Place;
 use chronik_core::copies::choice::Replica;
@@ -18,6 +17,7 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{OpenMode, OpenOptions, Wal};
+use chronik_runtime::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -35,7 +35,7 @@ impl PartitionTable {
     /// Like [`Self::offline`], with the replicas that a full disk stops while another node is in sync. They stay open, so that
     /// their retention still frees room. It also has the logs of deleted topics that lack their disks, so that a restore does not
     /// count on them.
-    pub(crate) fn offline_or_full(&self, image: &Image) -> Vec<LogId> {
+    pub fn offline_or_full(&self, image: &Image) -> Vec<LogId> {
         let mut logs = self.offline();
         let refusing = self.engines.disk_state().map(|state| Vec::from_iter(state.refusing.keys().copied()));
         let node = self.context.node;
@@ -51,13 +51,13 @@ impl PartitionTable {
     }
 
     /// The logs that the next heartbeat reports as offline.
-    pub(crate) fn report_offline(&self, image: &Image) -> Vec<LogId> {
+    pub fn report_offline(&self, image: &Image) -> Vec<LogId> {
         let offline = self.offline_or_full(image);
         lock(&self.offline_reports).report(offline)
     }
 
     /// Whether the log of a deleted topic is known to be missing, or lacks its disk.
-    pub(crate) fn lacks_kept_log(&self, id: LogId) -> bool {
+    pub fn lacks_kept_log(&self, id: LogId) -> bool {
         self.kept.is_missing(id) || self.engines.lacks_disk(id)
     }
 
@@ -190,7 +190,7 @@ impl PartitionTable {
     }
 
     /// Starts the task that moves an open replica, unless it runs.
-    pub(in crate::partitions) fn follow_move(&self, id: LogId) {
+    pub fn follow_move(&self, id: LogId) {
         let _in_order = lock(&self.backlog);
         let wanted = lock(&self.wanted).get(&id).cloned();
         if let Some((wanted, partition)) = wanted.zip(self.get(id.topic, id.partition)) {
@@ -199,7 +199,7 @@ impl PartitionTable {
     }
 
     /// The same for a deleted topic, whose log is open only for its move. Takes and returns that log. `None`: the move has ended.
-    pub(in crate::partitions) async fn follow_kept_move(
+    pub async fn follow_kept_move(
         &self,
         id: LogId,
         image: &Image,

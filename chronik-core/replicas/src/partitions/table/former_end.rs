@@ -9,7 +9,6 @@
 use super::opening::{Opened, append_durably};
 use super::{Assignment, OpenError, PartitionTable};
 use crate::partitions::lost_records;
-use crate::runtime::lock;
 use chronik_core::driver::Part;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::log_comparison::LogEnd;
@@ -18,6 +17,7 @@ use chronik_core::partition::recovery::Recovering;
 use chronik_core::partition::watermark::StoredWatermark;
 use chronik_core::repair::giving_up::lost_end;
 use chronik_core::time::Timestamp;
+use chronik_runtime::lock;
 use std::ops::Range;
 
 /// The end that a log must reach before its replica leads.

@@ -10,13 +10,13 @@ use super::opening::{Opened, open_existing};
 use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::Engines;
 use crate::partitions::Partition;
-use crate::runtime::lock;
 use chronik_core::copies::Place;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::undo::Hidden;
 use chronik_core::partition::checkpoint::Checkpoint;
 use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
+use chronik_runtime::lock;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
@@ -213,7 +213,7 @@ impl PartitionTable {
         self.kept_bytes_by_place().into_iter().map(|(place, bytes)| (place.to_string(), bytes)).collect()
     }
 
-    pub(crate) fn kept_bytes_by_place(&self) -> BTreeMap<Place, BTreeMap<TopicId, u64>> {
+    pub fn kept_bytes_by_place(&self) -> BTreeMap<Place, BTreeMap<TopicId, u64>> {
         let mut all = BTreeMap::<Place, BTreeMap<TopicId, u64>>::new();
         let mut add = |storage: &str, id: LogId, bytes: u64| {
             *all.entry(self.engines.place(id, storage)).or_default().entry(id.topic).or_default() += bytes;

@@ -1,10 +1,9 @@
-//! The logs that no retry can open. They wait for an intact leader ([`crate::repair::unopened`]), or for an operator.
+//! The logs that no retry can open. They wait for an intact leader ([`chronik_cluster::repair::unopened`]), or for an operator.
 
 use super::{Assignment, OpenError, PartitionTable};
 use crate::engines::LogError;
 use crate::engines::remains::Reason;
 use crate::partitions::Partition;
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::driver::Part;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
@@ -12,12 +11,13 @@ use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::problems::{LogFacts, MissingPlugin, RefusedLog, Unusable};
 use chronik_core::time::Monotonic;
 use chronik_core::wal::EngineError;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
 /// A replica whose log is damaged or not its own, and that another node leads.
 #[derive(Clone, Copy)]
-pub(crate) struct Unopened {
+pub struct Unopened {
     pub id: LogId,
     pub leader: NodeId,
     pub epoch: LeaderEpoch,
@@ -57,7 +57,7 @@ impl OpenError {
 
 impl PartitionTable {
     /// The logs that can be filled again once their leaders are verified. Those that a repair holds are left to it.
-    pub(crate) fn awaiting_leaders(&self) -> Vec<Unopened> {
+    pub fn awaiting_leaders(&self) -> Vec<Unopened> {
         let Some((node, image)) = self.engines.metadata() else { return Vec::new() };
         let damage = &self.totals().damage;
         let unopened = |(Assignment { id, storage, .. }, (kind, _)): (Assignment, (Unusable, String))| {
@@ -81,12 +81,12 @@ impl PartitionTable {
     }
 
     /// `None` if the leader of this epoch is to be asked.
-    pub(crate) fn is_leader_intact(&self, id: LogId, epoch: LeaderEpoch) -> Option<bool> {
+    pub fn is_leader_intact(&self, id: LogId, epoch: LeaderEpoch) -> Option<bool> {
         let (asked_in, is_intact, until) = *lock(&self.retries).leaders.get(&id)?;
         (asked_in == epoch && (is_intact || self.runtime().monotonic() < until)).then_some(is_intact)
     }
 
-    pub(crate) fn note_leader(&self, id: LogId, epoch: LeaderEpoch, is_intact: bool, until: Monotonic) {
+    pub fn note_leader(&self, id: LogId, epoch: LeaderEpoch, is_intact: bool, until: Monotonic) {
         if self.is_assigned(id) {
             lock(&self.retries).leaders.insert(id, (epoch, is_intact, until));
         }
@@ -165,7 +165,7 @@ impl PartitionTable {
     }
 
     /// The report on the shadow or the move of a topic. Refused replicas are among its failures.
-    pub fn describe_second_logs(&self, topic: TopicId) -> chronik_client::operations::reports::SecondLogs {
+    pub fn describe_second_logs(&self, topic: TopicId) -> chronik_wire::operations::reports::SecondLogs {
         let refused = self.refused(LogId { topic, partition: 0 }..=LogId { topic, partition: i32::MAX });
         let refused = Vec::from_iter(refused.into_iter().map(|(replica, (_, why))| (replica, why)));
         self.second_logs.report_with(topic, &refused)

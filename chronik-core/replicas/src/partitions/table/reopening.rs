@@ -16,7 +16,6 @@ use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
 use crate::partitions::lost_records;
 use crate::partitions::second_logs::Patches;
-use crate::runtime::lock;
 use chronik_core::driver::Part;
 use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
@@ -25,6 +24,7 @@ use chronik_core::pending::Pending;
 use chronik_core::problems::Unusable;
 use chronik_core::time::{Backoff, Monotonic, Timestamp};
 use chronik_core::wal::{EngineError, Survives, Wal, WalError};
+use chronik_runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::error::Error;
@@ -237,13 +237,13 @@ impl PartitionTable {
     }
 
     /// Tries at once to open a log whose damage was repaired, or that may be replaced now.
-    pub(crate) fn retry_now(&self, id: LogId) {
+    pub fn retry_now(&self, id: LogId) {
         lock(&self.retries).at.remove(&id);
         lock(&self.unopened).entry(id).and_modify(|is_permanent| *is_permanent = None);
     }
 
     /// Replaces the damaged log of an open replica: see [`crate::partitions::second_logs`].
-    pub(crate) async fn rebuild(&self, id: LogId, patches: Patches) -> Result<(), String> {
+    pub async fn rebuild(&self, id: LogId, patches: Patches) -> Result<(), String> {
         const INTERRUPTED: &str = "the replica has changed while its log was being rebuilt";
         let result = {
             // No later assignment is applied before this one.

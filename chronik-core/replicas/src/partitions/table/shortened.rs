@@ -7,10 +7,10 @@
 //! | 3. It opens its log as it is | follows its leader, or can win an unclean election |
 
 use super::{Assignment, PartitionTable};
-use crate::runtime::lock;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::ShortenedLog;
+use chronik_runtime::lock;
 
 /// The logs of one report. Each takes at most 60 bytes, so the request stays small beside heartbeats.
 const REPORTED_MAX: usize = 2_000;
@@ -31,7 +31,7 @@ impl PartitionTable {
     }
 
     /// The losses that the controller must be told of now.
-    pub(crate) fn losses_to_report(&self, image: &Image) -> Vec<ShortenedLog> {
+    pub fn losses_to_report(&self, image: &Image) -> Vec<ShortenedLog> {
         let mut logs = self.unrecorded_losses(image);
         logs.extend(self.eligible_shortened(image));
         logs.truncate(REPORTED_MAX);

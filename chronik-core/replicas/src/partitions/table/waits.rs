@@ -1,10 +1,10 @@
 //! Finds the longest wait for a write or a sync: that of a replica, or of the test of the data directory.
 
 use super::PartitionTable;
-use crate::runtime::lock;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::time::{Monotonic, PauseDetector};
 use chronik_core::vitals::storage::STALLED;
+use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const LOOK_GAP_MAX: Duration = Duration::from_secs(5);
 
 /// A call that had not completed at the last look.
 #[derive(Clone, Debug)]
-pub(crate) struct Wait {
+pub struct Wait {
     pub during: Range<Monotonic>,
     /// The disk or the plug-in, for operators.
     pub storage: String,
@@ -52,7 +52,7 @@ impl PartitionTable {
 }
 
 /// Runs forever, and passes the result of each look to `report`, which returns whether slow storage is an obstacle.
-pub(crate) async fn run(table: Arc<PartitionTable>, report: impl Fn(Option<Wait>) -> bool) {
+pub async fn run(table: Arc<PartitionTable>, report: impl Fn(Option<Wait>) -> bool) {
     let mut is_impaired = false;
     let mut pauses = PauseDetector::default();
     let mut runs_since = Monotonic::default();

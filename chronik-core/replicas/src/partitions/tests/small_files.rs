@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::engines::notes::{self, CREATED_LOGS, LOST_ENDS, MARKED_LOGS, Notes};
-use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{ProducerId, TopicId};
 use chronik_core::metadata::engines::{BUILT_IN, STORAGE};
@@ -12,6 +11,7 @@ use chronik_core::metadata::records::{
 use chronik_core::metadata::{Delta, Image, Record};
 use chronik_core::pending::{Done, Pending};
 use chronik_core::wal::Run;
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::{fs, io};
@@ -20,7 +20,7 @@ const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 0 };
 const PLUGIN: &str = "cold";
 
 #[derive(Default)]
-pub(crate) struct MemoryNotes(Mutex<BTreeMap<String, Vec<u8>>>);
+struct MemoryNotes(Mutex<BTreeMap<String, Vec<u8>>>);
 
 impl Notes for MemoryNotes {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {

@@ -8,7 +8,7 @@
 
 use super::model::Model;
 use super::{Device, Reason};
-use crate::problems::words::nodes;
+use crate::words::nodes;
 use std::collections::BTreeSet;
 
 /// A disk above this percentage is emptied down to [`FILL_MAX`], even if the disks are level.

@@ -22,7 +22,7 @@ use crate::ids::{LogId, NodeId};
 use crate::metadata::image::Image;
 use crate::metadata::leader_racks::LEADER_RACKS;
 use crate::metadata::rebalancing::{Plan, STEPS_MAX, Step};
-use crate::problems::words;
+use crate::words;
 use model::Model;
 use std::collections::{BTreeMap, BTreeSet};
 

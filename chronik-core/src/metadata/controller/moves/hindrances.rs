@@ -10,8 +10,8 @@ use crate::metadata::image::{Image, Partition};
 use crate::metadata::moves::DISK_PERCENT;
 use crate::metadata::obstacles::link;
 use crate::metadata::rooms::Fit;
-use crate::problems::retained;
-use crate::problems::words::{have, named, nodes};
+use crate::words::retained;
+use crate::words::{have, named, nodes};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a partition does not move.

@@ -16,7 +16,7 @@ use crate::metadata::rebalancing::{DONE, DONE_MAX, PLAN, Plan, Step};
 use crate::metadata::records::Record;
 use crate::metadata::rooms::Fit;
 use crate::metadata::snapshot::config_record;
-use crate::problems::words::nodes;
+use crate::words::nodes;
 use std::collections::BTreeSet;
 
 /// Why no step of a rebalance begins now.

@@ -14,8 +14,8 @@ use super::{AlterConfigError, Decision};
 use crate::metadata::image::{Image, Topic};
 use crate::metadata::records::{Record, TopicDeletedRecord};
 use crate::metadata::undo::{Command, Undo};
-use crate::problems::words;
 use crate::time::Timestamp;
+use crate::words;
 
 /// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

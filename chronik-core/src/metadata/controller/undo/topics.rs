@@ -11,13 +11,13 @@ use crate::metadata::controller::draft::Draft;
 use crate::metadata::controller::partition_state::Lead;
 use crate::metadata::controller::{Decision, PARTITIONS_PER_REQUEST_MAX, no_room};
 use crate::metadata::image::{ConfigResource, Image, Partition, Topic};
-use crate::metadata::names;
 use crate::metadata::records::{Record, TopicDeletedRecord};
 use crate::metadata::topic_config::Durability;
 use crate::metadata::topics::Used;
 use crate::metadata::undo::{Restore, Undo};
-use crate::problems::words;
+use crate::names;
 use crate::time::Timestamp;
+use crate::words;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 use super::*;
 use crate::batch::{Batch, Builder, CheckedBatch, EndMarker, RecordOut};
 use crate::ids::NodeId;
-use crate::metadata::mirror::State;
-use crate::metadata::undo::Outcomes;
 use crate::partition::flush::Flush;
 use crate::partition::leader::{Acks, Admitted, Durability};
+use crate::partition::mirrored::State;
 use crate::partition::mirrored::copied_id;
+use crate::partition::outcomes::Outcomes;
 use crate::partition::producers::MarkerRequest;
 use crate::partition::recovery::Recovering;
 use crate::partition::replicas::{Membership, Replicas};

@@ -79,7 +79,7 @@ fn crowd(bootstrap: &str) -> Result<bool, ClientError> {
         if given.error_code != 0 {
             return Ok(false);
         }
-        let mut batch = Builder::new(chronik_client::now()).idempotent(ProducerId(given.producer_id), 0, 0);
+        let mut batch = Builder::new(chronik_wire::now()).idempotent(ProducerId(given.producer_id), 0, 0);
         batch.push(&RecordOut::default());
         let records = Some(batch.build().to_payload().to_bytes().into());
         let partition_data = vec![PartitionProduceData { index: 0, records }];

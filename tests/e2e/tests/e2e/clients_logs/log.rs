@@ -2,10 +2,9 @@
 //! on each broker.
 
 use super::ledger::{Entry, HEADER, Ledger};
-use chronik_client::compression::deflate;
 use chronik_client::fetcher::{Fetcher, Position, batches};
 use chronik_client::records::Unread;
-use chronik_client::{Client, EARLIEST, LATEST, Role, To, check, now};
+use chronik_client::{Client, EARLIEST, LATEST, Role, To, check};
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
 use chronik_core::ids::ProducerId;
 use chronik_e2e::client::{TIMEOUT, chronik};
@@ -15,6 +14,8 @@ use chronik_proto_kafka::api::add_partitions_to_txn::{AddPartitionsToTxnRequest,
 use chronik_proto_kafka::api::end_txn::EndTxnRequest;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use chronik_wire::compression::deflate;
+use chronik_wire::now;
 use std::time::Duration;
 
 pub const WAIT: Wait = Wait::at_most(TIMEOUT).pause_ms(50);

@@ -1,7 +1,7 @@
 //! Single sign-on, in Chromium with npm's `oidc-provider`.
 
 use super::{ADMIN, PASSWORD, Site, WAIT, WITH_CERTIFICATES};
-use chronik_client::{To, scram};
+use chronik_client::To;
 use chronik_core::security::ScramMechanism;
 use chronik_e2e::broker::{binary, free_port};
 use chronik_e2e::client::{TIMEOUT, is_missing, run};
@@ -10,6 +10,7 @@ use chronik_proto_kafka::Secret;
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
 };
+use chronik_wire::scram;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

@@ -54,7 +54,7 @@ fn java_franz_go_and_sarama_have_the_rights_of_their_users() {
         let Some(client) = client::client(name) else { continue };
         let topic = format!("app-{name}-{version}");
         let both = [("sasl-version", version), ("count", "1"), ("topic", &*topic), ("topics", &*topic)];
-        let now = chronik_client::now().0.to_string();
+        let now = chronik_wire::now().0.to_string();
         let options = [&both[..], &[("prefix", "p"), ("first-timestamp", &now), ("codec", "none")]].concat();
         for command in ["produce", "consume"] {
             let events = as_user(realm, allowed, &options, |all| client.run(command, &address, all));

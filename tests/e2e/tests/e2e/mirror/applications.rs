@@ -120,7 +120,7 @@ impl Applications {
         let turn = Turn { at: at.clone(), writers: writers.collect(), readers, processors };
         turn.writers.iter().for_each(ClientWriter::wait_for_each_partition);
 
-        let now = chronik_client::now().0.to_string();
+        let now = chronik_wire::now().0.to_string();
         for (name, codec, end) in [
             ("franz-go", "zstd", "commit"),
             ("confluent-kafka", "gzip", "abort"),

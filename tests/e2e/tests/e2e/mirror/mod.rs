@@ -10,7 +10,8 @@ mod speed;
 mod traps;
 
 use chronik_client::{Client, LATEST};
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
+use chronik_core::partition::mirrored::State;
 use chronik_e2e::broker::binary;
 use chronik_e2e::client::{self, Output, TIMEOUT};
 use chronik_e2e::connect::wait;

@@ -5,7 +5,7 @@
 use super::applications::{Access, Applications, GROUPS, TOPICS, committed};
 use super::kafka::{KAFKA_2, KAFKA_3, Kafka};
 use super::{Mirror, assert_equal, chronik, wait, write};
-use chronik_core::metadata::mirror::State;
+use chronik_core::partition::mirrored::State;
 use chronik_e2e::broker::SHORT_GROUP_TIMES;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::workload::{Rng, TOPIC, number, seeded, sleep_up_to};

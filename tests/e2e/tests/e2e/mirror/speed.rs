@@ -36,7 +36,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Writes about so many MB, and returns the number of records.
 fn fill(bootstrap: &str, megabytes: usize) -> i64 {
-    let (mut builder, mut rng) = (Builder::new(chronik_client::now()), Rng(1));
+    let (mut builder, mut rng) = (Builder::new(chronik_wire::now()), Rng(1));
     for _ in 0..BATCH_RECORDS {
         let value: Vec<u8> = (0..VALUE_BYTES).map(|_| rng.below(256) as u8).collect();
         builder.push(&RecordOut { value: Some(&value), ..RecordOut::default() });

@@ -3,7 +3,7 @@
 use super::kafka::{KAFKA_2, Kafka};
 use super::{Mirror, assert_equal, chronik, connect, create, ends, librdkafka, read, wait, write};
 use chronik_client::offsets::Offsets;
-use chronik_core::metadata::mirror::State;
+use chronik_core::partition::mirrored::State;
 use chronik_e2e::broker::{Broker, binary};
 use chronik_e2e::client::{self, TIMEOUT};
 use chronik_e2e::cluster::Cluster;
@@ -65,7 +65,7 @@ fn gaps_cut_batches_defaults_and_share_groups_are_copied() {
         chronik(there, &format!("produce compacted -k : -c {codec}"), &lines);
     }
     // A later time begins a segment, so that Kafka compacts the earlier ones.
-    chronik(there, &format!("produce compacted -k : --timestamp {}", chronik_client::now().0 + 1000), "last:0\n");
+    chronik(there, &format!("produce compacted -k : --timestamp {}", chronik_wire::now().0 + 1000), "last:0\n");
     wait("the compaction", || (values(there, "compacted").len() == 4 * 3 + 1).then_some(()));
     chronik(there, "group reset-offsets workers --share --topic large --to-offset 700", "");
     chronik(there, "group configure workers share.record.lock.duration.ms=45000", "");
@@ -223,7 +223,7 @@ fn kafka_2_has_old_formats_accepts_later_times_and_restarts_without_topics() {
     let checked = mirror.run("check old");
     assert!(!checked.ok && checked.stdout.contains("message format"), "{checked:?}");
 
-    let a_day_ahead = format!("orders --timestamp {}", chronik_client::now().0 + 24 * 60 * 60 * 1000);
+    let a_day_ahead = format!("orders --timestamp {}", chronik_wire::now().0 + 24 * 60 * 60 * 1000);
     create(there, "orders", "");
     write(there, &a_day_ahead, 0..10);
     mirror.copy("orders");

@@ -2,10 +2,10 @@
 
 mod speed;
 
-use chronik_client::schemas::decoder::SchemaId;
-use chronik_client::schemas::{Answer, Request, Schema, Source};
 use chronik_e2e::broker::Broker;
 use chronik_e2e::client::{TIMEOUT, cache, chronik, is_missing, java, run, sources};
+use chronik_wire::schemas::decoder::SchemaId;
+use chronik_wire::schemas::{Answer, Request, Schema, Source};
 
 pub const WITH_REGISTRY: &str = "registry.listen=127.0.0.1:0";
 

@@ -1,9 +1,6 @@
 //! Measures the produce rate with each level of validation. The client only repeats one request, so the broker sets the rate.
 
 use super::{WITH_REGISTRY, register};
-use chronik_client::compression::deflate;
-use chronik_client::schemas::Schema;
-use chronik_client::schemas::decoder::{SchemaId, parse};
 use chronik_core::batch::{Builder, Compression, RecordOut};
 use chronik_core::time::Timestamp;
 use chronik_e2e::broker::Broker;
@@ -11,6 +8,9 @@ use chronik_e2e::client::chronik;
 use chronik_e2e::request;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use chronik_proto_kafka::encode_request;
+use chronik_wire::compression::deflate;
+use chronik_wire::schemas::Schema;
+use chronik_wire::schemas::decoder::{SchemaId, parse};
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};

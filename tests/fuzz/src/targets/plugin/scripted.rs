@@ -4,13 +4,13 @@
 //! calls the host without holding the lock on the scripts, since the host may call back.
 
 use chronik_core::wal::Chunk;
-use chronik_host::runtime::lock;
 use chronik_plugin_abi as abi;
 use chronik_plugin_abi::{
     ck_append_args, ck_buf, ck_engine_info, ck_host, ck_log_args, ck_log_id, ck_log_info, ck_meta, ck_plugin,
     ck_read_args, ck_result, ck_segment, ck_slice, ck_start_args, ck_state, ck_usage,
 };
 use chronik_plugin_host::{HostMinor, PluginEngine, PluginOptions};
+use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::ffi::c_void;
 use std::mem::{MaybeUninit, size_of};

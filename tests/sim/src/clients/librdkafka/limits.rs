@@ -16,7 +16,7 @@ use crate::scenario::Fault;
 use crate::simulation::Simulation;
 use chronik_core::ids::{LeaderEpoch, TopicId};
 use chronik_core::txn::Identity;
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
 use chronik_proto_kafka::ErrorCode;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,7 +10,7 @@ use crate::simulation::Simulation;
 use bytes::{Buf, BufMut, Bytes};
 use chronik_core::group::subscription;
 use chronik_core::ids::{LogId, TopicId};
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
 use chronik_proto_kafka::api::heartbeat::HeartbeatRequest;
 use chronik_proto_kafka::api::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use chronik_proto_kafka::api::leave_group::{LeaveGroupRequest, MemberIdentity};

@@ -9,7 +9,7 @@ use crate::rt::SIMULATION;
 use chronik_core::group::consumer::state::ConsumerGroup;
 use chronik_core::group::roster::records::Target;
 use chronik_core::ids::{LogId, TopicId};
-use chronik_host::kafka::broker::Broker;
+use chronik_kafka::broker::Broker;
 use chronik_proto_kafka::api::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };

@@ -20,8 +20,8 @@ use crate::scenario::Protocols;
 use crate::simulation::Simulation;
 use chronik_core::group::{Coordinator, coordinator_partition};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
-use chronik_core::metadata::names::CONSUMER_OFFSETS;
-use chronik_host::kafka::broker::Broker;
+use chronik_core::names::CONSUMER_OFFSETS;
+use chronik_kafka::broker::Broker;
 use chronik_proto_kafka::api::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use chronik_proto_kafka::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,

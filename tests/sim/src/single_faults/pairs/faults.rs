@@ -13,7 +13,7 @@ use crate::single_faults::case::{Crash, FileFault};
 use crate::single_faults::injection::damage;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::raft::store::ENTRIES_LOG;
-use chronik_host::engines::disks::IDENTITY_FILE;
+use chronik_replicas::engines::disks::IDENTITY_FILE;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -11,11 +11,11 @@ use crate::clients::PATIENCE;
 use crate::disk::SimDisk;
 use crate::single_faults::WAIT_MAX;
 use crate::single_faults::operator::{REMEDIES_WORK, status_of};
-use chronik_client::operations::{Operation, Scrub};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Partition;
 use chronik_core::problems::remedy::Defect;
 use chronik_core::problems::{self, Kind, Problem, Quorum, Remedy};
+use chronik_wire::operations::{Operation, Scrub};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use crate::simulation::Simulation;
 use chronik_config::{ByteSize, Millis};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::topic_config::REPLICATION_VIA;
-use chronik_host::runtime::lock;
+use chronik_runtime::lock;
 use futures::future::join;
 use std::rc::Rc;
 use std::time::Duration;

@@ -5,12 +5,12 @@ mod faults;
 use super::*;
 use crate::engines::paired_log::PairedLog;
 use crate::engines::{ShadowStore, Shadows, is_incomplete};
-use crate::partitions::failing::Failures;
 use crate::partitions::recovery::recover;
 use crate::partitions::table::Assignment;
 use crate::partitions::tests::wait_until;
 use chronik_core::metadata::second_engine::{Move, SecondEngine, Shadow};
 use chronik_core::wal::{OpenMode, OpenOptions, Wal, WalEngine};
+use chronik_kit::failing::Failures;
 use futures_util::{FutureExt, StreamExt, stream};
 use std::sync::atomic::AtomicI64;
 
@@ -137,7 +137,7 @@ impl Node {
         self.log.table.engines().paired_log(LogId::default()).expect("it is open")
     }
 
-    fn report(&self) -> chronik_client::operations::reports::SecondLogs {
+    fn report(&self) -> chronik_wire::operations::reports::SecondLogs {
         self.log.table.describe_second_logs(LogId::default().topic)
     }
 

@@ -4,11 +4,11 @@ use super::super::opening::{Opened, open_existing};
 use super::super::{Assignment, PartitionTable};
 use crate::engines::Engines;
 use crate::engines::checkpoints::Saved;
-use crate::runtime::lock;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::pending::Pending;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::WalError;
+use chronik_runtime::lock;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -39,13 +39,13 @@ impl PartitionTable {
     }
 
     /// Like [`PartitionTable::trim_kept`], if not all uploaded records were read back. After a failure, the rest is due after a pause.
-    pub(crate) async fn trim_kept_in_part(&self, id: LogId, covered: Offset, has_failed: bool) -> bool {
+    pub async fn trim_kept_in_part(&self, id: LogId, covered: Offset, has_failed: bool) -> bool {
         let next = if has_failed { Next::AfterPause } else { Next::AtOnce };
         self.open_and_trim(id, covered, next).await.is_some_and(|(_, has_freed)| has_freed)
     }
 
     /// The start of the log of a deleted topic, if its trim is due.
-    pub(crate) async fn start_of_kept(&self, id: LogId) -> Option<Offset> {
+    pub async fn start_of_kept(&self, id: LogId) -> Option<Offset> {
         self.open_and_trim(id, Offset::ZERO, Next::AtOnce).await?.0
     }
 

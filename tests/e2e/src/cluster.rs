@@ -466,8 +466,16 @@ impl Cluster {
 
     /// A node's view of the cluster, as JSON.
     pub fn status(&self, id: usize) -> Option<Value> {
-        let answer = self.http(id, "/cluster")?;
-        serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+        let ask = |headers: &str| {
+            Request::get("/cluster").headers(headers).timeout(Duration::from_secs(5)).send(self.admin(id)).ok()
+        };
+        let mut answer = ask("")?;
+        if answer.status == 401 {
+            // With authorization, the route needs the key of the page.
+            let key = std::fs::read_to_string(self.data(id).join("page.key")).ok()?;
+            answer = ask(&format!("Authorization: Bearer {}", key.trim()))?;
+        }
+        serde_json::from_str(&answer.body).ok()
     }
 
     /// The transports of a plane's links, in the order of their nodes, as one node sees them.

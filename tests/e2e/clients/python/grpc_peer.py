@@ -22,6 +22,7 @@ MAGIC = int.from_bytes(b"CHRONIK\x01", "big")
 # Kind, flags, two reserved bytes, length of the body, number.
 HEAD = struct.Struct(">BBxxIQ")
 TIMEOUT_SECONDS = 120
+OLDEST_PEER_RELEASE = "0.5.0"
 
 
 def frame(kind: int, number: int, body: bytes) -> bytes:
@@ -44,7 +45,15 @@ def frames(messages: Iterator[bytes]) -> Iterator[tuple[int, int, bytes]]:
 def probe(channel: grpc.Channel, plane: str, own: int, other: int) -> str:
     """Opens a lane that belongs to no session. The node sends its pings back."""
     hello = link.Hello(
-        protocol_version=1, node_id=own, to=other, directory_id=bytes(16), plane=plane, transport="grpc", lanes=3, is_probe=True
+        protocol_version=1,
+        release=OLDEST_PEER_RELEASE,
+        node_id=own,
+        to=other,
+        directory_id=bytes(16),
+        plane=plane,
+        transport="grpc",
+        lanes=3,
+        is_probe=True,
     )
     outgoing: queue.Queue[bytes | None] = queue.Queue()
     outgoing.put(frame(HELLO, MAGIC, hello.SerializeToString()))

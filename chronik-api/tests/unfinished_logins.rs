@@ -113,7 +113,7 @@ fn unfinished_logins_are_bounded(tls: bool) {
                 std::thread::sleep(Duration::from_millis(100));
             }
         });
-        // For a moment, all places may be taken by clients that have just come.
+        // For a moment, all connection slots may be taken by clients that have just come.
         let end = Instant::now() + Duration::from_secs(4);
         let mut output = log_in();
         while !output.status.success() && Instant::now() < end {

@@ -6,7 +6,7 @@ use crate::values;
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, Topic};
 use std::collections::BTreeMap;
 
-/// A place in a partition, and the ends of its log.
+/// An offset in a partition, and the ends of its log.
 #[derive(Clone, Copy)]
 pub struct Found {
     pub start: i64,
@@ -21,7 +21,7 @@ impl Found {
     }
 }
 
-/// A place in the log of a partition.
+/// Specifies an offset in the log of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     Earliest,
@@ -45,12 +45,12 @@ impl Place {
         }
     }
 
-    /// The place at the time that an option contains.
+    /// Specifies the offset at the time that an option contains.
     pub fn at_time(option: &str, text: &str, now_ms: i64) -> Result<Self, Failure> {
         values::time(text, now_ms).map(Self::Time).map_err(|why| Failure::usage(format!("{option}: {why}")))
     }
 
-    /// Finds this place in each partition.
+    /// Finds this offset in each partition.
     pub fn find(self, client: &mut Client, topic: &Topic) -> Result<BTreeMap<i32, Found>, ClientError> {
         let mut ask = |timestamp| client.offsets(topic, timestamp);
         let all = [ask(EARLIEST)?, ask(self.timestamp())?, ask(LATEST)?];
@@ -70,7 +70,7 @@ impl Place {
         }
     }
 
-    /// The offset of this place in a partition. `found` is the offset for [`Place::timestamp`].
+    /// The offset that this specifies in a partition. `found` is the offset for [`Place::timestamp`].
     pub fn resolve(self, found: i64, end: i64) -> i64 {
         match self {
             Place::At(offset) => offset,

@@ -8,7 +8,7 @@
 //! | differs from some offset on, after an unclean election | loses the files that end above that offset |
 //! | lacks records in the range that is new since an earlier run | begins again, since it may lack a tombstone or a marker |
 //! | lacks records that are new since an unfinished run | the same, if the copy began more than `delete.retention.ms` ago |
-//! | has lost an object of its remote tier | gets batches without records there, and notes their offsets |
+//! | has lost an object of its remote tier | gets batches without records there, and stores their offsets |
 
 use crate::BackupError;
 use crate::manifest::{Began, LogCopy, Missing, Part, Stored};

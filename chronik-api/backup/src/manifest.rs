@@ -61,7 +61,7 @@ pub struct Manifest {
     pub delete_after_ms: Option<u64>,
 }
 
-/// The place of a file within a later one of its partition. That may have been joined with others, too.
+/// The position of a file within a later one of its partition. That may have been joined with others, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inside {
     pub file: Stored,
@@ -177,7 +177,7 @@ impl Manifest {
         self.logs.iter().flat_map(of_log).collect()
     }
 
-    /// The lowest format that holds this state. A cluster that has not been migrated may have no marks.
+    /// The lowest format that holds this state. A cluster that has not been migrated may have no log identities.
     fn format(&self) -> u32 {
         if !self.selection.is_empty() {
             return FORMAT;

@@ -12,8 +12,8 @@ use std::ops::Range;
 const SMALL_BELOW_BYTES: u64 = 8 << 20;
 /// The last files of a partition wait until they are so many.
 const LAST_FILES_MIN: usize = 4;
-/// A run joins up to this much, and four times what it has copied. The originals need their room until it ends, and the backup of
-/// an earlier release may consist of small files.
+/// A run joins up to this much, and four times what it has copied. The originals need their space until it ends, and
+/// the backup of an earlier release may consist of small files.
 const BYTES_PER_RUN: u64 = 1 << 30;
 
 /// The parts that are due to be joined.

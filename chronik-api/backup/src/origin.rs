@@ -27,7 +27,7 @@ pub fn check(store: &Store, backup: &Manifest, view: &View) -> Result<(), Backup
             view.image.cluster_id()
         )));
     }
-    // Releases without marks know only the first history.
+    // Releases without log identities know only the first history.
     let (was, is) = (backup.mark.as_ref().map_or(History::default(), |mark| mark.history), view.history());
     if was != is {
         return Err(BackupError::Refused(format!(

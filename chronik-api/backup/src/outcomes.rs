@@ -6,8 +6,8 @@
 //! holds if the marker is in an object that is lost.
 //!
 //! A marker can only be lost where the leader epoch changes, where records are missing, or at the end of the copy. For each
-//! transaction that is open at such a place, a run asks the leader what consumers get. If the markers of the copy would give
-//! another result, the restore takes these batches out of their transaction. Offsets stay.
+//! transaction that is open at such an offset, a run asks the leader what consumers get. If the markers of the copy
+//! would give another result, the restore takes these batches out of their transaction. Offsets stay.
 
 use crate::BackupError;
 use crate::manifest::{LogCopy, Part};

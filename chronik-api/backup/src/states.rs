@@ -1,6 +1,6 @@
 //! The earlier states of a backup. A run keeps the state that it replaces, so that a run after a mistake destroys nothing.
 //!
-//! States share their files. An earlier state therefore needs room only for what the later ones lack.
+//! States share their files. An earlier state therefore needs space only for what the later ones lack.
 
 use crate::BackupError;
 use crate::manifest::{LogCopy, Manifest, Stored};

@@ -29,7 +29,7 @@ impl DryRun {
         Ok(())
     }
 
-    /// Like [`DryRun::announce`], for any place.
+    /// Like [`DryRun::announce`], for a target other than a cluster.
     pub fn announce_at(self, place: &str, what: &str) {
         let line = match self.is_on {
             true => format!("{place}: would {what}. Nothing is changed, because of --dry-run."),

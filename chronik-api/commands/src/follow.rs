@@ -18,7 +18,7 @@ impl Waiting {
         self.began.elapsed()
     }
 
-    /// Notes that the cluster has made progress.
+    /// Records that the cluster has made progress.
     pub fn advance(&mut self) {
         self.advanced_at = Instant::now();
     }

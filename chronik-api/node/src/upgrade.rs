@@ -1,7 +1,7 @@
 //! The state of an upgrade: the releases of the nodes, and which features are not finalized since when.
 //!
-//! The metadata has no times. So each node notes when it first ran with levels that were not finalized, in a file that exists
-//! only until they are.
+//! The metadata has no times. So each node records when it first ran with levels that were not finalized, in a file
+//! that exists only until they are.
 
 use crate::assemble::notes;
 use crate::cluster::links::ClusterLinks;
@@ -32,7 +32,7 @@ struct Note {
 }
 
 impl Note {
-    /// The note for this image. The former one holds while one of its levels is not finalized.
+    /// The content of the state file for this image. The former one holds while one of its levels is not finalized.
     fn next(former: Option<Self>, image: &Image, now: Timestamp) -> Option<Self> {
         let left = unfinalized(image);
         let is_left = |(name, level): (&String, &i64)| {
@@ -64,7 +64,7 @@ pub struct Upgrade {
 }
 
 impl Upgrade {
-    /// Reads the note, and keeps it up to date until the metadata stops.
+    /// Reads the state file, and keeps it up to date until the metadata stops.
     pub async fn follow(self: Arc<Self>, broker: &Broker) {
         let (config, runtime) = (&broker.config, broker.runtime.clone());
         let file = config.has_data_dir().then(|| config.node.data_dir.join(FILE));
@@ -141,7 +141,7 @@ impl Upgrade {
         };
         let left = unfinalized(&image);
         let (summary, todo) = upgrade_summary(&left, self.unfinalized_for(now));
-        // The note follows the image by a moment.
+        // The state file is updated shortly after the image.
         let since_ms = (!left.is_empty()).then(|| self.since_ms().unwrap_or(now.0));
         let (nodes, unfinalized) = (image.brokers().keys().map(node).collect(), left.iter().map(feature).collect());
         status::Upgrade { nodes, unfinalized, since_ms, summary, todo }

@@ -109,7 +109,8 @@ impl WithFaults {
         Some((header, subject))
     }
 
-    /// While a rule needs the partitions of fetches, the client gets no session, as if the broker had no room for one.
+    /// While a rule needs the partitions of fetches, the client gets no session, as if the broker had no free slot for
+    /// one.
     fn fetch(&mut self, mut frame: Bytes, header: RequestHeader, subject: Subject) -> Result<Answer, Close> {
         let needs_full = self.control.rules().need_full_fetches(&subject, Instant::now());
         match self.read::<FetchRequest>(&frame).filter(|_| needs_full) {

@@ -90,7 +90,7 @@ pub(super) async fn watch(broker: Arc<Broker>, obstacles: Arc<OwnObstacles>, adm
     loop {
         let before = received();
         sleep(SILENCE).await;
-        // Clients on this machine may still get through, so only a test ends the obstacle.
+        // Clients on this machine may still get through, so only a test clears the demotion reason.
         let is_due = is_suspected || received() == before && test_at <= Instant::now();
         let fault = if is_due { unreached(&broker, &admission).await } else { None };
         if is_due {

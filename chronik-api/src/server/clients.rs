@@ -43,7 +43,7 @@ pub struct BoundListener {
 }
 
 /// New connections that wait in the queue of a socket. After a restart of the broker, all clients connect at once, and those that
-/// find no room try again only after a second. Linux allows 4096 by default (net.core.somaxconn).
+/// find the queue full try again only after a second. Linux allows 4096 by default (net.core.somaxconn).
 const BACKLOG: i32 = 4_096;
 
 /// Reads the certificates of a listener.

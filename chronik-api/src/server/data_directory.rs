@@ -21,7 +21,7 @@ const FILE: &str = "test-write";
 /// The registration has a record for each partition. The engine lets it use half of the free space.
 const PARTITIONS_PER_MIB: usize = 4096;
 
-/// Why a single broker does not start whose metadata has refused a write. `None` if the data directory has room.
+/// Why a single broker does not start whose metadata has refused a write. `None` if the data directory has free space.
 pub(super) fn lacks_room(config: &Config, engine: &dyn WalEngine, partitions: usize) -> Option<ServeError> {
     let free = engine.usage().device_free_bytes.filter(|_| config.has_data_dir())?;
     let needed_mib = 1 + (partitions / PARTITIONS_PER_MIB) as u64;

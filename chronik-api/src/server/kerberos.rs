@@ -217,7 +217,7 @@ pub fn probes(config: &Config, logins: &Arc<Logins>) -> Vec<Probe> {
     probes
 }
 
-/// Counts the lacking keys, and reports an obstacle while the probes keep failing. Runs forever.
+/// Counts the lacking keys, and reports a demotion reason while the probes keep failing. Runs forever.
 pub async fn watch(broker: Arc<Broker>, observed: Arc<Observed>) {
     // The probes have been repeated already.
     let mut episode = Episode::new(Duration::ZERO);
@@ -226,7 +226,7 @@ pub async fn watch(broker: Arc<Broker>, observed: Arc<Observed>) {
         if let Some(cluster) = &broker.cluster {
             let fault = observed.lasting_login_fault();
             cluster.obstacles.observe(Obstacle::Kerberos, &mut episode, broker.runtime.monotonic(), fault.clone());
-            // The cause may have changed, and a run that has panicked may have left the obstacle.
+            // The cause may have changed, and a run that has panicked may have left the demotion reason set.
             if fault.is_some() || !episode.is_on() {
                 cluster.obstacles.set(Obstacle::Kerberos, fault);
             }

@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_chronik");
-/// The place of a process that is not one of the three nodes.
+/// The index of a process that is not one of the three nodes.
 const SPARE: usize = 4;
 
 /// The ports of a process: for clients, administration, Raft and replication.

@@ -6,7 +6,7 @@ use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest};
 
 const PARTITIONS: i32 = 4;
 
-/// A batch for each partition. The engine has room for only one of them.
+/// A batch for each partition. The engine has space for only one of them.
 fn large_request(acks: i16) -> ProduceRequest {
     let records = sealed(batch(&[&"x".repeat(700_000)]));
     let data = |index| PartitionProduceData { index, records: Some(records.clone().into()) };

@@ -1,4 +1,4 @@
-//! A storage engine that needs room, while topics have records in an object store.
+//! A storage engine that needs free space, while topics have records in an object store.
 
 use crate::broker::*;
 use crate::undo::{delete, listed, restore};
@@ -160,7 +160,7 @@ async fn a_topic_with_uploaded_records_is_not_erased_because_its_undo_does_not_f
     let store = tempfile::tempdir().expect("a directory");
     let broker = start_with_store(store.path()).await;
     let mut client = Client::to(&broker).await;
-    // The metadata shares the engine. It needs room for each partition to keep a topic, but not to erase it.
+    // The metadata shares the engine. It needs space for each partition to soft-delete a topic, but not to erase it.
     client.create_topic("tiered", 200, &[("remote.storage.enable", "true")]).await;
     client.create_topic("local", 200, &[]).await;
     client.create_topic("filling", 1, &[]).await;

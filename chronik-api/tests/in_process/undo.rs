@@ -304,12 +304,12 @@ async fn kept_data_is_erased_although_the_metadata_has_no_room_either() {
     }
     write(&mut client, "deleted", 0, &"x".repeat(300_000)).await;
     delete(&mut client, "deleted").await;
-    // To the last bytes, and again when the broker has made room.
+    // To the last bytes, and again when the broker has freed space.
     let mut written = 0;
     until("the topic is erased", async || {
         let is_erased = listed(&mut client).await.is_empty();
         for bytes in [200_000, 20_000, 2_000, 200, 0] {
-            // The room may appear at any of these sizes, so the headers count, too.
+            // The space may be freed at any of these sizes, so the headers count, too.
             let records = sealed(batch(&[&"x".repeat(bytes)]));
             while client.produce("t", -1, records.clone()).await.error_code == 0 {
                 written += records.len();

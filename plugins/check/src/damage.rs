@@ -26,7 +26,7 @@ use tempfile::TempDir;
 
 /// Number of damages of each kind, over all files.
 const DAMAGES: u64 = 60;
-/// The same for the rule about setting logs aside, which takes longer.
+/// The same for the rule about quarantining logs, which takes longer.
 const DAMAGES_SET_ASIDE: u64 = 24;
 /// Number of runs in the damaged log.
 const RUNS: i64 = 60;
@@ -176,7 +176,7 @@ fn found_in(judge: &Judge, directory: &Path) -> Option<Snapshot> {
     found.ok()?.ok()
 }
 
-/// Damages a log in many ways until the engine reports it, and sets the log aside.
+/// Damages a log in many ways until the engine reports it, and quarantines the log.
 pub(crate) fn set_aside(judge: &Judge) {
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
@@ -190,7 +190,7 @@ pub(crate) fn set_aside(judge: &Judge) {
         let copy = copy.path().join("data");
         copy_tree(&directory, &copy).unwrap_or_else(|error| io_failure(error));
         damage(&copy.join(file), &mut rng).unwrap_or_else(|error| io_failure(error));
-        // If the engine does not start at all, no log can be set aside.
+        // If the engine does not start at all, no log can be quarantined.
         let Ok(engine) = judge.subject.start(&copy) else { continue };
         if !block_on(reports_damage(&engine)) {
             continue;

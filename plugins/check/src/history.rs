@@ -173,7 +173,7 @@ impl History {
         history.overlapping_calls();
         let mut removals = vec![Step::Delete(CHANGED_LOG)];
         if abilities.sets_aside {
-            // Twice, because the second call also removes what the first one has set aside.
+            // Twice, because the second call also removes what the first one has quarantined.
             removals.extend([Step::Aside(CHANGED_LOG), Step::Aside(CHANGED_LOG), Step::Delete(CHANGED_LOG)]);
         }
         for removal in removals {

@@ -1,7 +1,8 @@
 //! Rules that interrupt every call which changes a log, at its system calls.
 //!
-//! An engine executes a history once, while a [`Watch`] notes its files. Then a new engine is started on what a kill or a
-//! power failure would have left at each point. It must find a state that the contract allows, and go on from there.
+//! An engine executes a history once, while a [`Watch`] records its files. Then a new engine is started on what a kill
+//! or a power failure would have left at each point. It must find a state that the contract allows, and go on from
+//! there.
 
 pub(crate) mod faults;
 
@@ -223,7 +224,7 @@ impl Executed {
     }
 }
 
-/// Remains of an interrupted call may only show when the log is created again, or appended to and opened again.
+/// Leftovers of an interrupted call may only show when the log is created again, or appended to and opened again.
 fn go_on(actor: &mut Actor, expected: Expected) {
     let mut history = History::after(expected, 2);
     if !history.expected.logs.contains_key(&CHANGED_LOG) {

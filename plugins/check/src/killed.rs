@@ -63,7 +63,7 @@ pub(crate) fn creating(judge: &Judge) {
     });
 }
 
-/// Creates, sets aside and deletes the same few logs repeatedly. Data that was set aside must not interfere, and a
+/// Creates, quarantines and deletes the same few logs repeatedly. Quarantined data must not interfere, and a
 /// deletion removes it too.
 pub(crate) fn setting_aside(judge: &Judge) {
     kill_often(judge, |history| {

@@ -1,4 +1,5 @@
-//! The rule about the remains of a long replacement. An engine may remove them in the background, while the log is in use.
+//! The rule about the leftovers of a long replacement. An engine may remove them in the background, while the log is in
+//! use.
 
 use crate::actor::Actor;
 use crate::examine;
@@ -14,7 +15,7 @@ use futures::executor::block_on;
 
 /// The replaced run has so many records, and the replacement has a run for each.
 const RECORDS: i64 = 1500;
-/// So many engines start on the remains. The scheduler decides how much of them is left at the first append.
+/// This many engines start on the leftovers. The scheduler decides how much of them is left at the first append.
 const STARTS: u64 = 8;
 
 pub(crate) fn replacement(judge: &Judge) {

@@ -1,7 +1,7 @@
-//! Watches an engine in this process. Before each of its system calls that changes a file, it notes what a crash would
-//! leave. It can also delay a sync, and let a call fail.
+//! Watches an engine in this process. Before each of its system calls that changes a file, it records what a crash
+//! would leave. It can also delay a sync, and let a call fail.
 //!
-//! Syncs are only noted and never made, so these rules do not wait for a disk.
+//! Syncs are only recorded and never made, so these rules do not wait for a disk.
 
 mod files;
 mod scan;
@@ -224,7 +224,8 @@ fn locked(watched: &Mutex<Option<Watched>>) -> MutexGuard<'_, Option<Watched>> {
 /// the lock, because its call would wait for that thread.
 pub(crate) struct Watch {
     watched: Arc<Mutex<Option<Watched>>>,
-    /// Asks a thread that is not watched for a point between two steps. It drops the sender when it has noted it.
+    /// Asks a thread that is not watched for a point between two steps. It drops the sender when it has recorded the
+    /// point.
     step_ends: Sender<Sender<()>>,
 }
 
@@ -286,7 +287,7 @@ impl Watch {
         self.with(|watched| watched.progress = progress);
     }
 
-    /// Notes a point between two steps.
+    /// Records a point between two steps.
     pub fn end_step(&self, progress: Progress) {
         self.begin_step(progress);
         let (noted, wait) = channel();
@@ -323,8 +324,8 @@ impl Watch {
         });
     }
 
-    /// Notes that the engine has just reported this progress, without the delayed sync. Notes nothing if that may have
-    /// returned, or if other calls have followed it.
+    /// Records that the engine has just reported this progress, without the delayed sync. Records nothing if that may
+    /// have returned, or if other calls have followed it.
     pub fn note_reported(&self, progress: Progress) {
         self.with(|watched| {
             let is_last = |sync: &DelayedSync| sync.since.elapsed() < DELAY_MAX && sync.points == watched.points.len();

@@ -455,7 +455,7 @@ static int note_add(plain_log *log, int64_t end) {
 static void mark_synced(plain_log *log, uint64_t at) {
     if (log->synced_at >= at) return;
     log->synced_at = at;
-    /* If there is no room for the note, the next one says it as well. */
+    /* If there is no space for the note, the next one says it as well. */
     (void)!note_add(log, log->end);
 }
 
@@ -1196,7 +1196,7 @@ static int keep_one(engine *engine, const char *file, const char *name, uint64_t
 /* Removes the data files of a log except those of one generation. UINT64_MAX removes all. */
 static int remove_data(engine *engine, const char *name, uint64_t but) { return each_data(engine, name, remove_one, but); }
 
-/* Removes the data that was set aside of a log. Returns errno. */
+/* Removes the quarantined data of a log. Returns errno. */
 static int remove_aside(engine *engine, const char *name) {
     char aside[NAME_BYTES + 16], meta[NAME_BYTES + 24];
     snprintf(aside, sizeof aside, "%s.damaged", name);

@@ -6,7 +6,7 @@
  *   NAME          a log. It exists if and only if this directory does.
  *   NAME.new      a log that is being created
  *   NAME.deleted  a log that is being deleted
- *   NAME.damaged  a log that was set aside; never read
+ *   NAME.damaged  a quarantined log; never read
  *
  * Each call changes which logs exist with one rename, and then syncs the engine's directory. So it is atomic and
  * durable. engine_start removes what an interrupted call has left.

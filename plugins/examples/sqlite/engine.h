@@ -1,8 +1,8 @@
 /*
- * A storage engine on SQLite, with segments, their replacement, and setting aside. Read the files in this order:
+ * A storage engine on SQLite, with segments, their replacement, and quarantine. Read the files in this order:
  *
  *   engine.h  this overview, and the types that the files share
- *   engine.c  the function table, and the calls that create, open, delete and set aside logs
+ *   engine.c  the function table, and the calls that create, open, delete and quarantine logs
  *   log.c     the calls on an open log
  *   index.c   a log's runs and segments in memory; no locks and no I/O
  *   jobs.c    the threads that write, read and sync
@@ -12,7 +12,7 @@
  *   files.c   checksums, syncs, and the texts and buffers of results
  *
  * Each log has a directory with a database of its own. So damage concerns one log, and one rename creates, deletes or
- * sets aside a log.
+ * quarantines a log.
  *
  * SQLite blocks, and the calls on a log must not. So a change has three steps:
  *

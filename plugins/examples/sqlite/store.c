@@ -152,7 +152,7 @@ int32_t verify_rows(store *db, statement query, int64_t expected, const char *wh
 
 /* ---- Runs ---- */
 
-/* Covers the id too, so a row in the wrong place is damaged. The checksum of the run's bytes continues this one. */
+/* Covers the id too, so a row in the wrong position is damaged. The checksum of the run's bytes continues this one. */
 uint32_t head_crc(const run *of) {
     int64_t numbers[] = {of->id, of->base, of->next, of->epoch, of->max_timestamp, of->bytes};
     return crc_add(0, numbers, sizeof numbers);

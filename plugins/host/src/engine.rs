@@ -141,7 +141,7 @@ impl WalEngine for PluginEngine {
             // SAFETY: the engine is not closed while the lock is held.
             watched.call(Function::Usage, || unsafe { (functions.engine_usage)(engine.0, &raw mut given) });
         }
-        // A file system without a size reports zeros. Its room is unknown.
+        // A file system without a size reports zeros. Its free space is unknown.
         let has_size = given.has_device != 0 && (given.device_total_bytes > 0 || given.device_free_bytes > 0);
         Usage {
             logs: given.logs,

@@ -70,7 +70,7 @@ impl Kept {
         state >> GENERATION_SHIFT << GENERATION_SHIFT | numbers::first(KEPT, self.index)
     }
 
-    /// Counts another `keep` during a pending append. Returns whether the counter had room.
+    /// Counts another `keep` during a pending append. Returns whether the counter was below its maximum.
     pub fn keep_again(&self) -> bool {
         let more = |state: u64| (state & KEEP_COUNT < KEEP_COUNT).then_some(state + 1);
         self.state.try_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()

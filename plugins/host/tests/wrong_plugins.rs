@@ -627,7 +627,7 @@ fn a_log_is_closed_before_it_is_set_aside_and_failures_are_reported() {
     assert_eq!(wrong.open().state().end, Offset(0), "a new log must be empty");
     drop((wal, wrong));
 
-    // A log that is out of service can be set aside too; this is the main use.
+    // A log that is out of service can be quarantined too; this is the main use.
     let wrong = start_with_long_deadlines("fails to sync").expect("it starts");
     let wal = wrong.open();
     assert!(append(&*wal, 0).is_ok_and(|pending| block_on(pending).is_ok()));

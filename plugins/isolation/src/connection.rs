@@ -36,9 +36,9 @@ const ROUNDS_MAX: usize = 3;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A process sends a sign of life twice a second. It hangs if it sends nothing for this long.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// After the engine had no room, appends are refused for this long, or until it has more room.
+/// After the engine had no free space, appends are refused for this long, or until it has more space.
 const FULL_FOR: Duration = Duration::from_secs(10);
-/// Free space that counts as more room.
+/// The increase of free space after which appends are accepted again.
 const ROOM_BYTES: u64 = 1 << 20;
 
 pub(crate) type Answer = Result<Message, Failure>;
@@ -76,7 +76,7 @@ struct Calls {
     /// Stands still while the broker itself is stopped, so that the process is not blamed for that.
     clock: Duration,
     usage: Usage,
-    /// When the engine had no room, and its usage then.
+    /// When the engine had no free space, and its usage then.
     full: Option<(Duration, Usage)>,
     has_stored_records: bool,
     /// The process is stopped for an upgrade.

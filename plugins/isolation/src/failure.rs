@@ -12,7 +12,7 @@ numbered! {
         Corrupt,
         /// The log must be opened again.
         Failed,
-        /// Like `Failed`. The engine had no room for an append that the broker had already accepted.
+        /// Like `Failed`. The engine had no free space for an append that the broker had already accepted.
         NoRoom,
         Closed,
         Full,

@@ -30,7 +30,7 @@ pub(crate) struct RemoteLog {
     verify: Option<Verify>,
 }
 
-/// Notes the first failure that lasts until the log is opened again.
+/// Records the first failure that lasts until the log is opened again.
 fn note(mirror: &Mutex<Mirror>, why: Failure) -> WalError {
     if matches!(why.code, Code::Failed | Code::NoRoom) {
         lock(mirror).failed.get_or_insert_with(|| why.clone());

@@ -6,7 +6,7 @@ use std::fmt;
 use crate::limits::COMPARISON_STEPS_MAX;
 use crate::text::excerpt;
 
-/// Why a text is not accepted as a schema. The message names the place, the cause and the remedy.
+/// Why a text is not accepted as a schema. The message names the schema path, the cause and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SchemaError {
     /// The text breaks a rule of its format, or refers to something that is missing.

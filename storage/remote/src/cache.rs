@@ -71,7 +71,7 @@ impl Cache {
         })
     }
 
-    /// Notes a download. Returns the blocking job that writes the chunk, if it is to be written.
+    /// Records a download. Returns the blocking job that writes the chunk, if it is to be written.
     pub fn writer(self: &Arc<Self>, id: u64, content: Bytes) -> Option<impl FnOnce() + use<>> {
         let (mut state, cache, bytes) = (self.state(), self.clone(), content.len() as u64);
         if state.remember(id, bytes, self.bytes * REMEMBERED_SIZES) || state.writes == WRITES_MAX || bytes > self.bytes
@@ -108,7 +108,7 @@ impl Cache {
         let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&self.path)?;
         let disk = rustix::fs::fstatvfs(&file)?;
         if disk.f_bavail < disk.f_blocks / FREE_FRACTION {
-            // The logs need the room.
+            // The logs need the space.
             file.set_len(0)?;
             return Err(io::ErrorKind::StorageFull.into());
         }

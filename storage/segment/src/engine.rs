@@ -75,7 +75,7 @@ struct Logs {
     /// Logs that could not be opened. A sync of their own files may have failed, so these may lack data that is durable
     /// only in the journal. Those that are not `known` could not be created, and may have an empty directory.
     untrusted: BTreeSet<LogId>,
-    /// The remains that may exist.
+    /// The quarantined logs that may exist.
     remains: BTreeSet<Name>,
 }
 
@@ -225,7 +225,7 @@ impl SegmentEngine {
     }
 }
 
-/// What the deletion of a log does with its set-aside copy.
+/// What the deletion of a log does with its quarantined copy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Aside {
     Delete,
@@ -387,14 +387,15 @@ impl Engine {
         }
         self.logs().forget(id);
         self.shared.disk.sync_dir(Path::new(ROOT))?;
-        // A crash may have left names in the folder that are not durable, and no start recovers remains.
+        // A crash may have left names in the folder that are not durable, and no start recovers quarantined logs.
         match self.shared.disk.sync_dir(&remains::folder(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(name),
         }
     }
 
-    /// Removes the directories of a log that does not exist: its creation may have failed, or it may have been set aside.
+    /// Removes the directories of a log that does not exist: its creation may have failed, or it may have been
+    /// quarantined.
     fn remove_remains(&self, id: LogId, aside: Aside) -> io::Result<()> {
         if self.logs().untrusted.contains(&id) {
             self.remove_if_there(id, Path::new(&id.to_string()))?;

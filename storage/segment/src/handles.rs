@@ -178,7 +178,7 @@ impl Open {
     /// least recently used ones are removed, without a search through all files.
     fn close(&mut self, count_max: usize, may_close: impl Fn(&Slot) -> bool) -> Vec<Slot> {
         let mut closed = Vec::new();
-        // In the first turn every file may be spared.
+        // The first pass may skip every file.
         for _ in 0..2 * self.order.len() {
             if closed.len() == count_max {
                 break;

@@ -115,7 +115,7 @@ const BOOKMARKS_MAX: usize = 32;
 struct Inner {
     /// Cause of a failed append or sync. The log must be opened again to recover.
     failed: Option<Cause>,
-    /// In a failed log: the place of the first ordered run that will never be written.
+    /// In a failed log: the position of the first ordered run that will never be written.
     unwritten_from: Option<Place>,
     offsets: Offsets,
     /// In order. The last segment may be the one that receives appends.

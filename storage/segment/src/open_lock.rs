@@ -1,4 +1,4 @@
-//! Allows one lifecycle call (open, delete, set aside) per log at a time. Further calls wait.
+//! Allows one lifecycle call (open, delete, quarantine) per log at a time. Further calls wait.
 
 use chronik_base::ids::LogId;
 use chronik_base::pending::{Done, Pending, Started};

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | segments are missing before another one | a segment with one invalid frame for their offsets: a *stand-in* |
 //! | a frame that opening reads is invalid, and it or a later one in its file has a valid header | an index file that covers it |
-//! | the last frames of a segment before another one are lost | a stand-in for them. Their remains move to a file `.cut` |
+//! | the last frames of a segment before another one are lost | a stand-in for them. Their corrupt data moves to a file `.cut` |
 //!
 //! Reads of the range then fail like those of any damaged frame. The offsets of a damaged end of the last segment are unknown,
 //! so the log stays closed until the caller asks for its truncation.
@@ -32,7 +32,7 @@ pub const STAND_IN: Bytes = Bytes::from_static(b"missing");
 pub const STAND_IN_CHECKSUM: u32 = 0;
 pub const STAND_IN_BYTES: u64 = HEADER_BYTES as u64 + 7;
 
-/// The remains that are moved, at most. They are held in memory.
+/// The maximum size of the corrupt data that is moved. It is held in memory.
 const CUT_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -96,7 +96,7 @@ impl SegmentFile {
     }
 }
 
-/// A run without its payload, and its place in the file.
+/// A run without its payload, and its position in the file.
 #[derive(Clone, Copy, Debug)]
 pub struct RunInfo {
     pub base: Offset,

@@ -1,16 +1,16 @@
 //! Makes logs durable: a queue of waiting logs and a few jobs that process it.
 //!
 //! **Group commit.** A log is in the queue or being synced at most once. Calls that arrive meanwhile wait for the next
-//! round, which begins when the current one ends and covers all of them. Logs that wait at the same time are
-//! *gathered*: one sync of the [`crate::journal`] makes the small rounds durable together. The other rounds are synced
-//! in their own files, in parallel if there are enough threads. Only one job gathers at a time, and logs that arrive
-//! meanwhile form its next round. So the busier the logs are, the more of them share a sync. If the journal cannot
-//! accept rounds, each log is synced individually or, if many logs wait and the options allow it, the whole file system
-//! is synced. Jobs of the syncer wait only for the device.
+//! round, which begins when the current one ends and covers all of them. The writes of logs that wait at the same time
+//! are *coalesced*: one sync of the [`crate::journal`] makes the small rounds durable together. The other rounds are
+//! synced in their own files, in parallel if there are enough threads. Only one job coalesces at a time, and logs that
+//! arrive meanwhile form its next round. So the busier the logs are, the more of them share a sync. If the journal
+//! cannot accept rounds, each log is synced individually or, if many logs wait and the options allow it, the whole file
+//! system is synced. Jobs of the syncer wait only for the device.
 //!
-//! **Many threads.** Gathering is serial, so with many threads the gathering job does only what it must. Other jobs sync
-//! the large rounds meanwhile, and report the durable ones. The next gathering begins when all are reported, so that it
-//! covers these logs, too.
+//! **Many threads.** Write coalescing is serial, so with many threads the coalescing job does only what it must. Other
+//! jobs sync the large rounds meanwhile, and report the durable ones. The next coalescing begins when all are reported,
+//! so that it covers these logs, too.
 
 use crate::disk::{Disk, Shortage};
 use crate::journal::{JournalOutcome, PendingRound};
@@ -26,9 +26,9 @@ use std::time::Duration;
 pub struct Syncer {
     threads_max: usize,
     gathered_max: usize,
-    /// `None` if the gathering job reports all rounds itself.
+    /// `None` if the coalescing job reports all rounds itself.
     reports_per_job: Option<usize>,
-    /// Time between a sync that many logs shared and the next gathering.
+    /// Time between a sync that many logs shared and the next write coalescing.
     gather_wait: Duration,
     /// Number of waiting logs from which the whole file system is synced; `None` if this is not allowed.
     filesystem_from_logs: Option<usize>,
@@ -51,7 +51,7 @@ struct Queue {
     waiting: VecDeque<Arc<SegmentLog>>,
     /// Rounds that have begun and are to be synced in their own files.
     in_place: VecDeque<PendingRound>,
-    /// Logs whose rounds begin with direct writes. These wait for the device, so they are not gathered.
+    /// Logs whose rounds begin with direct writes. These wait for the device, so they are not coalesced.
     direct: VecDeque<Arc<SegmentLog>>,
     /// `direct` and `waiting` take turns, so that neither waits for ever.
     has_direct_turn: bool,
@@ -59,7 +59,7 @@ struct Queue {
     to_report: VecDeque<Vec<PendingRound>>,
     /// Number of such shares that wait or are being reported.
     reporting: usize,
-    /// A job is gathering, or a delayed gathering is scheduled.
+    /// A job is coalescing writes, or a delayed coalescing is scheduled.
     gathering: bool,
     running: usize,
     /// Jobs of [`Syncer::run_beside`] and [`Syncer::set_timer`] that have not begun.
@@ -67,7 +67,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// Whether a job or a timer will take the waiting logs when the present gathering is complete.
+    /// Whether a job or a timer will take the waiting logs when the present coalescing is complete.
     fn is_gathering(&self) -> bool {
         self.gathering || self.reporting > 0
     }
@@ -273,7 +273,7 @@ impl Syncer {
         // If rounds must be synced in their own files, or the next batch is full, no extra delay is needed.
         let waits = many && queue.in_place.is_empty() && queue.waiting.len() < self.gathered_max;
         queue.gathering = waits;
-        // This job continues with one of them or gathers the waiting logs.
+        // This job continues with one of them or coalesces the writes of the waiting logs.
         let alone = if waits || shared.journal.is_ready() { 0 } else { queue.waiting.len() };
         let count = (queue.in_place.len() + alone).min(self.threads_max);
         drop(queue);

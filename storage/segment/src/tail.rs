@@ -172,7 +172,7 @@ impl Tail {
         self.runs.iter_mut().filter(|run| run.segment == from).for_each(|run| run.segment = to);
     }
 
-    /// Removes the unwritten runs of a log that can no longer write. Returns the place of the first one.
+    /// Removes the unwritten runs of a log that can no longer write. Returns the position of the first one.
     pub fn drop_unwritten(&mut self) -> Option<Place> {
         let first = self.runs.get(self.written).map(TailRun::place);
         self.runs.truncate(self.written);

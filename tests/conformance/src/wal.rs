@@ -4,9 +4,9 @@
 //! crate::wal_suite!(MyStore::new());
 //! ```
 //!
-//! creates a test for each rule. A [`Store`] is the place where an engine keeps its logs. Rules start engines on it, and if the
-//! store supports it, check its state after a killed process or a power failure. Rules about durability apply according to the
-//! engine's [`chronik_base::wal::Capabilities`].
+//! creates a test for each rule. A [`Store`] is the location where an engine keeps its logs. Rules start engines on it,
+//! and if the store supports it, check its state after a killed process or a power failure. Rules about durability
+//! apply according to the engine's [`chronik_base::wal::Capabilities`].
 
 mod append;
 mod change;
@@ -31,7 +31,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-/// The place where an engine keeps its logs.
+/// The location where an engine keeps its logs.
 pub trait Store: Send + Sync {
     /// Starts an engine on the store. Earlier engines on it are closed.
     fn start(&self) -> Arc<dyn WalEngine>;

@@ -18,7 +18,7 @@ const INSTALLED: [&str; 2] = ["tests/e2e/prepare", "tests/e2e/clients"];
 /// The beginnings of the variables that change builds or tests.
 const VARIABLES: [&str; 8] =
     ["CHRONIK_", "PROPTEST_", "CARGO_PROFILE_", "CARGO_ENCODED_", "RUSTFLAGS", "RUSTDOCFLAGS", "CC", "CFLAGS"];
-/// These only name places. The runner sets them, and the part `portable` is another run below it.
+/// These only name paths. The runner sets them, and the part `portable` is another run below it.
 const PLACES: [&str; 2] = ["CHRONIK_E2E_CACHE", "CHRONIK_PROFILES_FILE"];
 
 pub fn is_page(file: &str) -> bool {

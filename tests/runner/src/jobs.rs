@@ -139,7 +139,8 @@ impl<T> Running<T> {
     }
 }
 
-/// A place for logs and temporary files. Its path is short, since that of a Unix socket has about 100 bytes at most.
+/// A directory for logs and temporary files. Its path is short, since that of a Unix socket has about 100 bytes at
+/// most.
 pub fn scratch(name: &str) -> PathBuf {
     std::env::temp_dir().join(format!("chronik-{name}-{}", std::process::id()))
 }

@@ -1,4 +1,4 @@
-//! The program behind `tests/run`. It needs nothing but cargo, which a newcomer has anyway.
+//! The program behind `tests/run`. It needs nothing but cargo, which a new developer has anyway.
 //!
 //! - [`plan`]: the table of all parts. [`part`]: what a part is, and which tests belong to it.
 //! - [`inputs`]: the files that a part depends on. [`affected`]: the table from folders to the parts that test them.

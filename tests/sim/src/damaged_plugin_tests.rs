@@ -168,7 +168,7 @@ fn an_intact_batch_between_damaged_ones_is_not_reported() {
     });
 }
 
-/// The former log still has the damage, and a plug-in cannot keep it as remains.
+/// The former log still has the damage, and a plug-in cannot quarantine it.
 #[test]
 fn a_log_that_was_rebuilt_without_some_records_moves_back_after_a_crash() {
     run(1, async |cluster| {
@@ -197,7 +197,7 @@ fn the_other_log_of_a_move_is_kept_until_it_has_repaired_the_replica() {
         let written = cluster.records(1).await;
         let moves = Move { from: SECOND_ENGINE.to_owned(), to: ENGINE.to_owned() };
         cluster.change_move(AlterOp::Set(Some(moves.to_string()))).await;
-        // The repair waits for room.
+        // The repair waits for free space.
         cluster.broker(1).partitions.second_logs.leave_room(u64::MAX);
         cluster.damage(&[(1, &[4])]).await;
         cluster.change_move(AlterOp::Delete).await;
@@ -212,7 +212,7 @@ fn the_other_log_of_a_move_repairs_another_node() {
     run(2, async |cluster| {
         let written = cluster.records(1).await;
         let leave_room = |node, bytes| cluster.broker(node).partitions.second_logs.leave_room(bytes);
-        // Only node 2 gets a second log. Then it has no room for its own repair.
+        // Only node 2 gets a future log. Then it has no space for its own repair.
         leave_room(1, u64::MAX);
         let moves = Move { from: SECOND_ENGINE.to_owned(), to: ENGINE.to_owned() };
         cluster.change_move(AlterOp::Set(Some(moves.to_string()))).await;

@@ -90,7 +90,7 @@ pub enum Fact {
     Durable { replica: Replica, end: Offset },
     /// Maximum number of unsynced records that the replica reports as written (`flush.messages`).
     Flushes { replica: Replica, messages: u64 },
-    /// The replica has kept these records aside, or has named them as lost.
+    /// The replica has saved these removed records, or has named them as lost.
     KeptAside { replica: Replica, from: Offset, upto: Offset },
     /// The state of a replica after a change.
     Stands { replica: Replica, status: ReplicaStatus },

@@ -12,7 +12,7 @@ thread_local! {
     static RUNNING: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
 }
 
-/// Notes which process runs from now on. Its log lines name it.
+/// Records which process runs from now on. Its log lines name it.
 pub fn runs(now_us: u64, process: u64) {
     RUNNING.set((now_us, process));
 }

@@ -42,7 +42,8 @@ impl Simulation {
         }
     }
 
-    /// In the end, the topic's engine serves each replica. Its second log is equal during a move, and deleted afterwards.
+    /// In the end, the topic's engine serves each replica. Its future log is equal during a move, and deleted
+    /// afterwards.
     pub fn unfinished_move(&self, node: NodeId, topic: &Topic, log: LogId) -> Option<String> {
         let partitions = self.node(node).filter(|_| self.scenario.node.moves)?.broker()?.partitions.clone();
         let (engines, storage) = (partitions.engines(), &topic.config.storage);

@@ -244,7 +244,8 @@ pub fn encode(log: &LogId, message: Message) -> Frame {
             fields.put_i32(epoch.0);
             fields.put_i32(last_epoch.0);
             fields.put_i64(offset.0);
-            // Nodes note such removals from level 3 of `chronik.release` on, so release 0.5.0 never gets these fields.
+            // Nodes record such removals from level 3 of `chronik.release` on, so release 0.5.0 never gets these
+            // fields.
             if let Attached::Stream { removed, .. } = attached
                 && *removed != RemovedTombstones::default()
             {

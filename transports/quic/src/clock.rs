@@ -13,13 +13,14 @@ use std::time::{Duration, Instant};
 
 /// The longest gap between two readings that counts.
 pub const GAP_MAX: Duration = Duration::from_secs(2);
-/// A reading is noted only this long after the last noted one, so that most readings write nothing.
+/// A reading is recorded only this long after the last recorded one, so that most readings write nothing.
 const NOTE_EVERY_MS: u64 = 100;
 
 #[derive(Debug)]
 pub struct Clock {
     start: Instant,
-    /// The system's time since the start at the last noted reading. It is stored after `skipped_ms`, and loaded before it.
+    /// The system's time since the start at the last recorded reading. It is stored after `skipped_ms`, and loaded
+    /// before it.
     noted_ms: AtomicU64,
     skipped_ms: AtomicU64,
     /// Lets only one thread skip a gap.

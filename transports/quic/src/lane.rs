@@ -108,7 +108,7 @@ impl LaneReceiver for Receiver {
 
 struct Datagrams {
     stream: RecvStream,
-    /// The result of the last read, and the places of the parts that are not taken yet.
+    /// The result of the last read, and the indexes of the parts that are not taken yet.
     parts: Vec<Bytes>,
     unread: Range<usize>,
     _held: Arc<Held>,

@@ -42,7 +42,7 @@ pub(super) fn offset_in_json(json: &[u8], resolved_offset: usize) -> usize {
     offset
 }
 
-/// The place and the character of each valid escape.
+/// The byte range and the character of each valid escape.
 fn escapes(json: &[u8]) -> impl Iterator<Item = (Range<usize>, char)> {
     let mut next = 0;
     std::iter::from_fn(move || {

@@ -24,7 +24,7 @@ pub struct Hint {
     pub text: Option<String>,
 }
 
-/// What the records had at the place of a condition.
+/// What the records had in the field or header that a condition tests.
 #[derive(Default)]
 pub(super) struct Seen {
     /// A value was of a kind that can meet the condition. There is no hint then.

@@ -1,6 +1,6 @@
-//! Finds the places in the texts of a matching record that the page marks.
+//! Finds the matches in the texts of a record, which the page highlights.
 //!
-//! The places are ranges of bytes. They are sorted, not empty and apart from each other, and do not split a character.
+//! The matches are ranges of bytes. They are sorted, not empty and apart from each other, and do not split a character.
 
 use super::comparison::Value;
 use super::condition::Subject;
@@ -8,11 +8,11 @@ use super::{Filter, fields, has_own_spellings};
 use chronik_wire::schemas::decoder::{Format, Part};
 use std::ops::Range;
 
-/// The places of one condition or pattern in one text. Finding each may read the rest of the text.
+/// The maximum number of matches of one condition or pattern in one text. Finding each may read the rest of the text.
 const PLACES_MAX: usize = 20;
 
 impl Filter {
-    /// The places in a key or a value. `format` is that of its schema, if the text is decoded for [`Filter::paths`].
+    /// The matches in a key or a value. `format` is that of its schema, if the text is decoded for [`Filter::paths`].
     pub fn marks(&self, part: Part, text: &str, format: Option<Format>) -> Vec<Range<usize>> {
         let mut places = Vec::new();
         for condition in &self.conditions {
@@ -36,12 +36,12 @@ impl Filter {
         self.with_patterns(text, places)
     }
 
-    /// The places in the name of a header.
+    /// The matches in the name of a header.
     pub fn marks_in_header_name(&self, name: &str) -> Vec<Range<usize>> {
         self.with_patterns(name, Vec::new())
     }
 
-    /// The places in the value of a header.
+    /// The matches in the value of a header.
     pub fn marks_in_header(&self, name: &[u8], text: &str) -> Vec<Range<usize>> {
         let mut places = Vec::new();
         for condition in &self.conditions {
@@ -54,7 +54,7 @@ impl Filter {
         self.with_patterns(text, places)
     }
 
-    /// Adds the places of the patterns, and joins those that touch.
+    /// Adds the matches of the patterns, and joins those that touch.
     fn with_patterns(&self, text: &str, mut places: Vec<Range<usize>>) -> Vec<Range<usize>> {
         for pattern in &self.patterns {
             places.extend(pattern.places(text.as_bytes(), PLACES_MAX));

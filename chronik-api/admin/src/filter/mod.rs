@@ -91,7 +91,7 @@ impl Filter {
         is_compared || !self.paths(part).is_empty() || !self.patterns.is_empty()
     }
 
-    /// It also notes what the record has, for [`Filter::hints`].
+    /// It also collects what the record has, for [`Filter::hints`].
     pub fn matches(&mut self, record: &Record<'_>, decode: &mut Decode<'_>) -> bool {
         let mut parts = Parts { record, types: self.types, paths: &self.paths, decode, decoded: [None, None] };
         for on_fields in [false, true] {

@@ -61,7 +61,7 @@ impl Pattern {
         escapes::resolved(bytes).is_some_and(|text| self.matcher.is_in(&text))
     }
 
-    /// The places of the first matches: up to `most` as the bytes are written, and as many with resolved escapes.
+    /// The byte ranges of the first matches: up to `most` as the bytes are written, and as many with resolved escapes.
     pub fn places(&self, bytes: &[u8], most: usize) -> Vec<Range<usize>> {
         let build = || nondeterministic(&expressions::translate(&self.expression, Dialect::Re2).ok()?);
         let Some(locator) = self.locator.get_or_init(build) else { return Vec::new() };

@@ -76,7 +76,7 @@ struct Line<'l> {
     timestamp_ms: Option<i64>,
     partition: Option<i32>,
     transaction: Option<Text<'l>>,
-    /// The place of the record that was read.
+    /// The topic and offset of the record that was read.
     topic: Option<Part<'l>>,
     #[serde(default, rename = "offset")]
     _offset: IgnoredAny,

@@ -16,7 +16,7 @@ const WINDOW_MAX: i64 = 100_000;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub begin: Place,
-    /// Reading ends before this place, or at the current end if that comes first.
+    /// Reading ends before this offset, or at the current end if that comes first.
     pub until: Place,
     /// Only records before this time, and not before a time in `begin`, are printed.
     /// Timestamps need not rise, so it does not end the reading.

@@ -16,12 +16,12 @@ const REMEDY: &str =
 /// Says that the command waits behind open transactions.
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// The places that were named last, and when.
+    /// The offsets that were named last, and when.
     said: Option<(String, Instant)>,
 }
 
 impl Waiting {
-    /// A message, if the reader waits at other places than the last message has named.
+    /// A message, if the reader waits at other offsets than the last message has named.
     pub fn news(&mut self, reader: &Reader) -> Option<String> {
         if self.said.as_ref().is_some_and(|(_, at)| at.elapsed() < SAY_EVERY) {
             return None;

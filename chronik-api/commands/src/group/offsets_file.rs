@@ -355,7 +355,7 @@ impl Columns {
         })
     }
 
-    /// Finds the cells by their places. A row that is not aligned with the header is `counted`.
+    /// Finds the cells by their positions in the line. A row that is not aligned with the header is `counted`.
     fn aligned<'a>(
         &self,
         header: &Line<'_>,

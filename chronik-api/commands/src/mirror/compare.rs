@@ -74,7 +74,7 @@ impl Tally {
         self.first = Some(self.first.map_or((offset, what), |first| first.min((offset, what))));
     }
 
-    /// Notes that a side has this record.
+    /// Remembers that a side has this record.
     fn replaces(&mut self, record: &Digest) {
         if !self.waiting.is_empty() && record.key.is_some_and(|key| self.waiting.remove(&key).is_some()) {
             self.compacted += 1;

@@ -90,7 +90,7 @@ impl Written {
         adopted.map_or_else(|| setting.to_store(), |value| vec![value.to_owned()])
     }
 
-    /// Notes the values of an entry, for [`Self::store`]. None removes it.
+    /// Sets the values of an entry, for [`Self::store`]. None removes it.
     pub fn set(&mut self, key: &str, values: Vec<String>) {
         if *self.own.get(key).unwrap_or(&Vec::new()) != values {
             self.changed.insert(key.to_owned(), values);

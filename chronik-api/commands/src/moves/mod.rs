@@ -54,7 +54,8 @@ pub struct Progress {
     pub note: String,
 }
 
-/// Warns if the copies of a plan do not fit. It is no error: the copies wait at the limit, and retention may make room.
+/// Warns if the copies of a plan do not fit. It is no error: the copies wait at the limit, and retention may free
+/// space.
 pub fn warn_of_room(left: Left, look: &Look) {
     let Some(room) = left.room.filter(|room| *room < left.bytes) else { return };
     let effect = match look.moves.disk_percent {

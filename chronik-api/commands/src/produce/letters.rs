@@ -1,8 +1,8 @@
 //! Turns a dead letter (KIP-1191) into the record that has failed.
 //!
-//! A letter is a record whose headers name the place of another one. If it has a value, it is a copy of that record with these
-//! headers added. A null value tells nothing: the group may copy no records, the record may have been too large, or its value
-//! may have been null.
+//! A letter is a record whose headers name the topic, partition and offset of another one. If it has a value, it is a
+//! copy of that record with these headers added. A null value tells nothing: the group may copy no records, the record
+//! may have been too large, or its value may have been null.
 //!
 //! A share group may deliver uncommitted records, and their letters do not say so. So the record's leader is asked.
 

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Each data directory that was used has this empty file, even one with a single note.
+/// Each data directory that was used has this empty file, even one with a single state file.
 const ENGINE_LOCK: &str = "logs/LOCK";
 
 /// The file that has the new content until that is complete.

@@ -1,7 +1,9 @@
-//! Replaces a note on a full disk. The list of the disks needs this, so that replicas can leave a full data directory.
+//! Replaces a state file on a full disk. The list of the disks needs this, so that replicas can leave a full data
+//! directory.
 //!
-//! The note ends with spaces, and has a reserve: a second file that is as long. Without room for a new file, the reserve is
-//! overwritten, and the two files exchange their names. A file system that never overwrites, such as Btrfs, may refuse that too.
+//! The state file ends with spaces, and has a reserve: a second file that is as long. Without space for a new file, the
+//! reserve is overwritten, and the two files exchange their names. A file system that never overwrites, such as Btrfs,
+//! may refuse that too.
 
 use super::notes::{replace, sync_directory_of};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -9,7 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// By so much the note can grow on a full disk. A move adds some tens of bytes.
+/// The state file can grow by this much on a full disk. A move adds some tens of bytes.
 const SLACK_BYTES: usize = 4096;
 
 fn reserve_of(path: &Path) -> PathBuf {
@@ -47,7 +49,7 @@ pub(super) fn replace_with_reserve(path: &Path, content: &[u8]) -> io::Result<()
 
 fn exchange(path: &Path, content: &[u8]) -> io::Result<()> {
     let reserve = reserve_of(path);
-    // If the last exchange is not durable, the reserve is the note again after a crash.
+    // If the last exchange is not durable, the reserve is the state file again after a crash.
     sync_directory_of(path)?;
     let mut file = File::options().write(true).open(&reserve)?;
     file.write_all(&padded(content, length_of(&reserve)))?;

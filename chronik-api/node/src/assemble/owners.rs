@@ -116,7 +116,7 @@ pub(super) fn claim(config: &Config, name: &Engine, cluster: &str, has_logs: boo
     Ok(())
 }
 
-/// Notes the engines that have files in the data directory, and cannot be used or are not configured.
+/// Records the engines that have files in the data directory, and cannot be used or are not configured.
 pub(super) fn find_absent(config: &Config, engines: &Engines) {
     let named = fs::read_dir(config.node.data_dir.join(PLUGINS_DIRECTORY)).into_iter().flatten().flatten();
     let named = named.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));

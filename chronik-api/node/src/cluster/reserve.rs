@@ -36,7 +36,7 @@ impl State {
     }
 }
 
-/// A preallocated file that is deleted when the metadata log lacks room.
+/// A preallocated file that is deleted when the metadata log lacks disk space.
 pub struct ReservedFile {
     directory: PathBuf,
     state: Mutex<State>,

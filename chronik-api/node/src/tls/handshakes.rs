@@ -1,6 +1,6 @@
 //! Bounds the handshakes in progress.
 //!
-//! A client that begins a handshake and does not finish it costs memory and a place among the connections. An honest client
+//! A client that begins a handshake and does not finish it costs memory and a connection slot. An honest client
 //! finishes within a few round trips. So if there are too many, the oldest one is given up, and new clients are served.
 
 use super::refused::Refused;

@@ -3,7 +3,7 @@
 //! It only reads, without locks and repairs, so it can be used while a broker runs. A write in progress is shown as an
 //! unfinished end, which is normal and distinguished from damage.
 //!
-//! [`removed`] prints the records that replicas have kept aside, and has `chronik log discard`.
+//! [`removed`] prints the removed records that replicas have saved, and has `chronik log discard`.
 
 mod removed;
 mod segment;

@@ -1,4 +1,5 @@
-//! Prints and deletes the records that replicas have kept aside ([`chronik_core::partition::removed`]). Also deletes remains.
+//! Prints and deletes the removed records that replicas have saved ([`chronik_core::partition::removed`]). Also deletes
+//! quarantined logs.
 
 use super::show::Show;
 use super::{DumpArgs, cannot, kafka_id, parse_log};
@@ -119,7 +120,7 @@ fn is_folder(path: &Path) -> bool {
     fs::symlink_metadata(path.components().as_path()).is_ok_and(|found| found.is_dir())
 }
 
-/// The folders of remains at this path in order, of all logs or of one. `None` if the path is something else.
+/// The folders of quarantined logs at this path in order, of all logs or of one. `None` if the path is something else.
 fn remains_at(path: &Path, log: Option<&str>) -> Result<Option<Vec<PathBuf>>, Failure> {
     let named = |path: PathBuf| Some((Name::parse(path.file_name()?.to_str()?)?, path)).filter(|(_, it)| is_folder(it));
     let mut folders = Vec::from_iter(named(path.to_owned()));

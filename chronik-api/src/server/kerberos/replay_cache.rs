@@ -3,8 +3,9 @@
 //! The library opens the file by its path at each login, and creates an empty one if it is gone. It would then accept all
 //! earlier logins again. So the node keeps the file open, and restores it from there.
 //!
-//! **Invariant:** only a file that begins with [`MARK`] is written. A new file gets its name after it has the mark, so a crash
-//! leaves none without it. The only other file that is touched is one that the library has just created: it is removed.
+//! **Invariant:** only a file that begins with [`MARK`] is written. A new file gets its name after it has this prefix,
+//! so a crash leaves none without it. The only other file that is touched is one that the library has just created: it
+//! is removed.
 
 use chronik_runtime::lock;
 use rustix::fs::{Access, FallocateFlags, fallocate};
@@ -15,10 +16,10 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The room that is reserved. MIT's format `file2` is a seed and a row of hash tables, each twice as large as the one before.
-/// A login takes 16 bytes in the first table with a free place, and zeros are free places. A place is used again after the
-/// allowed clock skew, five minutes by default. This size holds about 150,000 logins of that time. With more, the library
-/// extends the file.
+/// The disk space that is reserved. MIT's format `file2` is a seed and a row of hash tables, each twice as large as the
+/// one before. A login takes 16 bytes in the first table with a free slot, and zeros are free slots. A slot is used
+/// again after the allowed clock skew, five minutes by default. This size holds about 150,000 logins of that time. With
+/// more, the library extends the file.
 const RESERVED_BYTES: u64 = 8 << 20;
 const SEED_BYTES: usize = 16;
 /// A login: a tag, and the time in seconds in the last four bytes.
@@ -104,9 +105,9 @@ impl ReplayCache {
             tracing::warn!(path = %path.display(), "the Kerberos replay cache was deleted or replaced, and is restored");
         }
         let metadata = file.metadata()?;
-        // This closes a deleted file, which frees its room for the new one.
+        // This closes a deleted file, which frees its space for the new one.
         let file = kept.insert(file);
-        // Without room, logins fail and none is replayed.
+        // Without free space, logins fail and none is replayed.
         if let Err(why) = reserve(file) {
             tracing::warn!(
                 path = %path.display(),
@@ -181,9 +182,9 @@ fn random() -> io::Result<[u8; SEED_BYTES - MARK.len()]> {
     Ok(bytes)
 }
 
-/// The content without the free places at its end, so that a copy needs little room.
+/// The content without the free slots at its end, so that a copy needs little space.
 ///
-/// With `io::copy`, two files could share their blocks, and a later write would need new room.
+/// With `io::copy`, two files could share their blocks, and a later write would need new space.
 fn content_of(file: &mut File) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     file.rewind()?;
@@ -207,7 +208,7 @@ fn create_with(path: &Path, content: &[u8]) -> io::Result<File> {
     placed.map(|()| file)
 }
 
-/// Allocates the room, and keeps the logins of an earlier run.
+/// Allocates the space, and keeps the logins of an earlier run.
 fn reserve(file: &File) -> io::Result<()> {
     // On a full disk, XFS also refuses a range that is allocated already.
     if file.metadata()?.blocks() * 512 < RESERVED_BYTES {

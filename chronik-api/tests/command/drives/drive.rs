@@ -77,7 +77,7 @@ impl Drive {
         std::thread::sleep(self.busy_until.saturating_duration_since(Instant::now()));
     }
 
-    /// The whole blocks around a range, and the place of the range in them.
+    /// The whole blocks around a range, and the position of the range in them.
     fn blocks_around(&self, position: u64, bytes: usize) -> (Vec<u8>, usize) {
         let skipped = position as usize % BLOCK_BYTES;
         let first = position - skipped as u64;

@@ -1,4 +1,4 @@
-//! Plug-ins that block, stop, or have no room.
+//! Plug-ins that block, stop, or have no free space.
 
 use super::nodes::{ISOLATED, Nodes, segment_plugin};
 use crate::broker::{batch, sealed};

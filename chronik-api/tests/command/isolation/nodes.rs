@@ -1,4 +1,4 @@
-//! Broker processes with the plug-in `cold`, and a writer that notes which records were acknowledged.
+//! Broker processes with the plug-in `cold`, and a writer that tracks which records were acknowledged.
 
 use crate::broker::{Client, batch, sealed};
 use crate::executable::TIMEOUT;

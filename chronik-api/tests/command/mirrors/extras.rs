@@ -201,7 +201,7 @@ async fn members_of_the_new_protocols_take_over_a_copied_group_with_its_offsets(
 #[test]
 fn a_running_copier_follows_a_reset_and_names_groups_with_members_on_both_sides() {
     let pair = with_topic(&[], &[]);
-    // With metadata of its own, the copy has no mark.
+    // With metadata of its own, the copied offset lacks the mirror's metadata.
     pair.source.commit("g", 4, "state");
     pair.copy("t");
     pair.source.commit("g", 5, "state");

@@ -1,4 +1,5 @@
-//! The inventory of the commands that accept a loss, and the repairs from spares. The disks are plain directories.
+//! The inventory of the commands that accept a loss, and the repairs from stale copies. The disks are plain
+//! directories.
 
 use super::disks::{column, parsed};
 use super::*;
@@ -105,7 +106,7 @@ fn each_command_that_accepts_a_loss_prints_it_first_and_has_a_dry_run() {
         assert_eq!(state(), before, "{words}");
     }
 
-    // The offline disk may have a spare.
+    // The offline disk may have a stale copy.
     let refusal = nodes.try_run("cluster scrub rotten --give-up", "").expect_err("it waits");
     assert!(refusal.contains(&format!("the disk {b} of node 1 is offline")), "{refusal}");
     nodes.shows(OTHER, Kind::RecordsDamaged, "`chronik cluster scrub rotten --give-up --ignore-offline-disks`");
@@ -248,7 +249,7 @@ fn a_disk_stays_needed_while_it_or_its_only_copy_is_missing() {
     let refusal = nodes.try_run(&format!("disk drain 1 {b} --check"), "").expect_err("the log may be put back");
     assert!(refusal.contains("it has 1 replica"), "{refusal}");
 
-    // Remains and logs that the metadata does not name need not be damaged.
+    // Quarantined logs and logs that the metadata does not name need not be damaged.
     fs::create_dir(format!("{a}/logs/former.damaged")).expect("created");
     nodes.wait("the folder is listed", || nodes.run("disk list 1", "").contains("1 log that no replica uses"));
 

@@ -40,7 +40,7 @@ fn follow(nodes: &mut Nodes, advice: &str, folder: &str) {
 
 #[test]
 fn each_damaged_metadata_log_has_a_remedy_that_keeps_the_records() {
-    // The topic is in the log of snapshots. A start reads the log of entries beside it earlier, and in another place.
+    // The topic is in the log of snapshots. A start reads the log of entries beside it earlier, and in other code.
     for (damaged, is_each_log) in [("metadata", false), ("metadata", true), (FORMER_LOG, false)] {
         let mut nodes = grown();
         let (file, _) = find(&nodes.path(1, "data").join(damaged), "segment.bytes").expect("the record of the topic");

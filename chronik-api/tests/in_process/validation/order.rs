@@ -1,4 +1,4 @@
-//! Requests of one connection that are checked in different places.
+//! Requests of one connection that are checked in its own task, in another thread, or in both.
 
 use super::*;
 use chronik_api::config::{ByteSize, Engine};

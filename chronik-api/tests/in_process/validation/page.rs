@@ -58,7 +58,7 @@ async fn records_are_decoded_and_searched_and_failures_keep_their_bytes() {
     assert_eq!((found["records"].as_array().map(Vec::len), &found["records"][0]["offset"]), (Some(1), &json!(1)));
     let by_field = data(&broker, "records?name=t&where=value.state%3DREFUNDED").await;
     assert_eq!(found["records"][0]["value"]["marks"], json!([[20, 28]]));
-    // The mark of a field includes its quotes.
+    // The highlight of a field includes its quotes.
     let mut expected = found["records"].clone();
     expected[0]["value"]["marks"] = json!([[19, 29]]);
     assert_eq!(by_field["records"], expected);

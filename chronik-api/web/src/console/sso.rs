@@ -95,7 +95,7 @@ pub(super) async fn begin(console: Arc<Console>, _: Request) -> Answer {
 /// `GET /sso/callback`: the provider sends the browser back with a code.
 pub(super) async fn finish(console: Arc<Console>, request: Request) -> Answer {
     let (provider, peer) = (provider(&console)?, request.visitor.peer);
-    // The refusals before the turn have no limit, so they cause no audit event.
+    // Refusals before the login throttle are not limited, so they cause no audit event.
     let Some(secret) = secret_of_state(&request) else {
         console.broker.metrics.authentication_failures.one();
         return to_login_form(&console, "state");

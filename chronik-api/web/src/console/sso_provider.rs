@@ -28,14 +28,14 @@ use tokio::time::{Instant, timeout};
 
 /// The largest answer. Providers send a few kilobytes.
 const BYTES_MAX: usize = 256 << 10;
-/// How long the provider may take for a request, and how long a login waits for its turn.
+/// How long the provider may take for a request, and how long a login waits for a permit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Logins that ask the provider at the same time. Everybody can begin one.
 const LOGINS_MAX: usize = 16;
 /// The same for one address.
 const LOGINS_OF_ADDRESS_MAX: usize = 2;
-/// Each login holds its turn this long before anything else. That limits an address to ten requests to the provider, and ten audit
-/// events, in a second. A client could skip a pause after its failure by closing the connection.
+/// Each login holds its permit this long before anything else. That limits an address to ten requests to the provider,
+/// and ten audit events, in a second. A client could skip a pause after its failure by closing the connection.
 const LOGIN_PAUSE: Duration = Duration::from_millis(200);
 /// How long the provider's description is used.
 const DESCRIPTION_KEPT: Duration = Duration::from_secs(300);

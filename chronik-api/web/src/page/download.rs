@@ -125,7 +125,7 @@ impl Turns {
     }
 }
 
-/// The body of a response. Its turn ends when it has been sent or given up.
+/// The body of a response. Its permit is released when it has been sent or given up.
 struct Lines {
     text: String,
     _turn: Turn,
@@ -237,8 +237,8 @@ impl Page {
         Ok(response.map(|_| Bytes::from_owner(lines).into()))
     }
 
-    /// Prepares a response of the page for its connection. A download goes there in pieces, so that its turn also ends if the client
-    /// does not read.
+    /// Prepares a response of the page for its connection. A download goes there in pieces, so that its permit is also
+    /// released if the client does not read.
     pub(crate) fn for_sending(response: Response) -> Response<PageBody> {
         if !response.headers().contains_key(DONE) {
             return response.map(BodyExt::boxed_unsync);

@@ -215,7 +215,7 @@ impl PartitionRecords {
         Ok(())
     }
 
-    /// Moves over a batch, or up to the last match that there is room for.
+    /// Moves over a batch, or up to the last match that fits.
     fn take(&mut self, fetched: &Fetched, reading: &mut Reading) {
         let header = &fetched.batch.header;
         if !header.attributes.is_control()

@@ -1,4 +1,5 @@
-//! Which records the page shows, and their JSON with the places of the matches. Long keys, values and lists of headers are cut.
+//! Which records the page shows, and their JSON with the positions of the matches. Long keys, values and lists of
+//! headers are cut.
 
 use super::decoding::Decoding;
 use chronik_admin::filter::Filter;
@@ -15,7 +16,7 @@ const TEXT_BYTES_MAX: usize = 16 << 10;
 const BINARY_BYTES_MAX: usize = 512;
 /// The maximum number of headers that are shown of a record.
 const HEADERS_MAX: usize = 50;
-/// The time for finding the marks in the records of one broker. Some expressions take long for it.
+/// The time for finding the matches to highlight in the records of one broker. Some expressions take long for it.
 const MARK_FOR: Duration = Duration::from_secs(1);
 
 /// How the records of one broker are searched and shown.
@@ -24,7 +25,7 @@ pub(super) struct Reading {
     decoding: Option<Decoding>,
     /// Why the first key or value that does not fit its type was searched as bytes.
     misfit: Option<String>,
-    /// The time that marks have taken.
+    /// The time that highlighting has taken.
     marked_for: Duration,
 }
 
@@ -123,7 +124,7 @@ impl Reading {
         self.mark(shown, Some(stored), |filter, text| filter.marks(part, text, None));
     }
 
-    /// Adds the places of the matches to a text that is shown. It is the beginning of `whole`.
+    /// Adds the positions of the matches to a text that is shown. It is the beginning of `whole`.
     fn mark(&mut self, shown: &mut Value, whole: Option<&[u8]>, find: impl FnOnce(&Filter, &str) -> Vec<Range<usize>>) {
         if self.filter.is_empty() || self.marked_for >= MARK_FOR {
             return;

@@ -1,6 +1,6 @@
 //! The order in which persons get their views.
 //!
-//! A request first takes one of its person's few turns, and then waits for the thread. So it waits behind at most
+//! A request first takes one of its person's few permits, and then waits for the thread. So it waits behind at most
 //! [`VIEWS_PER_PERSON_MAX`] requests of each other person, however many these have sent.
 
 use super::limits::LimitForEach;

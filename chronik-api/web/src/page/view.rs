@@ -71,7 +71,7 @@ impl Page {
             return answer(&view);
         }
         let turn = self.turns.of_thread().await?;
-        // The thread continues if the browser has gone, and keeps its turn until it ends.
+        // The thread continues if the browser has gone, and keeps its permit until it ends.
         let making = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             answer(&view)

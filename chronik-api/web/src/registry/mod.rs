@@ -43,7 +43,7 @@ const PARSED_IN_PLACE_BYTES_MAX: usize = 256 << 10;
 const LISTS_MAX: usize = 2;
 const LOOK_UPS_MAX: usize = 64;
 const OTHERS_MAX: usize = 16;
-/// How long a request waits for its turn.
+/// How long a request waits for a permit.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 
 pub fn router(broker: Arc<Broker>, listener: &Listener) -> Router<Registry> {

@@ -398,7 +398,8 @@ fn start_offsets(
     Ok(all)
 }
 
-/// The second logs of these topics. Topics that return an error are omitted, for example after their deletion.
+/// The future and shadow logs of these topics. Topics that return an error are omitted, for example after their
+/// deletion.
 fn second_logs(
     client: &mut Client,
     topics: Vec<(TopicId, String)>,

@@ -18,7 +18,7 @@ const START: i64 = 0x41_a7_c5_e2_b7;
 const EPOCH: i32 = 0x2b_9d_e1_c7;
 const TIME: i64 = 0x01_a3_f4_b8_96_d5;
 const VALUE: &str = "a-value-to-damage";
-/// So many places with the same bytes are damaged. The last ones are the most likely to be in use.
+/// The same bytes are damaged in at most this many positions. The last ones are the most likely to be in use.
 const PLACES_MAX: usize = 4;
 
 /// What is damaged, and the bytes by which it is found.

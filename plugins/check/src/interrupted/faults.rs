@@ -48,7 +48,7 @@ fn faults(executed: &Executed) -> Vec<(usize, Fault)> {
     for equal in calls.chunk_by(|(_, one), (_, next)| one.in_words == next.in_words) {
         let max = if matches!(equal[0].1.effect, Effect::Read(_)) { EQUAL_READS_MAX } else { EQUAL_CALLS_MAX };
         faults.extend(spread(equal.to_vec(), max).map(|(at, _)| (at, Fault::Error)));
-        // A write of bytes that have their place already needs no space.
+        // A write that does not extend the file needs no space.
         let last_growth = equal.iter().rfind(|(_, call)| matches!(call.effect, Effect::Write { extends: true, .. }));
         faults.extend(last_growth.map(|(at, _)| (*at, Fault::FullDevice)));
     }
@@ -109,7 +109,7 @@ pub(crate) fn in_opening(judge: &Judge) {
         let expected = Expected { used: FIRST_LOG, ..history.expected };
         with_each_fault(judge, watch, (&files, &expected), &[Step::Use(FIRST_LOG), Step::Use(CHANGED_LOG)])
     });
-    // A broker sets a damaged log aside, or stops serving it.
+    // A broker quarantines a damaged log, or stops serving it.
     for (cause, executed) in &executions {
         if let Some(failure) = executed.failure.as_ref().filter(|failure| failure.reports_damage) {
             panic!("{}\n{cause}The log is intact.", mismatch(&failure.why, "CK_IO or CK_OK", "log_open"));

@@ -160,7 +160,7 @@ impl Stopped {
     fn write_instead(&self, memory: u64, count: u64) -> io::Result<()> {
         let [descriptor, _, _, position, fifth, sixth] = self.call.data.args;
         let number = libc::c_long::from(self.call.data.nr);
-        // SAFETY: all writes have their count at this place, and only read memory. The kernel checks the addresses.
+        // SAFETY: all writes have their count as this argument, and only read memory. The kernel checks the addresses.
         let wrote = unsafe { libc::syscall(number, descriptor, memory, count, position, fifth, sixth) };
         if wrote < 0 {
             return self.send(0, io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO), 0);

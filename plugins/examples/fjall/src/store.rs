@@ -5,14 +5,14 @@
 //! | keyspace | key | value |
 //! |---|---|---|
 //! | `logs` | log | [`Record`] |
-//! | `aside` | log | the [`Record`] of the log's data that was last set aside |
+//! | `aside` | log | the [`Record`] of the log's data that was last quarantined |
 //! | `heads` | log, life, base | [`Head`] |
 //! | `bodies` | log, life, base | the run's bytes; from 1 KiB on in separate files, which compaction does not rewrite |
 //! | `values` | log, life, name | a small value |
 //!
-//! Setting a log aside only moves its record; a new log with the same name gets another life. Keys sort in the order of logs
-//! and offsets. Every head has the checksum of the run's bytes, and the offset where the previous run ended, so that a missing
-//! run is detected.
+//! Quarantining a log only moves its record; a new log with the same name gets another life. Keys sort in the order of
+//! logs and offsets. Every head has the checksum of the run's bytes, and the offset where the previous run ended, so
+//! that a missing run is detected.
 //!
 //! Invariant: unless all runs of a removal are deleted in one batch, the removal is first recorded durably in the log's
 //! record. If it is interrupted, it is completed when the log is opened next.
@@ -45,7 +45,7 @@ pub const RUN_OVERHEAD_BYTES: u64 = 2 * (PLACE_BYTES as u64 + 8) + HEAD_BYTES as
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub log: LogId,
-    /// Distinguishes logs that had the same id: greater than the life of the data that was set aside.
+    /// Distinguishes logs that had the same id: greater than the life of the quarantined data.
     pub life: u32,
 }
 
@@ -282,7 +282,7 @@ impl Store {
         Ok(self.values.get(value_key(place, name))?)
     }
 
-    /// Sets a log aside, and replaces the data that was set aside of it before.
+    /// Quarantines a log, and replaces its earlier quarantined data.
     pub fn set_aside(&self, log: LogId, record: Record) -> Result<(), StoreError> {
         self.remove_aside(log)?;
         let mut moved = self.changes();
@@ -291,7 +291,7 @@ impl Store {
         moved.commit(true)
     }
 
-    /// Removes the data that was set aside of a log.
+    /// Removes the quarantined data of a log.
     pub fn remove_aside(&self, log: LogId) -> Result<(), StoreError> {
         let Some(record) = Self::record_in(&self.aside, log)? else { return Ok(()) };
         let mut changes = self.removed(record.place(log))?;
@@ -307,7 +307,7 @@ impl Store {
         self.finish_deleting(log, record)
     }
 
-    /// Removes the rest of a log that is marked as deleted, and the data that was set aside of it.
+    /// Removes the rest of a log that is marked as deleted, and its quarantined data.
     pub fn finish_deleting(&self, log: LogId, record: Record) -> Result<(), StoreError> {
         self.remove_aside(log)?;
         let mut changes = self.removed(record.place(log))?;

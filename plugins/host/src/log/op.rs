@@ -154,7 +154,7 @@ impl Call {
             // The first arm, so that it needs no unpredictable branch.
             Waiter::Append(done) => {
                 let outcome = validate::appended(&self, status, result);
-                // Before `done` completes, so that its receiver can append again and finds room.
+                // Before `done` completes, so that its receiver can append again and is within the limit.
                 self.end();
                 done.complete(outcome);
             }

@@ -33,7 +33,7 @@ pub(crate) unsafe extern "C" fn replace_begin(
         match begun {
             Ok(begun) => {
                 let handle: Handle = Some(begun);
-                // SAFETY: the host provides the place for the handle.
+                // SAFETY: the host provides the memory for the handle.
                 unsafe { replacement.write(Box::into_raw(Box::new(handle)).cast()) };
                 abi::OK
             }

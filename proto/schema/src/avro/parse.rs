@@ -68,13 +68,14 @@ struct Parser {
     types: Vec<Type>,
     /// By full name.
     names: HashMap<Box<str>, (Id, Progress)>,
-    /// The types of the current text that were used before their definition, each with the first such place.
+    /// The types of the current text that were used before their definition, each with the schema path of its first
+    /// use.
     used_early: Vec<(Id, String)>,
     names_bytes: usize,
     flaw: Option<String>,
 }
 
-/// A place in a text.
+/// A schema path in a text.
 #[derive(Clone, Copy, Default)]
 struct Place<'a> {
     namespace: &'a str,

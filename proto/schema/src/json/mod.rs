@@ -172,7 +172,7 @@ impl Object {
         self.position(key).map(|position| &self.members[position].1)
     }
 
-    /// The place of a key among the members.
+    /// The index of a key among the members.
     pub fn position(&self, key: &str) -> Option<usize> {
         if self.by_key.is_empty() {
             return self.members.iter().position(|member| member.0 == key);

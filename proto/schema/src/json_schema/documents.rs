@@ -89,7 +89,7 @@ impl<'a> Documents<'a> {
         self.resources[place.resource].draft
     }
 
-    /// The place of a value within `parent`.
+    /// The schema path of a value within `parent`.
     pub fn child(&self, parent: Place<'a>, value: &'a Value) -> Place<'a> {
         Place { value, resource: self.by_root.get(&ptr::from_ref(value)).copied().unwrap_or(parent.resource) }
     }
@@ -125,7 +125,7 @@ impl<'a> Documents<'a> {
         })
     }
 
-    /// An error that names the place. `cause` continues the sentence.
+    /// An error that names the schema path. `cause` continues the sentence.
     pub fn invalid(&self, place: Place<'a>, cause: &str) -> SchemaError {
         let resource = &self.resources[place.resource];
         let mut pointer = String::from("#");

@@ -1,4 +1,4 @@
-//! The folders of logs that were set aside. They are read without a recovery, so nothing is written, and a log that cannot be
+//! The folders of quarantined logs. They are read without a recovery, so nothing is written, and a log that cannot be
 //! opened still shows its intact frames.
 
 use super::{Engine, ROOT, SegmentEngine};
@@ -59,7 +59,7 @@ fn each_frame(
     Ok(())
 }
 
-/// Describes remains in the directory of an engine, which another process may use.
+/// Describes a quarantined log in the directory of an engine, which another process may use.
 pub fn summarize_remains(dir: &Path, name: Name) -> io::Result<Summary> {
     summarize(&TrialDisk::new(dir.to_owned())?, name)
 }
@@ -127,7 +127,7 @@ fn read(disk: &dyn Disk, name: Name, from: Offset, cursor: Cursor) -> io::Result
 }
 
 impl Engine {
-    /// The first name for remains of this log that nothing has. The caller has the log's lock.
+    /// The first unused name for a quarantined copy of this log. The caller has the log's lock.
     pub(super) fn new_remains(&self, log: LogId) -> io::Result<Name> {
         let mut name = Name { log, number: 0 };
         while exists(&*self.shared.disk, name)? {
@@ -137,8 +137,8 @@ impl Engine {
         Ok(name)
     }
 
-    /// Copies a segment and the control file of a log to new remains. A copy that fails is removed. Returns false if the disk
-    /// lacks room for the copy and a `.cut` file.
+    /// Copies a segment and the control file of a log to a new quarantined log. A copy that fails is removed. Returns
+    /// false if the disk lacks space for the copy and a `.cut` file.
     fn copy_aside(&self, id: LogId, segment: &Path, bytes: u64) -> io::Result<bool> {
         let disk = &*self.shared.disk;
         if disk.space().is_ok_and(|space| space.free.saturating_sub(self.shared.options.free_bytes_min) / 2 < bytes) {
@@ -186,7 +186,7 @@ impl SegmentEngine {
         self.engine.run_for_caller(move || job(&worker).map_err(|error| io_error(doing, error))).await
     }
 
-    /// With `replaces`, the log takes the place of its first remains.
+    /// With `replaces`, the log replaces its first quarantined copy.
     pub(super) async fn set_aside_with(&self, id: LogId, replaces: bool) -> Result<Name, EngineError> {
         let open_lock = self.engine.open_locks.acquire(id).await;
         let log = self.engine.usable()?.known.get(&id).cloned().ok_or(EngineError::NotFound(id))?;
@@ -229,7 +229,7 @@ impl RemainsStore for SegmentEngine {
     async fn names(&self) -> Result<Vec<Name>, EngineError> {
         let (known, mut names) = (self.engine.usable()?.remains.clone(), Vec::new());
         for name in known {
-            // Remains that are being added are not listed before they are complete.
+            // Quarantined logs that are being added are not listed before they are complete.
             let _held = self.engine.open_locks.acquire(name.log).await;
             // A folder that cannot be read is listed, so that its summary reports the error.
             let is_there = move |engine: &Engine| Ok(exists(&*engine.shared.disk, name).unwrap_or(true));

@@ -16,7 +16,7 @@ const TRIAL_BYTES: u64 = 4 << 20;
 /// The refused bytes between two trials. Trials thus cost a slow device 3 % of its bandwidth.
 const TRIAL_EVERY_BYTES: u64 = 32 * TRIAL_BYTES;
 
-/// Only the job that gathers takes the lock.
+/// Only the job that coalesces writes takes the lock.
 pub struct Bandwidth(Mutex<Credit>);
 
 struct Credit {
@@ -48,7 +48,7 @@ impl Bandwidth {
         false
     }
 
-    /// Notes the time of a batch's write and sync.
+    /// Records the time of a batch's write and sync.
     pub fn note_batch(&self, bytes: u64, took: Duration) {
         if bytes as f64 >= FAST_BYTES_PER_SECOND * took.as_secs_f64() {
             *self.credit() = Credit { bytes: CREDIT_BYTES, refused_bytes: 0 };

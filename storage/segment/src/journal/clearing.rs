@@ -80,7 +80,7 @@ impl Journal {
         }
     }
 
-    /// Notes that records of a log are deleted. No new entry may have them.
+    /// Called when records of a log are deleted. No new entry may have them.
     pub fn note_deleted(&self, shared: &Arc<Shared>, log: LogId, deleted: Deleted) {
         let state = &mut *self.state();
         let has_had_entries = match deleted {

@@ -96,16 +96,16 @@ pub struct JournalOutcome {
     pub durable: Vec<PendingRound>,
     /// To be synced in their own files.
     pub left: Vec<PendingRound>,
-    /// The batch had no room for them. These are never all rounds.
+    /// They did not fit into the batch. These are never all rounds.
     pub next_batch: Vec<PendingRound>,
 }
 
 pub struct Journal {
-    /// Size of each of the two files if there is room; zero disables the journal.
+    /// Size of each of the two files if there is enough free space; zero disables the journal.
     file_bytes_max: u64,
     /// Segment files that are kept open.
     files_max: usize,
-    /// The size of a batch for which the journal must have room to be ready.
+    /// The size of a batch for which the journal must have space to be ready.
     batch_bytes_max: u64,
     small_round_bytes: u64,
     /// See [`crate::SyncPolicy::scale`].

@@ -1,6 +1,6 @@
 //! Reads the journal and writes its entries to their segment files.
 //!
-//! Memory holds only the places of the entries, 24 bytes for each. Their data is read again when it is written.
+//! Memory holds only the positions of the entries, 24 bytes for each. Their data is read again when it is written.
 
 use super::format::{self, BLOCK_BYTES, Entry, HEADER_BYTES, Header};
 use super::segments::WHOLE_FILE;

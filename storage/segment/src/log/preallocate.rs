@@ -108,7 +108,7 @@ pub(super) static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 
 /// Removes all frames after `end` from the file. This is neither atomic nor durable.
 pub fn cut_file(file: &dyn DiskFile, end: Boundary) -> io::Result<()> {
-    // In this order, so that a full disk has room for the zeros if the file system copies on write.
+    // In this order, so that a full disk has space for the zeros if the file system copies on write.
     file.set_len(end.data)?;
     write_zeros(file, end.free_slots())
 }

@@ -58,7 +58,7 @@ impl Round {
         self.dirty.first().map(|dirty| dirty.segment.sync(&*dirty.file))
     }
 
-    /// Notes that other logs share the sync. The syncer paces such rounds together.
+    /// Records that other logs share the sync. The syncer paces such rounds together.
     pub fn share(&mut self) {
         self.began = None;
     }

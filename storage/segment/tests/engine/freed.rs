@@ -218,7 +218,7 @@ fn payloads_that_are_freed_after_their_table_was_read_are_not_returned() {
     assert!(matches!(outcome, Err(WalError::OutOfRange { start: Offset(75), .. })), "{outcome:?}");
 }
 
-/// Notes the space that a log uses when a call completes.
+/// Records the space that a log uses when a call completes.
 struct UsedAtCompletion {
     directory: PathBuf,
     bytes: OnceLock<u64>,

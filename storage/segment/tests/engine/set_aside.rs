@@ -1,4 +1,4 @@
-//! Damaged logs that were set aside: they stay on disk, but the engine does not use them.
+//! Quarantined logs: they stay on disk, but the engine does not use them.
 
 use bytes::Bytes;
 use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};

@@ -1,4 +1,4 @@
-//! The cases of a turn, and their places in the report.
+//! The cases of a turn, and their positions in the report.
 
 use super::ClusterArgs;
 use super::figures::{ACKNOWLEDGED, ALL_WRITES, CATCH_UP, CONSUMED, CPU, HIGHEST, THROUGHPUT};

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 const SOURCE: &str = include_str!("model.c");
 const LIBRARY: &str = "model.so";
-/// The places in `struct shared` of that file, in words of eight bytes. The settings come first. A lane has two words.
+/// The offsets in `struct shared` of that file, in words of eight bytes. The settings come first. A lane has two words.
 const SYNCING_WORD: usize = 1 + NODES.len();
 const JOURNAL_WORD: usize = SYNCING_WORD + 1;
 const LANES_WORD: usize = JOURNAL_WORD + 1;

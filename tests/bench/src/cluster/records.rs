@@ -86,7 +86,7 @@ enum Fault {
     Changed,
 }
 
-/// For each kind of fault the number of records, and the place of the first one.
+/// For each kind of fault the number of records, and the position of the first one.
 #[derive(Clone, Debug, Default)]
 pub struct Faults(BTreeMap<Fault, (u64, Place)>);
 

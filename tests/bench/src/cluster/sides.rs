@@ -29,7 +29,8 @@ const CHOSEN: [(&str, &str); 4] = [
 
 /// `beside-kafka` gives Kafka the same interval. Each check visits all partitions.
 const RETENTION_CHECK: &str = "topics.retention_check_interval_ms=5000";
-/// The room of the engine `memory` beyond the size of the topic. It is for the records between two checks of retention.
+/// The capacity of the engine `memory` beyond the size of the topic. It is for the records between two checks of
+/// retention.
 const SPARE_MEMORY_BYTES: u64 = 4 << 30;
 
 #[derive(Args, Clone, Debug)]

@@ -129,7 +129,7 @@ declare_rules! {
         }
         fails(log.try_read(everything(Offset(0))).await, "CK_CLOSED", "a read of the log that was set aside");
         fails(engine.set_aside(id(1)).await, "CK_NOT_FOUND, for log 1", "a second log_set_aside");
-        // Twice, because data that was set aside before must not interfere.
+        // Twice, because data that was quarantined before must not interfere.
         for round in 0..2 {
             same(ok(engine.list().await, "engine_list"), vec![], "engine_list after log_set_aside");
             same((engine.usage().logs, engine.usage().bytes), (0, 0), "ck_usage.logs and bytes after log_set_aside");
@@ -155,7 +155,7 @@ declare_rules! {
             same(log.state().end, state.end, "ck_state.end in the next engine");
             same_bytes(&log.read_all(Offset(0)).await, &all, "the log in the next engine");
         }
-        // Deletes the data that was set aside too, even if the log itself does not exist.
+        // Deletes the quarantined data too, even if the log itself does not exist.
         if lasts {
             ok(again.delete(id(1)).await, "log_delete");
         }

@@ -261,7 +261,7 @@ const SCENARIOS = {
         for (const [label, text] of Object.entries(fields)) await field(label).fill(text)
         await page.getByRole('button', { name: 'Search', exact: true }).click()
       }
-      // Waits until the element has exactly these marks.
+      // Waits until the element has exactly these highlights.
       const marks = (selector, texts) => page.waitForFunction(([selector, wanted]) =>
         JSON.stringify([...document.querySelectorAll(`${selector} mark`)].map(mark => mark.textContent)) === wanted, [selector, JSON.stringify(texts)])
       const check = async view => {

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 /// `kafka-verifiable-consumer`, as the name of a client.
 pub const VERIFIABLE: &str = "verifiable";
 
-/// The clients that use librdkafka. It pauses all partitions for a rebalance, and resumes after the last record that `poll` has
-/// noted. A record that `poll` is returning at that moment is not noted yet, so it is delivered again.
+/// The clients that use librdkafka. It pauses all partitions for a rebalance, and resumes after the last record that
+/// `poll` has tracked. A record that `poll` is returning at that moment is not tracked yet, so it is delivered again.
 const MAY_REPEAT_A_RECORD: [&str; 2] = ["librdkafka", "confluent-kafka"];
 
 /// The value of `group.protocol`.

@@ -25,7 +25,7 @@ fn logs(cluster: &Cluster, id: usize) -> BTreeMap<i32, PathBuf> {
     for entry in fs::read_dir(cluster.data(id).join("logs")).expect("the logs").flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if let Some((topic, partition)) = name.split_once('-')
-            // The name of a log that was set aside has a suffix.
+            // The name of a quarantined log has a suffix.
             && let Ok(partition) = partition.parse()
             && newest(&entry.path()).is_some()
         {

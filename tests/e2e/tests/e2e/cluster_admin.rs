@@ -372,7 +372,7 @@ fn topic_command(cluster: &Cluster, words: &str) -> String {
     said
 }
 
-/// The kept bytes of the running nodes.
+/// The soft-deleted bytes of the running nodes.
 fn kept_bytes(cluster: &Cluster) -> Vec<u64> {
     let of = |metrics: String| {
         metrics.lines().find_map(|line| line.strip_prefix("chronik_storage_kept_bytes ")?.parse().ok())

@@ -1,5 +1,5 @@
-//! A full disk: the broker refuses records with a reason and still serves reads. When there is room again, it accepts
-//! writes without a restart. No acknowledged record is lost. A rebalance empties a disk before it is full.
+//! A full disk: the broker refuses records with a reason and still serves reads. When there is free space again, it
+//! accepts writes without a restart. No acknowledged record is lost. A rebalance empties a disk before it is full.
 
 use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
@@ -266,7 +266,8 @@ fn a_lower_limit_makes_room_on_a_disk_that_one_segment_has_filled() {
     create_topics(&broker, &["large"]);
     let mut written = produce(&broker, "large", 0, 2_000);
     assert!(written.len() < 1_800, "the disk did not fill up");
-    // On a busy machine, records expire before the disk is full. With room left, the broker would keep them for undo.
+    // On a busy machine, records expire before the disk is full. With free space left, the broker would only
+    // soft-delete them.
     for next in (2_000..10_000).step_by(200) {
         if free_bytes(&disk.path) > DISK_BYTES / 4 {
             written.extend(produce(&broker, "large", next, next + 200));
@@ -384,7 +385,7 @@ fn a_rebalance_levels_the_disks_on_request_and_by_itself() {
         producer.flush(TIMEOUT).expect("each is acknowledged");
     };
     fill("first", 1);
-    // The other two disks have room for these partitions, until other files use three quarters of each.
+    // The other two disks have space for these partitions, until other files use three quarters of each.
     let warnings = || {
         ["cluster drain 1 --dry-run", "topic replicas first 2 --dry-run"]
             .map(|line| run(line).contains("Warning: the copies need 30."))

@@ -305,7 +305,7 @@ fn no_job_is_lost_while_workers_and_nodes_are_killed() {
             continue;
         }
         let expiry = silent.asked + SHORT_LOCK.as_millis() as i64;
-        // The margin is for rounding, and for the time between sending a fetch and noting that.
+        // The margin is for rounding, and for the time between sending a fetch and recording that.
         let is_early = |it: &queue::Delivery<'_>| it.worker != 0 && it.got < expiry - 1_000;
         assert!(!deliveries.iter().any(is_early), "delivered again before the lock has expired: {deliveries:#?}");
     }

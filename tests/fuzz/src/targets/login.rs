@@ -52,7 +52,7 @@ static BROKER: LazyLock<Mutex<(tokio::runtime::Runtime, Running)>> = LazyLock::n
     Mutex::new((threads, running))
 });
 
-/// A ticket is the tag, a byte of flags, and the principal. It also notes refusals, as the audit log.
+/// A ticket is the tag, a byte of flags, and the principal. It also records refusals, as the audit log.
 struct Fake;
 
 impl Tickets for Fake {

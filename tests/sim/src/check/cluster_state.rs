@@ -68,7 +68,7 @@ pub struct Known {
     pub agreed: Option<LeaderEpoch>,
     /// The log is empty because a power cut took all its records before any was durable.
     pub is_cut_off: bool,
-    /// The offsets that were kept aside for the next truncation.
+    /// The offsets of the records that were saved before the next truncation removes them.
     pub kept_aside: Option<std::ops::Range<Offset>>,
 }
 

@@ -72,14 +72,15 @@ impl CompactedForms {
         }
     }
 
-    /// Notes a compaction. `originals` are the batches of the replica in its range.
+    /// Records a compaction. `originals` are the batches of the replica in its range.
     pub fn add<'a>(&mut self, log: LogId, originals: impl Iterator<Item = &'a Placed>, written: &[Placed]) {
         let forms = self.0.entry(log).or_default();
         forms.originals.extend(originals.map(|batch| ((batch.epoch, batch.base), *batch)));
         forms.written.extend(written.iter().map(|batch| (batch.base, batch.crc)));
     }
 
-    /// Notes the batches that a compaction has left without records. `records` are the remaining ones, without markers.
+    /// Remembers the batches that a compaction has left without records. `records` are the remaining ones, without
+    /// markers.
     pub(crate) fn note_emptied(&mut self, log: LogId, written: &[Placed], records: &[KeyedRecord]) {
         let forms = self.0.entry(log).or_default();
         for batch in written {

@@ -8,7 +8,7 @@ use chronik_core::metadata::Image;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A replica that a reassignment adds begins with an empty log, once logs have marks.
+/// A replica that a reassignment adds begins with an empty log, once logs have identities.
 #[derive(Default)]
 pub struct NewReplicas {
     image: Option<Arc<Image>>,
@@ -39,7 +39,7 @@ impl Rule for NewReplicas {
             Fact::Stands { replica, status } => {
                 let (node, log) = (replica.node, replica.log);
                 let has_returned = self.former.get(&(node, log)).is_some_and(|removed| status.epoch >= *removed);
-                // Without marks a node may keep the log, which is then that of the new replica.
+                // Without log identities a node may keep the log, which is then that of the new replica.
                 if has_returned && self.former.remove(&(node, log)).is_some() && image.is_new_replica(node, log) {
                     let what = format!("n{node} uses its former log of {log}, which ends at {}", status.log_end);
                     return violation("a new replica begins with an empty log", what);

@@ -134,7 +134,7 @@ impl Lock {
 }
 
 impl Shares {
-    /// Notes a request. Returns the partitions whose acknowledgements must be refused, with the rule that says so.
+    /// Records a request. Returns the partitions whose acknowledgements must be refused, with the rule that says so.
     pub fn dispatch(&mut self, cluster: &ClusterState, request: &Dispatched) -> BTreeMap<LogId, Violation> {
         let (worker, mut refusals) = (request.worker, BTreeMap::new());
         if request.session.strong_count() == 0 {

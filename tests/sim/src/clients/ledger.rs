@@ -8,13 +8,13 @@ use chronik_core::ids::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// A record: the number of its entry, and its place among the records of the entry.
+/// A record: the number of its entry, and its index among the records of the entry.
 pub(super) type Record = (u64, u64);
 
 /// What the clients know about a transaction, or about an idempotent batch.
 #[derive(Debug, Default)]
 pub(super) struct Entry {
-    /// The place of its transactional id.
+    /// The index of its transactional id.
     id: Option<usize>,
     records: u64,
     pub commits_offset: bool,
@@ -53,7 +53,7 @@ impl Ledger {
         self.entries.get_mut(&number).expect("numbers come from `begin`")
     }
 
-    /// Returns the places of the new records.
+    /// Returns the indexes of the new records.
     pub(super) fn add_records(&mut self, number: u64, count: u64) -> Range<u64> {
         let entry = self.entry(number);
         entry.records += count;
@@ -73,7 +73,7 @@ impl Ledger {
         self.entries.range(number + 1..).filter(|(_, entry)| entry.outcome == Some(true)).count()
     }
 
-    /// The places of the transactional ids that have begun a transaction.
+    /// The indexes of the transactional ids that have begun a transaction.
     pub(super) fn ids(&self) -> BTreeSet<usize> {
         self.entries.values().filter_map(|entry| entry.id).collect()
     }

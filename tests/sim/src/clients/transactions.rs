@@ -57,7 +57,7 @@ struct Writer {
     simulation: Rc<Simulation>,
     client: Client,
     name: Str,
-    /// The place of the transactional id.
+    /// The index of the transactional id.
     number: usize,
     log: LogId,
     /// Uses the protocol of KIP-890.
@@ -169,7 +169,7 @@ impl Simulation {
         }
     }
 
-    /// Notes the committed records of a response, as a consumer selects them. Returns the next position.
+    /// Collects the committed records of a response, as a consumer selects them. Returns the next position.
     fn take_committed(&self, log: LogId, position: Offset, data: PartitionData) -> Offset {
         let (batches, next) = committed_batches(position, data);
         let mut ledger = self.ledger.borrow_mut();

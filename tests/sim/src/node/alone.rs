@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// Small, so that some brokers grow from a log with a snapshot.
 const SNAPSHOT_AFTER_RECORDS: u64 = 30;
 
-/// The two places for metadata in a data directory.
+/// The two locations for metadata in a data directory.
 pub(super) struct Directory {
     pub runtime: Runtime,
     pub node: NodeId,

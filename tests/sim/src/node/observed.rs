@@ -178,7 +178,7 @@ impl ObservedLog {
     }
 }
 
-/// Notes the watermark of a checkpoint when it is durable.
+/// Records the watermark of a checkpoint when it is durable.
 struct Saved {
     watermark: i64,
     checkpointed: Arc<AtomicI64>,

@@ -10,7 +10,8 @@ use std::path::Path;
 
 const KEPT_NOTES: [&str; 3] = [WATERMARKS, DISKS, DISK_COUNTERS];
 
-/// Drops the other notes. Their guards keep replicas offline until an operator acts, and the random runs have no such operator.
+/// Drops the other state files. Their guards keep replicas offline until an operator acts, and the random runs have no
+/// such operator.
 pub struct OnlyKeptNotes(pub DiskNotes);
 
 impl Notes for OnlyKeptNotes {

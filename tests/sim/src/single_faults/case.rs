@@ -5,7 +5,7 @@ use crate::keyed::hash;
 use crate::rng::Rng;
 use std::fmt;
 
-/// A place in the content of a file. For a failed write, it is the place in the bytes of that write.
+/// A position in the content of a file. For a failed write, it is the position in the bytes of that write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     Beginning,

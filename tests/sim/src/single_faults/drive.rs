@@ -1,4 +1,4 @@
-//! Lets the calls for single files fail, and notes the files that are not in the list.
+//! Lets the calls for single files fail, and records the files that are not in the list.
 
 use super::case::{Case, FileFault};
 use super::files::{OnDisk, directory_name, is_listed};

@@ -197,7 +197,7 @@ const WITHOUT_FAULTS: &[(&str, &str)] = &[
 ];
 
 pub fn is_listed(path: &Path) -> bool {
-    // Remains are the result of a fault, and are never served.
+    // Quarantined logs are the result of a fault, and are never served.
     let is_in_remains = path.parent().and_then(Path::extension).is_some_and(|suffix| suffix == "damaged");
     is_in_remains
         || KINDS.iter().any(|kind| kind.has(path))

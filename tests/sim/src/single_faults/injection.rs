@@ -24,7 +24,8 @@ fn last_used(bytes: &[u8]) -> Option<usize> {
     bytes[..bytes.len().min((block + 1) * BLOCK_BYTES)].iter().rposition(|byte| *byte != 0)
 }
 
-/// The position of a place. It avoids padding and preallocated zeros, if the file has other bytes.
+/// Resolves a position to an index in these bytes. It avoids padding and preallocated zeros, if the file has other
+/// bytes.
 fn position(bytes: &[u8], place: Place) -> usize {
     let used = last_used(bytes).map_or(bytes.len(), |last| last + 1);
     let at = place.among(used);

@@ -1,4 +1,5 @@
-//! The only intact in-sync copy returns after an election has stopped waiting for it. It must keep aside what it removes.
+//! The only intact in-sync copy returns after an election has stopped waiting for it. It must save the records that it
+//! removes.
 
 use super::case::Crash;
 use super::files::{Directory, JOURNALS};

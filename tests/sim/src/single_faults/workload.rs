@@ -84,7 +84,7 @@ pub struct Writer {
     acknowledged: RefCell<Vec<KeyedRecord>>,
     /// The records of the last aborted transaction.
     aborted: RefCell<Vec<KeyedRecord>>,
-    /// Its marker was kept aside, and has left the log.
+    /// Its marker was saved as a removed record, and has left the log.
     has_lost_abort: Cell<bool>,
 }
 
@@ -119,7 +119,7 @@ impl Run {
         self.writers.iter().for_each(|writer| writer.producer.set(None));
     }
 
-    /// These records were kept aside, and have left their log.
+    /// These records were saved as removed records, and have left their log.
     pub(super) fn expect_no_more(&self, range: RemovedRange, records: &[KeyedRecord]) {
         for writer in self.writers.iter().filter(|writer| writer.log == range.log) {
             if writer.aborted.borrow().last().is_some_and(|last| last.offset + 1 == range.from) {

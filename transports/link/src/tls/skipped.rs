@@ -13,7 +13,7 @@ const END: &[u8] = b"-----END ";
 const DASHES: &[u8] = b"-----";
 const CERTIFICATE: &[u8] = b"CERTIFICATE";
 const MARK: &[u8] = b"\xef\xbb\xbf";
-/// So many places in one file are explained. The others are counted.
+/// This many skipped parts of one file are explained. The others are counted.
 const EXPLAINED_MAX: usize = 10;
 
 /// Why a certificate is skipped, with the remedy.

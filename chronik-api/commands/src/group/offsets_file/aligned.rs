@@ -1,10 +1,10 @@
-//! Finds cells by their place below a header, in tables that are aligned with spaces.
+//! Finds cells by their position below a header, in tables that are aligned with spaces.
 //!
 //! Counting the words of a line does not work there: an empty cell leaves no word, and another cell may have several.
 //!
 //! **Invariant:** a word is a cell only if it is alone below its heading, and cannot be a part of a longer value.
 
-/// A word, and its place in the line in characters.
+/// A word, and its position in the line in characters.
 #[derive(Clone, Copy)]
 struct Word<'a> {
     text: &'a str,

@@ -15,7 +15,7 @@ use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::fetch::PartitionData;
 use std::collections::BTreeMap;
 
-/// The size of a response with last batches. Partitions that find no room are asked for again.
+/// The size of a response with last batches. Partitions that do not fit are asked for again.
 const LAST_BATCHES_BYTES_MAX: i32 = 4 << 20;
 
 /// By the partition's id here.
@@ -89,7 +89,8 @@ fn last_batches(sides: &mut Sides, asked: &[(&Route, Offset)]) -> Answers {
             }
         }
     }
-    // The source would also send the batches after the last one. A batch that is larger gets its turn as the first one.
+    // The source would also send the batches after the last one. A larger batch is sent when it is the first of a
+    // response.
     let largest = owns.iter().filter_map(|(_, own)| i32::try_from(own.as_ref()?.header.size_bytes()).ok()).max();
     let fetcher = Fetcher { partition_bytes_max: largest.unwrap_or(1), ..fetcher };
     let positions = Vec::from_iter(owns.iter().map(|((route, offset), _)| at(&route.source, *offset, None)));

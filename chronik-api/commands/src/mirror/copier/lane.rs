@@ -41,7 +41,8 @@ struct Slot {
     progress: Progress,
     backoff: Backoff,
     paused_until: Instant,
-    /// The last round in which it was served. A response has room for the first partitions, so the others go first next time.
+    /// The last round in which it was served. The first partitions use up the budget of a response, so the others go
+    /// first next time.
     served_in: u64,
 }
 

@@ -111,7 +111,7 @@ pub fn copy_last(
 }
 
 /// Deletes the copied offsets of groups that the source has deleted or expired. `listed` has its groups. A group
-/// stays unless all its offsets here have their marks.
+/// stays unless all its offsets here have the mirror's metadata.
 pub fn follow_deletions(
     sides: &mut Sides,
     listed: &BTreeSet<String>,
@@ -149,7 +149,8 @@ pub fn follow_deletions(
     Ok(())
 }
 
-/// Replaces the marks of release 0.2.0 in groups without members, in one attempt. Kafka Streams 2.8 cannot read them.
+/// Replaces the offset metadata of release 0.2.0 in groups without members, in one attempt. Kafka Streams 2.8 cannot
+/// read it.
 pub fn renew_marks(target: &mut Client, topics: &[&str]) {
     let failures = match read::with_offsets_once(target, &|group| !group.may_have_members, &[]) {
         Ok(groups) => groups.iter().filter_map(|group| one::renew_marks(target, group, topics).err()).collect(),

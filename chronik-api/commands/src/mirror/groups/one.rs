@@ -113,7 +113,8 @@ impl Known {
 }
 
 impl Wanted<'_> {
-    /// With `is_fresh`, a marked offset above the source's shows that the group was reset there.
+    /// With `is_fresh`, an offset that the mirror has committed above the source's shows that the group was reset
+    /// there.
     fn changes(&self, local: &ByPartition, is_fresh: bool) -> Changes<'_> {
         let (mut changes, way, is_due) = (Changes::default(), self.way, self.is_due);
         for (at, source) in self.offsets {
@@ -158,7 +159,8 @@ impl Wanted<'_> {
     }
 }
 
-/// Replaces the marks of release 0.2.0 in these topics. The coordinator refuses that if the group has members.
+/// Replaces the offset metadata of release 0.2.0 in these topics. The coordinator refuses that if the group has
+/// members.
 pub fn renew_marks(client: &mut Client, group: &Group, topics: &[&str]) -> Result<(), ClientError> {
     let is_old = |((topic, _), it): &(&(String, i32), &Stored)| {
         it.author == Author::Mirror && *it.metadata != *mark(it.offset) && topics.contains(&&**topic)

@@ -113,7 +113,7 @@ impl Work {
         Ok(())
     }
 
-    /// Notes a failure that may pass, and returns any other.
+    /// Records a failure that may pass, and returns any other.
     fn note(&mut self, failure: Failure) -> Result<(), Failure> {
         let Failure::Unavailable(why) = failure else { return Err(failure) };
         self.trouble = Some(why);

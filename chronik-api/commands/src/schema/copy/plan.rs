@@ -189,7 +189,7 @@ fn references_first(catalog: &Catalog) -> Vec<&Key> {
 }
 
 impl Report {
-    /// Notes what the target has not kept of a version.
+    /// Records which parts of a version the target has dropped.
     pub(super) fn compare(&mut self, key: &Key, original: &Schema, stored: &Schema) {
         if original.guid.as_ref().is_some_and(|guid| !stored.guid.iter().any(|it| it.eq_ignore_ascii_case(guid))) {
             let (from, to) = (&original.guid, &stored.guid);

@@ -75,7 +75,7 @@ impl Report {
         self.nodes.values().map(|node| node.replicas).sum()
     }
 
-    /// Whether the second logs of all replicas are complete and were compared.
+    /// Whether the future logs of all replicas are complete and were compared.
     pub fn is_equal(&self) -> bool {
         self.sum(|report| report.phases.get("equal")) == self.replicas()
     }
@@ -91,7 +91,7 @@ impl Report {
         all.map(|(node, it)| format!("broker {node}, partition {}: {}", it.partition, printable(&it.why))).collect()
     }
 
-    /// One line about what is left, with the first obstacle.
+    /// One line about what is left, with the first blocker.
     pub fn progress(&self) -> String {
         let silent =
             self.nodes.iter().find_map(|(id, node)| Some(format!("broker {id}: {}", node.report.as_ref().err()?)));

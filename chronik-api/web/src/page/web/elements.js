@@ -30,7 +30,10 @@ const el = (tag, attributes, ...children) => add(fill(document.createElement(tag
 const svg = (tag, attributes, ...children) =>
   add(fill(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes), children)
 
-/** Replaces the hidden characters after the first `most` by U+FFFD. All characters keep their places. @param {string} text */
+/**
+ * Replaces the hidden characters after the first `most` by U+FFFD. All characters keep their positions.
+ * @param {string} text
+ */
 function withFewHidden(text, most = NUMBERED_MAX) {
   let seen = 0
   return text.replace(ALL_HIDDEN_CHARACTERS, hidden => (++seen > most ? '\ufffd' : hidden))

@@ -1,4 +1,5 @@
-// Shows the text of a record with its matches marked. The broker finds them: `marks` has the start and the end of each.
+// Shows the text of a record with its matches highlighted. The broker finds them: `marks` has the start and the end of
+// each.
 
 // The characters of a record's line in the list, and those before a match that is too far from the start to be seen.
 const PREVIEW_LENGTH = 200
@@ -7,7 +8,8 @@ const VISIBLE_LENGTH = 30
 // The hidden characters of a line that are shown by their numbers.
 const PREVIEW_NUMBERED_MAX = 10
 
-// Text nodes and <mark> elements for pieces of a text. `at` is the place of a piece in that text; added white space has none.
+// Text nodes and <mark> elements for pieces of a text. `at` is the position of a piece in that text; added white space
+// has none.
 function marked(pieces, marks = []) {
   const runs = []
   const append = (text, isMarked) => {

@@ -98,10 +98,13 @@ const shortened = (text, length = 200) => (text.length > length ? `${text.slice(
 // Deeper JSON is not indented, since the spaces would grow with the square of its length.
 const DEPTH_MAX = 64
 
-/** A part of a text, and its place in that text. Added white space has no place. @typedef {{ text: string, at?: number }} Piece */
+/**
+ * A part of a text, and its position in that text. Added white space has no position.
+ * @typedef {{ text: string, at?: number }} Piece
+ */
 
-// Indents JSON, and returns the pieces of the result. Each token has its place in the text. Tokens stay unchanged, since
-// parsing would round large numbers.
+// Indents JSON, and returns the pieces of the result. Each token has its position in the text. Tokens stay unchanged,
+// since parsing would round large numbers.
 function indentedPieces(text) {
   const unchanged = [{ text, at: 0 }]
   const start = text.trimStart()[0]

@@ -345,7 +345,7 @@ function storeLetters(letters) {
   try {
     sessionStorage.setItem(RETURNED_LETTERS, JSON.stringify(letters))
   } catch {
-    // The browser stores nothing. The marks are lost with a reload.
+    // The browser stores nothing. The list is lost with a reload.
   }
 }
 

@@ -83,7 +83,7 @@ impl Cursor {
         rest.is_empty().then_some(cursor)
     }
 
-    /// The place of a partition in `positions`.
+    /// The index of a partition in `positions`.
     pub(super) fn place(&self, partition: i32) -> Option<usize> {
         self.positions.iter().position(|position| position.partition == partition)
     }

@@ -26,14 +26,16 @@ use tokio::time::timeout;
 pub const SMALL_BYTES: usize = 16 << 10;
 /// The memory for each byte of the record that is being shown: its copy, and its text.
 const MEMORY_PER_BYTE: usize = 3;
-/// First records have this part of `limits.memory_bytes`, and room for one of 4 MiB. Polls and streams have half as much each.
+/// First records have this part of `limits.memory_bytes`, at least enough for one of 4 MiB. Polls and streams have half
+/// as much each.
 const MEMORY_PART: usize = 8;
 const MEMORY_BYTES_MIN: usize = 16 << 20;
-/// A block of snappy or the window of zstd can be as large as the batch. Up to this size, which is that of lz4's largest block, the
-/// turns of the readers bound their memory.
+/// A block of snappy or the window of zstd can be as large as the batch. Up to this size, which is that of lz4's
+/// largest block, the permits of the readers bound their memory.
 const ORDINARY_BATCH_BYTES: usize = 4 << 20;
 const LARGE_RECORD_REMEDY: &str = "Raise limits.memory_bytes, or use a Kafka client";
-/// How long a fetch waits for room, and how long it holds room without an answer. So a leader that hangs stops no other reader.
+/// How long a fetch waits for its memory budget, and how long it holds that budget without an answer. So a leader that
+/// hangs stops no other reader.
 const ROOM_WITHIN: Duration = Duration::from_millis(500);
 
 /// The memory of the node's pages. Writers have their own.
@@ -83,7 +85,7 @@ pub async fn wait_for_room(budget: &MemoryBudget, bytes: usize) -> Option<Memory
     timeout(ROOM_WITHIN, budget.take(bytes)).await.ok()?
 }
 
-/// Waits for the answer to a fetch. It keeps the room only if that comes soon.
+/// Waits for the answer to a fetch. It keeps its memory budget only if that comes soon.
 pub async fn holding<T>(
     room: Option<MemoryPermit>,
     mut answer: Pin<&mut impl Future<Output = T>>,
@@ -209,7 +211,7 @@ impl Progress {
             } else {
                 self.behind.remove(&data.partition_index)
             };
-            // A partition that got only the rest of a page keeps its place.
+            // A partition that got only the rest of a page keeps its position in the fetch order.
             if is_first || !is_behind {
                 served.insert(data.partition_index);
             }

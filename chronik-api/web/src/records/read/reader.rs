@@ -139,7 +139,7 @@ impl Reader {
         }
         let passed = page.cut(sent, &self.records.readers.memory)?.positions;
         let passed = BTreeMap::from_iter(passed.into_iter().map(|position| (position.partition, position)));
-        // The order stays, so that other partitions have the next turn.
+        // The order stays, so that other partitions are fetched next.
         for position in &mut self.progress.cursor.positions {
             *position = *passed.get(&position.partition)?;
             self.progress.behind.insert(position.partition);

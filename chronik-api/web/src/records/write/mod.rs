@@ -54,7 +54,7 @@ const JOBS_MAX: usize = 2;
 pub(super) struct Writers {
     producers: Producers,
     jobs: Arc<Semaphore>,
-    /// Strangers can cause these jobs, so they have their own turns.
+    /// Strangers can cause these jobs, so they have their own permits.
     signature_jobs: Arc<Semaphore>,
     /// Selects the partition of records without a key.
     requests: AtomicUsize,
@@ -204,7 +204,7 @@ async fn blocking<T: Send + 'static>(
     turns: &Arc<Semaphore>,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    // The job keeps its turn if its client leaves.
+    // The job keeps its permit if its client leaves.
     let turn = turns.clone().acquire_owned().await;
     records.broker.runtime.blocking(move || (job(), drop(turn)).0).await
 }

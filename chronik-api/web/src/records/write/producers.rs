@@ -43,7 +43,7 @@ struct Producer {
 /// The leaders of a request. `None` stands for a partition without one.
 pub type Leaders = BTreeSet<Option<NodeId>>;
 
-/// The turns of the requests to the same leaders, and their part of the reserve.
+/// The permits of the requests to the same leaders, and their part of the reserve.
 type OwnTurns = [Arc<Semaphore>; 2];
 
 /// A request's right to use a producer.
@@ -138,7 +138,7 @@ impl Lease<'_> {
         batch
     }
 
-    /// Notes that a batch is stored.
+    /// Records that a batch is stored.
     pub fn confirm(&mut self) {
         self.unconfirmed -= 1;
     }

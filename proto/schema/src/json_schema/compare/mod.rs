@@ -120,7 +120,7 @@ struct Comparison<'a> {
     accepted: Vec<Pair>,
     reported: HashSet<Pair>,
     is_quiet: bool,
-    /// Reader and writer have changed places, as they do within a `not`.
+    /// Reader and writer are swapped, as they do within a `not`.
     is_swapped: bool,
     path: Vec<Segment<'a>>,
     found: Vec<Incompatibility>,

@@ -21,7 +21,7 @@ enum Instruction {
     /// Characters of one class.
     Run(usize, Count),
     Assert(Assertion),
-    /// Continues at the first place, and after a failure at the second.
+    /// Continues at the first index, and after a failure at the second.
     Split(usize, usize),
     Jump(usize),
     Save(usize),
@@ -29,7 +29,7 @@ enum Instruction {
     Progress(usize),
     /// The text between the positions in this slot and the next.
     Again(usize),
-    /// Runs the following instructions up to their `Match`, and continues at this place.
+    /// Runs the following instructions up to their `Match`, and continues at this index.
     Look(Look, usize),
     Match,
 }
@@ -149,7 +149,7 @@ impl Emitter {
         }
     }
 
-    /// The place for an instruction whose target is not known yet.
+    /// Reserves an index for an instruction whose target is not known yet.
     fn reserve(&mut self) -> usize {
         self.program.push(Instruction::Match);
         self.program.len() - 1

@@ -146,7 +146,7 @@ fn many_threads_gather_more_logs_and_share_their_reports() {
 fn many_threads_write_larger_batches_and_still_fill_the_files() {
     let disk = disk_with_journal_of(16 * MIB as u64);
     let mut sim = simulation(&disk, threads(), 31, with_sync_threads(32));
-    // After eight rounds, the file has room for more than 1 MiB, but not for a whole round.
+    // After eight rounds, the file has space for more than 1 MiB, but not for a whole round.
     (0..10).try_for_each(|_| round(&mut sim, 60_000)).expect("the disk works");
     sim.threads.settle();
     let [first, second] = JOURNAL.map(|name| batch_bytes(&disk, name));

@@ -96,6 +96,6 @@ fn full_files_are_reused_while_syncs_keep_all_threads_busy() {
     options.sync.threads = 16;
     options.sync.gather_wait = Duration::ZERO;
     write_together(&disk, options, &[(SMALL, 200); 4]);
-    // Both files together have room for eight batches.
+    // Both files together have space for eight batches.
     assert!(disk.direct_writes() > 24, "the journal wrote {} batches", disk.direct_writes());
 }

@@ -40,7 +40,7 @@ impl Node {
 /// Where the nodes keep their data, and what their processes get besides their settings.
 #[derive(Default)]
 pub struct Surroundings<'a> {
-    /// The place of their temporary directory.
+    /// The parent of their temporary directory.
     pub parent: Option<&'a Path>,
     /// The data directory of each node. Without them, the data is in the temporary directory.
     pub volumes: &'a [PathBuf],

@@ -123,7 +123,7 @@ fn measure(cluster: &Cluster, id: usize) -> Vec<(Quantity, u64)> {
     values
 }
 
-/// Creates a topic, writes to it, and deletes it. Every other one is kept for a lifetime, for an undo.
+/// Creates a topic, writes to it, and deletes it. Every other one stays soft-deleted for a lifetime.
 fn use_a_topic(cluster: &Cluster, number: u64) {
     let run = |line: &str, input: &str| {
         let line = format!("{line} brief-{number} --timeout 60");
@@ -137,7 +137,7 @@ fn use_a_topic(cluster: &Cluster, number: u64) {
 #[test]
 #[ignore = "run by tests/run"]
 fn what_a_node_uses_levels_off() {
-    /// Each round has the same number of topics, so that equally many are kept.
+    /// Each round has the same number of topics, so that equally many are soft-deleted.
     const TOPIC_EVERY: Duration = Duration::from_secs(1);
     let duration = Duration::from_secs(number("CHRONIK_AGING_SECONDS", SECONDS));
     let scale = duration.min(Duration::from_secs(SECONDS));

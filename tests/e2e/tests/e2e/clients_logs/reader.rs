@@ -12,9 +12,9 @@ const READ_LIMIT: Duration = Duration::from_secs(30);
 /// Most clients do not tell that they have passed a gap at the end of a log. They must deliver nothing more for this time, which
 /// covers several fetches.
 const QUIET_AT_END: Duration = Duration::from_secs(4);
-/// Room for an empty batch, and for no batch with a value.
+/// A fetch budget for an empty batch, but not for one with a value.
 const TINY_FETCH_BYTES: u32 = 100;
-/// Room for a few ordinary batches.
+/// A fetch budget for a few ordinary batches.
 const SMALL_FETCH_BYTES: u32 = 1_000;
 
 #[derive(Clone, Copy, Debug)]

@@ -215,7 +215,8 @@ fn one_broker_grows_into_three_nodes_and_may_then_fail() {
     replicas_are_the_same(&mut cluster);
 }
 
-/// The records of [`FIRST_TOPICS`] with their places, the last value of each compacted key, and the offsets of the groups.
+/// The records of [`FIRST_TOPICS`] with their partitions and offsets, the last value of each compacted key, and the
+/// offsets of the groups.
 fn content_of_first_release(cluster: &Cluster) -> (Vec<String>, BTreeMap<String, String>, [i64; 2]) {
     let consume =
         |topic| super::must(cluster, &format!("consume {topic} --from-beginning -e -f %k:%t/%p/%o/%T/%h/%v\\n"));

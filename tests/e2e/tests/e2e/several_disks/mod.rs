@@ -88,7 +88,7 @@ pub fn move_to(bootstrap: &str, topic: &str, disk: &Path) {
     WAIT.until("the replica has moved", || partitions_on(bootstrap, disk, topic).contains(&0));
 }
 
-/// The number of logs on a disk, with those that are set aside.
+/// The number of logs on a disk, with the quarantined ones.
 pub fn log_folders(disk: &Path) -> usize {
     let entries = std::fs::read_dir(disk.join("logs")).into_iter().flatten().flatten();
     entries.filter(|entry| entry.path().is_dir()).count()

@@ -98,7 +98,7 @@ fn kills_during_the_migration_lose_nothing() {
         let mut cluster = cluster_of(commit);
         switch(&mut cluster, &[1, 2, 3], &binary());
         cluster.wait("a controller migrates", |cluster| cluster.ids().any(|id| cluster.log(id).contains(MIGRATES)));
-        // The entry, the registrations and the marks follow within seconds.
+        // The entry, the registrations and the log identities follow within seconds.
         kill_after(&mut cluster, &[1, 1_000, 2_000, 3_000, 4_000]);
         check_migrated(&cluster, 30);
 

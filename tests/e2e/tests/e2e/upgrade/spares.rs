@@ -57,7 +57,7 @@ fn a_former_log_and_an_unfinished_move_of_release_0_4_lose_nothing() {
         move_to(&bootstrap, topic, disk);
         write_numbered(&bootstrap, topic, 1, 0..records);
     }
-    // A refill would set the source of a move aside, and 0.4.0 never deletes that.
+    // A refill would quarantine the source of a move, and 0.4.0 never deletes that.
     WAIT.until("the sources of the moves are deleted", || {
         [&first, &second, &third].map(|disk| log_folders(disk)) == [1, 1, 0]
     });
@@ -86,7 +86,7 @@ fn a_former_log_and_an_unfinished_move_of_release_0_4_lose_nothing() {
     check_numbered(&bootstrap, "shared", FEW);
     check_numbered(&bootstrap, "only", RECORDS);
 
-    // The list of the disks notes that the only copy was given up.
+    // The list of the disks records that the only copy was given up.
     restart(&mut cluster, &binary(), || fs::remove_file(third.join("logs/disk.json")).expect("removed"));
     must(&cluster, 1, &format!("disk replace 1 {} --give-up", third.display()));
     WAIT.until("it continues with its log", || serves(&third, "only"));

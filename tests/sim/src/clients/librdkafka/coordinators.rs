@@ -147,7 +147,7 @@ impl Producer {
         self.partitions.values_mut().for_each(|partition| partition.is_added = false);
     }
 
-    /// Notes that a request for the current transaction is sent, and returns its entry.
+    /// Records that a request for the current transaction is sent, and returns its entry.
     fn announce(&mut self) -> Option<u64> {
         let transaction = self.transaction.as_mut()?;
         transaction.is_announced = true;

@@ -55,7 +55,7 @@ fn any_settings(rng: &mut Rng) -> Settings {
 }
 
 impl Simulation {
-    /// Starts both applications. They write to the ledger, and `id` is the place of the transactional id.
+    /// Starts both applications. They write to the ledger, and `id` is the index of the transactional id.
     pub(super) fn begin_librdkafka(self: &Rc<Self>, topic: TopicId, id: usize, seed: u64) {
         let mut rng = Rng::new(seed);
         for id in [None, Some(id)] {

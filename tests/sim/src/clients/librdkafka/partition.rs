@@ -15,7 +15,7 @@ use std::time::Duration;
 /// A retry has the same records as the first attempt.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// Its entry in the ledger, and the places of its records there.
+    /// Its entry in the ledger, and the indexes of its records there.
     pub entry: u64,
     pub places: Range<u64>,
     pub first_id: i64,

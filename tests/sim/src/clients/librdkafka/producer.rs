@@ -63,7 +63,7 @@ pub(super) struct Transaction {
 pub(super) struct Producer {
     pub simulation: Rc<Simulation>,
     pub topic: TopicId,
-    /// The place of its transactional id.
+    /// The index of its transactional id.
     pub id: Option<usize>,
     pub settings: Settings,
     rng: Rng,

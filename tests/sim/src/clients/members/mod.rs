@@ -274,7 +274,7 @@ impl Member {
         response
     }
 
-    /// Notes that the coordinator must be found again, if the error says so.
+    /// Records that the coordinator must be found again, if the error says so.
     fn noted(&mut self, code: i16) -> ErrorCode {
         let code = ErrorCode(code);
         if matches!(code, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE) {

@@ -165,7 +165,7 @@ impl Simulation {
         }
     }
 
-    /// Notes the letters of a response. Returns the next position.
+    /// Collects the letters of a response. Returns the next position.
     fn take_letters(&self, _: LogId, position: Offset, data: PartitionData) -> Offset {
         let bytes: Payload = data.records.into_iter().filter_map(|records| records.in_memory()).collect();
         let mut next = position;

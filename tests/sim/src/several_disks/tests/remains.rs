@@ -1,4 +1,5 @@
-//! Logs that cannot be opened, and what becomes of their remains. The replica of [`NODE`] is on its first further disk.
+//! Logs that cannot be opened, and what becomes of them in quarantine. The replica of [`NODE`] is on its first further
+//! disk.
 
 use super::*;
 use crate::single_faults::operator::status_of;
@@ -15,7 +16,7 @@ impl Script {
         self.simulation.mount_point(NODE, 0).content().pulled.expect("it is unmounted")
     }
 
-    /// The numbers of the remains on all disks.
+    /// The numbers of the quarantined logs on all disks.
     fn remains(&self) -> Vec<u32> {
         let mut entries = Vec::new();
         let list = |disk: SimDisk| disk.entries(Path::new("")).expect("listed");
@@ -211,7 +212,7 @@ fn a_covered_spare_makes_room_before_a_deleted_topic_is_erased() {
         script.until("it is filled again", || script.path_of(log) != Some(path_of(0))).await;
         script.until_in_sync(log).await;
 
-        // A fifth must be free. It is, once half of the spare is gone.
+        // A fifth must be free. It is, once half of the stale copy is gone.
         let disk = script.pulled_disk();
         let bytes_in = |folder: String| {
             let files = disk.files().into_iter().filter(|file| file.starts_with(&folder));

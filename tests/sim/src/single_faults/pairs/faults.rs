@@ -30,7 +30,7 @@ pub struct Machine {
     /// A fault has damaged or removed files of its logs or of its data directory.
     pub has_damaged_files: bool,
     pub has_lost_disk: bool,
-    /// It has had a fault after which a log can be a spare.
+    /// It has had a fault after which a log can be a stale copy.
     pub may_have_spares: bool,
     /// The node cannot start until it gets a data directory.
     pub lacks_directory: bool,
@@ -233,7 +233,7 @@ impl Pair {
         self.case.disks_return() && self.machine(node, |it| it.lost_disk.is_some())
     }
 
-    /// Puts the lost disks back whose places no other disk has taken. Returns whether there were any.
+    /// Puts the lost disks back that no other disk has replaced. Returns whether there were any.
     pub(super) async fn return_lost_disks(&self) -> Result<bool, Violation> {
         let mut has_returned = false;
         for node in NODES.into_iter().filter(|_| self.case.disks_return()) {

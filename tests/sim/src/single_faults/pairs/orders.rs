@@ -1,4 +1,4 @@
-//! The operator's orders, which may accept a loss. Each notes what it has named.
+//! The operator's orders, which may accept a loss. Each records what it has named.
 
 use super::faults::{FURTHER, Machine};
 use super::records::{Number, batches_on};
@@ -44,7 +44,7 @@ impl Pair {
         logs.map(|(_, batches)| batches).max_by_key(|batches| batches.last().copied()).unwrap_or_default()
     }
 
-    /// Like [`Self::logs_at_hand`], without the spares.
+    /// Like [`Self::logs_at_hand`], without the stale copies.
     fn serving_logs(&self, log: LogId) -> Vec<(NodeId, BTreeSet<Number>)> {
         let mut found = Vec::new();
         for node in self.replicas().iter().copied() {
@@ -67,12 +67,13 @@ impl Pair {
         logs.into_iter().map(|(_, batches)| batches).max_by_key(|batches| batches.last().copied()).unwrap_or_default()
     }
 
-    /// A spare that has missed a compaction may neither repair nor serve, because it would bring back deleted keys.
+    /// A stale copy that has missed a compaction may neither repair nor serve, because it would bring back deleted
+    /// keys.
     fn in_usable_logs(&self, log: LogId) -> BTreeSet<Number> {
         let mut logs = self.logs_at_hand(log, None);
         if log != self.logs[0] {
             logs = self.serving_logs(log);
-            // If the serving log was removed, the disk of the replica may have only a spare.
+            // If the serving log was removed, the disk of the replica may have only a stale copy.
             logs.retain(|(node, _)| !self.machine(*node, |it| it.may_have_spares && it.has_damaged_files));
         }
         logs.into_iter().flat_map(|(_, batches)| batches).collect()
@@ -131,7 +132,7 @@ impl Pair {
             ledger.declared_lost.extend(is_in(&loss.lost).then_some(number));
             let is_printed = is_in(&loss.lost) || is_in(&loss.doubtful);
             ledger.printed.extend(is_printed.then_some(number));
-            // They then look like compacted records, so a spare that has them is covered.
+            // They then look like compacted records, so a stale copy that has them is redundant.
             ledger
                 .may_be_destroyed
                 .extend((is_printed && gives_up_damage && written.log == self.logs[1]).then_some(number));
@@ -231,7 +232,7 @@ impl Pair {
         "remedy: disk replaced"
     }
 
-    /// The files with the removed records of a log, or those of the remains in this directory.
+    /// The files with the removed records of a log, or those of the quarantined log in this directory.
     pub(super) fn unused_files(&self, node: NodeId, log: &str, directory: &str) -> Vec<(SimDisk, PathBuf)> {
         let is_unused = |path: &PathBuf| {
             let name = path.to_string_lossy();

@@ -14,7 +14,7 @@ use futures::future::join;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The interval and the time limit of one request to the store, with some room.
+/// The interval and the time limit of one request to the store, with some margin.
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_millis(2_800);
 /// Less than the interval, so the records cannot have waited for an object.
 const OVER_LINK_WITHIN: Duration = Duration::from_millis(200);
